@@ -34,7 +34,7 @@ pub(crate) enum Kind {
     /// A part of a request. The tag is the service.
     Request = 1,
     /// A part of a response. The tag is its status.
-    Answer = 2,
+    Response = 2,
     /// A probe.
     Ping = 3,
     /// The response to a probe, with the same ID.
@@ -87,7 +87,7 @@ impl Frame {
         let (length, id) = (fields.get_u32(), fields.get_u32());
         let kind = match kind {
             1 => Kind::Request,
-            2 => Kind::Answer,
+            2 => Kind::Response,
             3 => Kind::Ping,
             4 => Kind::Pong,
             other => return Err(FrameError::Kind(other)),

@@ -76,11 +76,11 @@ pub struct Newcomer {
 /// # Errors
 /// No node responds, or the token is invalid.
 pub async fn newcomer(invitation: &Invitation) -> Result<Newcomer, MembershipError> {
-    let name = "new".parse().map_err(|error| MembershipError::Answer(format!("{error}")))?;
+    let name = "new".parse().map_err(|error| MembershipError::InvalidResponse(format!("{error}")))?;
     let (nonce, peer_address) = ("-".to_owned(), SocketAddr::from(([0, 0, 0, 0], 0)));
     let ask = JoinRequest::Check { probes: Vec::new(), nonce, name, peer_address, key: None };
     let JoinResponse::Checked { seen, peers, role, .. } = request(invitation, &ask).await? else {
-        return Err(MembershipError::Answer("it is no report".into()));
+        return Err(MembershipError::InvalidResponse("it is no report".into()));
     };
     Ok(Newcomer { seen, taken: peers.into_iter().map(|(name, _)| name).collect(), role })
 }
@@ -98,7 +98,7 @@ pub async fn join(config: &Config, options: &JoinOptions) -> Result<Joined, Memb
     let spec = spec_of(config, key.spki_digest(), tunnel_key.public());
     let ask = JoinRequest::Join { csr: BASE64_STANDARD.encode(key.csr_der()?), spec: Box::new(spec) };
     let JoinResponse::Welcome(welcome) = request(&options.invitation, &ask).await? else {
-        return Err(MembershipError::Answer("it is no welcome".into()));
+        return Err(MembershipError::InvalidResponse("it is no welcome".into()));
     };
     let (identity, peers, keyring) = unpack(&welcome, key)?;
     let node = identity.node;
@@ -144,7 +144,7 @@ pub async fn check(config: &Config, options: &JoinOptions) -> Result<Vec<Finding
     let before = (SystemTime::now(), Instant::now());
     let answer = request(&options.invitation, &ask).await?;
     let JoinResponse::Checked { now, views, peers, edges, unasked, refusal, role, .. } = answer else {
-        return Err(MembershipError::Answer("it is no report".into()));
+        return Err(MembershipError::InvalidResponse("it is no report".into()));
     };
     // Visitors don't connect to a witness.
     let is_needed = |probe: &probes::Probe| role != Some(NodeRole::Witness) || probe.is_peers();
@@ -208,7 +208,7 @@ fn clock_finding(
 
 /// Sends a request to the nodes of the invitation.
 async fn request(invitation: &Invitation, ask: &JoinRequest) -> Result<JoinResponse, MembershipError> {
-    let unreadable = |error: serde_json::Error| MembershipError::Answer(error.to_string());
+    let unreadable = |error: serde_json::Error| MembershipError::InvalidResponse(error.to_string());
     let body = serde_json::to_vec(ask).map_err(unreadable)?;
     let bytes = ask_until_decided(&invitation.nodes, async |address| {
         JoinClient::connect(address, &invitation.token).await?.request(&body).await.map(Zeroizing::new)
@@ -238,7 +238,7 @@ fn unpack(
     welcome: &Welcome,
     key: pangolin_peer::identity::NodeKey,
 ) -> Result<(NodeIdentity, PeerPlan, Option<Keyring>), MembershipError> {
-    let bad = |error: &dyn std::fmt::Display| MembershipError::Answer(error.to_string());
+    let bad = |error: &dyn std::fmt::Display| MembershipError::InvalidResponse(error.to_string());
     let base64 = |text: &str| BASE64_STANDARD.decode(text).map_err(|error| bad(&error));
     let cluster = welcome.cluster.parse().map_err(|error| bad(&error))?;
     let keyring = match (&welcome.keyring, welcome.role) {

@@ -82,7 +82,7 @@ pub enum MembershipError {
     Refused(String),
     /// The response can't be decoded.
     #[error("the cluster's answer cannot be read ({0}): are both sides of the same version?")]
-    Answer(String),
+    InvalidResponse(String),
     /// Some checks of ports or clocks failed.
     #[error("{failed} of {total} checks failed; nothing was written")]
     Check {

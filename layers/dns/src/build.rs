@@ -17,10 +17,10 @@ use crate::{
     DnsError,
     defect::Defect,
     name::WireName,
-    record::{WireSet, rtype, wire_name},
     region::Rules,
     sign::Signers,
     store::{NameTable, Store, Zone, ZoneCut},
+    wire_set::{WireSet, rtype, wire_name},
 };
 
 /// A record set that can't be served as planned, with the reason.

@@ -41,7 +41,6 @@ mod limit;
 mod name;
 mod network;
 mod notify;
-mod record;
 mod region;
 mod reply;
 mod request;
@@ -54,6 +53,7 @@ mod tcp;
 mod tcp_slots;
 mod transfer;
 mod udp;
+mod wire_set;
 mod zonefile;
 
 pub use answer::{Answered, Context, Outcome, Policy, Transport, answer};

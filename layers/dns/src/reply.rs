@@ -6,7 +6,7 @@ use domain::base::{
     opt::{ComposeOptData, Cookie},
 };
 
-use crate::{record::WireSet, region::ClientSubnet, request::HEADER_LEN};
+use crate::{region::ClientSubnet, request::HEADER_LEN, wire_set::WireSet};
 
 /// Maximum UDP payload, sent and offered (DNS flag day 2020). It avoids IP fragments on all common paths.
 pub(crate) const UDP_PAYLOAD: u16 = 1232;

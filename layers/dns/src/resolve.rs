@@ -8,12 +8,12 @@ use domain::base::iana::{Rcode, Rtype};
 use crate::{
     GeoDatabase,
     name::WireName,
-    record::{TargetName, WireSet},
     region::{Location, locate},
     reply::{Reply, ReplyFull, Section},
     request::{HEADER_LEN, Question},
     sign::{ZoneSigner, nsec_record},
     store::{Lookup, NameEntry, Store, ZoneCut},
+    wire_set::{TargetName, WireSet},
 };
 
 /// Maximum number of aliases followed for one answer. The resolver continues from the last one.

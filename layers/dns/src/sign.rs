@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use crate::{
     DnsError,
     name::{NAME_MAX, WireName},
-    record::{WireSet, wire_name},
+    wire_set::{WireSet, wire_name},
 };
 
 /// ECDSAP256SHA256 (RFC 6605 §2).

@@ -10,9 +10,9 @@ use pangolin_core::id::Revision;
 
 use crate::{
     name::{NAME_MAX, WireName},
-    record::WireSet,
     region::{Location, Rules},
     sign::ZoneSigner,
+    wire_set::WireSet,
 };
 
 /// The records of one revision. [`Store::default`] is used before the first plan and answers SERVFAIL.

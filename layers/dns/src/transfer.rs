@@ -27,9 +27,9 @@ use crate::{
     answer::reply_limit,
     defect::Defect,
     name::WireName,
-    record::{WireSet, wire_name},
     reply,
     request::HEADER_LEN,
+    wire_set::{WireSet, wire_name},
 };
 
 /// Maximum bytes of records in a message of a transfer, except for a single larger record. Compression works only in

@@ -368,7 +368,7 @@ impl ClientConnection {
             let info = RequestInfo { host, client, source, request_id: id };
             match access::admit(&self.context, control, route.resource, request, info).await {
                 AccessOutcome::Forward(admitted, signed_in) => (request, user) = (admitted, signed_in),
-                AccessOutcome::Answer(response) => return Ok(response),
+                AccessOutcome::Respond(response) => return Ok(response),
             }
         }
         let fields = forwarded.map(|client| ClientFields::new(SocketAddr::new(client, 0)));

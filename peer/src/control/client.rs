@@ -222,7 +222,7 @@ fn take(
         (probes.heard, probes.asked) = (now, false);
     }
     match message.kind {
-        Kind::Answer => {
+        Kind::Response => {
             let status = Status::from_tag(message.tag).ok_or("the other node sent an unknown status")?;
             // A missing entry belongs to a cancelled request.
             if let Some(call) = pending.lock().remove(&message.id) {

@@ -52,7 +52,7 @@ pub(crate) async fn serve(
             Ok(())
         }
         Kind::Request => begin(shared, from, message, &slots, &done),
-        Kind::Answer | Kind::Pong => Err("the other node sent a response without a request".to_owned()),
+        Kind::Response | Kind::Pong => Err("the other node sent a response without a request".to_owned()),
     });
     let write = write_frames(writer, &mut queue, &urgent, |Done { message, .. }| Some(message));
     tokio::select! {
@@ -72,7 +72,7 @@ fn begin(
     let id = request.id;
     let Ok(permit) = slots.clone().try_acquire_owned() else {
         let body = Bytes::from_static(b"limit of 256 concurrent requests from this node reached; try again");
-        let message = Message { kind: Kind::Answer, tag: Status::NotTaken as u8, id, body };
+        let message = Message { kind: Kind::Response, tag: Status::NotTaken as u8, id, body };
         // A client that sends requests without reading the responses is disconnected.
         return done
             .try_send(Done { message, _permit: None })
@@ -81,7 +81,7 @@ fn begin(
     let (done, worker) = (done.clone(), shared.clone());
     shared.spawn(async move {
         let (status, body) = answer(&worker, from, request.tag, request.body).await;
-        let message = Message { kind: Kind::Answer, tag: status as u8, id, body };
+        let message = Message { kind: Kind::Response, tag: status as u8, id, body };
         // Fails if the connection has ended.
         let _ = done.send(Done { message, _permit: Some(permit) }).await;
     });

@@ -9,8 +9,8 @@ use std::{
 
 use super::{
     ENTRY_MAX, Entry, LogBackend, LogId, LogOp, LogState,
+    format::Record,
     index::{Index, Position},
-    record::Record,
     recovery::{self, RecoveredLog},
     segment::{self, Segment, SegmentCreator},
     watermark::{OpenedWatermark, Watermark},

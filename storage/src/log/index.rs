@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Entry, LogId, LogState, record::Record};
+use super::{Entry, LogId, LogState, format::Record};
 
 /// Position of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use std::{collections::VecDeque, io, path::Path};
 
 use super::{
     files::sync_names,
+    format::{Record, RecordError},
     index::Index,
-    record::{Record, RecordError},
     segment::{self, Segment},
 };
 

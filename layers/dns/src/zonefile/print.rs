@@ -16,9 +16,9 @@ use pangolin_core::plan::ZonePlan;
 
 use crate::{
     DnsError,
-    record::{WireSet, wire_name},
     sign::planned_key_sets,
     transfer::zone_sets,
+    wire_set::{WireSet, wire_name},
 };
 
 /// Prints a zone as a zone file, with the records for clients of unknown location. Of DNSSEC, it contains only the

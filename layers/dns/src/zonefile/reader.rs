@@ -13,7 +13,7 @@ use super::{
     tokens::{Entries, Entry, SyntaxError, Token},
     values,
 };
-use crate::record::rtype;
+use crate::wire_set::rtype;
 
 /// Type number of SOA (RFC 1035 §3.3.13).
 const SOA: RecordKind = RecordKind::Other(6);

@@ -13,7 +13,7 @@ use super::{
     names::{NameReader, escape_non_ascii, excerpt, unescape_text},
     tokens::Token,
 };
-use crate::record::{rtype, text_wire};
+use crate::wire_set::{rtype, text_wire};
 
 /// Type numbers without a variant in [`RecordKind`].
 const PTR: u16 = 12;

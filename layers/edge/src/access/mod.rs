@@ -60,7 +60,7 @@ pub(crate) enum AccessOutcome {
     /// Forward the request. Credentials for the edge were removed.
     Forward(Request<Incoming>, Option<SignedIn>),
     /// Send this response.
-    Answer(Response<EdgeBody>),
+    Respond(Response<EdgeBody>),
 }
 
 /// The user of a request.
@@ -92,7 +92,7 @@ pub(crate) async fn admit(
     let authority = info.host.value.to_str().ok();
     let Some((host, authority)) = info.host.name.parse::<HostName>().ok().zip(authority) else {
         let refusal = Refusal::BadHost;
-        return AccessOutcome::Answer(page::refusal(refusal.status(), &refusal.to_string()));
+        return AccessOutcome::Respond(page::refusal(refusal.status(), &refusal.to_string()));
     };
     let (mut head, body) = request.into_parts();
     let token = client::take_token_in_address(&mut head).map(|text| control.token_in_address(&text));
@@ -114,11 +114,11 @@ pub(crate) async fn admit(
     match decision {
         Decision::Forward(user) => AccessOutcome::Forward(Request::from_parts(head, body), user),
         Decision::Own(visit) => {
-            AccessOutcome::Answer(answer_own(context, (&visitor, visit), head, body).await)
+            AccessOutcome::Respond(answer_own(context, (&visitor, visit), head, body).await)
         }
         Decision::Preflight => {
             let answer = control.policy.as_ref().map(|policy| answer::preflight(policy, &head));
-            AccessOutcome::Answer(answer.unwrap_or_default())
+            AccessOutcome::Respond(answer.unwrap_or_default())
         }
         Decision::Refused(refused) => {
             let has_page = control.planned.has_page();
@@ -138,7 +138,7 @@ pub(crate) async fn admit(
             if let Some(policy) = control.policy.as_ref().filter(|_| client == ClientKind::Fetch) {
                 answer::allow_origin(policy, &head.headers, response.headers_mut());
             }
-            AccessOutcome::Answer(response)
+            AccessOutcome::Respond(response)
         }
     }
 }

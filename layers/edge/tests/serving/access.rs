@@ -28,7 +28,7 @@ use pangolin_edge::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::lab::{Answer, Client, Lab, Target, TargetProtocol, empty, full, name, wait_until};
+use crate::lab::{Client, FullResponse, Lab, Target, TargetProtocol, empty, full, name, wait_until};
 
 const HOST: &str = "app.test.example";
 const OTHER: &str = "https://other.example";
@@ -182,7 +182,7 @@ async fn lab(settings: AccessSettings) -> (Lab, Target) {
 const PAGE: (&str, &str) = ("sec-fetch-mode", "navigate");
 const FETCH: (&str, &str) = ("sec-fetch-mode", "cors");
 
-async fn ask(client: &mut Client, method: &str, path: &str, fields: &[(&'static str, &str)]) -> Answer {
+async fn ask(client: &mut Client, method: &str, path: &str, fields: &[(&'static str, &str)]) -> FullResponse {
     let mut request = client.request(method, path, empty());
     for (field, value) in fields {
         request.headers_mut().append(*field, HeaderValue::from_str(value).expect("a value"));

@@ -511,7 +511,7 @@ impl Lab {
     }
 
     /// Sends a GET request on a new connection.
-    pub(crate) async fn get(&self, host: &str, path: &str) -> Answer {
+    pub(crate) async fn get(&self, host: &str, path: &str) -> FullResponse {
         self.http1(host).await.get(path).await
     }
 
@@ -574,14 +574,14 @@ pub(crate) struct Client {
 
 /// A complete response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct FullResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     pub(crate) trailers: Option<HeaderMap>,
 }
 
-impl Answer {
+impl FullResponse {
     pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.body).expect("text")
     }
@@ -612,18 +612,18 @@ impl Client {
         }
     }
 
-    pub(crate) async fn try_ask(&mut self, request: Request<Body>) -> hyper::Result<Answer> {
+    pub(crate) async fn try_ask(&mut self, request: Request<Body>) -> hyper::Result<FullResponse> {
         let (head, body) = self.send(request).await?.into_parts();
         let collected = in_time(body.collect()).await?;
         let trailers = collected.trailers().cloned();
-        Ok(Answer { status: head.status, headers: head.headers, body: collected.to_bytes(), trailers })
+        Ok(FullResponse { status: head.status, headers: head.headers, body: collected.to_bytes(), trailers })
     }
 
-    pub(crate) async fn ask(&mut self, request: Request<Body>) -> Answer {
+    pub(crate) async fn ask(&mut self, request: Request<Body>) -> FullResponse {
         self.try_ask(request).await.expect("a response")
     }
 
-    pub(crate) async fn get(&mut self, path: &str) -> Answer {
+    pub(crate) async fn get(&mut self, path: &str) -> FullResponse {
         let request = self.request("GET", path, empty());
         self.ask(request).await
     }

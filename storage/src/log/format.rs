@@ -1,4 +1,4 @@
-//! Records, the content of log files.
+//! The format of log files: a sequence of records.
 //!
 //! A record consists of the length of its content (4 bytes), a checksum (4 bytes), the content, and [`END`] (1 byte).
 //! Numbers are little-endian. The checksum includes the record's position in the log, so a record from another position
