@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The network of the installation test: hosts, routers, and the links between them. Sourced by story.sh.
 
-# The ports of a node, as in docs/operating.md.
+# The ports of a node, as in docs/installation.md.
 NODE_TCP=53,80,443,7420 NODE_UDP=53,51820
 RESOLVER=203.0.113.54
 

@@ -209,7 +209,7 @@ fn file(name: &Slug, addresses: &[IpAddr], region: Option<&Slug>, ipv6: Option<I
     let region =
         region.map_or_else(|| "# region = \"eu\"".to_owned(), |region| format!("region = \"{region}\""));
     format!(
-        "{MARK} All settings: /usr/share/doc/pangolin-cluster/operating.md
+        "{MARK} All settings: /usr/share/doc/pangolin-cluster/configuration.md
 # `pangolind config` checks this file and prints every setting. Changes apply after `systemctl restart pangolin`.
 version = 1
 
