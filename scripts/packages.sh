@@ -23,13 +23,13 @@ if [[ $EUID -eq 0 ]] && command -v apt-get > /dev/null; then
     export DEBIAN_FRONTEND=noninteractive
     if { apt-get install -y -qq --no-install-recommends "${missing[@]}" ||
         { apt-get update -qq && apt-get install -y -qq --no-install-recommends "${missing[@]}"; }; } > /tmp/pangolin-packages.log 2>&1; then
-        # The servers are started by the tests, if at all, and are not to run besides.
+        # The tests start their own servers, so the services are not needed.
         for server in nsd unbound prometheus postgresql pgbouncer redis-server; do
             [[ " ${missing[*]} " != *" $server "* ]] || systemctl disable --now "$server" > /dev/null 2>&1 || true
         done
         exit 0
     fi
-    echo "note: apt-get did not install them (see /tmp/pangolin-packages.log); going on without: ${missing[*]}"
+    echo "note: apt-get did not install them (see /tmp/pangolin-packages.log); continuing without: ${missing[*]}"
 else
     echo "note: not installed here: ${missing[*]} (as root: apt-get install ${missing[*]})"
 fi

@@ -119,8 +119,7 @@ impl ApiBackend {
             .request(leader, Service::Status, Bytes::new(), STATUS_TIMEOUT)
             .await
             .map_err(|error| format!("the leader, node {leader}, did not respond: {error}"))?;
-        serde_json::from_slice(&answer)
-            .map_err(|error| format!("the leader's answer cannot be read: {error}"))
+        serde_json::from_slice(&answer).map_err(|error| format!("invalid response from the leader: {error}"))
     }
 }
 

@@ -81,7 +81,7 @@ impl Host {
         taken: &[Slug],
     ) -> anyhow::Result<Self> {
         let name = args.name.clone().or_else(|| free_name(&host_name(), taken)).context(
-            "the host name is no name for a node: add --name NAME, with a-z, 0-9 and inner hyphens",
+            "the host name is not a valid node name: add --name NAME, with a-z, 0-9 and inner hyphens",
         )?;
         let interfaces = Interfaces::read();
         let addresses = match &args.addresses[..] {

@@ -265,7 +265,7 @@ impl Dial for CheckDialer {
 /// Returns the connection if the other side does not close it.
 async fn stays_open(mut io: BoxedIo, patience: Duration) -> Result<BoxedIo, String> {
     match timeout(patience, io.read_u8()).await {
-        Ok(Err(error)) => Err(format!("the connection ended at once: {error}")),
+        Ok(Err(error)) => Err(format!("the connection was closed immediately: {error}")),
         Ok(Ok(_)) | Err(_) => Ok(io),
     }
 }
@@ -376,6 +376,6 @@ mod tests {
         let (near, far) = tokio::io::duplex(64);
         drop(far);
         let error = stays_open(Box::new(near), Duration::from_secs(30)).await.map(drop).expect_err("ended");
-        assert!(error.contains("ended at once"), "{error}");
+        assert!(error.contains("closed immediately"), "{error}");
     }
 }

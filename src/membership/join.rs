@@ -80,7 +80,7 @@ pub async fn newcomer(invitation: &Invitation) -> Result<Newcomer, MembershipErr
     let (nonce, peer_address) = ("-".to_owned(), SocketAddr::from(([0, 0, 0, 0], 0)));
     let ask = JoinRequest::Check { probes: Vec::new(), nonce, name, peer_address, key: None };
     let JoinResponse::Checked { seen, peers, role, .. } = request(invitation, &ask).await? else {
-        return Err(MembershipError::InvalidResponse("it is no report".into()));
+        return Err(MembershipError::InvalidResponse("expected the results of the checks".into()));
     };
     Ok(Newcomer { seen, taken: peers.into_iter().map(|(name, _)| name).collect(), role })
 }
@@ -98,7 +98,7 @@ pub async fn join(config: &Config, options: &JoinOptions) -> Result<Joined, Memb
     let spec = spec_of(config, key.spki_digest(), tunnel_key.public());
     let ask = JoinRequest::Join { csr: BASE64_STANDARD.encode(key.csr_der()?), spec: Box::new(spec) };
     let JoinResponse::Welcome(welcome) = request(&options.invitation, &ask).await? else {
-        return Err(MembershipError::InvalidResponse("it is no welcome".into()));
+        return Err(MembershipError::InvalidResponse("expected the identity of the new node".into()));
     };
     let (identity, peers, keyring) = unpack(&welcome, key)?;
     let node = identity.node;
@@ -144,7 +144,7 @@ pub async fn check(config: &Config, options: &JoinOptions) -> Result<Vec<Finding
     let before = (SystemTime::now(), Instant::now());
     let answer = request(&options.invitation, &ask).await?;
     let JoinResponse::Checked { now, views, peers, edges, unasked, refusal, role, .. } = answer else {
-        return Err(MembershipError::InvalidResponse("it is no report".into()));
+        return Err(MembershipError::InvalidResponse("expected the results of the checks".into()));
     };
     // Visitors don't connect to a witness.
     let is_needed = |probe: &probes::Probe| role != Some(NodeRole::Witness) || probe.is_peers();

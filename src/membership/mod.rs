@@ -81,7 +81,7 @@ pub enum MembershipError {
     #[error("the cluster refused: {0}")]
     Refused(String),
     /// The response can't be decoded.
-    #[error("the cluster's answer cannot be read ({0}): are both sides of the same version?")]
+    #[error("invalid response from the cluster ({0}): check that this host has the same version")]
     InvalidResponse(String),
     /// Some checks of ports or clocks failed.
     #[error("{failed} of {total} checks failed; nothing was written")]

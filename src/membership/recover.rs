@@ -63,7 +63,7 @@ impl Mark {
     fn read(bytes: &[u8]) -> Result<Self, String> {
         let mark: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         if !mark.aside.starts_with("lineage-") || mark.aside.contains('/') {
-            return Err(format!("{:?} is no place for an old store", mark.aside));
+            return Err(format!("invalid directory {:?} for the old state", mark.aside));
         }
         Ok(mark)
     }

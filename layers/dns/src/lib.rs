@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `config` | settings and their limits |
 //! | `name`, `request`, `reply` | parsing queries, writing replies |
-//! | `record`, `store`, `build`, `defect` | record sets in wire form |
+//! | `wire_set`, `store`, `build`, `defect` | record sets in wire form |
 //! | `answer`, `resolve` | answering queries (RFC 1034 §4.3.2) |
 //! | `region` | mapping clients to regions |
 //! | `sign` | DNSSEC with online signing |

@@ -139,8 +139,8 @@ impl Connector {
         protocol: Protocol,
         io: BoxedIo,
     ) -> Result<BoxedIo, String> {
-        let name =
-            ServerName::try_from(host.to_owned()).map_err(|_| format!("{host:?} is no host name for TLS"))?;
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_| format!("{host:?} is not a valid TLS server name"))?;
         let config = match protocol {
             Protocol::Http1 => &self.tls.http1,
             Protocol::Http2 => &self.tls.http2,

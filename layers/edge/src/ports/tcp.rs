@@ -147,7 +147,7 @@ async fn confirm_connection(
     if let Some(refusal_wait) = refusal_wait {
         greeting.reserve(GREETING);
         match timeout(refusal_wait, io.read_buf(&mut greeting)).await {
-            Ok(Ok(0)) => return Err(DialError::refused(via, "the target ended the connection at once")),
+            Ok(Ok(0)) => return Err(DialError::refused(via, "the target closed the connection immediately")),
             Ok(Err(error)) => return Err(broken(error)),
             Ok(Ok(_)) | Err(_) => {}
         }
