@@ -1,4 +1,4 @@
-//! Addresses of the control channel, and the order in which to try them. Pure.
+//! Addresses of the control channel, the order in which to try them, and the delays between attempts. Pure.
 
 use std::{fmt, net::IpAddr, str::FromStr, time::Duration};
 

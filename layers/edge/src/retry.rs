@@ -1,4 +1,4 @@
-//! Decides whether and how to retry a request.
+//! Limits the attempts of a request, and selects the delay before the next one.
 
 use std::time::{Duration, Instant};
 
