@@ -51,7 +51,12 @@ impl Lab {
             port => format!(":{port}"),
         };
         let service = format!("https://{}{port}", site.host);
-        Self { client, browser: Browser::new(cluster).await, user, service, resource, _site: site }
+        let mut browser = Browser::new(cluster).await;
+        browser
+            .wait_at_each_node(&format!("{service}/"), |page| page.text.contains("name=\"password\""))
+            .await;
+        browser.cookies.clear();
+        Self { client, browser, user, service, resource, _site: site }
     }
 
     async fn set_password(&mut self, password: &str) -> Page {
@@ -197,13 +202,8 @@ async fn a_sign_in_continues_when_the_leader_fails_at_any_step() {
         sleep(Duration::from_millis(50)).await;
     }
 
-    // A node alone can't store a new session. It still accepts those that it knows, so each node must know this one. The
-    // browser uses them in turn.
-    let (end, mut known_by) = (Instant::now() + TIMEOUT, 0);
-    while known_by < cluster.nodes.len() {
-        assert!(Instant::now() < end, "a node does not know the session");
-        known_by = if lab.browser.open(&service).await.status == 200 { known_by + 1 } else { 0 };
-    }
+    // A node alone can't store a new session. It still accepts those that it knows, so each node must know this one.
+    lab.browser.wait_at_each_node(&service, |page| page.status == 200).await;
     for node in &mut cluster.nodes[1..] {
         node.kill();
     }

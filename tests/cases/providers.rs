@@ -159,12 +159,8 @@ async fn invitations_new_passwords_and_codes_are_sent_by_mail() {
     let _: ResourceAccess = lab.client.post(&access, &guests).await.expect("access for guests");
     lab.browser.cookies.clear();
     let (service, action) = (format!("{}/a?b=1", lab.service), format!("{}/.pangolin/sign-in", lab.service));
-    let mut page = lab.browser.open(&service).await;
-    // Each request goes to another node.
-    for _ in 0..3 {
-        page = lab.browser.open_until(&service, |page| page.text.contains("a code by mail")).await;
-    }
-    let form = page.hidden();
+    lab.browser.wait_at_each_node(&service, |page| page.text.contains("a code by mail")).await;
+    let form = lab.browser.open(&service).await.hidden();
     let page = lab.browser.send("POST", &action, &format!("{form}&email=joe@other.example")).await;
     assert!(page.status == 200 && page.text.contains("If joe@other.example has access"), "{page:?}");
     let page = lab.browser.send("POST", &action, &format!("{form}&email=Joe@guests.example")).await;

@@ -69,6 +69,16 @@ impl Browser {
         }
     }
 
+    /// Opens a page until it is as expected at each node. Each edge applies a change at its own time.
+    pub(crate) async fn wait_at_each_node(&mut self, url: &str, expected: impl Fn(&Page) -> bool) {
+        let all = self.nodes.clone();
+        for node in &all {
+            self.nodes = vec![*node];
+            self.open_until(url, &expected).await;
+        }
+        self.nodes = all;
+    }
+
     /// Sends a request, and follows redirects.
     pub(crate) async fn send(&mut self, method: &str, url: &str, form: &str) -> Page {
         let (mut method, mut url, mut form) = (method, url.to_owned(), form);
