@@ -26,8 +26,11 @@ pub const FIRST: FeatureLevel = FeatureLevel(1);
 /// The level of version 0.2.
 pub const SECOND: FeatureLevel = FeatureLevel(2);
 
+/// The level of version 0.3.
+pub const THIRD: FeatureLevel = FeatureLevel(3);
+
 /// The highest level that this version supports.
-pub const NEWEST: FeatureLevel = SECOND;
+pub const NEWEST: FeatureLevel = THIRD;
 
 /// The feature level is higher than this version supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
