@@ -15,6 +15,7 @@ mod issuance;
 mod keyring;
 mod members;
 mod metrics;
+mod mixed_versions;
 mod newt;
 mod packages;
 mod recovery;

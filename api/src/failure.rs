@@ -72,6 +72,13 @@ impl ApiFailure {
     }
 }
 
+impl ApiFailure {
+    /// A request would exceed a limit of objects.
+    pub(crate) fn limit(text: String) -> Self {
+        Self { reason: Some("limit"), ..Self::new(Code::Conflict, text) }
+    }
+}
+
 impl From<Refusal> for ApiFailure {
     fn from(refusal: Refusal) -> Self {
         let code = match &refusal {

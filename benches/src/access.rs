@@ -21,6 +21,8 @@ use serde_json::json;
 use crate::{check::Check, print_line, processes::resident_mb, sample::round};
 
 const P99_MAX_US: f64 = 20.0;
+/// For the most expensive rules and paths within the limits.
+const WORST_MAX_US: f64 = 1000.0;
 const RESOURCES: usize = 20_000;
 /// Every 20th resource has 31 rules, the others have one: 50,000 in total.
 const MANY_RULES_EVERY: usize = 20;
@@ -60,15 +62,58 @@ pub(crate) fn run() -> Result<bool> {
     ));
     let memory = sessions_mb()?;
     print_line(&format!("{SESSIONS} sessions: {memory} MB"));
-    let checks = [Check::at_most("access check, p99 us", p99, P99_MAX_US)];
+    let worst = worst_case_us(&host)?;
+    let checks = [
+        Check::at_most("access check, p99 us", p99, P99_MAX_US),
+        Check::at_most("most expensive access check, us", worst, WORST_MAX_US),
+    ];
     checks.iter().for_each(|check| print_line(&check.line()));
     let ok = checks.iter().all(|check| check.ok);
     print_line(&json!({
-        "bench": "access", "resources": RESOURCES, "rules": rules, "n": REQUESTS, "p50_us": median, "p99_us": p99, "sessions_mb": memory,
+        "bench": "access", "resources": RESOURCES, "rules": rules, "n": REQUESTS, "p50_us": median, "p99_us": p99, "worst_us": worst,
+        "sessions_mb": memory,
         "checks": checks, "ok": ok,
     })
     .to_string());
     Ok(ok)
+}
+
+/// Returns the time of the slowest combination of 100 long rules and a long path. Each time is the shortest of some attempts, so
+/// that other programs don't count.
+fn worst_case_us(host: &HostName) -> Result<f64> {
+    let conditions = [
+        format!("path /*{}/b", "/a".repeat(480)),
+        format!("path /*{}/b", "/a".repeat(60)),
+        format!("path /*{}b*", "a".repeat(900)),
+        format!("path /*/{}b", "*a".repeat(450)),
+        format!("path {}", ["/*/*ab*"; 20].join(",")),
+        format!("net {}", ["::1"; 240].join(",")),
+        format!("country {}", ["FR"; 320].join(",")),
+        format!("method {}", ["PUT"; 240].join(",")),
+        format!("{}asn 1", "time not mon 0:00-0:01 CET and ".repeat(30)),
+    ];
+    let paths = [
+        "/a".repeat(128),
+        format!("/{}", "a".repeat(8191)),
+        format!("/{}", "%2fa".repeat(2047)),
+        format!("/{}", "Ä".repeat(4095)),
+    ];
+    let mut worst = 0.0_f64;
+    for condition in conditions {
+        let rules = (0..100).map(|n| format!("{n} deny {condition}")).collect();
+        let policy =
+            AccessSettings { rules, ..AccessSettings::default() }.policy(None).map_err(anyhow::Error::msg)?;
+        for path in &paths {
+            let facts = RequestFacts { path, ..facts(host, 1) };
+            let attempt = |_| {
+                let began = Instant::now();
+                black_box(check_access(black_box(&policy), black_box(&facts)));
+                began.elapsed()
+            };
+            worst = worst.max((0..20).map(attempt).min().unwrap_or_default().as_secs_f64() * 1e6);
+        }
+    }
+    Ok(round(worst))
 }
 
 /// Returns the memory that a node needs for the sessions, in MB.
@@ -120,7 +165,7 @@ fn facts(host: &HostName, request: usize) -> RequestFacts<'_> {
         method_override: None,
         path: PATHS[request % PATHS.len()],
         client: IpAddr::from([203, 0, 113, 7]),
-        place: Place::Known { country: Some("DE"), asn: Some(64496) },
+        place: Place { country: Some("DE"), asn: Some(64496) },
         kind: RequestKind::Page,
         origin: None,
         session: None,

@@ -6,10 +6,12 @@
 use sha2::Digest as _;
 
 use crate::{
+    access::{self, AccessPolicy, ParsedRule},
     codec,
     command::{Actor, Body, Cause, Command, Fence},
     id::{ClusterId, NodeId, Revision},
     invitation::{self, InvitationText},
+    legacy,
     name::{HostName, Slug},
     outcome::Outcome,
     pem,
@@ -147,6 +149,19 @@ pub fn names(bytes: &[u8]) {
         (typed::visited_host(text), typed::mail_address(text), typed::server(text, 53), typed::network(text));
 }
 
+/// Parses an access rule, and checks a path with it. The first line is the rule, the rest is the path.
+pub fn rule(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let (rule, path) = text.split_once('\n').unwrap_or((&text, "/"));
+    let parsed = ParsedRule::stored(rule);
+    assert!(parsed.is_ok() || legacy::rules::check(rule).is_err(), "a rule of version 0.2.0 does not load");
+    let _ = (access::rule_warnings(rule), access::rule_to_store(rule), access::print_rule(rule));
+    let rules = parsed.into_iter().map(|parsed| parsed.rule).collect();
+    let host = "wiki.example".parse().expect("a host");
+    let request = samples::request(&host, path, Timestamp(0));
+    let _ = access::check_access(&AccessPolicy { rules, ..AccessPolicy::default() }, &request);
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -168,6 +183,13 @@ mod tests {
                 grown(bytes);
                 pem_file(bytes);
             }
+        }
+
+        #[test]
+        fn rules_of_the_last_release_load_and_never_panic(
+            text in "1 deny( (net|path|method|country|asn|time) (not )?([ ,/*%.;ä\\\\]|2f|::1|DE|7|or|mon 0:00-0:00 UTC){1,6}( and)?){1,2}\n[/*%.;ä\\\\2e]{0,9}",
+        ) {
+            rule(text.as_bytes());
         }
 
         #[test]

@@ -29,6 +29,7 @@ pub mod identity;
 pub mod invitation;
 pub mod issuance;
 pub mod keyring;
+mod legacy;
 pub mod name;
 pub mod node_authority;
 pub mod object;

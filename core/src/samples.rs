@@ -1,12 +1,15 @@
 //! Sample data of a small cluster, for the tests of all crates.
 
-use std::net::Ipv4Addr;
+use std::{net::Ipv4Addr, time::Duration};
 
 use crate::{
+    access::{Place, RequestFacts, RequestKind},
     command::ClusterCreated,
     feature,
     id::{ClusterId, NodeId},
+    name::HostName,
     record::{Authority, Digest, NodeRole, NodeSpec, Sealed, Settings, TunnelKey},
+    time::Timestamp,
 };
 
 /// Returns the properties of a node. All addresses, ports and keys are derived from `n`.
@@ -58,4 +61,29 @@ pub fn cluster_created(zone: &str) -> ClusterCreated {
 #[must_use]
 pub fn sealed() -> Sealed {
     Sealed { kek: 1, wrapped_key: vec![], content: vec![] }
+}
+
+/// Returns a browser's request for a page, without credentials.
+#[must_use]
+pub fn request<'a>(host: &'a HostName, path: &'a str, now: Timestamp) -> RequestFacts<'a> {
+    RequestFacts {
+        now,
+        host,
+        method: "GET",
+        method_override: None,
+        path,
+        client: [203, 0, 113, 7].into(),
+        place: Place::default(),
+        kind: RequestKind::Page,
+        origin: None,
+        session: None,
+        pin: None,
+        password: None,
+        mail: None,
+        link: None,
+        token: None,
+        basic: None,
+        failures: 0,
+        isolated: Duration::ZERO,
+    }
 }

@@ -6,9 +6,9 @@ use ipnet::IpNet;
 use pangolin_core::{
     HostName, Timestamp,
     access::{
-        Access, AccessPolicy, Action, Basic, Condition, Member, Pass, Place, RequestFacts, RequestKind, Rule,
-        Session, check_access,
+        Access, AccessPolicy, Basic, Member, Pass, Place, RequestFacts, RequestKind, Session, check_access,
     },
+    samples,
 };
 use proptest::prelude::*;
 
@@ -132,7 +132,7 @@ impl Facts {
         let client: IpAddr = client.parse().expect("an address");
         let place = self.places.iter().find(|(network, ..)| network.contains(&client.to_canonical()));
         let country = place.map(|(_, country, _)| country.as_str());
-        let place = Place::Known { country, asn: place.map(|(.., asn)| *asn) };
+        let place = Place { country, asn: place.map(|(.., asn)| *asn) };
         let idle = fact("idle").map(duration).unwrap_or_default();
         let session = fact("session").map(|name| {
             let (name, issued_for) = name.split_once('@').unwrap_or((name, &self.host));
@@ -153,7 +153,7 @@ impl Facts {
             method_override: fact("override"),
             path,
             client,
-            place: if fact("geo") == Some("none") { Place::Unknown } else { place },
+            place: if fact("geo") == Some("none") { Place::default() } else { place },
             kind: match kind {
                 "page" => RequestKind::Page,
                 "fetch" => RequestKind::Fetch,
@@ -209,29 +209,10 @@ proptest! {
     #[test]
     fn no_spelling_of_a_path_avoids_a_rule_for_all_paths(path in "(/|%2f|%5c|\\\\|\\.|%2e|%252e|;|a|%00|\u{e4}){0,12}") {
         let host: HostName = "wiki.lab.example.com".parse().expect("a host");
-        let conditions = vec![Condition::Path("/*".to_owned())];
-        let rules = vec![Rule { priority: 1, enabled: true, action: Action::Deny, conditions }];
+        let rules = vec!["1 deny path /*".parse().expect("a rule")];
         let policy = AccessPolicy { rules, public: true, ..AccessPolicy::default() };
-        let facts = RequestFacts {
-            now: Timestamp(0),
-            host: &host,
-            method: "GET",
-            method_override: None,
-            path: &format!("/{path}"),
-            client: [192, 0, 2, 1].into(),
-            place: Place::Unknown,
-            kind: RequestKind::Page,
-            origin: None,
-            session: None,
-            pin: None,
-            password: None,
-            mail: None,
-            link: None,
-            token: None,
-            basic: None,
-            failures: 0,
-            isolated: Duration::ZERO,
-        };
+        let path = format!("/{path}");
+        let facts = samples::request(&host, &path, Timestamp(0));
         prop_assert!(matches!(check_access(&policy, &facts).access, Access::Deny | Access::Refuse));
     }
 }

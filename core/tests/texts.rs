@@ -8,7 +8,20 @@ use std::{fs, path::Path};
 const TEXTS: &str = include_str!("golden/texts.txt");
 
 /// Files and folders whose texts can get into the state.
-const SOURCES: &[&str] = &["src/state", "src/name.rs", "src/fabric.rs", "src/traffic.rs"];
+const SOURCES: &[&str] = &[
+    "src/state",
+    "src/access/window.rs",
+    "src/account.rs",
+    "src/dns.rs",
+    "src/fabric.rs",
+    "src/identity.rs",
+    "src/name.rs",
+    "src/object.rs",
+    "src/routing",
+    "src/routing.rs",
+    "src/tenancy.rs",
+    "src/traffic.rs",
+];
 
 /// Appends the source code at `path`, with each text on one line.
 fn read_sources(path: &Path, sources: &mut String) {

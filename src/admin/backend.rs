@@ -90,6 +90,7 @@ impl ApiBackend {
         let (seen, now) = (self.ctx.reports.snapshot(), clock::steady());
         remarks.extend(closed_ports(&state, &seen, now));
         remarks.extend(unused_ports(&state));
+        remarks.extend(pangolin_core::access::rules_to_review(&state));
         remarks.extend(full_disks(&state, &seen, now));
         remarks.extend(untrusted(&state, state.time()));
         let nodes = || state.nodes().values();

@@ -33,17 +33,17 @@ fn find(state: &ClusterState, resource: ResourceId, text: &str) -> Option<(Strin
     (key.kind == AccessKeyKind::Link && is_same && is_valid).then(|| (id.clone(), key.clone()))
 }
 
-impl NodeGate {
-    /// Checks a link that was opened in this browser.
-    pub(super) async fn opened_link(&self, resource: ResourceId, id: &str) -> Pass {
-        let found = self.cluster.find(|state| {
-            let key = state.accesses().keys.get(id)?;
-            let is_link = key.resource == resource && key.kind == AccessKeyKind::Link;
-            is_link.then_some(Pass::Known { until: key.until, has_uses: true })
-        });
-        found.await.unwrap_or(Pass::Unknown)
-    }
+/// Checks a link that was opened in this browser.
+pub(super) fn opened(state: &ClusterState, resource: ResourceId, id: &str) -> Pass {
+    let link = state
+        .accesses()
+        .keys
+        .get(id)
+        .filter(|key| key.resource == resource && key.kind == AccessKeyKind::Link);
+    link.map_or(Pass::Unknown, |key| Pass::Known { until: key.until, has_uses: true })
+}
 
+impl NodeGate {
     /// Opens a link, `ID.SECRET`. Links whose uses are counted have a button, because chat programs and mail servers open
     /// every link to show a preview.
     pub(super) async fn open_link(

@@ -24,7 +24,7 @@ use failures::Protected;
 use futures_util::future::BoxFuture;
 use guests::GUEST_CODES;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use pangolin_core::{Timestamp, access::Pass};
+use pangolin_core::{ResourceId, Timestamp, access::Pass};
 use pangolin_dns::DnsServer;
 use pangolin_edge::{
     ClientPlace, EdgeBody, Gate, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionState,
@@ -96,12 +96,21 @@ impl Gate for NodeGate {
         self.cookies.read(scope(visitor), now, cookie)
     }
 
-    fn session<'a>(&'a self, visitor: &'a Visitor<'a>, visit: &'a UserVisit) -> BoxFuture<'a, SessionState> {
-        Box::pin(self.wait_for_session(visitor.resource, visit))
+    fn session(&self, resource: ResourceId, visit: &UserVisit) -> SessionState {
+        users::session(&self.cluster.state(), resource, visit)
     }
 
-    fn link<'a>(&'a self, visitor: &'a Visitor<'a>, id: &'a str) -> BoxFuture<'a, Pass> {
-        Box::pin(self.opened_link(visitor.resource, id))
+    fn link(&self, resource: ResourceId, id: &str) -> Pass {
+        links::opened(&self.cluster.state(), resource, id)
+    }
+
+    fn catch_up<'a>(&'a self, visit: &'a Visit) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            match visit {
+                Visit::User(visit) => self.wait_for_session(visit).await,
+                _ => drop(self.cluster.catch_up(self.cluster.state().revision()).await),
+            }
+        })
     }
 
     fn assertion(
@@ -123,13 +132,9 @@ impl Gate for NodeGate {
         self.records.refused(visitor, client, user.map(|user| user.email.as_str()), reason);
     }
 
-    fn session_ended(&self, visit: UserVisit) -> BoxFuture<'static, ()> {
-        Box::pin(users::session_ended(self.cluster.clone(), visit))
-    }
-
-    fn place(&self, client: IpAddr, query: PlaceQuery) -> Option<ClientPlace> {
-        let (country, asn) = self.dns.country_and_asn(client, (query.country, query.asn))?;
-        Some(ClientPlace { country, asn })
+    fn place(&self, client: IpAddr, query: PlaceQuery) -> ClientPlace {
+        let (country, asn) = self.dns.country_and_asn(client, (query.country, query.asn)).unwrap_or_default();
+        ClientPlace { country, asn }
     }
 
     fn isolated(&self) -> Duration {

@@ -16,7 +16,6 @@ use pangolin_core::{
 };
 use pangolin_edge::{EdgeBody, SessionState, SignedInUser, UserVisit, Visit, Visitor};
 use pangolin_pages::visitor::Message;
-use pangolin_raft::Cluster;
 
 use super::{
     NodeGate,
@@ -33,8 +32,6 @@ pub(crate) const ENTER_PATH: &str = "/.pangolin/enter";
 const BROWSER: &str = "__Host-pangolin_browser";
 /// How long a new session can take to reach this node.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often open connections of users are checked.
-const CHECKED_EVERY: Duration = Duration::from_millis(500);
 
 /// Returns the state of a session for a service.
 pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVisit) -> SessionState {
@@ -58,21 +55,6 @@ pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVi
         factors: session.factors,
         until: limit.map_or(session.until, |limit| limit.min(session.until)),
     }))
-}
-
-/// Waits until a session has ended.
-pub(super) async fn session_ended(cluster: Cluster, visit: UserVisit) {
-    let key = (visit.user, visit.session);
-    loop {
-        tokio::time::sleep(CHECKED_EVERY).await;
-        let state = cluster.state();
-        let session = state.accounts().sessions.get(&key);
-        let has_ended = session.is_none_or(|session| session.until <= clock::now());
-        // A node that is behind does not know a new session yet.
-        if has_ended && state.revision() >= visit.revision {
-            return;
-        }
-    }
 }
 
 /// Returns the port of an authority with its colon, or nothing.
@@ -133,14 +115,10 @@ impl Query {
 }
 
 impl NodeGate {
-    /// Returns the state of a session. If it is so new that this node does not know it yet, waits for it.
-    pub(super) async fn wait_for_session(&self, resource: ResourceId, visit: &UserVisit) -> SessionState {
-        let found = session(&self.cluster.state(), resource, visit);
-        if found != SessionState::NotHereYet {
-            return found;
-        }
+    /// Waits until this node knows a new session.
+    pub(super) async fn wait_for_session(&self, visit: &UserVisit) {
+        // After the timeout, the session is reported as not here yet.
         let _ = self.cluster.wait_applied(visit.revision, APPLY_TIMEOUT).await;
-        session(&self.cluster.state(), resource, visit)
     }
 
     /// Sends a visitor to the control host.
@@ -184,7 +162,8 @@ impl NodeGate {
             let message = Message { title: "You could not be signed in", text, ..Message::default() };
             return self::message(visitor, StatusCode::BAD_REQUEST, message);
         };
-        match self.wait_for_session(visitor.resource, &visit).await {
+        self.wait_for_session(&visit).await;
+        match session(&self.cluster.state(), visitor.resource, &visit) {
             SessionState::Open(user) => self.enter(visitor, &Visit::User(visit), Some(user.until), &path),
             SessionState::NotHereYet => refused(visitor, StatusCode::SERVICE_UNAVAILABLE),
             SessionState::Ended => see_other(&start_address(visitor, &path), None),

@@ -59,7 +59,7 @@ impl Lab {
         Self { client, browser, user, service, resource, _site: site }
     }
 
-    async fn set_password(&mut self, password: &str) -> Page {
+    pub(super) async fn set_password(&mut self, password: &str) -> Page {
         let path = format!("/user/{}/link", self.user.user_id);
         let link: CreatedAccountLink = self.client.put(&path, &json!({})).await.expect("a link");
         let browser = &mut self.browser;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     ClusterState, Object, ResourceId, Slug, Timestamp,
-    access::{AccessSettings, Action, Rule, SharedSecret},
+    access::{AccessSettings, Action, ParsedRule, SharedSecret, print_rule, rule_warnings},
     account::{PlannedSignIn, SignIn},
     object::Patch,
     record,
@@ -13,6 +13,7 @@ use pangolin_core::{
 use pangolin_identity::password;
 use pangolin_wire::{AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess};
 
+use super::access_rules;
 use crate::{
     call::{AppliedChange, Call},
     failure::ApiFailure,
@@ -39,7 +40,7 @@ async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
 }
 
 async fn replace(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let wanted = read(&call).await?;
+    let wanted = read(&call, false).await?;
     let sign_in = Some(sign_in(&call, &wanted)?.flatten());
     let guests = Some(wanted.guests.clone().unwrap_or_default());
     let settings = |_| Some(apply_changes(&wanted, AccessSettings::default()));
@@ -48,7 +49,7 @@ async fn replace(call: Call) -> Result<ApiResponse, ApiFailure> {
 }
 
 async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let wanted = read(&call).await?;
+    let wanted = read(&call, true).await?;
     if wanted == SetAccess::default() {
         return Err(ApiFailure::invalid(
             "nothing to change: set access, pin, password, basic, rules or others",
@@ -121,13 +122,14 @@ fn sign_in(call: &Call, wanted: &SetAccess) -> Result<Option<Option<SignIn>>, Ap
     })))
 }
 
-/// Reads the request, and replaces its secrets with hashes.
-async fn read(call: &Call) -> Result<SetAccess, ApiFailure> {
-    call.view().resource(call.parameter("resourceId")?)?;
+/// Reads the request, and replaces its secrets with hashes, and its rules with the texts to store.
+async fn read(call: &Call, keeps_other_rules: bool) -> Result<SetAccess, ApiFailure> {
+    let stored = settings_of(&call.state, call.view().resource(call.parameter("resourceId")?)?.id).rules;
     let mut wanted: SetAccess = call.body()?;
     wanted.guests =
         wanted.guests.map(|guests| guests.iter().map(|guest| guest.trim().to_lowercase()).collect());
     check(&wanted).map_err(ApiFailure::invalid)?;
+    access_rules::prepare(&mut wanted.rules, (&stored, keeps_other_rules), call.state.feature_level())?;
     let hashed = tokio::task::spawn_blocking(move || {
         let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
         for secret in shared.chain(wanted.basic.values_mut().flatten()) {
@@ -193,19 +195,12 @@ fn apply_changes(wanted: &SetAccess, before: AccessSettings) -> AccessSettings {
             None => after.basic.remove(user),
         };
     }
-    after.rules.retain(|rule| number_of(rule).is_none_or(|(number, _)| !rules.contains_key(&number)));
-    let named = rules.iter().filter_map(|(number, rule)| Some(format!("{number} {}", rule.as_ref()?.trim())));
-    after.rules.extend(named);
+    after.rules.retain(|rule| !access_rules::is_named(rules, rule));
+    after.rules.extend(rules.values().flatten().cloned());
     after.origins = origins.clone().unwrap_or(after.origins);
     after.isolated_grace = isolated_grace_seconds.unwrap_or(after.isolated_grace);
     after.requests_per_minute = requests_per_minute.unwrap_or(after.requests_per_minute);
     after
-}
-
-/// Splits a rule into its number and the rest.
-pub(super) fn number_of(rule: &str) -> Option<(u32, &str)> {
-    let (number, rest) = rule.trim().split_once(char::is_whitespace)?;
-    Some((number.parse().ok()?, rest.trim()))
 }
 
 pub(super) fn settings_of(state: &ClusterState, resource: ResourceId) -> AccessSettings {
@@ -221,7 +216,6 @@ pub(super) fn mode(state: &ClusterState, resource: ResourceId) -> AccessMode {
 
 fn render(state: &ClusterState, resource: &record::Resource) -> ResourceAccess {
     let settings = settings_of(state, resource.id);
-    let rules = settings.rules.iter().filter_map(|rule| number_of(rule));
     ResourceAccess {
         resource_id: resource.id,
         full_domain: resource.host.clone(),
@@ -231,7 +225,7 @@ fn render(state: &ClusterState, resource: &record::Resource) -> ResourceAccess {
         basic: settings.basic.keys().cloned().collect(),
         sign_in: state.accounts().resources.get(&resource.id).map(|sign_in| render_sign_in(state, sign_in)),
         guests: state.identity().guests.get(&resource.id).into_iter().flatten().cloned().collect(),
-        rules: rules.map(|(number, rule)| (number, rule.to_owned())).collect(),
+        rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
         warnings: warnings(state, resource, &settings),
         origins: settings.origins,
         isolated_grace_seconds: settings.isolated_grace,
@@ -251,10 +245,10 @@ fn render_sign_in(state: &ClusterState, sign_in: &SignIn) -> SignInAccess {
 
 /// Settings that probably have another effect than expected.
 fn warnings(state: &ClusterState, resource: &record::Resource, settings: &AccessSettings) -> Vec<String> {
+    let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
     if settings.public {
-        return Vec::new();
+        return warnings;
     }
-    let mut warnings = Vec::new();
     let has_guests = state.identity().guests.contains_key(&resource.id);
     if has_guests && state.identity().mail.is_none() {
         warnings.push(
@@ -278,8 +272,8 @@ fn warnings(state: &ClusterState, resource: &record::Resource, settings: &Access
             resource.host
         ));
     }
-    let rules = settings.rules.iter().filter_map(|rule| rule.parse::<Rule>().ok());
-    let allowed = rules.filter(|rule| rule.enabled && rule.action == Action::Allow);
+    let rules = settings.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
+    let allowed = rules.filter(|rule| rule.action == Some(Action::Allow));
     warnings.extend(allowed.filter(|_| has_method).map(|rule| {
         format!(
             "rule {} gives access without signing in. To only exclude the others, use deny, for example \
@@ -311,11 +305,11 @@ mod tests {
 
     #[test]
     fn only_given_settings_change() {
-        let first = r#"{"pin": "hash", "basic": {"ada": "a", "bob": "b"}, "rules": {"10": "deny net ::/0", "20": "deny"}}"#;
+        let first = r#"{"pin": "hash", "basic": {"ada": "a", "bob": "b"}, "rules": {"10": "10 deny net ::/0", "20": "20 deny"}}"#;
         let first = apply_changes(&request(first), AccessSettings::public());
         assert!(!first.public, "a PIN protects the resource");
         assert_eq!(apply_changes(&request("{}"), first.clone()), first);
-        let second = r#"{"pin": null, "basic": {"bob": null}, "rules": {"10": " allow ", "20": null, "30": "deny"},
+        let second = r#"{"pin": null, "basic": {"bob": null}, "rules": {"10": "10 allow", "20": null, "30": "30 deny"},
             "isolatedGraceSeconds": null, "requestsPerMinute": 60, "origins": ["https://a.example"]}"#;
         let second = apply_changes(&request(second), first);
         let expected = AccessSettings {

@@ -5,14 +5,14 @@ use std::{net::IpAddr, time::Duration};
 use pangolin_core::{
     ResourceId,
     access::{
-        Access, AccessKeyKind, AccessPolicy, AccessSettings, Basic, Pass, Place, Reason, RequestFacts,
-        RequestKind, Session, check_access,
+        Access, AccessKeyKind, AccessPolicy, Basic, Pass, Place, Reason, RequestFacts, RequestKind, Rule,
+        Session, check_access,
     },
     account::{PlannedSignIn, roles_in},
 };
 use pangolin_wire::{AccessDecision, AccessExplanation, Moment};
 
-use super::access::{now, number_of, settings_of, user_of};
+use super::access::{now, settings_of, user_of};
 use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
 
 pub(super) fn routes(routes: &mut RouteTable) {
@@ -42,7 +42,7 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
     let user = user.map(|email| user_of(&call, &resource.org, &email)).transpose()?;
     let roles = user.map(|user| roles_in(&call.state, user, &resource.org)).unwrap_or_default();
     let now = at.map_or_else(now, |at| at.0);
-    let location = call.app.node.location(client_address, policy.uses_location());
+    let (country, asn) = call.app.node.location(client_address, policy.uses_location()).unwrap_or_default();
     let key = key.map(|id| used_key(&call, resource.id, &id));
     let pass = |is_token| key.and_then(|(kind, pass)| (kind.is_token() == is_token).then_some(pass));
     let request = RequestFacts {
@@ -52,10 +52,7 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
         method_override: None,
         path: path.as_deref().unwrap_or("/"),
         client: client_address,
-        place: match &location {
-            Some((country, asn)) => Place::Known { country: country.as_deref(), asn: *asn },
-            None => Place::Unknown,
-        },
+        place: Place { country: country.as_deref(), asn },
         kind: kind(client.as_deref().unwrap_or("page"))?,
         origin: origin.as_deref(),
         // The user has just signed in, with all factors.
@@ -76,7 +73,7 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
         failures: 0,
         isolated: Duration::ZERO,
     };
-    let explanation = explanation(&policy, &settings, &request);
+    let explanation = explanation(&policy, &request);
     ApiResponse::ok(call.state.revision(), format!("access to {}", resource.host), &explanation)
 }
 
@@ -115,11 +112,7 @@ fn used_key(call: &Call, resource: ResourceId, id: &str) -> (AccessKeyKind, Pass
     (key.kind, pass)
 }
 
-fn explanation(
-    policy: &AccessPolicy,
-    settings: &AccessSettings,
-    request: &RequestFacts<'_>,
-) -> AccessExplanation {
+fn explanation(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessExplanation {
     let found = check_access(policy, request);
     let (result, words) = match found.access {
         Access::Allow(_) => (AccessDecision::Allow, "has access"),
@@ -128,21 +121,25 @@ fn explanation(
         Access::Deny => (AccessDecision::Deny, "has no access"),
         Access::Preflight => (AccessDecision::Preflight, "gets the answer to a preflight"),
         Access::Refuse => (AccessDecision::Refuse, "gets an error because the request is malformed"),
+        Access::TooLong => (AccessDecision::Refuse, "gets an error"),
         Access::Wait => (AccessDecision::Wait, "has to wait"),
         Access::Unsure => (AccessDecision::Unsure, "gets an error because the node can't decide"),
     };
     let rule = match found.reason {
-        Reason::Rule { priority, .. } => settings
-            .rules
-            .iter()
-            .find(|rule| number_of(rule).is_some_and(|(number, _)| number == priority))
-            .cloned(),
+        Reason::Rule { priority, .. } => policy.rules.iter().find(|rule| rule.priority == priority),
         Reason::Because(_) => None,
     };
+    let (uses_country, uses_asn) = rule.map(Rule::uses_location).unwrap_or_default();
+    let rule = rule.map(Rule::to_string);
     let reason = match (&rule, found.reason) {
         (Some(rule), Reason::Rule { ambiguous: false, .. }) => format!("rule {rule}"),
-        (Some(rule), _) if request.place == Place::Unknown => {
-            format!("rule {rule}, which might match: this node does not know the location of addresses")
+        (Some(rule), _) if uses_country && request.place.country.is_none() => {
+            format!("rule {rule}, which might match: no database of this node has the country of the address")
+        }
+        (Some(rule), _) if uses_asn && request.place.asn.is_none() => {
+            format!(
+                "rule {rule}, which might match: no database of this node has the AS number of the address"
+            )
         }
         (Some(rule), _) => {
             format!("rule {rule}, which might match: services can read the request differently")

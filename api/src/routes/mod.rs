@@ -3,6 +3,7 @@
 mod access;
 mod access_explain;
 mod access_key;
+mod access_rules;
 mod account;
 mod backup;
 mod certificate;

@@ -2,7 +2,11 @@
 //! resource and the properties of the request. There is no default access: missing or invalid data means no access.
 
 mod credentials;
+mod parse;
 mod path;
+mod readings;
+mod review;
+mod rule;
 mod rules;
 mod stored;
 mod window;
@@ -13,7 +17,12 @@ use crate::{name::HostName, time::Timestamp};
 
 pub use credentials::includes_guest;
 pub(crate) use credentials::is_listed;
-pub use rules::{Action, Condition, Rule};
+pub use parse::{ConditionError, ParsedRule, RuleError, split_rule};
+use path::PathError;
+pub use readings::merge_first_slashes;
+pub use review::{print_rule, rule_to_store, rule_warnings, rules_to_review};
+use rule::Values;
+pub use rule::{Action, Rule};
 pub use stored::{
     AccessChange, AccessKey, AccessKeyKind, AccessSettings, Accesses, PlannedAccess, SharedSecret,
     read_access_key,
@@ -77,11 +86,22 @@ impl AccessPolicy {
     /// Returns whether rules depend on the country of the client, and whether they depend on its autonomous system.
     #[must_use]
     pub fn uses_location(&self) -> (bool, bool) {
-        let conditions = || self.rules.iter().filter(|rule| rule.enabled).flat_map(|rule| &rule.conditions);
-        (
-            conditions().any(|condition| matches!(condition, Condition::Country { .. })),
-            conditions().any(|condition| matches!(condition, Condition::Asn { .. })),
-        )
+        self.rules
+            .iter()
+            .map(Rule::uses_location)
+            .fold((false, false), |all, one| (all.0 || one.0, all.1 || one.1))
+    }
+
+    /// Returns whether rules depend on the path.
+    #[must_use]
+    pub fn uses_path(&self) -> bool {
+        self.rules.iter().any(Rule::uses_path)
+    }
+
+    /// Returns whether rules depend on the time. Their results change only at full minutes.
+    #[must_use]
+    pub fn uses_time(&self) -> bool {
+        self.rules.iter().any(|rule| rule.uses(|values| matches!(values, Values::Time(_))))
     }
 }
 
@@ -109,18 +129,13 @@ pub enum RequestKind {
     Preflight,
 }
 
-/// Location of an address, according to the database of this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place<'a> {
-    /// This node has no database.
-    Unknown,
-    /// Entry in the database. It does not contain every address.
-    Known {
-        /// ISO 3166-1 code of the country, in capitals.
-        country: Option<&'a str>,
-        /// Number of the autonomous system.
-        asn: Option<u32>,
-    },
+/// Location of an address. `None`: the databases of this node don't contain the value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Place<'a> {
+    /// ISO 3166-1 code of the country, in capitals.
+    pub country: Option<&'a str>,
+    /// Number of the autonomous system.
+    pub asn: Option<u32>,
 }
 
 /// The session that belongs to a cookie.
@@ -228,6 +243,8 @@ pub enum Access {
     Preflight,
     /// Reject a malformed request (400).
     Refuse,
+    /// Reject a path that is too long for the rules (414).
+    TooLong,
     /// Reject it because of too many attempts (429).
     Wait,
     /// Reject it because this node can't check it now (503).
@@ -278,7 +295,8 @@ impl AccessResult {
 pub fn check_access(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessResult {
     let found = match rules::find(&policy.rules, request) {
         Ok(found) => found,
-        Err(why) => return AccessResult::because(Access::Refuse, why),
+        Err(PathError::Invalid) => return AccessResult::because(Access::Refuse, "invalid path"),
+        Err(PathError::TooLong(why)) => return AccessResult::because(Access::TooLong, why),
     };
     let by_rule = |access, rule: rules::Match| AccessResult {
         access,

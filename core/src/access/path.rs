@@ -1,110 +1,179 @@
-//! Interprets paths for rules. Services differ: some decode a path twice, treat `\` as `/`, or ignore case and
-//! parameters. So each path has a strict and a loose interpretation.
+//! Compares paths with the patterns of rules. A match is certain only if it holds for every way in which the target might read
+//! the path.
 
-/// Maximum number of decoding rounds. No valid path needs more.
-const ROUNDS_MAX: usize = 3;
+use std::fmt;
 
-/// The segments of a path in both interpretations.
-#[derive(Debug, Default)]
-pub(super) struct Paths {
-    /// Each segment decoded once.
-    pub(super) strict: Vec<String>,
-    /// Decoded until nothing changes, with `\` as `/`, without parameters, in lower case.
-    pub(super) loose: Vec<String>,
+use super::{
+    readings::{ANY_SEGMENTS, Reading, Readings, STAR, decode, escapes, has_escapes},
+    rules::MatchResult,
+};
+
+/// Maximum length of a path that rules check, without the query, in bytes. Common web servers accept no more.
+const LENGTH_MAX: usize = 8192;
+/// Maximum number of segments of such a path.
+const SEGMENTS_MAX: usize = 128;
+/// Maximum work of all comparisons for one request, in bytes compared. This keeps a check below 1 ms, whatever the rules are.
+const WORK_MAX: usize = 400_000;
+/// Work of one comparison, apart from its bytes.
+const COMPARISON: usize = 8;
+/// Work of preparing a search for text between two stars.
+const SEARCH: usize = 32;
+
+/// Why rules can't check a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PathError {
+    /// It has control characters, or is encoded too often.
+    Invalid,
+    /// It exceeds a limit, which the text names.
+    TooLong(&'static str),
 }
 
-impl Paths {
-    /// Parses the path of a request. `None` if it is invalid.
-    pub(super) fn read(path: &str) -> Option<Self> {
+const TOO_LONG: PathError = PathError::TooLong("the path has more than 8192 bytes or 128 segments");
+const TOO_MUCH_WORK: PathError =
+    PathError::TooLong("the path is too long for the number of wildcards in the access rules");
+
+/// A pattern for paths. A segment that is only `*` matches any number of segments, another `*` any text within its segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PathPattern {
+    text: String,
+    /// `None`: it matches no path.
+    readings: Option<Readings>,
+}
+
+impl PathPattern {
+    pub(super) fn new(text: &str) -> Self {
+        let has_dots = text.split('/').any(|segment| matches!(decode(segment).as_str(), "." | ".."));
+        Self { text: text.to_owned(), readings: Readings::of(text, ANY_SEGMENTS).filter(|_| !has_dots) }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.readings.is_some()
+    }
+
+    pub(super) fn has_escapes(&self) -> bool {
+        has_escapes(&self.text)
+    }
+}
+
+impl fmt::Display for PathPattern {
+    /// Shows spaces as in a browser, so that each word of a rule is visible.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text.replace(' ', "%20"))
+    }
+}
+
+/// The path of a request, prepared for comparisons.
+#[derive(Debug)]
+pub(super) struct RequestPath {
+    readings: Readings,
+    /// Letters or digits are encoded. Services that route before they decode see another path.
+    is_disguised: bool,
+    work_left: usize,
+}
+
+impl RequestPath {
+    /// Reads a path. Ignores its query.
+    pub(super) fn read(path: &str) -> Result<Self, PathError> {
         let path = path.split_once('?').map_or(path, |(path, _)| path);
-        let strict = segments(path.split('/').map(decode).collect::<Option<Vec<_>>>()?);
-        let mut whole = path.to_owned();
-        for round in 0.. {
-            let next = decode(&whole)?;
-            if next == whole {
-                break;
-            }
-            if round == ROUNDS_MAX {
-                return None;
-            }
-            whole = next;
+        if path.len() > LENGTH_MAX || path.matches(['/', '\\']).count() > SEGMENTS_MAX {
+            return Err(TOO_LONG);
         }
-        let whole = whole.replace('\\', "/").to_lowercase();
-        let without_parameters = |part: &str| part.split_once(';').map_or(part, |(name, _)| name).to_owned();
-        Some(Self { strict, loose: segments(whole.split('/').map(without_parameters).collect()) })
+        let readings = Readings::of(path, "*").ok_or(PathError::Invalid)?;
+        let is_disguised = escapes(path).any(|byte| byte.is_ascii_alphanumeric());
+        Ok(Self { readings, is_disguised, work_left: WORK_MAX })
+    }
+
+    /// Returns whether the edge answers this path, so that no service gets it.
+    pub(super) fn is_own(&self) -> bool {
+        self.readings.certain != Some(0)
+            && self.readings.strict.exact.first().is_some_and(|first| first == ".pangolin")
+    }
+
+    /// Returns whether the path matches a pattern.
+    pub(super) fn matches(&mut self, pattern: &PathPattern) -> Result<MatchResult, PathError> {
+        let Some(pattern) = &pattern.readings else { return Ok(MatchResult::No) };
+        let (path, work) = (&self.readings, &mut self.work_left);
+        let result = match (path.certain, &path.loose) {
+            (Some(certain), _) => matches_start(pattern, path, certain, work)?,
+            (None, None) => matches_reading(&pattern.strict, &path.strict, work)?,
+            (None, Some(loose)) => matches_reading(&pattern.strict, &path.strict, work)?
+                .agree(matches_reading(pattern.loose(), loose, work)?),
+        };
+        Ok(if self.is_disguised { result.min(MatchResult::Maybe) } else { result })
     }
 }
 
-/// Drops empty segments and resolves `.` and `..`.
-fn segments(parts: Vec<String>) -> Vec<String> {
-    let mut segments = Vec::with_capacity(parts.len());
-    for part in parts {
-        match &*part {
-            "" | "." => {}
-            ".." => drop(segments.pop()),
-            _ => segments.push(part),
+fn matches_reading(pattern: &Reading, path: &Reading, work: &mut usize) -> Result<MatchResult, PathError> {
+    if !matches_segments(&pattern.folded, &path.folded, work)? {
+        return Ok(MatchResult::No);
+    }
+    Ok(MatchResult::Yes.agree(matches_segments(&pattern.exact, &path.exact, work)?.into()))
+}
+
+/// Compares a pattern with a path that can continue in any way after the `certain` segments at its start.
+fn matches_start(
+    pattern: &Readings,
+    path: &Readings,
+    certain: usize,
+    work: &mut usize,
+) -> Result<MatchResult, PathError> {
+    let ends_open = pattern.strict.exact.last().is_some_and(|last| last == ANY_SEGMENTS);
+    if ends_open && matches_segments(&pattern.strict.exact, &path.strict.exact[..certain], work)? {
+        return Ok(MatchResult::Yes);
+    }
+    for parts in [&pattern.strict.folded, &pattern.loose().folded] {
+        let fixed = parts.iter().take_while(|part| *part != ANY_SEGMENTS).count();
+        // If the whole pattern is fixed, a longer path can't match.
+        let compared = if fixed == parts.len() { certain } else { certain.min(fixed) };
+        if matches_segments(&parts[..compared.min(fixed)], &path.strict.folded[..compared], work)? {
+            return Ok(MatchResult::Maybe);
         }
     }
-    segments
+    Ok(MatchResult::No)
 }
 
-/// Decodes each `%XX` once. `None` if there are control characters. Invalid UTF-8 becomes replacement characters.
-fn decode(text: &str) -> Option<String> {
-    let bytes = text.as_bytes();
-    let mut decoded = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(byte) = bytes.get(at) {
-        let digits = bytes.get(at + 1..at + 3).filter(|_| *byte == b'%');
-        let digits = digits.filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
-        let value = digits.and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok());
-        at += if value.is_some() { 3 } else { 1 };
-        decoded.push(value.unwrap_or(*byte));
-    }
-    if decoded.iter().any(u8::is_ascii_control) {
-        return None;
-    }
-    Some(String::from_utf8_lossy(&decoded).into_owned())
+fn spend(work: &mut usize, amount: usize) -> Result<(), PathError> {
+    *work = work.checked_sub(amount).ok_or(TOO_MUCH_WORK)?;
+    Ok(())
 }
 
-/// Returns whether the segments of a path match a pattern, see [`Condition::Path`](super::Condition::Path).
-pub(super) fn matches(pattern: &str, segments: &[String]) -> bool {
-    let pattern: Vec<&str> = pattern.split('/').filter(|part| !part.is_empty()).collect();
-    wildcard(
-        &pattern,
-        segments,
-        |part| *part == "*",
-        |part, segment| {
-            let (part, segment): (Vec<char>, Vec<char>) = (part.chars().collect(), segment.chars().collect());
-            wildcard(&part, &segment, |c| *c == '*', |a, b| a == b)
-        },
-    )
-}
-
-/// Matches a sequence with wildcards, which match any number of items, in at most `pattern × items` steps.
-fn wildcard<P, T>(
-    pattern: &[P],
-    items: &[T],
-    is_wildcard: impl Fn(&P) -> bool,
-    is_same: impl Fn(&P, &T) -> bool,
-) -> bool {
-    let (mut at, mut item) = (0, 0);
-    // Position after the last wildcard, and the items that it matches so far.
+fn matches_segments(pattern: &[String], segments: &[String], work: &mut usize) -> Result<bool, PathError> {
+    let (mut part, mut segment) = (0, 0);
+    // The part after the last wildcard, and the first segment that this wildcard does not include.
     let mut back = None;
-    while item < items.len() {
-        match pattern.get(at) {
-            Some(part) if is_wildcard(part) => {
-                at += 1;
-                back = Some((at, item));
+    loop {
+        spend(work, COMPARISON)?;
+        match (pattern.get(part), segments.get(segment)) {
+            (Some(any), _) if any == ANY_SEGMENTS && part + 1 == pattern.len() => return Ok(true),
+            (Some(any), _) if any == ANY_SEGMENTS => (part, back) = (part + 1, Some((part + 1, segment))),
+            (rest, None) => return Ok(rest.is_none()),
+            (Some(wanted), Some(found)) if matches_text(wanted, found, work)? => {
+                (part, segment) = (part + 1, segment + 1);
             }
-            Some(part) if is_same(part, &items[item]) => (at, item) = (at + 1, item + 1),
             _ => match &mut back {
-                Some((behind, taken)) => {
-                    *taken += 1;
-                    (at, item) = (*behind, *taken);
+                Some((after, next)) => {
+                    *next += 1;
+                    (part, segment) = (*after, *next);
                 }
-                None => return false,
+                None => return Ok(false),
             },
         }
     }
-    pattern[at..].iter().all(is_wildcard)
+}
+
+fn matches_text(pattern: &str, text: &str, work: &mut usize) -> Result<bool, PathError> {
+    spend(work, pattern.len())?;
+    let Some((first, rest)) = pattern.split_once(STAR) else { return Ok(pattern == text) };
+    let (middle, last) = rest.rsplit_once(STAR).unwrap_or(("", rest));
+    spend(work, SEARCH)?;
+    let Some(mut text) = text.strip_prefix(first).and_then(|text| text.strip_suffix(last)) else {
+        return Ok(false);
+    };
+    for piece in middle.split_terminator(STAR) {
+        // A search needs several steps for each byte.
+        spend(work, SEARCH + 4 * text.len())?;
+        let Some(at) = text.find(piece) else { return Ok(false) };
+        text = &text[at + piece.len()..];
+    }
+    Ok(true)
 }

@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{AccessPolicy, ISOLATED_GRACE, Rule};
+use super::{AccessPolicy, ISOLATED_GRACE, ParsedRule};
 use crate::{account::PlannedSignIn, id::ResourceId, record::Digest, time::Timestamp};
 
 /// Access settings of a resource. A resource without them is public.
@@ -74,7 +74,13 @@ impl AccessSettings {
         Ok(AccessPolicy {
             users: sign_in.map(|sign_in| sign_in.users.clone()).unwrap_or_default(),
             second_factor: sign_in.is_some_and(|sign_in| sign_in.second_factor),
-            rules: self.rules.iter().map(|rule| rule.parse()).collect::<Result<Vec<Rule>, _>>()?,
+            rules: self
+                .rules
+                .iter()
+                .map(|rule| {
+                    ParsedRule::stored(rule).map(|parsed| parsed.rule).map_err(|error| error.to_string())
+                })
+                .collect::<Result<_, _>>()?,
             public: self.public,
             pin: self.pin.as_ref().map(|pin| pin.generation),
             password: self.password.as_ref().map(|password| password.generation),

@@ -1,5 +1,7 @@
 //! Time windows: days and hours in the local time of a zone.
 
+use std::fmt;
+
 use jiff::{
     civil::{Time, Weekday},
     tz::{TimeZone, TimeZoneDatabase},
@@ -7,16 +9,21 @@ use jiff::{
 
 use crate::time::Timestamp;
 
-/// Days and hours in a time zone. A window that ends before it begins continues on the next day.
+/// The end of a day, in minutes after its start.
+const END_OF_DAY: i16 = 24 * 60;
+
+/// Days and hours in a time zone. A window that does not end after it begins continues on the next day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimeWindow {
-    days: Vec<Weekday>,
-    from: Time,
-    until: Time,
+    /// From Monday to Sunday.
+    days: [bool; 7],
+    /// Minutes after the start of the day.
+    from: i16,
+    until: i16,
     zone: TimeZone,
 }
 
-/// A time window is invalid.
+/// A time window is invalid. At feature level 2, these texts get into the state, so they must not change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what} {value:?}: use {example}")]
 pub struct WindowError {
@@ -25,15 +32,7 @@ pub struct WindowError {
     example: &'static str,
 }
 
-const DAYS: [(&str, Weekday); 7] = [
-    ("mon", Weekday::Monday),
-    ("tue", Weekday::Tuesday),
-    ("wed", Weekday::Wednesday),
-    ("thu", Weekday::Thursday),
-    ("fri", Weekday::Friday),
-    ("sat", Weekday::Saturday),
-    ("sun", Weekday::Sunday),
-];
+const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 
 impl std::str::FromStr for TimeWindow {
     type Err = WindowError;
@@ -49,8 +48,9 @@ impl std::str::FromStr for TimeWindow {
                 "DAYS FROM-UNTIL ZONE, like mon-fri 08:00-18:00 Europe/Berlin",
             ));
         };
-        let hour = |text: &str| Time::strptime("%H:%M", text).ok();
-        let hours = hours.split_once('-').and_then(|(from, until)| Some((hour(from)?, hour(until)?)));
+        let hour = |text: &str| Time::strptime("%H:%M", text).ok().map(minutes);
+        let end = |text: &str| if text == "24:00" { Some(END_OF_DAY) } else { hour(text) };
+        let hours = hours.split_once('-').and_then(|(from, until)| Some((hour(from)?, end(until)?)));
         let (from, until) = hours.ok_or_else(|| error("hours", words[1], "FROM-UNTIL, like 08:00-18:00"))?;
         Ok(Self {
             days: read_days(days)
@@ -65,21 +65,40 @@ impl std::str::FromStr for TimeWindow {
     }
 }
 
-fn read_days(text: &str) -> Option<Vec<Weekday>> {
+fn minutes(time: Time) -> i16 {
+    i16::from(time.hour()) * 60 + i16::from(time.minute())
+}
+
+fn read_days(text: &str) -> Option<[bool; 7]> {
     let text = text.to_lowercase();
     if text == "daily" {
-        return Some(DAYS.iter().map(|(_, day)| *day).collect());
+        return Some([true; 7]);
     }
-    let position = |name: &str| DAYS.iter().position(|(known, _)| *known == name);
-    let mut days = Vec::new();
+    let position = |name: &str| DAYS.iter().position(|known| *known == name);
+    let mut days = [false; 7];
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         let (first, last) = (position(first)?, position(last)?);
         // A range can include the end of the week.
-        let count = (last + DAYS.len() - first) % DAYS.len() + 1;
-        days.extend(DAYS.iter().cycle().skip(first).take(count).map(|(_, day)| *day));
+        for day in first..=if last < first { last + 7 } else { last } {
+            days[day % 7] = true;
+        }
     }
     Some(days)
+}
+
+impl fmt::Display for TimeWindow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let days: Vec<usize> = (0..7).filter(|day| self.days[*day]).collect();
+        let ranges = days.chunk_by(|day, next| day + 1 == *next).map(|range| match range {
+            [_, _, _, _, _, _, _] => "daily".to_owned(),
+            [first, .., last] => format!("{}-{}", DAYS[*first], DAYS[*last]),
+            _ => DAYS[range[0]].to_owned(),
+        });
+        let [from, until] = [self.from, self.until].map(|time| format!("{:02}:{:02}", time / 60, time % 60));
+        let zone = self.zone.iana_name().unwrap_or("UTC");
+        write!(f, "{} {from}-{until} {zone}", ranges.collect::<Vec<_>>().join(","))
+    }
 }
 
 impl TimeWindow {
@@ -88,11 +107,16 @@ impl TimeWindow {
         let instant = i64::try_from(now.0).ok().and_then(|now| jiff::Timestamp::from_millisecond(now).ok());
         let Some(instant) = instant else { return false };
         let local = self.zone.to_datetime(instant);
-        let (day, time) = (local.weekday(), local.time());
-        let begins = |day: Weekday| self.days.contains(&day);
-        match self.from <= self.until {
+        let (day, time) = (local.weekday(), minutes(local.time()));
+        let begins = |day: Weekday| self.days[usize::from(day.to_monday_zero_offset().unsigned_abs())];
+        match self.from < self.until {
             true => begins(day) && (self.from..self.until).contains(&time),
             false => (begins(day) && time >= self.from) || (begins(day.previous()) && time < self.until),
         }
+    }
+
+    /// Returns whether it ends at the time at which it begins, so that it lasts 24 hours.
+    pub(super) fn has_equal_times(&self) -> bool {
+        self.from == self.until
     }
 }

@@ -6,8 +6,10 @@ use imbl::OrdMap;
 
 use super::{Applied, ClusterState, catalog::credential_id, retain};
 use crate::{
-    access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, Rule, SharedSecret},
+    access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret, split_rule},
+    feature::{self, FeatureLevel},
     id::ResourceId,
+    legacy,
     name::check_title,
     outcome::{Object, Refusal},
 };
@@ -56,7 +58,7 @@ impl ClusterState {
             return Ok(None);
         };
         let mut settings = settings.clone();
-        let rules = check_settings(&settings)?;
+        let rules = check_settings(&settings, self.feature_level)?;
         let mut rules: Vec<_> = rules.into_iter().zip(settings.rules).collect();
         rules.sort_unstable();
         settings.rules = rules.into_iter().map(|(_, text)| text).collect();
@@ -159,7 +161,7 @@ fn renew(secret: &mut Option<SharedSecret>, known: Option<&SharedSecret>, next: 
 ///
 /// # Errors
 /// The settings are invalid.
-pub(super) fn check_settings(settings: &AccessSettings) -> Result<Vec<u32>, Refusal> {
+pub(super) fn check_settings(settings: &AccessSettings, level: FeatureLevel) -> Result<Vec<u32>, Refusal> {
     let AccessSettings { pin, password, basic, rules, origins, requests_per_minute, .. } = settings;
     limited("rules of the resource", rules.len(), ACCESS_RULES_MAX)?;
     limited("users with Basic credentials of the resource", basic.len(), BASIC_USERS_MAX)?;
@@ -175,7 +177,13 @@ pub(super) fn check_settings(settings: &AccessSettings) -> Result<Vec<u32>, Refu
         if has_control(rule) {
             return Err(invalid(format!("invalid rule {rule:?}: it contains a control character")));
         }
-        let Rule { priority, .. } = rule.parse().map_err(Refusal::Invalid)?;
+        // From level 3 on, only the API checks the syntax, so that the parser can change without a new level.
+        let priority = match level < feature::THIRD {
+            true => legacy::rules::check(rule).map_err(Refusal::Invalid)?,
+            false => {
+                split_rule(rule).map_err(|_| invalid(format!("invalid priority of the rule {rule:?}")))?.0
+            }
+        };
         if !seen.insert(priority) {
             return Err(invalid(format!("there are two rules with the number {priority}")));
         }

@@ -399,7 +399,7 @@ impl Catalog {
         super::traffic::check(&self.settings.traffic)?;
         super::routing::check(&self.settings.routing)?;
         for settings in self.settings.access.values() {
-            super::access::check_settings(settings)?;
+            super::access::check_settings(settings, state.feature_level)?;
         }
         self.settings.naming.check()
     }

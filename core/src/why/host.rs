@@ -216,7 +216,9 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         (false, false) => format!("access: visitors with {}", methods.join(" or ")),
     };
     if !settings.rules.is_empty() {
-        text.push_str(&format!(", with these rules before: {}", settings.rules.join("; ")));
+        let rules = settings.rules.iter().filter_map(|rule| crate::access::print_rule(rule));
+        let rules: Vec<String> = rules.map(|(number, rule)| format!("{number} {rule}")).collect();
+        text.push_str(&format!(", with these rules before: {}", rules.join("; ")));
     }
     let fields = ["public", "users", "guests", "PIN", "password", "Basic users", "rules"];
     history.fact(text, [history.edit(&Object::Resource(resource.id), &fields)])

@@ -12,6 +12,7 @@ use http_body_util::{BodyExt, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 
 use crate::{
+    access::open::OpenRequest,
     connection::Activity,
     pool::Lease,
     progress::{Progress, SilenceTimer},
@@ -23,6 +24,8 @@ pub struct EdgeBody {
     kind: Kind,
     /// Marks the request as finished for the idle timeout of the connection when the body is dropped.
     running: Option<RunningRequest>,
+    /// The body fails when the access of this request is withdrawn.
+    open: Option<Arc<OpenRequest>>,
 }
 
 enum Kind {
@@ -35,13 +38,13 @@ impl EdgeBody {
     /// Returns an empty body.
     #[must_use]
     pub fn empty() -> Self {
-        Self { kind: Kind::Full(None), running: None }
+        Self { kind: Kind::Full(None), running: None, open: None }
     }
 
     /// Returns a body with these bytes.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
-        Self { kind: Kind::Full((!bytes.is_empty()).then_some(bytes)), running: None }
+        Self { kind: Kind::Full((!bytes.is_empty()).then_some(bytes)), running: None, open: None }
     }
 
     /// Wraps any body.
@@ -50,13 +53,18 @@ impl EdgeBody {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BodyError>,
     {
-        Self { kind: Kind::Boxed(body.map_err(Into::into).boxed_unsync()), running: None }
+        Self { kind: Kind::Boxed(body.map_err(Into::into).boxed_unsync()), running: None, open: None }
     }
 
     pub(crate) fn proxied(body: Incoming, lease: Lease, progress: Arc<Progress>) -> Self {
         let proxied =
             ProxiedBody { body, lease: Some(lease), ended: false, progress, timer: SilenceTimer::default() };
-        Self { kind: Kind::Proxied(proxied), running: None }
+        Self { kind: Kind::Proxied(proxied), running: None, open: None }
+    }
+
+    pub(crate) fn until_withdrawn(mut self, open: Arc<OpenRequest>) -> Self {
+        self.open = Some(open);
+        self
     }
 
     pub(crate) fn while_running(mut self, running: RunningRequest) -> Self {
@@ -79,6 +87,9 @@ impl Body for EdgeBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        if self.open.as_ref().is_some_and(|open| open.poll_withdrawn(cx).is_ready()) {
+            return Poll::Ready(Some(Err("the access was withdrawn".into())));
+        }
         match &mut self.kind {
             Kind::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Kind::Boxed(body) => Pin::new(body).poll_frame(cx),

@@ -11,10 +11,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
     time::{Sleep, sleep},
 };
+use tokio_util::sync::CancellationToken;
 
 /// Value of `head_since` while no byte of the next request has arrived.
 const NEVER: u64 = u64::MAX;
@@ -26,6 +29,7 @@ pub(crate) struct Activity {
     idle_since: AtomicU64,
     /// When the first byte of the next request arrived.
     head_since: AtomicU64,
+    aborted: CancellationToken,
 }
 
 /// Result of a timeout check.
@@ -47,7 +51,17 @@ impl Activity {
             running: AtomicU32::new(0),
             idle_since: AtomicU64::new(now),
             head_since: AtomicU64::new(NEVER),
+            aborted: CancellationToken::new(),
         }
+    }
+
+    /// Resets the connection. The client does not get what the node has not sent yet.
+    pub(crate) fn abort(&self) {
+        self.aborted.cancel();
+    }
+
+    pub(crate) async fn aborted(&self) {
+        self.aborted.cancelled().await;
     }
 
     fn now(&self) -> u64 {
@@ -103,6 +117,7 @@ pub(crate) const LINGER_MAX: Duration = Duration::from_secs(30);
 /// A client stream that records received bytes in its [`Activity`], and lingers on close.
 pub(crate) struct ClientStream<T> {
     io: T,
+    socket: fn(&T) -> &TcpStream,
     activity: Arc<Activity>,
     linger: Option<Linger>,
 }
@@ -114,8 +129,17 @@ struct Linger {
 }
 
 impl<T> ClientStream<T> {
-    pub(crate) fn new(io: T, activity: Arc<Activity>) -> Self {
-        Self { io, activity, linger: None }
+    pub(crate) fn new(io: T, socket: fn(&T) -> &TcpStream, activity: Arc<Activity>) -> Self {
+        Self { io, socket, activity, linger: None }
+    }
+}
+
+impl<T> Drop for ClientStream<T> {
+    fn drop(&mut self) {
+        if self.activity.aborted.is_cancelled() {
+            // If this fails, the connection is closed normally.
+            let _ = SockRef::from((self.socket)(&self.io)).set_linger(Some(Duration::ZERO));
+        }
     }
 }
 

@@ -8,8 +8,16 @@ use rustls::ServerConfig;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    access::rate::RateLimits, body::EdgeBody, config::Limits, counters::Counters, gate::Gate, headers,
-    limits::ConnectionLimiter, local_service::LocalService, snapshot::Snapshot, upstream::Connector,
+    access::{open::OpenRequests, rate::RateLimits},
+    body::EdgeBody,
+    config::Limits,
+    counters::Counters,
+    gate::Gate,
+    headers,
+    limits::ConnectionLimiter,
+    local_service::LocalService,
+    snapshot::Snapshot,
+    upstream::Connector,
 };
 
 /// State that all connections and requests of an edge share.
@@ -19,6 +27,7 @@ pub(crate) struct EdgeContext {
     pub(crate) local: Arc<dyn LocalService>,
     pub(crate) gate: Arc<dyn Gate>,
     pub(crate) rates: RateLimits,
+    pub(crate) open: OpenRequests,
     pub(crate) counters: Arc<Counters>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
     pub(crate) limits: Limits,

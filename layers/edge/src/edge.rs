@@ -25,7 +25,10 @@ use zeroize::Zeroizing;
 
 use crate::{
     accept::{self, Scheme},
-    access::rate::RateLimits,
+    access::{
+        open::{self, OpenRequests},
+        rate::RateLimits,
+    },
     balance::TargetCondition,
     certificates::{LoadedCertificates, OpenKey, parse_key_pair},
     config::EdgeConfig,
@@ -140,6 +143,7 @@ impl BoundEdge {
             local,
             gate,
             rates: RateLimits::default(),
+            open: OpenRequests::default(),
             counters: Arc::default(),
             limiter: ConnectionLimiter::new(limits.connections, limits.connections_per_address),
             limits,
@@ -207,7 +211,7 @@ pub struct Edge(Arc<Control>);
 impl Edge {
     /// Applies a plan and returns what could not be applied, which stays unchanged. Ignores plans with an earlier
     /// revision. Applying the same revision again retries what failed. `open` decrypts the private key of a
-    /// certificate (PKCS #8, DER). Active connections and requests continue.
+    /// certificate (PKCS #8, DER). Active requests continue if they still have access.
     pub fn apply(&self, revision: Revision, plan: &EdgePlan, open: &OpenKey<'_>) -> Vec<EdgeProblem> {
         let mut loaded = self.0.loaded.lock();
         if revision < self.0.context.snapshot.load().revision {
@@ -341,6 +345,7 @@ impl EdgeTask {
         let ended = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
             () = sweep(&control) => Ok(()),
+            () = open::watch(context) => Ok(()),
             ended = first_end(&mut listeners) => Err(ended),
         };
         context.stop.cancel();

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use pangolin_core::{
     HostName, ResourceId, Revision, Timestamp, UserId,
-    access::{Pass, Place, PlannedAccess, Session},
+    access::{Pass, PlannedAccess, Session},
     id::SessionId,
 };
 
@@ -151,7 +151,7 @@ pub struct PlaceQuery {
     pub asn: bool,
 }
 
-/// Location of a client.
+/// Location of a client. None: the databases of this node don't contain the value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientPlace {
     /// Country code (ISO 3166-1) in upper case.
@@ -160,27 +160,20 @@ pub struct ClientPlace {
     pub asn: Option<u32>,
 }
 
-impl ClientPlace {
-    /// Converts it to the type that rules use.
-    pub(crate) fn to_fact(place: Option<&Self>) -> Place<'_> {
-        place.map_or(Place::Unknown, |place| Place::Known {
-            country: place.country.as_deref(),
-            asn: place.asn,
-        })
-    }
-}
-
 /// Verifies credentials that the edge can't verify, and shows pages to visitors without access.
 pub trait Gate: Send + Sync + 'static {
     /// Reads a visit cookie that [`Gate::answer`] has set. None if it is forged, has expired, or belongs to another
     /// host or service.
     fn visit(&self, visitor: &Visitor<'_>, now: Timestamp, cookie: &str) -> Option<Visit>;
 
-    /// Returns the state of a session. If it is so new that this node does not know it yet, waits for it.
-    fn session<'a>(&'a self, visitor: &'a Visitor<'a>, visit: &'a UserVisit) -> BoxFuture<'a, SessionState>;
+    /// Returns the state of a session.
+    fn session(&self, resource: ResourceId, visit: &UserVisit) -> SessionState;
 
     /// Checks a share link that the visitor has opened. Access ends when the link expires or is revoked.
-    fn link<'a>(&'a self, visitor: &'a Visitor<'a>, id: &'a str) -> BoxFuture<'a, Pass>;
+    fn link(&self, resource: ResourceId, id: &str) -> Pass;
+
+    /// Waits briefly for a session or share link that might be so new that this node does not know it yet.
+    fn catch_up<'a>(&'a self, visit: &'a Visit) -> BoxFuture<'a, ()>;
 
     /// Returns a signed statement about a user, which the service can verify. Guests have no session.
     fn assertion(
@@ -199,11 +192,8 @@ pub trait Gate: Send + Sync + 'static {
         reason: &str,
     );
 
-    /// Waits until a session has ended.
-    fn session_ended(&self, visit: UserVisit) -> BoxFuture<'static, ()>;
-
-    /// Returns the location of an address. None if this node has no database with all requested data.
-    fn place(&self, client: IpAddr, query: PlaceQuery) -> Option<ClientPlace>;
+    /// Returns the location of an address.
+    fn place(&self, client: IpAddr, query: PlaceQuery) -> ClientPlace;
 
     /// Returns how long this node has had no contact with the leader.
     fn isolated(&self) -> Duration;

@@ -55,6 +55,11 @@ pub(crate) const NO_PATH: Page = Page {
     title: "Nothing is published at this path",
     text: Cow::Borrowed("This address is published, but only with other paths."),
 };
+pub(crate) const WITHDRAWN: Page = Page {
+    status: StatusCode::FORBIDDEN,
+    title: "Your access has ended",
+    text: Cow::Borrowed("It ended while you waited for the response. Open the address again."),
+};
 pub(crate) const MISDIRECTED: Page = Page {
     status: StatusCode::MISDIRECTED_REQUEST,
     title: "Wrong connection",

@@ -14,7 +14,7 @@ use pangolin_core::traffic::Balancing;
 use tokio::time::sleep;
 
 use crate::{
-    access::{SignedIn, add_user_fields},
+    access::{SignedIn, add_user_fields, open::OpenRequest},
     balance::hash_address,
     body::EdgeBody,
     config::Limits,
@@ -46,6 +46,7 @@ pub(crate) struct ClientInfo<'a> {
     pub(crate) source: IpAddr,
     /// The user, if one is signed in.
     pub(crate) user: Option<&'a SignedIn>,
+    pub(crate) open: &'a Arc<OpenRequest>,
 }
 
 /// Sends a request to a target of `route`. Returns its response, or the error page to show.
@@ -79,7 +80,7 @@ pub(crate) async fn forward(
         return Err(page::NO_BODY.into());
     };
     if let Some(headers) = &mut outgoing.headers {
-        if let Some(SignedIn { user, assertion, .. }) = client.user {
+        if let Some(SignedIn { user, assertion }) = client.user {
             add_user_fields(headers, user, assertion.as_ref());
         }
         whole.request_fields.apply(headers);
@@ -324,8 +325,12 @@ fn finish(
     head.extensions.clear();
     let body = match on_target {
         Some((upgrade, target)) => {
-            let session = client.user.and_then(|user| user.session);
-            upgrade::join(context, (upgrade, target), session, (Arc::clone(client.permit), lease));
+            upgrade::join(
+                context,
+                (upgrade, target),
+                Arc::clone(client.open),
+                (Arc::clone(client.permit), lease),
+            );
             EdgeBody::empty()
         }
         None => EdgeBody::proxied(body, lease, progress),
@@ -372,7 +377,12 @@ impl OutgoingRequest {
             request: request_timeout,
             stream: limits.stream_timeout,
         }));
-        let mut body = ClientBody::new(body, head.version == Version::HTTP_2, Arc::clone(&progress));
+        let mut body = ClientBody::new(
+            body,
+            head.version == Version::HTTP_2,
+            Arc::clone(&progress),
+            Arc::clone(client.open),
+        );
         body.read_ahead().await?;
         let mut headers = head.headers;
         let protocol = upgrade.then(|| headers::wanted_upgrade(&headers)).flatten();

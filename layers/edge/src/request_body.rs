@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::{
+    access::open::OpenRequest,
     connection::{LINGER, LINGER_MAX},
     headers,
     progress::{Progress, SilenceTimer},
@@ -36,16 +37,24 @@ pub(crate) struct ClientBody {
     /// Frames that were read in advance.
     buffered: VecDeque<Frame<Bytes>>,
     progress: Arc<Progress>,
+    /// An upload can last longer than its response.
+    open: Arc<OpenRequest>,
     timer: SilenceTimer,
 }
 
 impl ClientBody {
-    pub(crate) fn new(body: Incoming, is_http2: bool, progress: Arc<Progress>) -> Self {
+    pub(crate) fn new(
+        body: Incoming,
+        is_http2: bool,
+        progress: Arc<Progress>,
+        open: Arc<OpenRequest>,
+    ) -> Self {
         Self {
             body: Some(body),
             is_http2,
             buffered: VecDeque::new(),
             progress,
+            open,
             timer: SilenceTimer::default(),
         }
     }
@@ -64,6 +73,9 @@ impl ClientBody {
 
     fn poll_client(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        if self.open.is_withdrawn() {
+            return Poll::Ready(Some(Err("the access was withdrawn".into())));
+        }
         let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) else {
             self.progress.needs_request_data();
             ready!(self.timer.poll(cx, &self.progress));

@@ -124,7 +124,7 @@ pub(crate) async fn serve_tls(
         permit: Arc::new(permit),
         context: Arc::clone(&context),
     });
-    let io = TokioIo::new(ClientStream::new(stream, Arc::clone(&activity)));
+    let io = TokioIo::new(ClientStream::new(stream, |tls| tls.get_ref().0.inner(), Arc::clone(&activity)));
     let service = service_fn(move |request| {
         let client = Arc::clone(&client);
         async move { Ok::<_, std::convert::Infallible>(client.answer(request).await) }
@@ -156,7 +156,7 @@ pub(crate) async fn serve_plain(
 ) {
     let _permit = permit;
     let activity = Arc::new(Activity::new(Instant::now()));
-    let io = TokioIo::new(ClientStream::new(stream, Arc::clone(&activity)));
+    let io = TokioIo::new(ClientStream::new(stream, |socket| socket, Arc::clone(&activity)));
     let service = service_fn(|request: Request<Incoming>| {
         let running = RunningRequest::begin(&activity);
         let id = request_id();
@@ -275,6 +275,7 @@ async fn run<C: Future>(
         tokio::select! {
             _ = connection.as_mut() => return,
             () = context.close.cancelled() => return,
+            () = activity.aborted() => return,
             () = context.stop.cancelled(), if !stopping => {
                 stopping = true;
                 shut_down(connection.as_mut());
@@ -338,7 +339,7 @@ impl ClientConnection {
 
     async fn respond(
         &self,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
         host: &Host,
         id: &HeaderValue,
     ) -> Result<Response<EdgeBody>, Problem> {
@@ -362,15 +363,14 @@ impl ClientConnection {
             return Ok(self.local(request, client, host, id).await);
         };
         let source = forwarded.map_or_else(|| self.permit.source(), limits::client_network);
-        let mut user = None;
-        if let Some(control) = &route.access {
-            let client = forwarded.unwrap_or_else(|| self.peer.ip());
-            let info = RequestInfo { host, client, source, request_id: id };
-            match access::admit(&self.context, control, route.resource, request, info).await {
-                AccessOutcome::Forward(admitted, signed_in) => (request, user) = (admitted, signed_in),
+        let client = forwarded.unwrap_or_else(|| self.peer.ip());
+        let info = RequestInfo { resource: route.resource, host, client, source, request_id: id };
+        let (request, claims, user) =
+            match access::admit(&self.context, route.access.as_deref(), request, info).await {
+                AccessOutcome::Forward(request, claims, user) => (request, claims, user),
                 AccessOutcome::Respond(response) => return Ok(response),
-            }
-        }
+            };
+        let open = self.context.open.add(claims, &self.activity, request.version());
         let fields = forwarded.map(|client| ClientFields::new(SocketAddr::new(client, 0)));
         let client = proxy::ClientInfo {
             fields: fields.as_ref().unwrap_or(&self.fields),
@@ -379,13 +379,18 @@ impl ClientConnection {
             permit: &self.permit,
             source,
             user: user.as_ref(),
+            open: &open,
         };
-        let mut response = proxy::forward(&self.context, &route, request, client).await?;
+        let mut response = tokio::select! {
+            biased;
+            response = proxy::forward(&self.context, &route, request, client) => response?,
+            () = open.withdrawn() => return Err(page::WITHDRAWN.into()),
+        };
         if route.access.is_some() {
             access::clean_set_cookies(response.headers_mut());
         }
         route.response_fields.apply(response.headers_mut());
-        Ok(response)
+        Ok(response.map(|body| body.until_withdrawn(open)))
     }
 
     /// Returns the client of a request that a trusted proxy has forwarded.

@@ -1,26 +1,21 @@
-//! Upgraded connections, such as WebSockets: copies bytes in both directions until one side or the user's session ends.
+//! Upgraded connections, such as WebSockets: copies bytes in both directions until one side or the access ends.
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
 
-use crate::{context::EdgeContext, gate::UserVisit, limits::Permit, pool::Lease};
+use crate::{access::open::OpenRequest, context::EdgeContext, limits::Permit, pool::Lease};
 
 /// Connects both sides after the upgrade. The client's permit and the target's connection stay in use until the end.
 pub(crate) fn join(
     context: &Arc<EdgeContext>,
     (client, target): (OnUpgrade, OnUpgrade),
-    session: Option<UserVisit>,
+    open: Arc<OpenRequest>,
     held: (Arc<Permit>, Lease),
 ) {
     let close = context.close.clone();
-    let ended: BoxFuture<'static, ()> = match session {
-        Some(session) => context.gate.session_ended(session),
-        None => Box::pin(std::future::pending()),
-    };
     let (permit, lease) = held;
     let held = (permit, Arc::clone(&lease.upstream), lease.pool.begin());
     context.background.spawn(async move {
@@ -36,7 +31,7 @@ pub(crate) fn join(
                 }
             }
             () = close.cancelled() => {}
-            () = ended => {}
+            () = open.withdrawn() => {}
         }
     });
 }

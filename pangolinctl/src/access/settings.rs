@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
-use pangolin_core::access::Rule;
+use pangolin_core::access::{Rule, RuleError, split_rule};
 use pangolin_wire::{AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess, User};
 use serde_json::Value;
 
@@ -108,10 +108,10 @@ pub(crate) struct Set {
 }
 
 /// Reads a rule, and separates its number.
-fn rule(text: &str) -> Result<(u32, String), String> {
-    let Rule { priority, .. } = text.parse()?;
-    let (_, rest) = text.trim().split_once(char::is_whitespace).unwrap_or_default();
-    Ok((priority, rest.trim().to_owned()))
+fn rule(text: &str) -> Result<(u32, String), RuleError> {
+    text.parse::<Rule>()?;
+    let (priority, _, rest) = split_rule(text)?;
+    Ok((priority, rest.to_owned()))
 }
 
 impl Set {
@@ -256,7 +256,7 @@ mod tests {
         for (text, part) in
             [("deny", "begin with a number"), ("10 drop", "use allow, deny"), ("10 deny net x", "net")]
         {
-            assert!(rule(text).is_err_and(|error| error.contains(part)), "{text}");
+            assert!(rule(text).is_err_and(|error| error.to_string().contains(part)), "{text}");
         }
     }
 }

@@ -53,7 +53,7 @@ impl Refused {
             Access::Allow(_) | Access::Preflight => None,
             Access::Login | Access::Challenge => Some(Self::SIGN_IN),
             Access::Deny => Some(Self::DENIED),
-            Access::Refuse => Some(Self::INVALID),
+            Access::Refuse | Access::TooLong => Some(Self::INVALID),
             Access::Wait => Some(Self::too_many(wait)),
             Access::Unsure => Some(Self::unavailable()),
         }

@@ -6,6 +6,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use pangolin_core::{
     ResourceId,
     access::{AccessKeyKind, AccessPolicy, Pass, PlannedAccess, read_access_key},
+    record::Digest,
 };
 
 use super::client::BasicCredentials;
@@ -20,6 +21,10 @@ pub(crate) struct AccessControl {
     has_tokens: bool,
     pub(super) place: PlaceQuery,
 }
+
+/// The ID of the access token of a request. None if the token is unknown, or its secret is wrong.
+#[derive(Debug)]
+pub(super) struct Token(Option<String>);
 
 impl AccessControl {
     /// Returns `former` if the settings are the same.
@@ -46,30 +51,34 @@ impl AccessControl {
     }
 
     /// Checks an access token, `ID.SECRET`.
-    pub(super) fn token(&self, text: &str) -> Pass {
-        let Some((id, secret)) = read_access_key(text) else { return Pass::Unknown };
-        let token = self.planned.keys.get(id).filter(|key| key.kind.is_token());
-        match token.filter(|key| verify_slices_are_equal(&key.secret.0, &secret.0).is_ok()) {
-            Some(key) => Pass::Known { until: key.until, has_uses: true },
-            None => Pass::Unknown,
-        }
+    pub(super) fn token(&self, text: &str) -> Token {
+        let is_correct = |(id, secret): &(&str, Digest)| {
+            let token = self.planned.keys.get(*id).filter(|key| key.kind.is_token());
+            token.is_some_and(|key| verify_slices_are_equal(&key.secret.0, &secret.0).is_ok())
+        };
+        Token(read_access_key(text).filter(is_correct).map(|(id, _)| id.to_owned()))
     }
 
     /// Checks an access token in the address. Only some can be used there, because addresses end up in logs and histories.
-    pub(super) fn token_in_address(&self, text: &str) -> Pass {
+    pub(super) fn token_in_address(&self, text: &str) -> Token {
         let key = text.split_once('.').and_then(|(id, _)| self.planned.keys.get(id));
         match key.is_some_and(|key| key.kind == AccessKeyKind::Address) {
             true => self.token(text),
-            false => Pass::Unknown,
+            false => Token(None),
         }
     }
 
     /// Checks for an access token in Basic credentials: as the password, or as user name and password.
-    pub(super) fn token_in(&self, basic: &BasicCredentials) -> Option<Pass> {
+    pub(super) fn token_in(&self, basic: &BasicCredentials) -> Option<Token> {
         let BasicCredentials { user, password } = basic;
         let texts = [password.clone(), format!("{user}.{password}")];
-        let found = texts.iter().filter(|_| self.has_tokens).map(|text| self.token(text));
-        found.into_iter().find(|pass| *pass != Pass::Unknown)
+        texts.iter().filter(|_| self.has_tokens).map(|text| self.token(text)).find(|token| token.0.is_some())
+    }
+
+    /// Returns the state of a token that was checked with these or earlier settings.
+    pub(super) fn pass(&self, Token(id): &Token) -> Pass {
+        let key = id.as_ref().and_then(|id| self.planned.keys.get(id));
+        key.map_or(Pass::Unknown, |key| Pass::Known { until: key.until, has_uses: true })
     }
 }
 

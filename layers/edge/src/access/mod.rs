@@ -3,41 +3,38 @@
 //! On these hosts, paths below `/.pangolin/` belong to the edge and are never forwarded.
 
 mod answer;
+mod claims;
 pub(crate) mod client;
 pub(crate) mod control;
+pub(crate) mod open;
 pub(crate) mod rate;
 mod user_fields;
 
-use std::{
-    net::IpAddr,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use answer::Refused;
 use bytes::Bytes;
+use claims::{Claims, Proof};
 use client::{BasicCredentials, ClientKind};
 use control::AccessControl;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use pangolin_core::{
-    HostName, ResourceId, Timestamp,
-    access::{Access, Basic, FAILURES_MAX, Pass, Reason, RequestFacts, check_access},
+    HostName, Timestamp,
+    access::{Access, Basic, FAILURES_MAX, Reason, check_access, merge_first_slashes},
 };
 use tokio::time::timeout;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::client::fuzz;
-pub(crate) use self::{client::clean_set_cookies, user_fields::add_user_fields};
+pub(crate) use self::{claims::RequestInfo, client::clean_set_cookies, user_fields::add_user_fields};
 use crate::{
     body::EdgeBody,
     context::EdgeContext,
-    gate::{
-        ClientPlace, OWN_PATHS, PasswordCheck, PlaceQuery, SessionState, SignedInUser, UserVisit, Visit,
-        Visitor,
-    },
+    gate::{OWN_PATHS, PasswordCheck, SessionState, SignedInUser, Visit, Visitor},
     page,
-    request::{Host, Refusal, path_of},
+    request::{Refusal, path_of},
 };
 
 /// Maximum body size of requests to the edge's own paths, in bytes: a form with a password and a path.
@@ -45,20 +42,11 @@ const FORM_MAX: usize = 16 * 1024;
 /// How long a client can take to send this body.
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Data about a request that is not in the request itself.
-pub(crate) struct RequestInfo<'a> {
-    pub(crate) host: &'a Host,
-    /// The client's address.
-    pub(crate) client: IpAddr,
-    /// The client address for limits: an IPv4 address or an IPv6 /64.
-    pub(crate) source: IpAddr,
-    pub(crate) request_id: &'a HeaderValue,
-}
-
 /// Result of the access check.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(crate) enum AccessOutcome {
     /// Forward the request. Credentials for the edge were removed.
-    Forward(Request<Incoming>, Option<SignedIn>),
+    Forward(Request<Incoming>, Claims, Option<SignedIn>),
     /// Send this response.
     Respond(Response<EdgeBody>),
 }
@@ -66,53 +54,59 @@ pub(crate) enum AccessOutcome {
 /// The user of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct SignedIn {
-    /// The session. Upgraded connections end with it. Guests have none.
-    pub(crate) session: Option<UserVisit>,
     pub(crate) user: Box<SignedInUser>,
     /// The same as a signed statement.
     pub(crate) assertion: Option<HeaderValue>,
 }
 
 enum Decision {
-    Forward(Option<SignedIn>),
+    /// Contains the user of correct Basic credentials, too.
+    Forward(Option<SignedIn>, Option<String>),
     /// The request is for the edge itself. Contains what the visit cookie proves.
     Own(Option<Visit>),
     Preflight,
     Refused(Refused),
+    TooLong,
 }
 
-/// Checks whether a request has access to the resource.
+/// Checks whether a request has access to the resource. `control` is none if it has no access settings.
 pub(crate) async fn admit(
     context: &EdgeContext,
-    control: &AccessControl,
-    resource: ResourceId,
+    control: Option<&AccessControl>,
     request: Request<Incoming>,
     info: RequestInfo<'_>,
 ) -> AccessOutcome {
-    let authority = info.host.value.to_str().ok();
-    let Some((host, authority)) = info.host.name.parse::<HostName>().ok().zip(authority) else {
+    let (mut head, body) = request.into_parts();
+    // The previous page can belong to another resource.
+    let has_key =
+        |referer: &HeaderValue| memchr::memmem::find(referer.as_bytes(), OWN_PATHS.as_bytes()).is_some();
+    if head.headers.get_all(header::REFERER).iter().any(has_key) {
+        head.headers.remove(header::REFERER);
+    }
+    let Some(control) = control else {
+        let claims = Claims::of(&head, info);
+        return AccessOutcome::Forward(Request::from_parts(head, body), claims, None);
+    };
+    let Ok(host) = info.host.name.parse::<HostName>() else {
         let refusal = Refusal::BadHost;
         return AccessOutcome::Respond(page::refusal(refusal.status(), &refusal.to_string()));
     };
-    let (mut head, body) = request.into_parts();
-    let token = client::take_token_in_address(&mut head).map(|text| control.token_in_address(&text));
-    let (path, method) = (path_of(&head.uri), head.method.clone());
-    let visitor = Visitor {
-        resource,
-        access: &control.planned,
-        host: &host,
-        authority,
-        method: &method,
-        path: path.as_str(),
-        source: info.source,
-        request_id: info.request_id.to_str().unwrap_or_default(),
-    };
-    let is_own = is_own_path(path.path());
-    let client = if is_own { ClientKind::Page } else { ClientKind::of(&head) };
-    let (decision, reason) =
-        check(context, control, &visitor, (client, info.client, is_own), (&mut head, token)).await;
+    let (mut claims, basic) = read_claims(control, &mut head, info);
+    let visitor = claims.visitor(control, &host, info.request_id.to_str().unwrap_or_default());
+    let is_own = is_own_path(claims.path.path());
+    let client = if is_own { ClientKind::Page } else { claims.kind };
+    let (decision, reason) = check(context, control, (&visitor, &claims, is_own), (&mut head, basic)).await;
     match decision {
-        Decision::Forward(user) => AccessOutcome::Forward(Request::from_parts(head, body), user),
+        Decision::Forward(user, basic_user) => {
+            let hashes = &control.planned.settings.basic;
+            claims.basic = basic_user.and_then(|user| hashes.get(&user).cloned().map(|hash| (user, hash)));
+            AccessOutcome::Forward(Request::from_parts(head, body), claims, user)
+        }
+        Decision::TooLong => {
+            tracing::info!(request = visitor.request_id, host = host.as_str(), %reason, "request rejected");
+            let text = format!("This address can't be checked: {reason}.");
+            AccessOutcome::Respond(page::refusal(StatusCode::URI_TOO_LONG, &text))
+        }
         Decision::Own(visit) => {
             AccessOutcome::Respond(answer_own(context, (&visitor, visit), head, body).await)
         }
@@ -149,77 +143,73 @@ fn is_own_path(path: &str) -> bool {
     path.starts_with(OWN_PATHS) || *path == OWN_PATHS[..OWN_PATHS.len() - 1]
 }
 
+/// Removes access tokens from a request, and gives it the path that rules check. Also returns its Basic credentials, unless
+/// they are a token.
+fn read_claims(
+    control: &AccessControl,
+    head: &mut Parts,
+    info: RequestInfo<'_>,
+) -> (Claims, Option<BasicCredentials>) {
+    let in_address = client::take_token_in_address(head).map(|text| control.token_in_address(&text));
+    let in_field = client::take_token(&mut head.headers).map(|text| control.token(&text));
+    let basic = client::basic(&head.headers);
+    let in_basic = basic.as_ref().and_then(|basic| control.token_in(basic));
+    if in_basic.is_some() {
+        head.headers.remove(header::AUTHORIZATION);
+    }
+    if head.uri.path().starts_with("//") && control.policy.as_ref().is_some_and(|policy| policy.uses_path()) {
+        let path = merge_first_slashes(path_of(&head.uri).as_str()).parse().ok();
+        let mut parts = std::mem::take(&mut head.uri).into_parts();
+        parts.path_and_query = path;
+        head.uri = Uri::from_parts(parts).unwrap_or_default();
+    }
+    let basic = basic.filter(|_| in_basic.is_none());
+    let mut claims = Claims::of(head, info);
+    claims.token = in_basic.or(in_field).or(in_address);
+    (claims, basic)
+}
+
 async fn check(
     context: &EdgeContext,
     control: &AccessControl,
-    visitor: &Visitor<'_>,
-    (client, address, is_own): (ClientKind, IpAddr, bool),
-    (head, token_in_address): (&mut Parts, Option<Pass>),
+    (visitor, claims, is_own): (&Visitor<'_>, &Claims, bool),
+    (head, basic): (&mut Parts, Option<BasicCredentials>),
 ) -> (Decision, Reason) {
     let refuse = |refused, why| (Decision::Refused(refused), Reason::Because(why));
-    let settings = &control.planned.settings;
+    let (gate, settings) = (&*context.gate, &control.planned.settings);
     if let Some(most) = settings.requests_per_minute
         && let Some(wait) = context.rates.count(Instant::now(), visitor.resource, visitor.source, most)
     {
         return refuse(Refused::too_many(wait), "too many requests");
     }
     let Some(policy) = &control.policy else { return refuse(Refused::DENIED, "invalid rule") };
-    let method_override = match client::method_override(&head.headers) {
-        Ok(method) => method.filter(|_| !is_own).map(str::to_owned),
-        Err(why) => return refuse(Refused::INVALID, why),
-    };
-    let origin = head.headers.get(header::ORIGIN).cloned();
-    let basic = client::basic(&head.headers);
-    let token = client::take_token(&mut head.headers).map(|text| control.token(&text));
-    let token_in_basic = basic.as_ref().and_then(|basic| control.token_in(basic));
+    if let Err(why) = claims.method_override {
+        return refuse(Refused::INVALID, why);
+    }
     let now = now();
-    let visit = client::visits(&head.headers).find_map(|cookie| context.gate.visit(visitor, now, cookie));
-    let session = match &visit {
-        Some(Visit::User(user)) => Some((*user, context.gate.session(visitor, user).await)),
-        _ => None,
-    };
-    let asks_place = control.place != PlaceQuery::default();
-    let place = asks_place.then(|| context.gate.place(address, control.place)).flatten();
-    let mut facts = RequestFacts {
-        now,
-        host: visitor.host,
+    let proof = Proof::latest(gate, visitor.resource, claims.visit(gate, visitor, now)).await;
+    let place = claims.place(gate, control);
+    let mut facts = claims.facts((gate, control), visitor.host, (&proof, &place), now);
+    if is_own {
         // People can sign in even if a rule denies methods other than GET.
-        method: if is_own { Method::GET.as_str() } else { visitor.method.as_str() },
-        method_override: method_override.as_deref(),
-        path: visitor.path,
-        client: address,
-        place: ClientPlace::to_fact(place.as_ref()),
-        kind: client.kind(),
-        origin: origin.as_ref().and_then(|origin| origin.to_str().ok()),
-        session: session.as_ref().map(|(_, session)| session.to_fact()),
-        pin: None,
-        password: None,
-        mail: None,
-        link: None,
-        token: token_in_basic.or(token).or(token_in_address),
-        basic: None,
-        failures: 0,
-        isolated: context.gate.isolated(),
-    };
-    match &visit {
-        Some(Visit::Pin(generation)) => facts.pin = Some(*generation),
-        Some(Visit::Password(generation)) => facts.password = Some(*generation),
-        Some(Visit::Link(id)) => facts.link = Some(context.gate.link(visitor, id).await),
-        Some(Visit::Guest(address)) => facts.mail = Some(address),
-        Some(Visit::User(_)) | None => {}
+        (facts.method, facts.method_override, facts.kind) =
+            (Method::GET.as_str(), None, ClientKind::Page.kind());
     }
     let mut result = check_access(policy, &facts);
+    if result.access == Access::TooLong {
+        return (Decision::TooLong, result.reason);
+    }
     if is_own {
         // Anyone can sign in, unless a rule denies it.
         let decision = match (&result.access, result.reason) {
             (Access::Refuse, _) => Decision::Refused(Refused::INVALID),
             (Access::Deny, Reason::Rule { .. }) => Decision::Refused(Refused::DENIED),
-            _ => Decision::Own(visit),
+            _ => Decision::Own(proof.visit),
         };
         return (decision, result.reason);
     }
     let mut wait = answer::RETRY_LATER;
-    let mut is_for_edge = token_in_basic.is_some();
+    let mut basic_user = None;
     let is_allowed = matches!(result.access, Access::Allow(_));
     let can_sign_in = matches!(result.access, Access::Login | Access::Challenge);
     let is_open = |basic: &BasicCredentials| match is_allowed {
@@ -228,11 +218,13 @@ async fn check(
         true => settings.basic.contains_key(&basic.user),
         false => can_sign_in,
     };
-    if let Some(basic) = basic.filter(|basic| !is_for_edge && !settings.basic.is_empty() && is_open(basic)) {
-        let checked = context.gate.check_basic(visitor, &basic.user, &basic.password).await;
-        is_for_edge = checked != PasswordCheck::Wrong;
+    if let Some(basic) = basic.filter(|basic| !settings.basic.is_empty() && is_open(basic)) {
+        let checked = gate.check_basic(visitor, &basic.user, &basic.password).await;
+        if checked != PasswordCheck::Wrong {
+            head.headers.remove(header::AUTHORIZATION);
+        }
         match checked {
-            PasswordCheck::Correct => facts.basic = Some(Basic::Correct),
+            PasswordCheck::Correct => (facts.basic, basic_user) = (Some(Basic::Correct), Some(basic.user)),
             PasswordCheck::Wrong => facts.basic = Some(Basic::Wrong),
             PasswordCheck::Wait(time) => {
                 (facts.basic, facts.failures, wait) = (Some(Basic::Wrong), FAILURES_MAX, time);
@@ -244,30 +236,28 @@ async fn check(
             result = check_access(policy, &facts);
         }
     }
-    if is_for_edge {
-        head.headers.remove(header::AUTHORIZATION);
-    }
     let decision = match Refused::of(&result.access, wait) {
         Some(refused) => {
             if refused == Refused::DENIED {
-                let user = session.as_ref().and_then(|(_, session)| session.user());
-                context.gate.record_refusal(visitor, address, user, &result.reason.to_string());
+                let user = proof.session.as_ref().and_then(SessionState::user);
+                gate.record_refusal(visitor, claims.client, user, &result.reason.to_string());
             }
             Decision::Refused(refused)
         }
         None if result.access == Access::Preflight => Decision::Preflight,
         None => {
-            let user = match (result.access, session) {
-                (Access::Allow(Some(_)), Some((session, SessionState::Open(user)))) => {
+            let user = match (result.access, proof.visit, proof.session) {
+                (Access::Allow(Some(_)), Some(Visit::User(session)), Some(SessionState::Open(user))) => {
                     Some((Some(session), user))
                 }
-                (Access::Allow(Some(guest)), None) => Some((None, Box::new(SignedInUser::guest(guest)))),
+                (Access::Allow(Some(guest)), _, None) => Some((None, Box::new(SignedInUser::guest(guest)))),
                 _ => None,
             };
-            Decision::Forward(user.map(|(session, user)| {
-                let assertion = context.gate.assertion(visitor, session.as_ref(), &user);
-                SignedIn { session, user, assertion }
-            }))
+            let user = user.map(|(session, user)| {
+                let assertion = gate.assertion(visitor, session.as_ref(), &user);
+                SignedIn { user, assertion }
+            });
+            Decision::Forward(user, basic_user)
         }
     };
     (decision, result.reason)

@@ -30,23 +30,26 @@ use tokio_util::sync::CancellationToken;
 
 use crate::lab::{Client, FullResponse, Lab, Target, TargetProtocol, empty, full, name, wait_until};
 
-const HOST: &str = "app.test.example";
+pub(crate) const HOST: &str = "app.test.example";
 const OTHER: &str = "https://other.example";
 /// The ID of a token is one letter, repeated eight times. All have this secret.
-const SECRET: &str = "secret-secret";
+pub(crate) const SECRET: &str = "secret-secret";
 
 /// A gate that accepts everything: a visit cookie is `KIND.VALUE`, and a password is its own hash. Ann's session is that of
 /// user 1, Bob's that of user 2, and this node does not know user 3 yet.
 #[derive(Default)]
 pub(crate) struct TestGate {
     /// Seconds without contact to the leader.
-    isolated: AtomicU64,
+    pub(crate) isolated: AtomicU64,
+    /// Number of visit cookies that were read, one for each full check.
+    pub(crate) visits: AtomicU64,
     /// All sessions have ended.
     ended: CancellationToken,
 }
 
 impl Gate for TestGate {
     fn visit(&self, _: &Visitor<'_>, _: Timestamp, cookie: &str) -> Option<Visit> {
+        self.visits.fetch_add(1, Relaxed);
         let (kind, value) = cookie.split_once('.')?;
         match kind {
             "pin" => Some(Visit::Pin(value.parse().ok()?)),
@@ -61,7 +64,7 @@ impl Gate for TestGate {
         }
     }
 
-    fn session<'a>(&'a self, _: &'a Visitor<'a>, visit: &'a UserVisit) -> BoxFuture<'a, SessionState> {
+    fn session(&self, _: ResourceId, visit: &UserVisit) -> SessionState {
         let user = |email: &str, name: &str| {
             SessionState::Open(Box::new(SignedInUser {
                 email: email.to_owned(),
@@ -72,19 +75,24 @@ impl Gate for TestGate {
                 until: Timestamp(u64::MAX),
             }))
         };
-        let session = match visit.user.0 {
+        match visit.user.0 {
             _ if self.ended.is_cancelled() => SessionState::Ended,
             1 => user("ann@example.com", "Änn"),
             2 => user("bob@example.com", "Bob"),
             _ => SessionState::NotHereYet,
-        };
-        Box::pin(async { session })
+        }
     }
 
-    fn link<'a>(&'a self, visitor: &'a Visitor<'a>, id: &'a str) -> BoxFuture<'a, Pass> {
-        let link = visitor.access.keys.get(id).filter(|key| key.kind == AccessKeyKind::Link);
-        let pass = link.map_or(Pass::Unknown, |key| Pass::Known { until: key.until, has_uses: true });
-        Box::pin(async move { pass })
+    fn link(&self, _: ResourceId, id: &str) -> Pass {
+        match id {
+            "llllllll" => Pass::Known { until: None, has_uses: true },
+            "mmmmmmmm" => Pass::Known { until: Some(Timestamp(1)), has_uses: true },
+            _ => Pass::Unknown,
+        }
+    }
+
+    fn catch_up<'a>(&'a self, _: &'a Visit) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
     }
 
     fn assertion(
@@ -99,12 +107,8 @@ impl Gate for TestGate {
 
     fn record_refusal(&self, _: &Visitor<'_>, _: IpAddr, _: Option<&SignedInUser>, _: &str) {}
 
-    fn session_ended(&self, _: UserVisit) -> BoxFuture<'static, ()> {
-        Box::pin(self.ended.clone().cancelled_owned())
-    }
-
-    fn place(&self, _: IpAddr, _: PlaceQuery) -> Option<ClientPlace> {
-        None
+    fn place(&self, _: IpAddr, _: PlaceQuery) -> ClientPlace {
+        ClientPlace::default()
     }
 
     fn isolated(&self) -> Duration {
@@ -142,14 +146,14 @@ impl Gate for TestGate {
     }
 }
 
-fn key(kind: AccessKeyKind, until: Option<Timestamp>) -> AccessKey {
+pub(crate) fn key(kind: AccessKeyKind, until: Option<Timestamp>) -> AccessKey {
     let secret = read_access_key(&format!("idididid.{SECRET}")).expect("a token").1;
     let created = Timestamp(0);
     AccessKey { resource: ResourceId(1), kind, name: "test".into(), secret, created, until, uses_left: None }
 }
 
 /// Returns settings with all access methods.
-fn settings() -> AccessSettings {
+pub(crate) fn settings() -> AccessSettings {
     AccessSettings {
         pin: Some(SharedSecret { generation: 4, hash: "1234".into() }),
         basic: BTreeMap::from([("ann".to_owned(), "correct".to_owned())]),
@@ -160,7 +164,7 @@ fn settings() -> AccessSettings {
 }
 
 /// Publishes the host with these settings.
-async fn lab(settings: AccessSettings) -> (Lab, Target) {
+pub(crate) async fn lab(settings: AccessSettings) -> (Lab, Target) {
     let target = Target::start("t1", TargetProtocol::Http1).await;
     let mut lab = Lab::start();
     lab.publish_local(HOST, Method::Http, 1, &target);
@@ -182,7 +186,12 @@ async fn lab(settings: AccessSettings) -> (Lab, Target) {
 const PAGE: (&str, &str) = ("sec-fetch-mode", "navigate");
 const FETCH: (&str, &str) = ("sec-fetch-mode", "cors");
 
-async fn ask(client: &mut Client, method: &str, path: &str, fields: &[(&'static str, &str)]) -> FullResponse {
+pub(crate) async fn ask(
+    client: &mut Client,
+    method: &str,
+    path: &str,
+    fields: &[(&'static str, &str)],
+) -> FullResponse {
     let mut request = client.request(method, path, empty());
     for (field, value) in fields {
         request.headers_mut().append(*field, HeaderValue::from_str(value).expect("a value"));
@@ -297,6 +306,7 @@ async fn the_service_gets_the_signed_in_user() {
     let ended = async {
         wait_until("the WebSocket is open", || target.hits() == 4).await;
         lab.gate.ended.cancel();
+        lab.apply_at(lab.revision + 1);
     };
     let (text, ()) = tokio::join!(socket, ended);
     assert!(text.starts_with("HTTP/1.1 101"), "closed with the session: {text}");

@@ -9,11 +9,11 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::record::Method;
+use pangolin_core::{TargetId, plan::RouteTarget, record::Method};
 use pangolin_edge::{BoundEdge, EdgeConfig, EdgeError, Limits, Via};
 use tokio::net::TcpStream;
 
-use crate::lab::{CONTROL, Lab, Target, TargetProtocol, empty, in_time, wait_until};
+use crate::lab::{CONTROL, Lab, Target, TargetProtocol, empty, in_time, name, wait_until};
 
 const HOST: &str = "app.test.example";
 
@@ -69,7 +69,10 @@ async fn new_plans_interrupt_no_requests() {
         let base = if round % 2 == 0 { 1 } else { 3 };
         lab.dialer.set(base, &[(Via::Local, one.address)]);
         lab.dialer.set(base + 1, &[(Via::Local, two.address)]);
-        lab.publish(HOST, Method::Http, base, &[&[(Via::Local, one.address)], &[(Via::Local, two.address)]]);
+        let route = lab.plan.routes.get_mut(&name(HOST)).expect("a route");
+        let target = |port: u16| RouteTarget { id: TargetId(port.into()), port, ..route.targets[0].clone() };
+        route.targets = vec![target(base), target(base + 1)];
+        lab.apply();
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     stop.store(true, Relaxed);

@@ -6,6 +6,7 @@ mod balancing;
 mod failover;
 mod lab;
 mod lifecycle;
+mod open_requests;
 mod ports;
 mod proxying;
 mod routing;

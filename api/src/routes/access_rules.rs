@@ -1,0 +1,56 @@
+//! Checks the access rules of a request before they are stored. The state only checks what every version can check.
+
+use std::collections::BTreeMap;
+
+use pangolin_core::{
+    FeatureLevel,
+    access::{print_rule, rule_to_store, split_rule},
+    state::{ACCESS_RULE_MAX, ACCESS_RULES_MAX},
+};
+use pangolin_raft::ProposeError;
+
+use crate::failure::ApiFailure;
+
+/// Rules by number. None removes a rule.
+type RuleChanges = BTreeMap<u32, Option<String>>;
+
+/// Replaces each rule with the text to store, which includes its number. `stored` are the current rules of the resource, and
+/// `keeps_others` says whether those that are not named remain.
+pub(super) fn prepare(
+    changes: &mut RuleChanges,
+    (stored, keeps_others): (&[String], bool),
+    level: FeatureLevel,
+) -> Result<(), ApiFailure> {
+    let kept = stored.iter().filter(|rule| keeps_others && !is_named(changes, rule)).count();
+    if kept + changes.values().flatten().count() > ACCESS_RULES_MAX {
+        let text = format!("too many rules: a resource has at most {ACCESS_RULES_MAX} rules");
+        return Err(ApiFailure::limit(text));
+    }
+    for (number, rule) in changes {
+        let Some(rule) = rule else { continue };
+        // Programs send back what they have read, also rules that an earlier version has accepted.
+        let printed = Some((*number, rule.trim().to_owned()));
+        let unchanged = || stored.iter().find(|stored| print_rule(stored) == printed).cloned();
+        *rule = text_to_store(*number, rule, level).or_else(|failure| unchanged().ok_or(failure))?;
+    }
+    Ok(())
+}
+
+fn text_to_store(number: u32, rule: &str, level: FeatureLevel) -> Result<String, ApiFailure> {
+    let text = format!("{number} {}", rule.trim());
+    if text.len() > ACCESS_RULE_MAX {
+        return Err(ApiFailure::invalid(format!(
+            "rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit"
+        )));
+    }
+    let (text, needed) = rule_to_store(&text).map_err(|error| ApiFailure::invalid(error.to_string()))?;
+    if needed > level {
+        return Err(ProposeError::Level { what: "this form of a rule", needed, committed: level }.into());
+    }
+    Ok(text)
+}
+
+/// Returns whether a request replaces or removes a stored rule.
+pub(super) fn is_named(changes: &RuleChanges, stored: &str) -> bool {
+    split_rule(stored).is_ok_and(|(number, ..)| changes.contains_key(&number))
+}

@@ -1,0 +1,133 @@
+//! Reviews access rules for operators: which text is stored, and which rules probably don't do what was intended.
+
+use super::{
+    parse::{ParsedRule, RuleError, split_rule},
+    rule::{Action, Condition, Values},
+};
+use crate::{
+    ClusterState,
+    feature::{self, FeatureLevel},
+    legacy,
+};
+
+/// Maximum number of rules that the status of the cluster names.
+const NAMED_MAX: usize = 20;
+/// Methods of HTTP, WebDAV and caches.
+const METHODS: &str = "GET HEAD POST PUT PATCH DELETE OPTIONS TRACE CONNECT QUERY PROPFIND PROPPATCH MKCOL COPY MOVE LOCK \
+    UNLOCK REPORT SEARCH MKCALENDAR ACL PURGE";
+
+/// Returns the text to store for a new rule, and the feature level that it needs. If version 0.2.0 would reject the rule or read
+/// it differently, a colon follows its number. This tells it apart from the same words that were stored by that version.
+///
+/// # Errors
+/// The rule is invalid.
+pub fn rule_to_store(text: &str) -> Result<(String, FeatureLevel), RuleError> {
+    let parsed = ParsedRule::strict(text)?;
+    let (priority, _, rest) = split_rule(text)?;
+    let plain = format!("{priority} {rest}");
+    Ok(match parsed.difference.is_none() && legacy::rules::check(&plain).is_ok() {
+        true => (plain, feature::SECOND),
+        false => (format!("{priority}: {rest}"), feature::THIRD),
+    })
+}
+
+/// Returns the number of a stored rule, and the rest as the edge understands it. A rule with a mistake is shown as it was
+/// typed, so that the printed text is not accepted as a correct rule.
+#[must_use]
+pub fn print_rule(stored: &str) -> Option<(u32, String)> {
+    match ParsedRule::strict(stored) {
+        Ok(ParsedRule { rule, .. }) => Some((rule.priority, rule.text())),
+        Err(_) => split_rule(stored).ok().map(|(priority, _, rest)| (priority, rest.to_owned())),
+    }
+}
+
+/// Returns the warnings about a stored rule.
+#[must_use]
+pub fn rule_warnings(stored: &str) -> Vec<String> {
+    let Ok(parsed) = ParsedRule::stored(stored) else { return Vec::new() };
+    let rule = &parsed.rule;
+    let Some(action) = rule.action else { return Vec::new() };
+    if let Some(problem) = problem(&parsed) {
+        return vec![format!("rule {} {problem}", rule.priority)];
+    }
+    let doubts = rule.conditions.iter().flat_map(|condition| doubts(condition, action));
+    let doubts = doubts.chain(repeated_kind(&rule.conditions));
+    doubts.map(|doubt| format!("rule {}: {doubt}", rule.priority)).collect()
+}
+
+/// Names the rules from version 0.2.0 that have a mistake, or another meaning now.
+#[must_use]
+pub fn rules_to_review(state: &ClusterState) -> Vec<String> {
+    let resources = state.accesses().settings.iter();
+    let resources = resources.filter_map(|(id, settings)| Some((&state.resources().get(id)?.host, settings)));
+    let mut found = resources.flat_map(|(host, settings)| {
+        settings.rules.iter().filter_map(move |stored| {
+            let parsed = ParsedRule::stored(stored).ok().filter(|parsed| parsed.rule.action.is_some())?;
+            Some(format!("rule {} of {host} {}", parsed.rule.priority, problem(&parsed)?))
+        })
+    });
+    let mut named: Vec<String> = found.by_ref().take(NAMED_MAX).collect();
+    match found.count() {
+        0 => {}
+        more => named.push(format!("{more} more rules need a review; `pangolinctl access show` names them")),
+    }
+    named
+}
+
+fn problem(parsed: &ParsedRule) -> Option<String> {
+    if let Some(mistake) = &parsed.mistake {
+        return Some(format!(
+            "does not work as written: {mistake}. Replace it with `pangolinctl access set --rule`"
+        ));
+    }
+    let difference = parsed.difference.filter(|_| !parsed.is_marked)?;
+    Some(format!(
+        "has another meaning than in version 0.2.0: {difference}. If \"{}\" is what you want, set it again with \
+         `pangolinctl access set --rule` after `pangolinctl upgrade finish`",
+        parsed.rule
+    ))
+}
+
+/// Returns why a condition matches less than it seems to.
+fn doubts(condition: &Condition, action: Action) -> Vec<String> {
+    match &condition.values {
+        Values::Methods(methods) => {
+            let unknown = methods.iter().filter(|method| !METHODS.split(' ').any(|known| known == *method));
+            unknown.map(|method| format!("{method} is not a usual method; check the spelling")).collect()
+        }
+        Values::Paths(patterns) => {
+            let protects = (action == Action::Allow) == condition.not;
+            patterns.iter().filter_map(|pattern| path_doubt(&pattern.to_string(), protects)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// `protects`: a path that does not match gets more access.
+fn path_doubt(path: &str, protects: bool) -> Option<String> {
+    if path.contains(['{', '[', '(', '^']) || path.ends_with('$') || path.contains("/:") {
+        return Some(format!(
+            "in {path}, only * stands for other text; all other characters match themselves"
+        ));
+    }
+    let last = path.rsplit('/').next().unwrap_or_default();
+    let seems_a_folder = last.is_empty() || last.ends_with('*') || (protects && !last.contains('.'));
+    let is_complete = last == "*" || (path == "/" && !protects);
+    (seems_a_folder && !is_complete).then(|| {
+        format!(
+            "{path} does not match the paths below it; to include them, write {}/*",
+            path.trim_end_matches('/')
+        )
+    })
+}
+
+fn repeated_kind(conditions: &[Condition]) -> Option<String> {
+    let kinds: Vec<&str> = conditions
+        .iter()
+        .filter(|condition| !condition.not)
+        .map(|condition| condition.values.kind())
+        .collect();
+    let (_, kind) = kinds.iter().enumerate().find(|(at, kind)| kinds[..*at].contains(kind))?;
+    let remedy = if *kind == "time" { "use two rules" } else { "list the values with commas" };
+    Some(format!("a request must match both conditions on {kind}; if one is enough, {remedy}"))
+}

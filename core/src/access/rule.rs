@@ -1,0 +1,126 @@
+//! Access rules, and how they are printed.
+
+use std::fmt;
+
+use ipnet::IpNet;
+
+use super::{path::PathPattern, window::TimeWindow};
+
+/// Action of a rule, from the strictest one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    /// Refuse the request.
+    Deny,
+    /// Skip all other rules and check the access methods.
+    Pass,
+    /// Give access without signing in.
+    Allow,
+}
+
+/// A rule of a resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// The rule with the lowest number is checked first.
+    pub priority: u32,
+    /// Action if all conditions match. `None`: the rule is not used.
+    pub action: Option<Action>,
+    pub(super) conditions: Vec<Condition>,
+}
+
+/// A condition of a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Condition {
+    /// Whether the request must match none of the values.
+    pub(super) not: bool,
+    pub(super) values: Values,
+}
+
+/// What a condition compares. One of the values must match.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Values {
+    Networks(Vec<IpNet>),
+    /// ISO 3166-1 codes, in capitals.
+    Countries(Vec<String>),
+    AsNumbers(Vec<u32>),
+    /// In capitals. GET includes HEAD.
+    Methods(Vec<String>),
+    Paths(Vec<PathPattern>),
+    Time(TimeWindow),
+}
+
+impl Values {
+    /// Returns the word with which the condition begins.
+    pub(super) fn kind(&self) -> &'static str {
+        match self {
+            Self::Networks(_) => "net",
+            Self::Countries(_) => "country",
+            Self::AsNumbers(_) => "asn",
+            Self::Methods(_) => "method",
+            Self::Paths(_) => "path",
+            Self::Time(_) => "time",
+        }
+    }
+
+    /// Returns the patterns of a condition on paths, otherwise none.
+    pub(super) fn paths(&self) -> &[PathPattern] {
+        match self {
+            Self::Paths(patterns) => patterns,
+            _ => &[],
+        }
+    }
+}
+
+impl Rule {
+    /// Returns whether the rule is in use, and has a condition of this kind.
+    pub(super) fn uses(&self, is_kind: impl Fn(&Values) -> bool) -> bool {
+        self.action.is_some() && self.conditions.iter().any(|condition| is_kind(&condition.values))
+    }
+
+    pub(super) fn uses_path(&self) -> bool {
+        self.uses(|values| matches!(values, Values::Paths(_)))
+    }
+
+    /// Returns whether it depends on the country of the client, and whether it depends on its autonomous system.
+    #[must_use]
+    pub fn uses_location(&self) -> (bool, bool) {
+        (
+            self.uses(|values| matches!(values, Values::Countries(_))),
+            self.uses(|values| matches!(values, Values::AsNumbers(_))),
+        )
+    }
+
+    /// Returns the rule without its number, for example `deny country not DE,AT and path /admin/*`.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let action = match self.action {
+            Some(Action::Deny) => "deny",
+            Some(Action::Pass) => "pass",
+            Some(Action::Allow) => "allow",
+            None => "off",
+        };
+        format!("{action} {}", join(&self.conditions, " and ")).trim_end().to_owned()
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.priority, self.text())
+    }
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let values = match &self.values {
+            Values::Networks(networks) => join(networks, ","),
+            Values::Countries(words) | Values::Methods(words) => words.join(","),
+            Values::AsNumbers(numbers) => join(numbers, ","),
+            Values::Paths(patterns) => join(patterns, ","),
+            Values::Time(window) => window.to_string(),
+        };
+        write!(f, "{} {}{values}", self.values.kind(), if self.not { "not " } else { "" })
+    }
+}
+
+fn join(items: &[impl ToString], separator: &str) -> String {
+    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)
+}

@@ -1,0 +1,212 @@
+//! Ends open requests, such as WebSockets, streams, uploads and downloads, when a new one would no longer get access.
+
+use std::{
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures_util::task::AtomicWaker;
+use http::Version;
+use pangolin_core::{
+    HostName, Revision, Timestamp,
+    access::{Access, Pass, Reason, check_access},
+};
+use parking_lot::Mutex;
+use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
+
+use super::{
+    claims::{Claims, Proof},
+    control::AccessControl,
+    now,
+};
+use crate::{
+    connection::Activity,
+    context::EdgeContext,
+    gate::{Gate, PlaceQuery},
+    snapshot::Snapshot,
+};
+
+/// Pause between two rounds of checks. A request ends in the first or second round after a change.
+const INTERVAL: Duration = Duration::from_millis(200);
+const MINUTE_MS: u64 = 60_000;
+
+/// A request that was forwarded. It is open while its response, its body or its upgraded connection has a reference.
+pub(crate) struct OpenRequest {
+    claims: Claims,
+    connection: Arc<Activity>,
+    /// Whether its connection also has other requests.
+    is_multiplexed: bool,
+    is_withdrawn: AtomicBool,
+    /// Of the task that waits for the response, or sends it.
+    waker: AtomicWaker,
+}
+
+impl OpenRequest {
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(SeqCst)
+    }
+
+    /// Is ready when the access was withdrawn. Wakes only the last task that has called it.
+    pub(crate) fn poll_withdrawn(&self, cx: &Context<'_>) -> Poll<()> {
+        self.waker.register(cx.waker());
+        if self.is_withdrawn() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    pub(crate) async fn withdrawn(&self) {
+        std::future::poll_fn(|cx| self.poll_withdrawn(cx)).await;
+    }
+
+    /// Ends the request. Other requests of its connection continue, unless this one is still open at the next call: while a
+    /// client does not read, nothing polls the response.
+    fn withdraw(&self) {
+        if !self.is_multiplexed || self.is_withdrawn() {
+            self.connection.abort();
+        }
+        self.is_withdrawn.store(true, SeqCst);
+        self.waker.wake();
+    }
+}
+
+/// All open requests of an edge.
+#[derive(Default)]
+pub(crate) struct OpenRequests {
+    /// Those that have begun since the last round. Most of them end before the next one.
+    new: Mutex<Vec<Weak<OpenRequest>>>,
+    first_added: Notify,
+}
+
+impl OpenRequests {
+    pub(crate) fn add(
+        &self,
+        claims: Claims,
+        connection: &Arc<Activity>,
+        version: Version,
+    ) -> Arc<OpenRequest> {
+        let request = Arc::new(OpenRequest {
+            claims,
+            connection: Arc::clone(connection),
+            is_multiplexed: version == Version::HTTP_2,
+            is_withdrawn: AtomicBool::new(false),
+            waker: AtomicWaker::new(),
+        });
+        let mut new = self.new.lock();
+        if new.is_empty() {
+            self.first_added.notify_one();
+        }
+        new.push(Arc::downgrade(&request));
+        request
+    }
+}
+
+/// Checks open requests until the future is dropped.
+pub(crate) async fn watch(context: &Arc<EdgeContext>) {
+    let mut watched: Vec<(Weak<OpenRequest>, Option<LastCheck>)> = Vec::new();
+    loop {
+        if watched.is_empty() {
+            context.open.first_added.notified().await;
+        }
+        sleep(INTERVAL).await;
+        let new = std::mem::take(&mut *context.open.new.lock());
+        let context = Arc::clone(context);
+        // Thousands of checks must not delay the requests of a thread.
+        let round = spawn_blocking(move || {
+            watched.extend(new.into_iter().map(|request| (request, None)));
+            let (snapshot, now) = (context.snapshot.load_full(), now());
+            let round =
+                Round { gate: &*context.gate, snapshot: &snapshot, now, isolated: context.gate.isolated() };
+            watched.retain_mut(|(request, last)| {
+                request.upgrade().inspect(|open| round.check(open, last)).is_some()
+            });
+            watched
+        });
+        match round.await {
+            Ok(still_open) => watched = still_open,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => return,
+        }
+    }
+}
+
+/// Everything that the last result for a request depends on. While it is the same, the check is not repeated.
+struct LastCheck {
+    control: Arc<AccessControl>,
+    proof: Proof,
+    /// The revision at which the proof was last looked up.
+    revision: Revision,
+    is_beyond_grace: bool,
+    /// The next time at which a credential expires, or a rule can have another result.
+    until: Timestamp,
+}
+
+/// One round of checks.
+struct Round<'a> {
+    gate: &'a dyn Gate,
+    snapshot: &'a Snapshot,
+    now: Timestamp,
+    isolated: Duration,
+}
+
+impl Round<'_> {
+    fn check(&self, request: &OpenRequest, last: &mut Option<LastCheck>) {
+        if request.is_withdrawn() {
+            request.withdraw();
+        } else if let Err(reason) = self.has_access(&request.claims, last) {
+            tracing::info!(host = request.claims.host.name, %reason, "access withdrawn, closing a request");
+            request.withdraw();
+        }
+    }
+
+    fn has_access(&self, claims: &Claims, last: &mut Option<LastCheck>) -> Result<(), Reason> {
+        let route = self.snapshot.route(&claims.host.name).filter(|route| route.resource == claims.resource);
+        let route = route.ok_or(Reason::Because("the resource is no longer published"))?;
+        let Some(control) = &route.access else { return Ok(()) };
+        let policy = control.policy.as_ref().ok_or(Reason::Because("invalid rule"))?;
+        let is_beyond_grace = policy.isolated_grace.is_some_and(|grace| self.isolated > grace);
+        if let Some(last) = last
+            && Arc::ptr_eq(&last.control, control)
+            && last.is_beyond_grace == is_beyond_grace
+            && self.now < last.until
+            && self.has_same_proof(claims, last)
+        {
+            return Ok(());
+        }
+        claims.method_override.as_ref().map_err(|why| Reason::Because(why))?;
+        let host: HostName = claims.host.name.parse().map_err(|_| Reason::Because("invalid host"))?;
+        let visit = claims.visit(self.gate, &claims.visitor(control, &host, ""), self.now);
+        let (proof, place) =
+            (Proof::current(self.gate, claims.resource, visit), claims.place(self.gate, control));
+        let facts = claims.facts((self.gate, control), &host, (&proof, &place), self.now);
+        let result = check_access(policy, &facts);
+        if !matches!(result.access, Access::Allow(_)) {
+            return Err(result.reason);
+        }
+        let expiry = |pass| match pass {
+            Some(Pass::Known { until, .. }) => until,
+            _ => None,
+        };
+        // Databases of places can be replaced at any time.
+        let next_minute = (policy.uses_time() || control.place != PlaceQuery::default())
+            .then(|| Timestamp((self.now.0 / MINUTE_MS + 1) * MINUTE_MS));
+        let session_end = proof.session.as_ref().and_then(|session| Some(session.user()?.until));
+        let times = [expiry(facts.link), expiry(facts.token), session_end, next_minute];
+        let until = times.into_iter().flatten().filter(|time| *time > self.now).min();
+        *last = Some(LastCheck {
+            control: Arc::clone(control),
+            proof,
+            revision: self.snapshot.revision,
+            is_beyond_grace,
+            until: until.unwrap_or(Timestamp(u64::MAX)),
+        });
+        Ok(())
+    }
+
+    /// Sessions, roles and limits of organisations are not part of the plan, but each change of them has a new revision.
+    fn has_same_proof(&self, claims: &Claims, last: &mut LastCheck) -> bool {
+        std::mem::replace(&mut last.revision, self.snapshot.revision) == self.snapshot.revision
+            || Proof::current(self.gate, claims.resource, last.proof.visit.clone()) == last.proof
+    }
+}
