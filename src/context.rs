@@ -4,7 +4,7 @@ use pangolin_core::{NodeId, record::NodeRole};
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
 
-use crate::reports::Reports;
+use crate::{relay::dropped::DropCounts, reports::Reports};
 
 /// This node and its connections to the cluster. Cheap to clone.
 #[derive(Clone)]
@@ -17,6 +17,8 @@ pub struct NodeContext {
     pub peers: Peers,
     /// The latest reports of all nodes.
     pub reports: Reports,
+    /// Datagrams that this node has dropped because they were too long.
+    pub dropped: DropCounts,
 }
 
 impl NodeContext {

@@ -246,7 +246,13 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     let reports = Reports::default();
     let (journal, journal_task) = Journal::new(&config.state_dir, node, cluster.watch(), reports.clone());
     tasks.spawn("journal", journal_task.run(shutdown.clone()));
-    let ctx = NodeContext { node, cluster: cluster.clone(), peers: peers.clone(), reports };
+    let ctx = NodeContext {
+        node,
+        cluster: cluster.clone(),
+        peers: peers.clone(),
+        reports,
+        dropped: Default::default(),
+    };
     let mut services = Vec::new();
     let postgres = config.postgres.clone().map(|config| Postgres::new(config, tasks.traffic().clone()));
     if let Some(postgres) = postgres.clone() {
@@ -393,7 +399,7 @@ async fn start_layers(
     core.backend.targets.serve(edge.clone(), results.clone());
     let relay = RelayHandler { direct: direct.clone(), cluster: core.ctx.cluster.clone() };
     core.ctx.peers.serve(Service::Relay, Arc::new(relay));
-    let relay = DatagramRelayHandler { direct: direct.clone(), cluster: core.ctx.cluster.clone() };
+    let relay = DatagramRelayHandler { direct: direct.clone(), ctx: core.ctx.clone() };
     core.ctx.peers.serve(Service::Datagrams, Arc::new(relay));
 
     let (reached_tx, mut reached) = watch::channel(Default::default());

@@ -9,6 +9,7 @@ mod backups;
 mod bad_input;
 mod bucket;
 mod cases;
+mod datagrams;
 mod dns;
 mod hosts;
 mod issuance;

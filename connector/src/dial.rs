@@ -1,8 +1,9 @@
 //! Connections to the cluster and to targets with TCP and TLS.
 
-use std::{io, path::Path, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use pangolin_core::pem;
+use pangolin_tunnel::connect;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -16,12 +17,10 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// Timeout for each address before the next one is tried. A reachable host responds within a round trip.
+/// Timeout for each address. A reachable host responds within a round trip.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for resolving a name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of addresses to try for a name.
-const ADDRESSES_MAX: usize = 8;
 /// Files in which distributions store the certificates of public authorities.
 const SYSTEM_ROOTS: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -180,26 +179,18 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TrustError>
     Ok(certificates.into_iter().map(CertificateDer::from).collect())
 }
 
-/// Resolves the name and tries one address after the other.
+/// Resolves the name and connects to the address that accepts first.
 ///
 /// # Errors
-/// The error of the last address, or of the DNS lookup.
+/// The DNS lookup has failed, or the connections to all addresses.
 pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    let timeout_error = || io::Error::from(io::ErrorKind::TimedOut);
-    let addresses =
-        timeout(RESOLVE_TIMEOUT, lookup_host((host, port))).await.map_err(|_| timeout_error())??;
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for address in addresses.take(ADDRESSES_MAX) {
-        match timeout(ADDRESS_TIMEOUT, TcpStream::connect(address)).await.map_err(|_| timeout_error()) {
-            Ok(Ok(stream)) => {
-                // Without this option, small messages are delayed. A failure costs only time.
-                let _ = stream.set_nodelay(true);
-                return Ok(stream);
-            }
-            Ok(Err(error)) | Err(error) => last = error,
-        }
-    }
-    Err(last)
+    connect::tcp(resolve(host, port).await?, ADDRESS_TIMEOUT).await
+}
+
+/// Returns the addresses of a name.
+pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let found = timeout(RESOLVE_TIMEOUT, lookup_host((host, port))).await;
+    Ok(found.map_err(|_| io::ErrorKind::TimedOut)??.collect())
 }
 
 /// Accepts any certificate, but checks that the server has the private key for it.

@@ -1,20 +1,20 @@
 //! Forwards flows from the tunnels to their targets.
 
-use std::{io, net::Ipv4Addr, net::Ipv6Addr, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use pangolin_tunnel::{
     TunnelDatagrams, TunnelStream, carry,
+    connect::{self, TargetDatagrams},
     reason::{REASON_PORT, Reasons, describe},
     site::{FlowKind, SiteFlow},
 };
-use tokio::{
-    net::{TcpStream, UdpSocket, lookup_host},
-    sync::Semaphore,
-    time::timeout,
-};
+use tokio::{sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::desired::{DesiredState, Target};
+use crate::{
+    desired::{DesiredState, Target},
+    dial::resolve,
+};
 
 /// Maximum number of flows. Each needs the buffers of two sockets, so all of them stay within about 600 MB.
 const FLOWS_MAX: usize = 4096;
@@ -22,8 +22,6 @@ const FLOWS_MAX: usize = 4096;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a node that requests the reason of a failed connection.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum length of a datagram, in bytes.
-const DATAGRAM_MAX: usize = 65_535;
 
 /// The open flows.
 pub(crate) struct Flows {
@@ -106,7 +104,8 @@ async fn forward_stream(
     target: &Target,
     (reasons, stop): (&Reasons, &CancellationToken),
 ) -> io::Result<()> {
-    let connecting = timeout(CONNECT_TIMEOUT, TcpStream::connect((target.host.as_str(), target.port)));
+    let connecting = async { connect::tcp(resolve(&target.host, target.port).await?, CONNECT_TIMEOUT).await };
+    let connecting = timeout(CONNECT_TIMEOUT, connecting);
     let connected = stop.run_until_cancelled(connecting).await.unwrap_or_else(|| Ok(Err(stopped())));
     let mut connection = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(connection) => connection,
@@ -118,8 +117,6 @@ async fn forward_stream(
         }
     };
     reasons.forget(port);
-    // Without this option, small messages are delayed. A failure costs only time.
-    let _ = connection.set_nodelay(true);
     let carried = stop.run_until_cancelled(carry(&mut stream, &mut connection)).await;
     let result = carried.unwrap_or_else(|| Err(stopped()));
     if result.is_err() {
@@ -135,35 +132,24 @@ fn stopped() -> io::Error {
 }
 
 async fn forward_datagrams(flow: &TunnelDatagrams, target: &Target) -> io::Result<()> {
-    let timeout_error = || io::Error::from(io::ErrorKind::TimedOut);
-    let addresses = timeout(CONNECT_TIMEOUT, lookup_host((target.host.as_str(), target.port)));
-    let address = addresses.await.map_err(|_| timeout_error())??.next();
-    let address =
-        address.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))?;
-    let any: SocketAddr = match address {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(any).await?;
-    socket.connect(address).await?;
-    let (mut inward, mut outward) = (vec![0; DATAGRAM_MAX], vec![0; DATAGRAM_MAX]);
+    let session = TargetDatagrams::open(resolve(&target.host, target.port).await?)?;
+    let mut has_warned = false;
     loop {
         tokio::select! {
-            length = flow.recv(&mut inward) => {
-                let length = match length {
-                    Ok(length) => length,
-                    Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(()),
-                    Err(error) => return Err(error),
-                };
+            datagram = flow.next() => match datagram {
                 // If the target does not accept a datagram, it is lost, as on any network.
-                let _ = socket.send(&inward[..length]).await;
-            }
-            length = socket.recv(&mut outward) => match length {
-                Ok(length) => drop(flow.send(&outward[..length]).await),
-                // The port of the target is currently closed. The session continues, as it would without a tunnel.
-                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+                Ok(datagram) => drop(session.send(&datagram).await),
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(()),
                 Err(error) => return Err(error),
             },
+            datagram = session.next() => {
+                if let Err(error) = flow.send(&datagram?).await
+                    && error.kind() == io::ErrorKind::InvalidInput
+                    && !std::mem::replace(&mut has_warned, true)
+                {
+                    tracing::warn!(host = target.host, port = target.port, %error, "dropped a response of a target");
+                }
+            }
         }
     }
 }

@@ -199,7 +199,8 @@ impl Tunnels {
                     if let Some(mtu) = smaller.filter(|_| *full_size_lost.borrow()) {
                         tracing::warn!(
                             "packets of {} bytes are lost on the path to a node: reopening the tunnels with an MTU of \
-                             {mtu}; --mtu {mtu} avoids the interruption",
+                             {mtu}; --mtu {mtu} avoids the interruption. Long UDP datagrams to targets are lost \
+                             until tunnel.mtu of the nodes is also {mtu}",
                             self.mtu
                         );
                         self.mtu = mtu;

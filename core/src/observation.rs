@@ -83,6 +83,15 @@ pub struct ConnectorSeen {
     pub active: bool,
 }
 
+/// Datagrams from or to a target that a node has dropped, because they were too long.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DroppedDatagrams {
+    /// Number of datagrams.
+    pub count: u64,
+    /// The limit that the last one exceeded, and what to do.
+    pub reason: String,
+}
+
 /// Report of a node about itself and its observations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
@@ -124,6 +133,8 @@ pub struct Report {
     pub disk: Option<DiskWarning>,
     /// Connectors with a control socket at this node, by site.
     pub connectors: BTreeMap<SiteId, Vec<ConnectorSeen>>,
+    /// Datagrams that this node has recently dropped because they were too long, by target.
+    pub dropped_datagrams: BTreeMap<TargetId, DroppedDatagrams>,
 }
 
 impl Report {
@@ -147,6 +158,7 @@ impl Report {
             stopped_connectors: BTreeSet::new(),
             serving: None,
             connectors: BTreeMap::new(),
+            dropped_datagrams: BTreeMap::new(),
             ..self
         }
     }

@@ -316,6 +316,7 @@ impl LayerSources {
             edge: self.edge.counters(),
             tunnels: tunnels.collect(),
             refused_packets: self.tunnel.refused_packets(),
+            incomplete_datagrams: self.tunnel.incomplete_datagrams(),
             keyring_active: self.keys.now().active(),
         }
     }

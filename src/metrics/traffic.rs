@@ -25,6 +25,8 @@ pub(super) struct Traffic {
     pub(super) tunnels: BTreeMap<String, TunnelSeen>,
     /// Rejected packets from sites. None if they are not counted.
     pub(super) refused_packets: Option<u64>,
+    /// Datagrams from sites with missing or invalid fragments. None if they are not counted.
+    pub(super) incomplete_datagrams: Option<u64>,
     /// The active KEK of this node.
     pub(super) keyring_active: u32,
 }
@@ -34,6 +36,13 @@ impl Traffic {
         dns(page, &self.dns)?;
         edge(page, state, &self.edge)?;
         tunnels(page, &self.tunnels, self.refused_packets)?;
+        if let Some(count) = self.incomplete_datagrams {
+            page.counter(
+                "pangolin_tunnel_incomplete_datagrams_total",
+                "Datagrams from sites that were discarded because fragments were missing or invalid.",
+                count,
+            )?;
+        }
         page.gauge(
             "pangolin_keyring_active_key",
             "Number of the key-encryption key that this node uses.",

@@ -6,18 +6,19 @@
 use std::io;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use pangolin_core::traffic::UDP_IDLE_MAX;
-use pangolin_edge::Datagrams;
+use pangolin_tunnel::{
+    DATAGRAM_MAX,
+    datagram::{QueueReceiver, QueueSender, queue},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
-    sync::{Mutex, mpsc},
     time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
 
-/// Longest datagram that is relayed. Longer ones do not fit into a tunnel.
-pub(crate) const DATAGRAM_MAX: usize = 1420;
+use super::session::Session;
+
 /// Most datagrams of a session that wait for the stream: a few milliseconds of a fast sender.
 const QUEUE: usize = 64;
 
@@ -37,8 +38,8 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 
 /// A session that another node relays. Dropping it ends the session.
 pub(crate) struct RelayedDatagrams {
-    out: mpsc::Sender<Bytes>,
-    incoming: Mutex<mpsc::Receiver<Bytes>>,
+    out: QueueSender,
+    incoming: QueueReceiver,
     /// Reads and writes the stream.
     _pump: AbortOnDropHandle<()>,
 }
@@ -48,12 +49,12 @@ impl RelayedDatagrams {
     where
         S: AsyncRead + AsyncWrite + Send + 'static,
     {
-        let (out, mut to_stream) = mpsc::channel::<Bytes>(QUEUE);
-        let (from_stream, incoming) = mpsc::channel(QUEUE);
+        let (out, to_stream) = queue(QUEUE);
+        let (from_stream, incoming) = queue(QUEUE);
         let pump = tokio::spawn(async move {
             let (mut reader, mut writer) = split(stream);
             let write = async {
-                while let Some(datagram) = to_stream.recv().await {
+                while let Some(datagram) = to_stream.next().await {
                     write_frame(&mut writer, &datagram).await?;
                 }
                 Ok::<(), io::Error>(())
@@ -61,7 +62,7 @@ impl RelayedDatagrams {
             let read = async {
                 while let Some(datagram) = read_frame(&mut reader).await? {
                     // A slow reader loses datagrams, as on any network.
-                    let _ = from_stream.try_send(datagram);
+                    from_stream.push(datagram);
                 }
                 Ok::<(), io::Error>(())
             };
@@ -70,34 +71,21 @@ impl RelayedDatagrams {
                 _ = read => {}
             }
         });
-        Self { out, incoming: Mutex::new(incoming), _pump: AbortOnDropHandle::new(pump) }
+        Self { out, incoming, _pump: AbortOnDropHandle::new(pump) }
     }
 
-    fn try_send(&self, datagram: &[u8]) -> io::Result<()> {
-        if datagram.len() > DATAGRAM_MAX {
-            let text = format!("a datagram of {} bytes; {DATAGRAM_MAX} are allowed", datagram.len());
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+    /// Sends a datagram of at most [`DATAGRAM_MAX`] bytes. Never waits.
+    pub(super) fn send(&self, datagram: &[u8]) -> io::Result<()> {
+        if self.out.is_closed() {
+            return Err(io::ErrorKind::BrokenPipe.into());
         }
-        match self.out.try_send(Bytes::copy_from_slice(datagram)) {
-            Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => Ok(()),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(io::ErrorKind::BrokenPipe.into()),
-        }
-    }
-}
-
-impl Datagrams for RelayedDatagrams {
-    /// Never waits. The tunnel of the other node might drop datagrams that are shorter than [`DATAGRAM_MAX`].
-    fn send<'a>(&'a self, datagram: &'a [u8]) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async { self.try_send(datagram) })
+        self.out.push(Bytes::copy_from_slice(datagram));
+        Ok(())
     }
 
-    fn receive<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<usize>> {
-        Box::pin(async move {
-            let datagram = self.incoming.lock().await.recv().await.ok_or(io::ErrorKind::UnexpectedEof)?;
-            let length = datagram.len().min(buffer.len());
-            buffer[..length].copy_from_slice(&datagram[..length]);
-            Ok(length)
-        })
+    /// Waits for the next datagram.
+    pub(super) async fn next(&self) -> io::Result<Bytes> {
+        self.incoming.next().await.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 }
 
@@ -105,23 +93,22 @@ impl Datagrams for RelayedDatagrams {
 ///
 /// # Errors
 /// The stream or the target failed.
-pub(crate) async fn carry(stream: impl AsyncRead + AsyncWrite, target: &dyn Datagrams) -> io::Result<()> {
+pub(super) async fn carry(stream: impl AsyncRead + AsyncWrite, target: &Session) -> io::Result<()> {
     let (mut reader, mut writer) = split(stream);
     let (busy, mut quiet) = tokio::sync::watch::channel(());
     let to_target = async {
         while let Some(datagram) = read_frame(&mut reader).await? {
             busy.send_replace(());
-            // Datagrams that are too long for this tunnel are lost.
-            let _ = target.send(&datagram).await;
+            // A datagram that the target does not accept is lost, as on any network.
+            let _ = target.forward(&datagram).await;
         }
         Ok::<(), io::Error>(())
     };
     let from_target = async {
-        let mut buffer = [0; DATAGRAM_MAX];
         loop {
-            let length = target.receive(&mut buffer).await?;
+            let datagram = target.next().await?;
             busy.send_replace(());
-            write_frame(&mut writer, &buffer[..length]).await?;
+            write_frame(&mut writer, &datagram).await?;
         }
     };
     let idle = async { while timeout(UDP_IDLE_MAX, quiet.changed()).await.is_ok() {} };
@@ -170,17 +157,13 @@ mod tests {
     async fn datagrams_keep_their_boundaries_in_both_directions() {
         let (near, mut far) = tokio::io::duplex(64 << 10);
         let session = RelayedDatagrams::on(near);
-        for datagram in [&b"one"[..], b"", &[7; DATAGRAM_MAX]] {
-            session.send(datagram).await.unwrap();
+        for datagram in [&b"one"[..], b"", &vec![7; DATAGRAM_MAX]] {
+            session.send(datagram).unwrap();
             let arrived = timeout(TIMEOUT, read_frame(&mut far)).await.unwrap().unwrap().unwrap();
             assert_eq!(arrived, datagram);
             write_frame(&mut far, &arrived).await.unwrap();
-            let mut buffer = [0; DATAGRAM_MAX];
-            let length = timeout(TIMEOUT, session.receive(&mut buffer)).await.unwrap().unwrap();
-            assert_eq!(&buffer[..length], datagram);
+            assert_eq!(timeout(TIMEOUT, session.next()).await.unwrap().unwrap(), datagram);
         }
-        let error = session.send(&[0; DATAGRAM_MAX + 1]).await.unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
     }
 
     #[tokio::test]
@@ -188,11 +171,10 @@ mod tests {
         let (near, far) = tokio::io::duplex(10);
         let session = RelayedDatagrams::on(near);
         for _ in 0..10 * QUEUE {
-            timeout(TIMEOUT, session.send(b"lost")).await.expect("it does not wait").unwrap();
+            session.send(b"lost").unwrap();
         }
         drop(far);
-        let mut buffer = [0; 10];
-        let ended = timeout(TIMEOUT, session.receive(&mut buffer)).await.expect("it ends").unwrap_err();
+        let ended = timeout(TIMEOUT, session.next()).await.expect("it ends").unwrap_err();
         assert_eq!(ended.kind(), io::ErrorKind::UnexpectedEof);
     }
 
@@ -201,8 +183,7 @@ mod tests {
         let (near, mut far) = tokio::io::duplex(1 << 10);
         let session = RelayedDatagrams::on(near);
         far.write_all(&u16::try_from(DATAGRAM_MAX + 1).unwrap().to_be_bytes()).await.unwrap();
-        let mut buffer = [0; 10];
-        let ended = timeout(TIMEOUT, session.receive(&mut buffer)).await.expect("it ends").unwrap_err();
+        let ended = timeout(TIMEOUT, session.next()).await.expect("it ends").unwrap_err();
         assert_eq!(ended.kind(), io::ErrorKind::UnexpectedEof);
     }
 }

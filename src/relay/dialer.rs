@@ -19,6 +19,7 @@ use super::{
     datagrams::RelayedDatagrams,
     direct::DirectDialer,
     protocol::{RELAY_TIMEOUT, RelayHeader, RelayResponse, read_response, write_header},
+    session::{Path, Session},
 };
 use crate::context::NodeContext;
 
@@ -69,20 +70,21 @@ impl Dialer for NodeDialer {
         target: &RouteTarget,
         exclude: &[NodeId],
     ) -> BoxFuture<'_, Result<(BoxedDatagrams, Via), DialError>> {
-        let (site, port, exclude) = (target.site, target.port, exclude.to_vec());
+        let (id, site, port, exclude) = (target.id, target.site, target.port, exclude.to_vec());
         Box::pin(async move {
             let mut failure = None;
             for node in self.dial_order(site, &exclude) {
                 let opened = if node == self.ctx.node {
-                    self.direct.datagrams(site, port).await.map(|datagrams| (datagrams, Via::Local))
+                    self.direct.datagrams(site, port).await.map(|path| (path, Via::Local))
                 } else {
                     let stream = self.open(node, Service::Datagrams, &RelayHeader { site, port }).await;
-                    stream.map(|stream| {
-                        (Box::new(RelayedDatagrams::on(stream)) as BoxedDatagrams, Via::Relay(node))
-                    })
+                    stream.map(|stream| (Path::Relay(RelayedDatagrams::on(stream)), Via::Relay(node)))
                 };
                 match opened {
-                    Ok(opened) => return Ok(opened),
+                    Ok((path, via)) => {
+                        let session = Session::new(&self.ctx, &self.direct, path, (site, id), node);
+                        return Ok((Box::new(session) as BoxedDatagrams, via));
+                    }
                     Err(error) => failure = Some(error),
                 }
             }

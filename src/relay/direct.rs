@@ -1,13 +1,12 @@
 //! Connects to targets that this node reaches without another one: through its own tunnels, or directly in its network.
 
-use std::{io, time::Duration};
+use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use pangolin_core::{NodeId, SiteId};
-use pangolin_edge::{BoxedDatagrams, BoxedIo, Datagrams, DialError, Via};
-use pangolin_tunnel::{DialError as TunnelDialError, TunnelDatagrams, TunnelLayer};
+use pangolin_edge::{BoxedIo, DialError, Via};
+use pangolin_tunnel::{DialError as TunnelDialError, TunnelLayer};
 
-use super::local_sites::LocalSites;
+use super::{local_sites::LocalSites, session::Path};
 
 /// How long a connection through a tunnel can take. A working one needs a round trip.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,25 +61,11 @@ impl DirectDialer {
     ///
     /// # Errors
     /// This node can't reach the site.
-    pub(crate) async fn datagrams(&self, site: SiteId, port: u16) -> Result<BoxedDatagrams, DialError> {
+    pub(super) async fn datagrams(&self, site: SiteId, port: u16) -> Result<Path, DialError> {
         if self.local_sites.is_here(site) {
-            return Ok(Box::new(self.local_sites.connect_udp(site, port).await?));
+            return self.local_sites.connect_udp(site, port).await.map(Path::Local);
         }
         let datagrams = self.tunnel.dial_udp(site, port).await;
-        let datagrams = datagrams.map_err(|error| DialError::at(Via::Local, error.to_string()))?;
-        Ok(Box::new(TunnelSession(datagrams)))
-    }
-}
-
-/// Datagrams through a tunnel of this node.
-struct TunnelSession(TunnelDatagrams);
-
-impl Datagrams for TunnelSession {
-    fn send<'a>(&'a self, datagram: &'a [u8]) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(self.0.send(datagram))
-    }
-
-    fn receive<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<usize>> {
-        Box::pin(self.0.recv(buffer))
+        datagrams.map(Path::Tunnel).map_err(|error| DialError::at(Via::Local, error.to_string()))
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pangolin_core::{NodeId, plan::is_routed};
+use pangolin_core::{NodeId, TargetId, plan::is_routed};
 use pangolin_edge::{DialError, Via};
 use pangolin_peer::{Handler, PeerStream};
 use pangolin_raft::Cluster;
@@ -13,7 +13,9 @@ use super::{
     datagrams,
     direct::DirectDialer,
     protocol::{RelayHeader, accept, read_header, refuse},
+    session::Session,
 };
+use crate::context::NodeContext;
 
 /// Relays connections.
 #[derive(Clone)]
@@ -62,8 +64,8 @@ impl RelayHandler {
 pub struct DatagramRelayHandler {
     /// Connects to the targets.
     pub direct: DirectDialer,
-    /// Contains the published targets.
-    pub cluster: Cluster,
+    /// This node and its connections to the cluster.
+    pub ctx: NodeContext,
 }
 
 impl Handler for DatagramRelayHandler {
@@ -73,7 +75,7 @@ impl Handler for DatagramRelayHandler {
 
     fn stream(&self, from: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if let Err(reason) = self.carry(stream).await {
+            if let Err(reason) = self.carry(from, stream).await {
                 debug!(%from, reason, "a relay of datagrams ended");
             }
         })
@@ -81,25 +83,33 @@ impl Handler for DatagramRelayHandler {
 }
 
 impl DatagramRelayHandler {
-    async fn carry(&self, mut stream: PeerStream) -> Result<(), String> {
+    async fn carry(&self, from: NodeId, mut stream: PeerStream) -> Result<(), String> {
         let header = read_header(&mut stream).await?;
         let connect = async {
-            check_target(&self.cluster, &header, true).await?;
-            self.direct.datagrams(header.site, header.port).await
+            let id = check_target(&self.ctx.cluster, &header, true).await?;
+            let path = self.direct.datagrams(header.site, header.port).await?;
+            Ok(Session::new(&self.ctx, &self.direct, path, (header.site, id), from))
         };
         let target = match connect.await {
             Ok(target) => target,
             Err(error) => return refuse(&mut stream, &error).await,
         };
         accept(&mut stream).await?;
-        datagrams::carry(stream, &*target).await.map_err(|error| error.to_string())
+        datagrams::carry(stream, &target).await.map_err(|error| error.to_string())
     }
 }
 
-/// Checks that nodes send visitors to this target. Otherwise, another node could reach everything inside the tunnel.
-async fn check_target(cluster: &Cluster, header: &RelayHeader, datagrams: bool) -> Result<(), DialError> {
+/// Returns the target if nodes send visitors to it. Without this check, another node could reach everything inside the tunnel.
+async fn check_target(
+    cluster: &Cluster,
+    header: &RelayHeader,
+    datagrams: bool,
+) -> Result<TargetId, DialError> {
     let RelayHeader { site, port } = *header;
-    let found = cluster.find(|state| is_routed(state, site, port, datagrams).then_some(()));
+    let found = cluster.find(|state| {
+        let target = state.target_at(site, port)?;
+        is_routed(state, site, port, datagrams).then_some(target.id)
+    });
     found.await.ok_or_else(|| {
         DialError::at(Via::Local, format!("port {port} of site {site} does not lead to a published target"))
     })

@@ -9,13 +9,15 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use pangolin_core::{NodeId, SiteId, plan::EdgePlan};
-use pangolin_edge::{Datagrams, DialError, Via};
-use pangolin_tunnel::reason::describe;
+use pangolin_edge::{DialError, Via};
+use pangolin_tunnel::{
+    connect::{self, TargetDatagrams},
+    reason::describe,
+};
 use tokio::{
-    net::{TcpStream, UdpSocket, lookup_host},
+    net::{TcpStream, lookup_host},
     time::timeout,
 };
 use tracing::warn;
@@ -87,31 +89,17 @@ impl LocalSites {
     }
 
     async fn open(&self, target: &LocalTarget) -> io::Result<TcpStream> {
-        let connect = async {
-            let addresses = self.addresses(target).await?;
-            TcpStream::connect(addresses.as_slice()).await
-        };
-        let connected = timeout(CONNECT_TIMEOUT, connect).await;
-        let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-        // Avoids delays of small messages. The connection also works without it.
-        let _ = stream.set_nodelay(true);
-        Ok(stream)
+        let connecting = async { connect::tcp(self.addresses(target).await?, CONNECT_TIMEOUT).await };
+        timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Opens a socket for datagrams to a target.
+    /// Opens a session of datagrams with a target.
     ///
     /// # Errors
     /// This node does not reach the site, or the host has no address.
-    pub async fn connect_udp(&self, site: SiteId, port: u16) -> Result<LocalDatagrams, DialError> {
+    pub async fn connect_udp(&self, site: SiteId, port: u16) -> Result<TargetDatagrams, DialError> {
         let target = self.target(site, port)?;
-        let open = async {
-            let missing = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-            let address = self.addresses(&target).await?.first().copied().ok_or_else(missing)?;
-            let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-            let socket = UdpSocket::bind(any.parse::<SocketAddr>().map_err(io::Error::other)?).await?;
-            socket.connect(address).await?;
-            Ok::<_, io::Error>(LocalDatagrams(socket))
-        };
+        let open = async { TargetDatagrams::open(self.addresses(&target).await?) };
         let opened =
             timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         opened.map_err(|error| log_refusal(site, &target, &error))
@@ -169,32 +157,6 @@ fn log_refusal(site: SiteId, target: &LocalTarget, error: &io::Error) -> DialErr
 fn dial_error(target: &LocalTarget, error: &io::Error) -> DialError {
     let LocalTarget { host, port, .. } = target;
     DialError::refused(Via::Local, describe(host, *port, error))
-}
-
-/// Datagrams between this node and a target in its network.
-pub struct LocalDatagrams(UdpSocket);
-
-impl Datagrams for LocalDatagrams {
-    fn send<'a>(&'a self, datagram: &'a [u8]) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move {
-            match self.0.send(datagram).await {
-                // The port is closed now, but might open again.
-                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
-                sent => sent.map(drop),
-            }
-        })
-    }
-
-    fn receive<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<usize>> {
-        Box::pin(async move {
-            loop {
-                match self.0.recv(buffer).await {
-                    Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
-                    received => return received,
-                }
-            }
-        })
-    }
 }
 
 #[cfg(test)]

@@ -4,8 +4,10 @@
 pub(crate) mod datagrams;
 pub mod dialer;
 pub mod direct;
+pub mod dropped;
 pub mod handler;
 pub mod local_sites;
 pub mod local_targets;
 pub(crate) mod protocol;
 pub mod published_services;
+mod session;

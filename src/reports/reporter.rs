@@ -85,6 +85,7 @@ impl Reporter {
                 serving: *serving.borrow_and_update(),
                 disk: disk_warning(&self.ctx.cluster),
                 connectors: connectors.borrow_and_update().clone(),
+                dropped_datagrams: self.ctx.dropped.recent(began),
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);

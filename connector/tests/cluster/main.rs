@@ -117,7 +117,7 @@ async fn udp_target(tasks: &mut JoinSet<()>) -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
     tasks.spawn(async move {
-        let mut buffer = vec![0; 4096];
+        let mut buffer = vec![0; 65_535];
         while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
             let twice = [&buffer[..length], &buffer[..length]].concat();
             let _ = socket.send_to(&twice, from).await;
@@ -140,14 +140,15 @@ async fn ask_tcp(node: &Node, port: u16) -> Result<String, String> {
     Ok(answer)
 }
 
-async fn ask_udp(node: &Node, port: u16) -> String {
+async fn ask_udp(node: &Node, port: u16, text: &str) -> String {
     let flow = node.layer.dial_udp(SITE, port).await.unwrap();
-    let mut buffer = vec![0; 4096];
+    let start = Instant::now();
     loop {
-        flow.send(b"hallo").await.unwrap();
-        if let Ok(length) = timeout(Duration::from_millis(500), flow.recv(&mut buffer)).await {
-            return String::from_utf8(buffer[..length.unwrap()].to_vec()).unwrap();
+        flow.send(text.as_bytes()).await.unwrap();
+        if let Ok(answer) = timeout(Duration::from_millis(500), flow.next()).await {
+            return String::from_utf8(answer.unwrap().to_vec()).unwrap();
         }
+        assert!(start.elapsed() < TIMEOUT, "no response to {} bytes", text.len());
     }
 }
 
@@ -212,7 +213,10 @@ async fn check_forwarding(backend: SiteBackend) {
     for node in &nodes {
         node.wait_until_connected().await;
         wait_for_response(node, 40_001, true).await;
-        assert_eq!(ask_udp(node, 40_002).await, "hallohallo");
+        for count in [1, 200, 280, 6550] {
+            let text = "hallo".repeat(count);
+            assert!(ask_udp(node, 40_002, &text).await == text.repeat(2), "{} bytes", text.len());
+        }
     }
     assert!(connector.health_file.exists());
 

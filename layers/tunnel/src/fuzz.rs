@@ -1,7 +1,7 @@
 //! Fuzz targets for all decoders of untrusted bytes from sites, connectors and nodes. Compiled only for fuzzing and
 //! tests. The tests run each target with random bytes.
 
-use std::net::Ipv4Addr;
+use std::{net::Ipv4Addr, time::Instant};
 
 use pangolin_core::{record::Digest, time::Timestamp};
 
@@ -10,6 +10,7 @@ use crate::{
         check_token, fuzz_bodies,
         messages::{FromConnector, FromNode, Received, decode, decode_gzip, encode, key_text, parse_key},
     },
+    fragments::{Fragment, Reassembly},
     packet::classify,
     probe::Probe,
     wireguard::{is_allowed, tun::merge_bytes},
@@ -44,6 +45,13 @@ pub fn packets(bytes: &[u8]) {
     // The same bytes as several packets for an interface.
     let packets: Vec<&[u8]> = bytes.chunks(64).collect();
     merge_bytes(&packets);
+    let mut reassembly = Reassembly::default();
+    for packet in packets {
+        let own = packet.get(16..20).and_then(|to| <[u8; 4]>::try_from(to).ok()).unwrap_or_default();
+        if let Some(fragment) = Fragment::parse(packet, own.into()) {
+            let _ = reassembly.add(&fragment, Instant::now());
+        }
+    }
 }
 
 /// The session token of a connector.

@@ -10,8 +10,11 @@
 
 mod carry;
 pub mod checks;
+pub mod connect;
 pub mod control;
+pub mod datagram;
 mod error;
+mod fragments;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod key;
@@ -26,6 +29,7 @@ mod stream;
 mod wireguard;
 
 pub use carry::carry;
+pub use datagram::DATAGRAM_MAX;
 pub use error::{DialError, TunnelError};
 pub use key::SecretKey;
 pub use node::{Backend, BackendChoice, SiteEndpoints, SiteStats, TunnelConfig, TunnelLayer, TunnelTask};

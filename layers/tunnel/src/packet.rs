@@ -1,8 +1,8 @@
 //! Parses and builds the IP packets of the in-process stack.
 //!
 //! Pure. WireGuard has authenticated the packets, but their sender is the connector of another organisation, so their
-//! content is not trusted. Only IPv4 is supported, because tunnel addresses are IPv4. There are no fragments, because
-//! both sides respect the MTU. IP options are skipped. Checksums of received packets are not verified: WireGuard's
+//! content is not trusted. Only IPv4 is supported, because tunnel addresses are IPv4. Packets with IP options are not
+//! supported, and fragments must be reassembled first. Checksums of received packets are not verified: WireGuard's
 //! authentication is stronger.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -17,8 +17,8 @@ use smoltcp::{
 };
 
 /// Length of an IPv4 header without options.
-const IP_HEADER: usize = 20;
-/// Length of the IP and UDP headers. A datagram can be shorter than the MTU by this number of bytes.
+pub(crate) const IP_HEADER: usize = 20;
+/// Length of the IP and UDP headers. A datagram needs no fragments if it is shorter than the MTU by this number.
 pub(crate) const UDP_OVERHEAD: usize = IP_HEADER + 8;
 /// Length of the IP and TCP headers without options.
 const RESET_LEN: usize = IP_HEADER + 20;
@@ -77,7 +77,7 @@ fn try_classify(address: Ipv4Addr, bytes: &[u8]) -> Option<Class<'_>> {
     let valid_source =
         !(from.is_multicast() || from.is_broadcast() || from.is_unspecified() || from == address);
     if ip.version() != 4
-        || usize::from(ip.header_len()) < IP_HEADER
+        || usize::from(ip.header_len()) != IP_HEADER
         || fragment
         || ip.dst_addr() != address
         || !valid_source
@@ -121,14 +121,20 @@ fn try_classify(address: Ipv4Addr, bytes: &[u8]) -> Option<Class<'_>> {
     }
 }
 
-fn with_ip_header(from: Ipv4Addr, to: Ipv4Addr, next_header: IpProtocol, payload_len: usize) -> BytesMut {
+/// Builds an IP header, followed by zeros for the payload.
+pub(crate) fn with_ip_header(
+    from: Ipv4Addr,
+    to: Ipv4Addr,
+    next_header: IpProtocol,
+    payload_len: usize,
+) -> BytesMut {
     let mut bytes = BytesMut::zeroed(IP_HEADER + payload_len);
     let header = Ipv4Repr { src_addr: from, dst_addr: to, next_header, payload_len, hop_limit: HOP_LIMIT };
     header.emit(&mut Ipv4Packet::new_unchecked(&mut bytes[..]), &ChecksumCapabilities::default());
     bytes
 }
 
-/// Builds a UDP packet. The caller must keep `payload` within the MTU.
+/// Builds a UDP packet. `payload` must have at most [`crate::DATAGRAM_MAX`] bytes.
 pub(crate) fn udp(from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> BytesMut {
     let repr = UdpRepr { src_port: from.port(), dst_port: to.port() };
     let mut bytes = with_ip_header(*from.ip(), *to.ip(), IpProtocol::Udp, 8 + payload.len());

@@ -6,13 +6,14 @@ use std::{
     task::{Context, Poll},
 };
 
+use bytes::Bytes;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpStream, UdpSocket},
 };
 
 use crate::{
-    packet::UDP_OVERHEAD,
+    datagram,
     site::PortDatagrams,
     stack::{FlowStream, UdpFlow},
     wireguard::OpenPort,
@@ -84,10 +85,7 @@ impl AsyncWrite for TunnelStream {
 }
 
 /// A UDP session through a tunnel. Dropping it ends the session.
-pub struct TunnelDatagrams {
-    backend: DatagramBackend,
-    limit: usize,
-}
+pub struct TunnelDatagrams(DatagramBackend);
 
 enum DatagramBackend {
     /// `_open` is dropped first, so that the filter closes the port before the socket does.
@@ -101,58 +99,50 @@ enum DatagramBackend {
 
 impl TunnelDatagrams {
     /// A session over a kernel socket. `open` is its port in the packet filter, if there is one.
-    pub(crate) fn kernel(socket: UdpSocket, open: Option<OpenPort>, mtu: u16) -> Self {
-        Self {
-            backend: DatagramBackend::Kernel { _open: open, socket },
-            limit: usize::from(mtu) - UDP_OVERHEAD,
-        }
+    pub(crate) fn kernel(socket: UdpSocket, open: Option<OpenPort>) -> Self {
+        Self(DatagramBackend::Kernel { _open: open, socket })
     }
 
-    pub(crate) fn stack(flow: UdpFlow, mtu: u16) -> Self {
-        Self { backend: DatagramBackend::Stack(flow), limit: usize::from(mtu) - UDP_OVERHEAD }
+    pub(crate) fn stack(flow: UdpFlow) -> Self {
+        Self(DatagramBackend::Stack(flow))
     }
 
-    pub(crate) fn port(datagrams: PortDatagrams, mtu: u16) -> Self {
-        Self { backend: DatagramBackend::Port(datagrams), limit: usize::from(mtu) - UDP_OVERHEAD }
+    pub(crate) fn port(datagrams: PortDatagrams) -> Self {
+        Self(DatagramBackend::Port(datagrams))
     }
 
-    /// Maximum length of a datagram, in bytes.
-    #[must_use]
-    pub fn limit(&self) -> usize {
-        self.limit
-    }
-
-    /// Sends a datagram. It might be lost, as on any network.
+    /// Sends a datagram, in IP fragments if it exceeds the MTU. It might be lost, as on any network.
     ///
     /// # Errors
-    /// `InvalidInput` if the datagram is longer than [`TunnelDatagrams::limit`], because tunnels don't fragment.
-    /// Otherwise the error of the operating system.
+    /// `InvalidInput` if the datagram is longer than [`crate::DATAGRAM_MAX`]. Otherwise the error of the operating
+    /// system.
     pub async fn send(&self, datagram: &[u8]) -> io::Result<()> {
-        if datagram.len() > self.limit {
-            let text = format!(
-                "a datagram of {} bytes exceeds the tunnel's limit of {} bytes",
-                datagram.len(),
-                self.limit
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
-        }
-        match &self.backend {
+        datagram::check_length(datagram)?;
+        match &self.0 {
             DatagramBackend::Kernel { socket, .. } => socket.send(datagram).await.map(drop),
             DatagramBackend::Stack(flow) => flow.send(datagram),
             DatagramBackend::Port(session) => session.send(datagram).await,
         }
     }
 
-    /// Waits for the next datagram and copies it to `buffer`, truncated to its length. A datagram can be empty.
+    /// Waits for the next datagram. It can be empty.
     ///
     /// # Errors
     /// `TimedOut` when the session has ended after 90 idle seconds. Sessions that a node opened through an interface
     /// don't time out. Otherwise the error of the operating system.
-    pub async fn recv(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        match &self.backend {
-            DatagramBackend::Kernel { socket, .. } => socket.recv(buffer).await,
-            DatagramBackend::Stack(flow) => flow.recv(buffer).await,
-            DatagramBackend::Port(session) => session.recv(buffer).await,
+    pub async fn next(&self) -> io::Result<Bytes> {
+        match &self.0 {
+            DatagramBackend::Kernel { socket, .. } => datagram::receive(socket).await,
+            DatagramBackend::Stack(flow) => flow.next().await,
+            DatagramBackend::Port(session) => session.next().await,
         }
+    }
+
+    /// Waits for the next datagram and copies it to `buffer`, truncated to its length.
+    ///
+    /// # Errors
+    /// The same as for [`Self::next`].
+    pub async fn recv(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        io::Read::read(&mut &self.next().await?[..], buffer)
     }
 }

@@ -204,7 +204,6 @@ impl UdpFlow {
     ) -> FlowEnd {
         let mut lost = pool.lost();
         let mut buffer = vec![0; DATAGRAM_MAX];
-        let mut outgoing = self.datagram_header.clone();
         let idle = self.port.idle_timeout();
         let mut deadline = Instant::now() + idle.min(UNANSWERED);
         let mut answered = false;
@@ -215,15 +214,13 @@ impl UdpFlow {
                     if answered {
                         deadline = Instant::now() + idle;
                     }
-                    // Datagrams that are too long for the tunnel are dropped.
                     let datagram = if self.datagram_header.is_empty() {
-                        &datagram[..]
+                        datagram
                     } else {
-                        outgoing.truncate(self.datagram_header.len());
-                        outgoing.extend_from_slice(&datagram);
-                        &outgoing[..]
+                        [&self.datagram_header[..], &datagram].concat().into()
                     };
-                    if let Err(error) = io.send(datagram).await {
+                    // The session counts datagrams that are too long for its path.
+                    if let Err(error) = io.send(&datagram).await {
                         tracing::debug!(client = %self.endpoints.client, %error, "a datagram is lost");
                         if error.kind() != std::io::ErrorKind::InvalidInput {
                             return FlowEnd::Lost;

@@ -14,6 +14,7 @@ use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use super::TunnelLayer;
 use crate::{
     error::DialError,
+    packet::UDP_OVERHEAD,
     stack::Stack,
     stream::{TunnelDatagrams, TunnelStream},
     wireguard::PacketFilter,
@@ -63,18 +64,33 @@ impl TunnelLayer {
     #[expect(clippy::unused_async, reason = "the same interface as dial_tcp, which waits")]
     pub async fn dial_udp(&self, site: SiteId, port: u16) -> Result<TunnelDatagrams, DialError> {
         let remote = SocketAddrV4::new(self.live_address(site)?, port);
-        let mtu = self.0.mtu;
         let opened = match &self.0.node_network {
             NodeNetwork::Interface { name, filter } => connect_udp(name, remote).and_then(|socket| {
                 let port = socket.local_addr()?.port();
                 let open = filter.as_ref().map(|filter| filter.open(port));
-                Ok(TunnelDatagrams::kernel(socket, open, mtu))
+                Ok(TunnelDatagrams::kernel(socket, open))
             }),
-            NodeNetwork::Stack(stack) => {
-                stack.connect_udp(remote).map(|flow| TunnelDatagrams::stack(flow, mtu))
-            }
+            NodeNetwork::Stack(stack) => stack.connect_udp(remote).map(TunnelDatagrams::stack),
         };
         opened.map_err(|error| dial_error(site, port, error))
+    }
+
+    /// Maximum length of a datagram that needs no fragments, in bytes.
+    #[must_use]
+    pub fn unfragmented_max(&self) -> usize {
+        usize::from(self.0.mtu) - UDP_OVERHEAD
+    }
+
+    /// Number of datagrams from sites that were discarded because fragments were missing or invalid. None with the
+    /// kernel's WireGuard, whose packets never reach this process.
+    #[must_use]
+    pub fn incomplete_datagrams(&self) -> Option<u64> {
+        match &self.0.node_network {
+            NodeNetwork::Interface { filter, .. } => {
+                filter.as_ref().map(|filter| filter.incomplete_datagrams())
+            }
+            NodeNetwork::Stack(stack) => Some(stack.incomplete_datagrams()),
+        }
     }
 
     fn live_address(&self, site: SiteId) -> Result<Ipv4Addr, DialError> {

@@ -84,7 +84,7 @@ async fn open_stack(
     let (stack, queues) = Stack::new(address, mtu);
     let from_stack = FromStack::new(queues.out, mtu);
     let device = Device::InProcess(Userspace::start(socket, key, ToStack(stack.clone()), from_stack).await?);
-    let accepted = Flows::Stack(queues.accepted, mtu);
+    let accepted = Flows::Stack(queues.accepted);
     Ok(OpenedNetwork { network: SiteNetwork::Stack(stack), device, accepted, probes: queues.probes })
 }
 
@@ -139,17 +139,17 @@ impl SiteNetwork {
 /// Receives the flows that nodes open.
 pub(super) enum Flows {
     Interface(mpsc::Receiver<SiteFlow>),
-    Stack(mpsc::Receiver<Accepted>, u16),
+    Stack(mpsc::Receiver<Accepted>),
 }
 
 impl Flows {
     pub(super) async fn next(&mut self) -> Option<SiteFlow> {
         match self {
             Self::Interface(queue) => queue.recv().await,
-            Self::Stack(queue, mtu) => {
+            Self::Stack(queue) => {
                 let (key, kind) = match queue.recv().await? {
                     Accepted::Tcp(key, stream) => (key, FlowKind::Tcp(TunnelStream::stack(stream))),
-                    Accepted::Udp(key, flow) => (key, FlowKind::Udp(TunnelDatagrams::stack(flow, *mtu))),
+                    Accepted::Udp(key, flow) => (key, FlowKind::Udp(TunnelDatagrams::stack(flow))),
                 };
                 Some(SiteFlow { from: key.remote.into(), port: key.local.port(), kind })
             }

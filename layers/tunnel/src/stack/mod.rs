@@ -18,7 +18,10 @@ mod udp;
 use std::{
     collections::{BTreeSet, HashMap},
     net::{Ipv4Addr, SocketAddrV4},
-    sync::{Arc, atomic::AtomicU16},
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -30,6 +33,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub(crate) use self::{tcp::FlowStream, udp::UdpFlow};
 use crate::{
+    fragments::{self, Fragment, Reassembly},
     packet::{self, Class, FlowKey, Segment},
     probe::PROBE_PORT,
 };
@@ -46,7 +50,9 @@ const OUT_QUEUE: usize = 1024;
 const ACCEPT_QUEUE: usize = 256;
 /// Number of probes that can wait to be handled.
 const PROBE_QUEUE: usize = 1024;
-/// Interval for removing idle UDP sessions.
+/// Longer probes are truncated, which limits the memory of their queue. Valid ones fit the MTU.
+const PROBE_MAX: usize = *crate::node::MTU_RANGE.end() as usize;
+/// Interval for removing idle UDP sessions and incomplete datagrams.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A flow that the other side has opened.
@@ -82,6 +88,9 @@ struct Shared {
     ports: RwLock<Ports>,
     /// Number of flows opened by this side, starting at a random value. Determines the next local port.
     next_port: AtomicU16,
+    /// Identification of the next packet that is split into fragments.
+    next_ident: AtomicU16,
+    reassembly: Mutex<Reassembly>,
     tcp: Mutex<HashMap<FlowKey, Arc<tcp::TcpFlow>>>,
     udp: Mutex<HashMap<FlowKey, udp::Session>>,
     drivers: TaskTracker,
@@ -106,6 +115,8 @@ impl Stack {
             probes,
             ports: RwLock::default(),
             next_port: AtomicU16::new(rand::random()),
+            next_ident: AtomicU16::new(rand::random()),
+            reassembly: Mutex::default(),
             tcp: Mutex::default(),
             udp: Mutex::default(),
             drivers: TaskTracker::new(),
@@ -124,9 +135,23 @@ impl Stack {
         if self.0.closed.is_cancelled() {
             return;
         }
+        let Some(fragment) = Fragment::parse(bytes, self.0.address) else { return self.whole_input(bytes) };
+        let whole = self.0.reassembly.lock().add(&fragment, Instant::now());
+        if let Some(whole) = whole {
+            self.whole_input(&whole);
+        }
+    }
+
+    /// Returns the number of datagrams that were discarded because fragments were missing or invalid.
+    pub(crate) fn incomplete_datagrams(&self) -> u64 {
+        self.0.reassembly.lock().discarded()
+    }
+
+    fn whole_input(&self, bytes: &[u8]) {
         match packet::classify(self.0.address, bytes) {
             Class::Tcp(segment) => self.tcp_input(&segment, bytes),
             Class::Udp { key, payload } if key.local.port() == PROBE_PORT => {
+                let payload = &payload[..payload.len().min(PROBE_MAX)];
                 // If the queue is full, the probe is lost. The next one follows soon.
                 let _ = self.0.probes.try_send((key.remote, Bytes::copy_from_slice(payload)));
             }
@@ -167,9 +192,18 @@ impl Stack {
         Some(flow)
     }
 
-    /// Sends a datagram. Returns false if the queue is full.
+    /// Sends a datagram, in fragments if it exceeds the MTU. Returns false if the queue is full.
     pub(crate) fn send_udp(&self, from_port: u16, to: SocketAddrV4, payload: &[u8]) -> bool {
-        self.send(packet::udp(SocketAddrV4::new(self.0.address, from_port), to, payload))
+        let packet = packet::udp(SocketAddrV4::new(self.0.address, from_port), to, payload);
+        if packet.len() <= usize::from(self.0.mtu) {
+            return self.send(packet);
+        }
+        let ident = self.0.next_ident.fetch_add(1, Ordering::Relaxed);
+        let fragments = fragments::split(&packet, self.0.mtu, ident);
+        // A part of the fragments would be useless.
+        let Ok(slots) = self.0.out.try_reserve_many(fragments.len()) else { return false };
+        slots.zip(fragments).for_each(|(slot, fragment)| slot.send(fragment));
+        true
     }
 
     fn send(&self, packet: BytesMut) -> bool {
@@ -186,14 +220,17 @@ impl Stack {
         self.0.closed.cancelled().await;
     }
 
-    /// Removes idle sessions until shutdown.
+    /// Removes idle sessions and incomplete datagrams until shutdown.
     pub(crate) async fn run(&self, shutdown: &CancellationToken) {
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                _ = sweep.tick() => self.sweep(Instant::now()),
+                _ = sweep.tick() => {
+                    self.sweep(Instant::now());
+                    self.0.reassembly.lock().sweep(Instant::now);
+                }
             }
         }
     }

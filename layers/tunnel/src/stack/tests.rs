@@ -182,7 +182,7 @@ async fn closing_the_stack_ends_all_flows_and_rejects_new_ones() {
     pair.one.close().await;
     assert_eq!(near.read(&mut [0; 1]).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     assert_eq!(near.write(&[0; 1]).await.unwrap_err().kind(), std::io::ErrorKind::BrokenPipe);
-    assert_eq!(datagrams.recv(&mut [0; 1]).await.unwrap_err().kind(), std::io::ErrorKind::NotConnected);
+    assert_eq!(datagrams.next().await.unwrap_err().kind(), std::io::ErrorKind::NotConnected);
     assert_eq!(pair.one.connect(target()).await.err().unwrap().kind(), std::io::ErrorKind::NotConnected);
     drop(far);
 }
@@ -193,13 +193,11 @@ async fn an_idle_udp_session_ends() {
     let near = pair.one.connect_udp(target()).unwrap();
     near.send(b"hello").unwrap();
     let Some(Accepted::Udp(_, far)) = pair.accepted.recv().await else { panic!("no session was opened") };
-    let mut buffer = [0; 3];
-    assert_eq!(far.recv(&mut buffer).await.unwrap(), 3);
-    assert_eq!(&buffer, b"hel");
+    assert_eq!(far.next().await.unwrap(), &b"hello"[..]);
     pair.two.sweep(Instant::now() + UDP_IDLE - Duration::from_secs(1));
     assert_eq!(pair.two.0.udp.lock().len(), 1);
     pair.two.sweep(Instant::now() + UDP_IDLE);
-    assert_eq!(far.recv(&mut buffer).await.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+    assert_eq!(far.next().await.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
 }
 
 #[tokio::test]

@@ -11,16 +11,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::sync::{Mutex, mpsc};
 
 use super::{Accepted, MAX_UDP_SESSIONS, Stack, UDP_IDLE};
-use crate::packet::{self, FlowKey};
+use crate::{
+    datagram::{self, QueueReceiver, QueueSender},
+    packet::FlowKey,
+};
 
 /// Number of datagrams that can wait to be read. Others are dropped.
 const QUEUE: usize = 128;
 
 pub(super) struct Session {
-    inbound: mpsc::Sender<Bytes>,
+    inbound: QueueSender,
     last_used: Arc<AtomicU64>,
 }
 
@@ -33,7 +35,7 @@ impl Stack {
         let now = self.millis(Instant::now());
         if let Some(session) = self.0.udp.lock().get(&key) {
             session.last_used.store(now, Ordering::Relaxed);
-            let _ = session.inbound.try_send(Bytes::copy_from_slice(payload));
+            session.inbound.push(Bytes::copy_from_slice(payload));
             return;
         }
         if !self.0.ports.read().udp.contains(&key.local.port()) {
@@ -42,21 +44,21 @@ impl Stack {
         let Ok(slot) = self.0.accept.try_reserve() else { return };
         let Some(flow) = self.udp_session(key) else { return };
         if let Some(session) = self.0.udp.lock().get(&key) {
-            let _ = session.inbound.try_send(Bytes::copy_from_slice(payload));
+            session.inbound.push(Bytes::copy_from_slice(payload));
         }
         slot.send(Accepted::Udp(key, flow));
     }
 
     /// Creates a session; none if there are too many or it exists already.
     pub(super) fn udp_session(&self, key: FlowKey) -> Option<UdpFlow> {
-        let (inbound, queue) = mpsc::channel(QUEUE);
+        let (inbound, queue) = datagram::queue(QUEUE);
         let last_used = Arc::new(AtomicU64::new(self.millis(Instant::now())));
         let mut sessions = self.0.udp.lock();
         if self.0.closed.is_cancelled() || sessions.len() >= MAX_UDP_SESSIONS || sessions.contains_key(&key) {
             return None;
         }
         sessions.insert(key, Session { inbound, last_used: last_used.clone() });
-        Some(UdpFlow { key, stack: self.clone(), queue: Mutex::new(queue), last_used })
+        Some(UdpFlow { key, stack: self.clone(), queue, last_used })
     }
 
     /// Removes the sessions that have been idle for too long at `now`.
@@ -74,7 +76,7 @@ impl Stack {
 pub(crate) struct UdpFlow {
     key: FlowKey,
     stack: Stack,
-    queue: Mutex<mpsc::Receiver<Bytes>>,
+    queue: QueueReceiver,
     last_used: Arc<AtomicU64>,
 }
 
@@ -85,20 +87,16 @@ impl UdpFlow {
         }
         self.last_used.store(self.stack.millis(Instant::now()), Ordering::Relaxed);
         // If the queue is full, the datagram is lost, as on any network.
-        self.stack.send(packet::udp(self.key.local, self.key.remote, payload));
+        self.stack.send_udp(self.key.local.port(), self.key.remote, payload);
         Ok(())
     }
 
-    /// Returns the next datagram, truncated to the buffer.
-    pub(crate) async fn recv(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        let datagram = self.queue.lock().await.recv().await;
-        let datagram = datagram.ok_or_else(|| {
+    /// Waits for the next datagram.
+    pub(crate) async fn next(&self) -> io::Result<Bytes> {
+        self.queue.next().await.ok_or_else(|| {
             let closed = self.stack.0.closed.is_cancelled();
             io::Error::from(if closed { io::ErrorKind::NotConnected } else { io::ErrorKind::TimedOut })
-        })?;
-        let len = datagram.len().min(buffer.len());
-        buffer[..len].copy_from_slice(&datagram[..len]);
-        Ok(len)
+        })
     }
 }
 

@@ -3,6 +3,9 @@
 //! The other side of a tunnel is the connector of another organisation. Packets from the tunnel go to the kernel of the
 //! node's host, where other services listen, and which might forward them to other networks. So the filter allows only
 //! what the node has requested: responses to its connections and datagrams, probes, and necessary ICMP messages.
+//!
+//! The filter reassembles fragments of UDP itself, and checks the whole packet. The kernel never gets a fragment, so it
+//! can't combine them differently.
 
 use std::{
     net::Ipv4Addr,
@@ -10,9 +13,16 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Instant,
 };
 
-use crate::probe::PROBE_PORT;
+use gotatun::packet::Packet;
+use parking_lot::Mutex;
+
+use crate::{
+    fragments::{Fragment, Reassembly},
+    probe::PROBE_PORT,
+};
 
 /// First byte of an IPv4 packet without header options. Options could request source routing, and tunnels don't need
 /// any.
@@ -42,8 +52,8 @@ const WORD: usize = 64;
 /// Whether a packet from a site can pass to the node with this tunnel address. `open` returns whether the node waits
 /// for responses on a UDP port.
 ///
-/// Packets for other hosts, new TCP connections and fragments are dropped. Both sides respect the MTU, and a later
-/// fragment does not contain the ports. WireGuard has already checked the source address.
+/// Packets for other hosts, new TCP connections and fragments are dropped. A later fragment does not contain the
+/// ports. WireGuard has already checked the source address.
 pub(crate) fn is_allowed(packet: &[u8], own: Ipv4Addr, open: impl FnOnce(u16) -> bool) -> bool {
     let Some(header) = packet.first_chunk::<SHORT_LENGTH>() else { return false };
     let unfragmented = header[6] & 0x3f == 0 && header[7] == 0;
@@ -77,16 +87,33 @@ pub(crate) struct PacketFilter {
     own: Ipv4Addr,
     /// One bit for each UDP port on which the node waits for responses.
     open: Box<[AtomicU64]>,
+    reassembly: Mutex<Reassembly>,
     dropped: AtomicU64,
 }
 
 impl PacketFilter {
     pub(crate) fn new(own: Ipv4Addr) -> Arc<Self> {
         let open = (0..PORTS / WORD).map(|_| AtomicU64::new(0)).collect();
-        Arc::new(Self { own, open, dropped: AtomicU64::new(0) })
+        Arc::new(Self { own, open, reassembly: Mutex::default(), dropped: AtomicU64::new(0) })
     }
 
-    /// Whether the packet can pass. Counts the others.
+    /// Returns the packet for the kernel, if there is one: this packet, or the datagram that this fragment completes.
+    pub(crate) fn pass(&self, packet: Packet) -> Option<Packet> {
+        let mut reassembly = self.reassembly.lock();
+        reassembly.sweep(Instant::now);
+        let whole = match Fragment::parse(&packet, self.own) {
+            Some(fragment) => Packet::from_bytes(reassembly.add(&fragment, Instant::now())?),
+            None => packet,
+        };
+        self.allows(&whole).then_some(whole)
+    }
+
+    /// Returns the number of datagrams that were discarded because fragments were missing or invalid.
+    pub(crate) fn incomplete_datagrams(&self) -> u64 {
+        self.reassembly.lock().discarded()
+    }
+
+    /// Whether a whole packet can pass. Counts the others.
     pub(crate) fn allows(&self, packet: &[u8]) -> bool {
         let allows = is_allowed(packet, self.own, |port| {
             let (word, bit) = position(port);

@@ -14,7 +14,7 @@ use pangolin_core::{
     record::TunnelKey,
 };
 use pangolin_tunnel::{
-    BackendChoice, DEFAULT_MTU, SecretKey, TunnelConfig, TunnelLayer,
+    BackendChoice, DATAGRAM_MAX, DEFAULT_MTU, SecretKey, TunnelConfig, TunnelLayer,
     site::{FlowKind, SiteBackend, SiteNode, SiteTask, SiteTunnels},
 };
 use tokio::{
@@ -119,6 +119,19 @@ impl Node {
         tokio::time::timeout(within, wanted).await.expect("the tunnel did not change in time").unwrap();
     }
 
+    /// Sends datagrams of all important lengths to the echo port and compares the responses.
+    pub(crate) async fn echo_datagrams(&self) {
+        let datagrams = self.layer.dial_udp(SITE, ECHO).await.unwrap();
+        for length in [3, 0, 1252, 1253, 1400, 2504, 4000, DATAGRAM_MAX] {
+            let sent: Vec<u8> = (0..length).map(|index| (index ^ (index >> 8)).to_le_bytes()[0]).collect();
+            datagrams.send(&sent).await.unwrap();
+            let received = tokio::time::timeout(TIMEOUT, datagrams.next()).await;
+            assert!(received.is_ok_and(|received| received.unwrap() == sent), "{length} bytes");
+        }
+        let too_long = datagrams.send(&vec![7; DATAGRAM_MAX + 1]).await.unwrap_err();
+        assert_eq!(too_long.kind(), std::io::ErrorKind::InvalidInput);
+    }
+
     /// Sends bytes to the echo port and compares the response.
     pub(crate) async fn echo(&self, len: usize) {
         let stream = self.layer.dial_tcp(SITE, ECHO, TIMEOUT).await.unwrap();
@@ -210,9 +223,8 @@ async fn echo(kind: FlowKind) {
             }
         }
         FlowKind::Udp(datagrams) => {
-            let mut buffer = [0; 2048];
-            while let Ok(len) = datagrams.recv(&mut buffer).await {
-                datagrams.send(&buffer[..len]).await.unwrap();
+            while let Ok(datagram) = datagrams.next().await {
+                datagrams.send(&datagram).await.unwrap();
             }
         }
     }

@@ -105,6 +105,22 @@ pub(crate) fn datagram(from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> 
     bytes
 }
 
+/// Splits a packet into two fragments. The first one contains only eight bytes, with the ports.
+pub(crate) fn fragments(packet: &[u8]) -> [BytesMut; 2] {
+    let ip = Ipv4Packet::new_checked(packet).unwrap();
+    let (first, rest) = ip.payload().split_at(8);
+    [(0, first), (8, rest)].map(|(offset, piece)| {
+        let mut bytes = with_ip_header(ip.src_addr(), ip.dst_addr(), ip.next_header(), piece.len());
+        let mut fragment = Ipv4Packet::new_unchecked(&mut bytes[..]);
+        fragment.set_dont_frag(false);
+        fragment.set_more_frags(offset == 0);
+        fragment.set_frag_offset(offset);
+        fragment.payload_mut().copy_from_slice(piece);
+        fragment.fill_checksum();
+        bytes
+    })
+}
+
 /// Builds a SYN segment.
 pub(crate) fn syn(from: SocketAddrV4, to: SocketAddrV4) -> BytesMut {
     let repr = TcpRepr {

@@ -42,17 +42,10 @@ async fn a_hundred_flows_share_a_tunnel() {
 }
 
 #[tokio::test]
-async fn datagrams_are_exchanged_and_too_long_ones_rejected() {
+async fn datagrams_of_any_length_are_exchanged() {
     let (node, site) = pair().await;
-    let datagrams = node.layer.dial_udp(SITE, ECHO).await.unwrap();
-    let mut buffer = [0; 2048];
-    for payload in [&b"one"[..], b"", &vec![7; datagrams.limit()]] {
-        datagrams.send(payload).await.unwrap();
-        let len = tokio::time::timeout(TIMEOUT, datagrams.recv(&mut buffer)).await.unwrap().unwrap();
-        assert_eq!(&buffer[..len], payload);
-    }
-    let too_long = datagrams.send(&vec![7; datagrams.limit() + 1]).await.unwrap_err();
-    assert_eq!(too_long.kind(), std::io::ErrorKind::InvalidInput);
+    node.echo_datagrams().await;
+    assert_eq!(node.layer.incomplete_datagrams(), Some(0));
     site.stop().await;
     node.stop().await;
 }

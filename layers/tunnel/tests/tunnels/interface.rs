@@ -11,7 +11,7 @@ use pangolin_tunnel::{Backend, BackendChoice, SecretKey, TunnelConfig, TunnelErr
 
 use crate::{
     ends::{ECHO, Node, SITE, SITE_ADDRESS, Site, network, plan, revision},
-    hostile::{Hostile, datagram, syn},
+    hostile::{Hostile, datagram, fragments, syn},
 };
 
 const INSIDE: &str = "PANGOLIN_TEST_INSIDE_NAMESPACE";
@@ -61,14 +61,6 @@ fn exists(interface: &str) -> bool {
     Command::new("ip").args(["link", "show", "dev", interface]).output().unwrap().status.success()
 }
 
-async fn check_datagram_echo(node: &Node) {
-    let datagrams = node.layer.dial_udp(SITE, ECHO).await.unwrap();
-    datagrams.send(b"datagram").await.unwrap();
-    let mut buffer = [0; 64];
-    let len = tokio::time::timeout(TIMEOUT, datagrams.recv(&mut buffer)).await.unwrap().unwrap();
-    assert_eq!(&buffer[..len], b"datagram");
-}
-
 #[test]
 fn three_nodes_on_one_host_use_their_own_interfaces() {
     run("three_nodes_on_one_host_use_their_own_interfaces", async {
@@ -85,7 +77,7 @@ fn three_nodes_on_one_host_use_their_own_interfaces() {
             node.wait_for(true, TIMEOUT).await;
             site.origins.lock().unwrap().clear();
             tokio::time::timeout(Duration::from_secs(20), node.echo(2 << 20)).await.unwrap();
-            check_datagram_echo(node).await;
+            node.echo_datagrams().await;
             assert_eq!(site.origins.lock().unwrap().iter().collect::<Vec<_>>(), [&IpAddr::V4(node.address)]);
             let mut ping = Command::new("ping");
             ping.args(["-c1", "-W2", "-I", &format!("pgt{}", node.id), "100.90.1.9"]);
@@ -149,6 +141,13 @@ fn a_site_cannot_reach_services_of_the_node_or_other_sites() {
                 hostile.send(datagram(here, SocketAddrV4::new(host, port), b"let me in")).await;
             }
         }
+        // The whole datagram counts as one packet. TCP is not reassembled, so both of its fragments count.
+        let long = datagram(here, SocketAddrV4::new(node.address, udp), &[7; 1000]);
+        for packet in [long, syn(here, SocketAddrV4::new(node.address, tcp))] {
+            for fragment in fragments(&packet) {
+                hostile.send(fragment).await;
+            }
+        }
         assert_eq!(
             hostile.packets_before_pong(node.address, 2).await,
             Vec::<Vec<u8>>::new(),
@@ -156,17 +155,17 @@ fn a_site_cannot_reach_services_of_the_node_or_other_sites() {
         );
         assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
         assert_eq!(socket.recv(&mut [0; 64]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
-        assert_eq!(node.layer.refused_packets().unwrap() - refused, 4 * 5);
+        assert_eq!(node.layer.refused_packets().unwrap() - refused, 4 * 5 + 3);
 
         // A flow to a site allows its responses.
         node.echo(1 << 20).await;
-        check_datagram_echo(&node).await;
+        node.echo_datagrams().await;
         assert!(node.layer.seen().borrow()[&SITE].alive, "probes must get responses");
         let origins: Vec<_> = site.origins.lock().unwrap().iter().copied().collect();
         assert_eq!(origins, [IpAddr::V4(node.address)], "a packet was forwarded");
         assert_eq!(
             node.layer.refused_packets().unwrap() - refused,
-            4 * 5,
+            4 * 5 + 3,
             "requested packets must not be dropped"
         );
         hostile.stop().await;

@@ -30,6 +30,7 @@ pub(crate) use self::sessions::PortDatagrams;
 use self::{namespace::Namespace, sessions::Sessions};
 use super::{FlowKind, SiteFlow};
 use crate::{
+    datagram,
     error::TunnelError,
     probe::PROBE_PORT,
     stream::{TunnelDatagrams, TunnelStream},
@@ -48,15 +49,14 @@ const ERROR_PAUSE: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Keepalive interval of idle connections.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(25);
-/// Maximum length of a datagram, in bytes.
-const DATAGRAM_MAX: usize = 65_535;
+/// Receive buffer of a UDP port, which all its sessions share. The default holds only one of the longest datagrams.
+const RECEIVE_BUFFER: usize = 4 << 20;
 
 /// TCP and UDP ports on which flows are accepted.
 type Ports = (BTreeSet<u16>, BTreeSet<u16>);
 
 struct Shared {
     namespace: Arc<Namespace>,
-    mtu: u16,
     ports: watch::Sender<Ports>,
     accepted: mpsc::Sender<SiteFlow>,
     probe_socket: UdpSocket,
@@ -91,7 +91,6 @@ impl Interface {
         let (probes, probe_queue) = mpsc::channel(PROBE_QUEUE);
         let shared = Shared {
             namespace: Arc::new(namespace),
-            mtu,
             ports: watch::Sender::default(),
             accepted,
             probe_socket: UdpSocket::from_std(probe_socket)?,
@@ -180,15 +179,17 @@ impl Interface {
     }
 
     async fn accept_udp(self, port: u16, socket: UdpSocket) {
+        // The kernel limits it to `net.core.rmem_max`.
+        let _ = SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER);
         let socket = Arc::new(socket);
-        let mut buffer = vec![0; DATAGRAM_MAX];
+        let mut buffer = vec![0; datagram::BUFFER];
         loop {
             match socket.recv_from(&mut buffer).await {
                 Ok((length, from)) => {
                     let Some(session) = self.0.sessions.input(&socket, port, from, &buffer[..length]) else {
                         continue;
                     };
-                    let kind = FlowKind::Udp(TunnelDatagrams::port(session, self.0.mtu));
+                    let kind = FlowKind::Udp(TunnelDatagrams::port(session));
                     // If the queue is full, the datagram is lost, as on any network.
                     let _ = self.0.accepted.try_send(SiteFlow { from, port, kind });
                 }

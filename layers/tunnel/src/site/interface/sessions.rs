@@ -14,9 +14,12 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::{net::UdpSocket, sync::mpsc};
+use tokio::net::UdpSocket;
 
-use crate::stack::{MAX_UDP_SESSIONS, UDP_IDLE};
+use crate::{
+    datagram::{self, QueueReceiver, QueueSender},
+    stack::{MAX_UDP_SESSIONS, UDP_IDLE},
+};
 
 /// Number of datagrams that can wait to be read. Others are dropped.
 const QUEUE: usize = 128;
@@ -25,7 +28,7 @@ const QUEUE: usize = 128;
 type Ends = (u16, SocketAddr);
 
 struct Session {
-    inbound: mpsc::Sender<Bytes>,
+    inbound: QueueSender,
     last_used: Arc<AtomicU64>,
 }
 
@@ -57,21 +60,20 @@ impl Sessions {
         let mut all = self.all.lock();
         if let Some(session) = all.get(&(port, from)) {
             session.last_used.store(now, Ordering::Relaxed);
-            // If the queue is full, the datagram is lost, as on any network.
-            let _ = session.inbound.try_send(Bytes::copy_from_slice(payload));
+            session.inbound.push(Bytes::copy_from_slice(payload));
             return None;
         }
         if all.len() >= MAX_UDP_SESSIONS {
             return None;
         }
-        let (inbound, queue) = mpsc::channel(QUEUE);
+        let (inbound, queue) = datagram::queue(QUEUE);
         let last_used = Arc::new(AtomicU64::new(now));
-        let _ = inbound.try_send(Bytes::copy_from_slice(payload));
+        inbound.push(Bytes::copy_from_slice(payload));
         all.insert((port, from), Session { inbound, last_used: Arc::clone(&last_used) });
         Some(PortDatagrams {
             ends: (port, from),
             socket: Arc::clone(socket),
-            queue: tokio::sync::Mutex::new(queue),
+            queue,
             last_used,
             sessions: self.clone(),
         })
@@ -96,7 +98,7 @@ impl Sessions {
 pub(crate) struct PortDatagrams {
     ends: Ends,
     socket: Arc<UdpSocket>,
-    queue: tokio::sync::Mutex<mpsc::Receiver<Bytes>>,
+    queue: QueueReceiver,
     last_used: Arc<AtomicU64>,
     sessions: Sessions,
 }
@@ -107,12 +109,9 @@ impl PortDatagrams {
         self.socket.send_to(payload, self.ends.1).await.map(drop)
     }
 
-    /// Returns the next datagram, truncated to the buffer. Fails with `TimedOut` after the session has ended.
-    pub(crate) async fn recv(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        let datagram = self.queue.lock().await.recv().await.ok_or(io::ErrorKind::TimedOut)?;
-        let length = datagram.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&datagram[..length]);
-        Ok(length)
+    /// Waits for the next datagram. Fails with `TimedOut` after the session has ended.
+    pub(crate) async fn next(&self) -> io::Result<Bytes> {
+        self.queue.next().await.ok_or_else(|| io::ErrorKind::TimedOut.into())
     }
 }
 
@@ -142,8 +141,7 @@ mod tests {
         let other = sessions.input(&port, 8, from, b"other").expect("a session on another port");
         let mut buffer = [0; 16];
         for expected in [&b"one"[..], b"two"] {
-            let length = session.recv(&mut buffer).await.unwrap();
-            assert_eq!(&buffer[..length], expected);
+            assert_eq!(session.next().await.unwrap(), expected);
         }
         session.send(b"answer").await.unwrap();
         assert_eq!(visitor.recv(&mut buffer).await.unwrap(), 6);
@@ -152,7 +150,7 @@ mod tests {
         sessions.sweep(Instant::now());
         assert_eq!(sessions.all.lock().len(), 1, "in use");
         sessions.sweep(Instant::now() + UDP_IDLE + Duration::from_secs(1));
-        let ended = session.recv(&mut buffer).await.unwrap_err();
+        let ended = session.next().await.unwrap_err();
         assert_eq!(ended.kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -1,7 +1,10 @@
+use std::net::SocketAddrV4;
+
 use proptest::prelude::*;
 use smoltcp::wire::{IpProtocol, Ipv4Packet, TcpPacket, UdpPacket};
 
 use super::*;
+use crate::fragments::split;
 
 const OWN: Ipv4Addr = Ipv4Addr::new(100, 90, 0, 1);
 const SITE: Ipv4Addr = Ipv4Addr::new(100, 90, 1, 9);
@@ -130,6 +133,34 @@ fn a_port_is_open_while_its_flow_exists() {
         assert!(!filter.allows(&udp(port)), "{port}");
     }
     assert_eq!(filter.dropped(), 8);
+}
+
+#[test]
+fn a_reassembled_datagram_passes_the_same_rules() {
+    let filter = PacketFilter::new(OWN);
+    let _flow = filter.open(OPEN);
+    let to = |address, port| {
+        let ends = (SocketAddrV4::new(SITE, 7), SocketAddrV4::new(address, port));
+        crate::packet::udp(ends.0, ends.1, &[7; 4000]).to_vec()
+    };
+    let long = |packet: Vec<u8>| changed(packet, |bytes| bytes.resize(4000, 0));
+    let cases = [
+        ("a response", to(OWN, OPEN), true),
+        ("a DNS query to the node", to(OWN, 53), false),
+        ("UDP to another host", to(Ipv4Addr::LOCALHOST, OPEN), false),
+        ("TCP", long(tcp(ACK)), false),
+        ("a ping", long(icmp(ECHO_REQUEST)), false),
+    ];
+    for (name, whole, expected) in cases {
+        let passed = split(&whole, 1280, 1).filter_map(|fragment| filter.pass(Packet::from_bytes(fragment)));
+        let passed: Vec<Vec<u8>> = passed.map(|packet| packet.to_vec()).collect();
+        assert!(passed == Vec::from_iter(expected.then_some(whole)), "{name}");
+    }
+    // The first fragment names the open port, and another one tries to replace it.
+    let (harmless, hostile) = (to(OWN, OPEN), to(OWN, 53));
+    let fragments = split(&harmless, 1280, 2).take(1).chain(split(&hostile, 1280, 2));
+    assert_eq!(fragments.filter_map(|fragment| filter.pass(Packet::from_bytes(fragment))).count(), 0);
+    assert_eq!(filter.incomplete_datagrams(), 1);
 }
 
 /// Checks an allowed packet with another parser.
