@@ -160,6 +160,7 @@ async fn a_newt_serves_a_page_through_every_node_and_reconnects_when_its_node_fa
     for node in &cluster.nodes {
         wait_until_served(&https, node.https(), &site, &newt).await;
     }
+    crate::datagrams::check_all_lengths(&cluster, site.id).await;
     // One failure must not interrupt both the tunnel and the control socket.
     let (status, end) = wait_for("tunnel and control socket are at different nodes", || async {
         let status = cluster.status().await.ok()?;

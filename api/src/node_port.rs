@@ -1,13 +1,14 @@
 //! What the API needs from the node that it runs on.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, SiteId, Slug,
+    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug,
     observation::ConnectorSeen,
     record::{NodeRole, Target},
 };
@@ -38,6 +39,11 @@ pub trait NodePort: Send + Sync + 'static {
     /// The connectors of a site with a control socket on any node. The one with the site's tunnels is first.
     fn connectors(&self, _site: SiteId) -> Vec<ConnectorSeen> {
         Vec::new()
+    }
+
+    /// A warning for each resource of which nodes have recently dropped datagrams because they were too long.
+    fn dropped_datagrams(&self) -> BTreeMap<ResourceId, String> {
+        BTreeMap::new()
     }
 
     /// Whether this node accepts changes. A witness only votes.

@@ -1,6 +1,7 @@
 //! Connects the REST API to this node. The other files of this folder contain its longer operations.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     sync::Arc,
     time::Duration,
@@ -12,7 +13,7 @@ use pangolin_api::{
     ApiFailure, BackupPort, CertificatePort, DnsPort, IdentityPort, KeyringPort, NewToken, NodePort,
 };
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, SiteId, Slug, decide::remarks, issuance::untrusted,
+    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, decide::remarks, issuance::untrusted,
     observation::ConnectorSeen, record::Target,
 };
 use pangolin_peer::Service;
@@ -35,6 +36,7 @@ use crate::{
     leader::LeaderTasks,
     membership::check::Probe,
     relay::{
+        dropped,
         local_targets::{LocalTargets, former_targets},
         published_services::PublishedServices,
     },
@@ -91,6 +93,7 @@ impl ApiBackend {
         remarks.extend(closed_ports(&state, &seen, now));
         remarks.extend(unused_ports(&state));
         remarks.extend(pangolin_core::access::rules_to_review(&state));
+        remarks.extend(dropped::warnings(&state, &seen, now).into_values());
         remarks.extend(full_disks(&state, &seen, now));
         remarks.extend(untrusted(&state, state.time()));
         let nodes = || state.nodes().values();
@@ -141,6 +144,10 @@ impl NodePort for ApiBackend {
 
     fn connectors(&self, site: SiteId) -> Vec<ConnectorSeen> {
         self.ctx.reports.connectors(site, |node| self.ctx.peers.is_suspect(node))
+    }
+
+    fn dropped_datagrams(&self) -> BTreeMap<ResourceId, String> {
+        dropped::warnings(&self.ctx.cluster.state(), &self.ctx.reports.snapshot(), clock::steady())
     }
 
     fn accepts_changes(&self) -> bool {

@@ -66,8 +66,11 @@ async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
         let resource = call.state.resources().get(&key.0).filter(|resource| resource.org == org)?;
         Some((*key, resource, rules))
     });
-    let shown = |((_, kind), resource, rules): ((ResourceId, PortKind), _, _)| {
-        render(&call.state, resource, kind, rules)
+    let dropped = call.app.node.dropped_datagrams();
+    let shown = |((id, kind), resource, rules): ((ResourceId, PortKind), _, _)| {
+        let port = render(&call.state, resource, kind, rules);
+        let dropped = dropped.get(&id).filter(|_| matches!(kind, PortKind::Udp(_)));
+        Port { warning: port.warning.or_else(|| dropped.cloned()), ..port }
     };
     let (ports, pagination) = call.list(of_org, |(key, _, _)| *key, shown)?;
     ApiResponse::ok(

@@ -98,9 +98,11 @@ pub(crate) struct ToTun {
 impl IpSend for ToTun {
     async fn send(&mut self, packet: Packet<Ip>) -> io::Result<()> {
         let packet = packet.into_bytes();
-        if self.filter.as_ref().is_some_and(|filter| !filter.allows(&packet)) {
-            return Ok(());
-        }
+        let passed = match &self.filter {
+            Some(filter) => filter.pass(packet),
+            None => Some(packet),
+        };
+        let Some(packet) = passed else { return Ok(()) };
         // The same error as for a deleted interface. It stops the device.
         self.to_kernel.send(packet).await.map_err(|_| Errno::EBADFD.into())
     }
