@@ -21,10 +21,20 @@ pub enum ClaimProblem {
 
 impl Claims {
     pub(super) fn new(claims: Map<String, Value>) -> Result<Self, String> {
-        let claims = Self(claims);
+        let mut claims = Self(claims);
+        claims.clean_names();
         match claims.subject().len() {
             1..=SUBJECT_MAX => Ok(claims),
             _ => Err(format!("the ID of the user must have 1 to {SUBJECT_MAX} bytes")),
+        }
+    }
+
+    /// Removes control characters from display names, because the names of users can't contain them.
+    fn clean_names(&mut self) {
+        for claim in ["name", "preferred_username"] {
+            if let Some(Value::String(name)) = self.0.get_mut(claim) {
+                name.retain(|c| !c.is_control());
+            }
         }
     }
 
@@ -56,13 +66,20 @@ impl Claims {
     }
 
     /// Adds claims from the provider's user info endpoint, which are not signed.
-    pub(super) fn add(&mut self, info: Map<String, Value>) -> Result<(), String> {
+    pub(super) fn add(&mut self, mut info: Map<String, Value>) -> Result<(), String> {
         if info.get("sub").and_then(Value::as_str) != Some(self.subject()) {
             return Err("the user info belongs to another user".to_owned());
+        }
+        // `email_verified` applies only to the address from the same source.
+        match (self.text("email"), info.get("email").and_then(Value::as_str)) {
+            (Some(own), Some(other)) if own.eq_ignore_ascii_case(other) => {}
+            (Some(_), _) => drop(info.remove("email_verified")),
+            (None, _) => self.0.retain(|name, _| name != "email" && name != "email_verified"),
         }
         for (name, value) in info {
             self.0.entry(name).or_insert(value);
         }
+        self.clean_names();
         Ok(())
     }
 
@@ -185,6 +202,43 @@ mod tests {
         assert_eq!(too_many.values("groups"), Err(ClaimProblem::TooManyGroups));
         assert!(claims(json!({ "amr": ["pwd", "mfa"] })).has_second_factor());
         assert!(!claims(json!({ "amr": ["pwd"] })).has_second_factor());
+    }
+
+    #[test]
+    fn an_address_is_verified_only_by_its_own_source() {
+        let (ada, eve) = ("ada@example.com", "eve@example.com");
+        for (token, mut info, expected) in [
+            (json!({ "email": ada }), json!({ "email": eve, "email_verified": true }), None),
+            (json!({ "email": ada }), json!({ "email_verified": true }), None),
+            (json!({ "email_verified": true }), json!({ "email": ada }), None),
+            (json!({ "email_verified": true }), json!({ "email": ada, "email_verified": false }), None),
+            (
+                json!({ "email": ada, "email_verified": false }),
+                json!({ "email": ada, "email_verified": true }),
+                None,
+            ),
+            (
+                json!({ "email": ada }),
+                json!({ "email": "Ada@example.com", "email_verified": true }),
+                Some(ada),
+            ),
+            (json!({}), json!({ "email": ada, "email_verified": true }), Some(ada)),
+            (json!({ "email": ada, "email_verified": true }), json!({ "email": eve }), Some(ada)),
+        ] {
+            let mut own = claims(token.clone());
+            info["sub"] = json!("7");
+            own.add(info.as_object().expect("an object").clone()).expect("the same user");
+            assert_eq!(own.email(false).as_deref(), expected, "{token} {info}");
+        }
+    }
+
+    #[test]
+    fn names_have_no_control_characters() {
+        assert_eq!(claims(json!({ "name": "Ada\u{0} L\u{85}ö\n" })).name(), Some("Ada Lö"));
+        let mut own = claims(json!({ "name": "\t" }));
+        let info = json!({ "sub": "7", "preferred_username": "a\u{1b}da" });
+        own.add(info.as_object().expect("an object").clone()).expect("the same user");
+        assert_eq!(own.name(), Some("ada"));
     }
 
     #[test]

@@ -1,12 +1,16 @@
 //! Verifies tokens that a provider has signed (JSON Web Tokens, RFC 7519).
 
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation, decode, decode_header, jwk::JwkSet};
+use jsonwebtoken::{
+    AlgorithmFamily, DecodingKey, Validation, decode, decode_header, get_current_timestamp, jwk::JwkSet,
+};
 use serde_json::{Map, Value};
 
 use super::claims::Claims;
 
 /// The event of a logout token.
 const LOGOUT: &str = "http://schemas.openid.net/event/backchannel-logout";
+/// Seconds for which a logout token without an expiry is accepted. It is sent at once, but clocks differ.
+const LOGOUT_AGE_MAX: u64 = 300;
 
 /// The sessions that a provider has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +73,12 @@ pub(super) fn logout(token: &str, key: &DecodingKey, expected: (&str, &str)) -> 
     // An ID token with the same claims must not end a session.
     if !is_logout || claims.contains_key("nonce") {
         return Err("it is not a logout token".to_owned());
+    }
+    // Otherwise, anyone who has seen the token could end the user's later sessions with it.
+    let issued = claims.get("iat").and_then(Value::as_u64);
+    let is_recent = issued.is_some_and(|issued| issued.abs_diff(get_current_timestamp()) <= LOGOUT_AGE_MAX);
+    if !is_recent && !claims.get("exp").is_some_and(Value::is_number) {
+        return Err(format!("it has no expiry, and was not issued in the last {LOGOUT_AGE_MAX} s"));
     }
     let text = |name| claims.get(name).and_then(Value::as_str).map(str::to_owned);
     let logout = Logout { subject: text("sub"), session: text("sid") };
@@ -195,11 +205,17 @@ mod tests {
     #[test]
     fn logout_tokens_name_a_user_or_a_session() {
         let provider = Provider::new("a");
-        let event = json!({ LOGOUT: {} });
+        let (event, now) = (json!({ LOGOUT: {} }), get_current_timestamp());
         for (changes, expected) in [
             (json!({ "events": event, "sid": "s" }), Some((Some("7"), Some("s")))),
             (json!({ "events": event, "exp": null }), Some((Some("7"), None))),
             (json!({ "events": event, "sub": null, "sid": "s" }), Some((None, Some("s")))),
+            (json!({ "events": event, "iat": null }), Some((Some("7"), None))),
+            (json!({ "events": event, "exp": now - 90 }), None),
+            (json!({ "events": event, "exp": null, "iat": null }), None),
+            (json!({ "events": event, "exp": "never", "iat": null }), None),
+            (json!({ "events": event, "exp": null, "iat": now - 3600 }), None),
+            (json!({ "events": event, "exp": null, "iat": now + 3600 }), None),
             (json!({ "events": event, "sub": null }), None),
             (json!({ "events": event, "nonce": "n" }), None),
             (json!({ "events": {} }), None),

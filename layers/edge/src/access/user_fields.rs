@@ -15,11 +15,27 @@ const USER_ASSERTION: HeaderName = HeaderName::from_static("remote-assertion");
 /// Adds the signed-in user to a request. Clients can't send these fields.
 pub(crate) fn add_user_fields(headers: &mut HeaderMap, user: &SignedInUser, assertion: Option<&HeaderValue>) {
     headers.extend(assertion.cloned().map(|assertion| (USER_ASSERTION, assertion)));
-    let roles = user.role_names.join(",");
+    let roles = role_list(&user.role_names);
     for (name, value) in
         [(USER, &user.email), (USER_EMAIL, &user.email), (USER_NAME, &user.name), (USER_ROLE, &roles)]
     {
         // Names can contain other letters than those of ASCII, which are sent as UTF-8.
         headers.extend(HeaderValue::from_bytes(value.as_bytes()).ok().map(|value| (name, value)));
+    }
+}
+
+/// Joins names of roles with commas. A name with a comma is left out, because services would read it as several roles.
+fn role_list(names: &[String]) -> String {
+    let names: Vec<&str> = names.iter().map(String::as_str).filter(|name| !name.contains(',')).collect();
+    names.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comma_in_a_name_adds_no_role() {
+        assert_eq!(role_list(&["editors", "x,Admin", "staff"].map(str::to_owned)), "editors,staff");
     }
 }
