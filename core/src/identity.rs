@@ -210,6 +210,26 @@ pub enum IdentityChange {
     },
 }
 
+impl Identity {
+    /// Returns whether a change adds an account at a provider, and possibly a user.
+    #[must_use]
+    pub fn adds_subject(&self, change: &IdentityChange) -> bool {
+        matches!(change, IdentityChange::Confirmed(Confirmation { provider, subject, .. })
+            if !self.subjects.contains_key(&(provider.clone(), subject.clone())))
+    }
+
+    /// Returns the number of accounts at the providers that create users in this organisation.
+    #[must_use]
+    pub fn subjects_of(&self, org: &Slug) -> usize {
+        let own = self.providers.iter().filter(|(_, provider)| provider.org.as_ref() == Some(org));
+        let count = |id: &Slug| {
+            let from_first = self.subjects.range((id.clone(), String::new())..);
+            from_first.take_while(|((provider, _), _)| provider == id).count()
+        };
+        own.map(|(id, _)| count(id)).sum()
+    }
+}
+
 impl IdentityChange {
     /// Returns whether the change can increase the size of the state.
     #[must_use]

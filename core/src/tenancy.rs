@@ -14,6 +14,7 @@ use crate::{
     dns::DnsChange,
     fabric::FabricChange,
     feature,
+    identity::IdentityChange,
     issuance::CertificatesChange,
     name::{HostName, Slug},
     object::{Action, Patch},
@@ -36,7 +37,8 @@ pub const STATE_MAX: usize = 96 * 1024 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields, redirects,
-    /// access rules, Basic users, guests, origins, share links and access tokens together.
+    /// access rules, Basic users, guests, origins, share links, access tokens and accounts at identity providers
+    /// together.
     pub objects: u32,
     /// Maximum number of open ports.
     pub ports: u32,
@@ -179,12 +181,27 @@ pub fn adds(body: &Body) -> bool {
     }
 }
 
+/// Returns whether a command is the first sign-in of a person at an identity provider. Only this one increases the size
+/// of the state permanently, so the others still work if the state is full.
+#[must_use]
+pub fn is_first_sign_in(state: &ClusterState, body: &Body) -> bool {
+    matches!(body, Body::Identity(change) if state.identity().adds_subject(change))
+}
+
 /// Returns the organisation for which a command was proposed. `None` for the cluster and its administrators.
 fn tenant(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refusal> {
     if let Body::Fabric(change) = &command.body
         && let FabricChange::SiteProvisioned { key, .. } = &**change
     {
         return Ok(state.fabric().provisioning_keys.get(key).map(|key| key.org.clone()));
+    }
+    if state.feature_level() >= feature::THIRD
+        && is_first_sign_in(state, &command.body)
+        && let Body::Identity(change) = &command.body
+        && let IdentityChange::Confirmed(confirmation) = &**change
+    {
+        let provider = state.identity().providers.get(&confirmation.provider);
+        return Ok(provider.and_then(|provider| provider.org.clone()));
     }
     let Actor::ApiKey(id) = &command.cause.actor else { return Ok(None) };
     match state.api_keys().get(id).map(|key| &key.scope) {
@@ -379,13 +396,16 @@ pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
     let sets =
         state.record_sets().iter().filter(|((name, _), _)| !domains.is_empty() && of_org(name.as_str()));
     let records: u64 = sets.flat_map(|(_, set)| &set.data).map(weight).sum();
+    // Nodes with an earlier version do not count them.
+    let subjects =
+        if state.feature_level() >= feature::THIRD { state.identity().subjects_of(org) } else { 0 };
     Usage {
         objects: hosts
             + targets
             + routing
             + access
             + records
-            + (sites + roles + api_keys + domains.len()) as u64,
+            + (sites + roles + api_keys + subjects + domains.len()) as u64,
         ports,
         provisioning_keys: provisioning_keys as u64,
         certificates: apart + domains.len() as u64,

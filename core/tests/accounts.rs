@@ -437,3 +437,27 @@ fn a_passkey_counts_as_two_factors_and_copies_are_detected() {
     }
     assert!(add(&mut cluster, 20, ada).contains("20"));
 }
+
+#[test]
+fn accounts_at_a_provider_count_as_objects_from_level_3_on() {
+    use pangolin_core::tenancy::{Limits, LimitsSet, usage};
+
+    let org: Slug = "acme".parse().expect("a name");
+    for (level, expected) in [(feature::SECOND, "done"), (feature::THIRD, "objects of org acme")] {
+        let mut cluster = TestCluster::new();
+        if level > cluster.state.feature_level() {
+            facts::upgrade(&mut cluster.state, level);
+        }
+        cluster.set_provider(Some("acme"));
+        let objects = u32::try_from(usage(&cluster.state, &org).objects).expect("few") + 1;
+        let limits = LimitsSet { org: org.clone(), limits: Limits { objects, ..Limits::default() } };
+        assert_eq!(cluster.apply(NOW, Body::LimitsSet(limits.into())), "done");
+        assert_eq!(cluster.confirm_sign_in("eve", Some("eve@example.com"), &[], 1), "done");
+        for (subject, email) in [("joe", "joe@example.com"), ("eve again", "eve@example.com")] {
+            let result = cluster.confirm_sign_in(subject, Some(email), &[], 2);
+            assert!(result.contains(expected), "level {level}, {subject}: {result}");
+        }
+        assert_eq!(cluster.state.user_with_email("joe@example.com").is_some(), level == feature::SECOND);
+        assert_eq!(cluster.confirm_sign_in("eve", None, &[], 3), "done", "known people still sign in");
+    }
+}

@@ -146,7 +146,7 @@ fn check_room(size: usize, more: usize) -> Result<(), ProposeError> {
 impl Inner {
     /// Rejects a change if the state would become too large, and adds its size to the estimate.
     fn check_state_size(&self, body: &Body, more: usize) -> Result<(), ProposeError> {
-        if !tenancy::adds(body) {
+        if !tenancy::adds(body) && !tenancy::is_first_sign_in(&self.state.borrow(), body) {
             return Ok(());
         }
         let size = self.state_size.load(Ordering::Relaxed);
