@@ -123,6 +123,7 @@ fn facts(host: &HostName, request: usize) -> RequestFacts<'_> {
         place: Place::Known { country: Some("DE"), asn: Some(64496) },
         kind: RequestKind::Page,
         origin: None,
+        cross_origin: false,
         session: None,
         pin: request.is_multiple_of(2).then_some(4),
         password: None,

@@ -121,14 +121,12 @@ impl PlannedSignIn {
     /// Returns who can access a resource. `None`: accounts give no access.
     #[must_use]
     pub fn of(state: &ClusterState, resource: &Resource) -> Option<Self> {
-        let accounts = state.accounts();
-        let SignIn { members, users, roles, second_factor } = accounts.resources.get(&resource.id)?;
+        let SignIn { members, users, roles, .. } = state.accounts().resources.get(&resource.id)?;
         let fixed = [Some(ADMINISTRATORS), members.then_some(MEMBERS)].into_iter().flatten();
         let roles = fixed.map(str::to_owned).chain(roles.iter().map(ToString::to_string)).map(Member::Role);
         let users = users.iter().filter_map(|id| state.users().get(id));
         let users = roles.chain(users.map(|user| Member::User(user.email.clone()))).collect();
-        let required = accounts.orgs.get(&resource.org).is_some_and(|rules| rules.second_factor);
-        Some(Self { users, second_factor: *second_factor || required })
+        Some(Self { users, second_factor: needs_second_factor(state, resource) })
     }
 
     /// Returns whether a user with these roles has access. `email` is the user's name.
@@ -136,6 +134,16 @@ impl PlannedSignIn {
     pub fn allows(&self, email: &str, roles: &[String]) -> bool {
         is_listed(&self.users, email, roles)
     }
+}
+
+/// Returns whether a resource is protected, and it or its organisation requires a second factor. Then a PIN, a shared
+/// password, Basic credentials and codes of guests give no access. Share links and access tokens still do.
+#[must_use]
+pub fn needs_second_factor(state: &ClusterState, resource: &Resource) -> bool {
+    let accounts = state.accounts();
+    let is_required = accounts.resources.get(&resource.id).is_some_and(|sign_in| sign_in.second_factor)
+        || accounts.orgs.get(&resource.org).is_some_and(|rules| rules.second_factor);
+    is_required && state.accesses().settings.get(&resource.id).is_some_and(|settings| !settings.public)
 }
 
 /// Returns the roles of a user in an organisation, as access policies name them.

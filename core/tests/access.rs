@@ -7,7 +7,7 @@ use pangolin_core::{
     HostName, Timestamp,
     access::{
         Access, AccessPolicy, Action, Basic, Condition, Member, Pass, Place, RequestFacts, RequestKind, Rule,
-        Session, check_access,
+        Session, check_access, is_cross_origin,
     },
 };
 use proptest::prelude::*;
@@ -163,6 +163,11 @@ impl Facts {
                 _ => panic!("{kind}"),
             },
             origin: fact("origin"),
+            cross_origin: is_cross_origin(
+                &format!("{host}:{}", fact("port").unwrap_or("443")),
+                fact("origin").map(str::as_bytes),
+                fact("site").map(str::as_bytes),
+            ),
             session,
             pin: number("pin"),
             password: number("password"),
@@ -222,6 +227,7 @@ proptest! {
             place: Place::Unknown,
             kind: RequestKind::Page,
             origin: None,
+            cross_origin: false,
             session: None,
             pin: None,
             password: None,

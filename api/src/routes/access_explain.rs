@@ -58,6 +58,11 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
         },
         kind: kind(client.as_deref().unwrap_or("page"))?,
         origin: origin.as_deref(),
+        cross_origin: pangolin_core::access::is_cross_origin(
+            &format!("{}:{}", resource.host, super::site::https_port(&call.state)),
+            origin.as_deref().map(str::as_bytes),
+            None,
+        ),
         // The user has just signed in, with all factors.
         session: user.map(|user| Session::Open {
             user: &user.email,

@@ -21,6 +21,9 @@ enum Problem {
     Unsure(&'static str),
 }
 
+/// The only method whose credentials a browser does not add automatically.
+const ACCESS_TOKEN: &str = "access token";
+
 /// Checks all credentials of a request.
 pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessResult {
     let because = AccessResult::because;
@@ -28,7 +31,7 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
         return because(Access::Allow(None), "public");
     }
     if request.kind == RequestKind::Preflight {
-        return match has_allowed_origin(policy, request) {
+        return match request.origin.is_some() && has_allowed_origin(policy, request) {
             true => because(Access::Preflight, "origin allowed"),
             false => because(Access::Deny, "origin not allowed"),
         };
@@ -69,12 +72,12 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
                 "access token expired",
                 "access token already used",
             ];
-            ("access token", pass(request, token, texts))
+            (ACCESS_TOKEN, pass(request, token, texts))
         }),
     ];
     let mut problem = None;
     for (method, checked) in checked.into_iter().flatten() {
-        match checked.and_then(|user| still_valid(policy, request, user)) {
+        match checked.and_then(|user| still_valid(policy, request, method).map(|()| user)) {
             Ok(user) => return because(Access::Allow(user), method),
             Err(found) => problem = problem.or(Some(found)),
         }
@@ -93,10 +96,8 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
 
 /// Returns the response for a client without access: how it can sign in.
 fn without_access(policy: &AccessPolicy, kind: RequestKind) -> Access {
-    let has_page = !policy.users.is_empty()
-        || policy.pin.is_some()
-        || policy.password.is_some()
-        || !policy.mail.is_empty();
+    let has_one_factor = policy.pin.is_some() || policy.password.is_some() || !policy.mail.is_empty();
+    let has_page = !policy.users.is_empty() || (has_one_factor && !policy.second_factor);
     let takes_basic = policy.basic && !policy.second_factor;
     match (has_page, takes_basic) {
         (false, false) => Access::Deny,
@@ -107,25 +108,39 @@ fn without_access(policy: &AccessPolicy, kind: RequestKind) -> Access {
 }
 
 /// Checks conditions for valid credentials. A node that has been isolated for too long rejects credentials that might
-/// have been revoked. WebSockets of other sites are also rejected.
-fn still_valid(policy: &AccessPolicy, request: &RequestFacts<'_>, user: Option<String>) -> Checked {
+/// have been revoked. Pages of other origins can't open WebSockets or change anything with the visitor's credentials.
+fn still_valid(policy: &AccessPolicy, request: &RequestFacts<'_>, method: &str) -> Result<(), Problem> {
     if policy.isolated_grace.is_some_and(|grace| request.isolated > grace) {
         return Err(Problem::Unsure("node isolated for too long"));
     }
-    // Browsers send the origin with every WebSocket, and also cookies.
-    let is_foreign = request.kind == RequestKind::WebSocket
-        && request.origin.is_some()
-        && !has_allowed_origin(policy, request);
-    if is_foreign { Err(Problem::Forbidden("origin not allowed")) } else { Ok(user) }
+    // Browsers add cookies and stored Basic credentials. `SameSite` does not separate hosts of the same domain.
+    let is_safe = matches!(request.method, "GET" | "HEAD" | "OPTIONS" | "TRACE");
+    let needs_origin = request.kind == RequestKind::WebSocket || (!is_safe && method != ACCESS_TOKEN);
+    match needs_origin && !has_allowed_origin(policy, request) {
+        true => Err(Problem::Forbidden("origin not allowed")),
+        false => Ok(()),
+    }
 }
 
 fn has_allowed_origin(policy: &AccessPolicy, request: &RequestFacts<'_>) -> bool {
-    let Some(origin) = request.origin else { return false };
-    let is_own = origin.strip_prefix("https://").is_some_and(|rest| {
-        let host = rest.rsplit_once(':').map_or(rest, |(host, _)| host);
-        host == request.host.as_str()
-    });
-    is_own || policy.origins.iter().any(|allowed| allowed == origin)
+    !request.cross_origin || policy.origins.iter().any(|allowed| Some(allowed.as_str()) == request.origin)
+}
+
+/// Returns whether a page of another origin has sent a request for `authority`, a host with an optional port. `origin` and
+/// `fetch_site` are the fields `Origin` and `Sec-Fetch-Site`, which pages can't set. Programs send neither.
+#[must_use]
+pub fn is_cross_origin(authority: &str, origin: Option<&[u8]>, fetch_site: Option<&[u8]>) -> bool {
+    fn without_default_port(authority: &[u8]) -> &[u8] {
+        authority.strip_suffix(b":443").unwrap_or(authority)
+    }
+    match (fetch_site, origin) {
+        // With `Referrer-Policy: no-referrer`, a page's own forms have the origin `null`. `none`: no page was involved.
+        (Some(site), _) => !matches!(site, b"same-origin" | b"none"),
+        (None, Some(origin)) => !origin.strip_prefix(b"https://").is_some_and(|own| {
+            without_default_port(own).eq_ignore_ascii_case(without_default_port(authority.as_bytes()))
+        }),
+        (None, None) => false,
+    }
 }
 
 /// Returns whether a list of users and roles contains a user. Administrators always count as listed.

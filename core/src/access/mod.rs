@@ -11,8 +11,8 @@ use std::{fmt, net::IpAddr, time::Duration};
 
 use crate::{name::HostName, time::Timestamp};
 
-pub use credentials::includes_guest;
 pub(crate) use credentials::is_listed;
+pub use credentials::{includes_guest, is_cross_origin};
 pub use rules::{Action, Condition, Rule};
 pub use stored::{
     AccessChange, AccessKey, AccessKeyKind, AccessSettings, Accesses, PlannedAccess, SharedSecret,
@@ -193,6 +193,8 @@ pub struct RequestFacts<'a> {
     pub kind: RequestKind,
     /// The `Origin` field.
     pub origin: Option<&'a str>,
+    /// Whether a page of another origin has sent the request, see [`is_cross_origin`].
+    pub cross_origin: bool,
     /// The session that belongs to the cookie.
     pub session: Option<Session<'a>>,
     /// Generation of the PIN that was entered.

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use super::tunnel::{self, TunnelTarget};
 use crate::{
     access::{AccessKey, PlannedAccess},
-    account::PlannedSignIn,
+    account::{PlannedSignIn, needs_second_factor},
     id::{CertificateId, NodeId, ResourceId, SiteId, TargetId},
     name::HostName,
     record::{Method, NodeRole, Resource, Sealed, Target},
@@ -100,7 +100,8 @@ pub struct PlannedCertificate {
 pub struct EdgePlan {
     /// Host name of the API and the control channel of connectors.
     pub control_host: Option<HostName>,
-    /// Routes of enabled resources by host name. A wildcard matches one label.
+    /// Routes of enabled resources by host name. A wildcard matches one label. A name that a wildcard must not match has
+    /// an empty route.
     pub routes: BTreeMap<HostName, Route>,
     /// Certificates.
     pub certificates: Vec<PlannedCertificate>,
@@ -137,6 +138,7 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
             let route = Route { access: access.remove(&resource.id), ..route_by_path(state, resource) };
             (resource.host.clone(), route)
         })
+        .chain(withheld_names(state).map(|host| (host.clone(), Route::default())))
         .collect();
     let certificates = state
         .certificates()
@@ -170,18 +172,59 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
     }
 }
 
+/// Returns whether a resource refuses some of the clients that connect to its name.
+#[must_use]
+pub fn is_restricted(state: &ClusterState, resource: ResourceId) -> bool {
+    let settings = state.accesses().settings.get(&resource);
+    let tls = state.traffic().ports.get(&(resource, PortKind::Tls));
+    settings.is_some_and(|settings| !settings.public || !settings.rules.is_empty())
+        || tls.is_some_and(|rules| !rules.allow.is_empty() || !rules.deny.is_empty())
+}
+
+/// Returns the resource that gets the requests for a name.
+#[must_use]
+pub fn serving_resource<'a>(state: &'a ClusterState, host: &HostName) -> Option<&'a Resource> {
+    match state.resource_for(host)? {
+        resource if resource.enabled => Some(resource),
+        resource if is_restricted(state, resource.id) => None,
+        _ => enabled_wildcard(state, host),
+    }
+}
+
+fn enabled_wildcard<'a>(state: &'a ClusterState, host: &HostName) -> Option<&'a Resource> {
+    let wildcard = format!("*.{}", host.parent()?).parse().ok()?;
+    state.resource_for(&wildcard).filter(|resource| resource.enabled)
+}
+
+/// Returns the names of disabled resources that a wildcard must not serve: it might lead to the same service, without
+/// the restrictions.
+fn withheld_names(state: &ClusterState) -> impl Iterator<Item = &HostName> {
+    let disabled = state.resources().values().filter(|resource| !resource.enabled);
+    let restricted = disabled.filter(|resource| is_restricted(state, resource.id));
+    restricted.map(|resource| &resource.host).filter(|host| enabled_wildcard(state, host).is_some())
+}
+
 /// Returns the access settings of resources. Resources without settings are omitted.
 fn access(state: &ClusterState) -> BTreeMap<ResourceId, PlannedAccess> {
     let mut keys: BTreeMap<ResourceId, BTreeMap<String, AccessKey>> = BTreeMap::new();
     for (id, key) in &state.accesses().keys {
         keys.entry(key.resource).or_default().insert(id.clone(), key.clone());
     }
-    let planned = state.accesses().settings.iter().map(|(resource, settings)| {
-        let keys = Arc::new(keys.remove(resource).unwrap_or_default());
-        let sign_in = state.resources().get(resource).and_then(|resource| PlannedSignIn::of(state, resource));
-        let guests = Arc::new(state.identity().guests.get(resource).cloned().unwrap_or_default());
-        let (settings, sign_in) = (Arc::new(settings.clone()), sign_in.map(Arc::new));
-        (*resource, PlannedAccess { settings, keys, sign_in, guests })
+    let planned = state.accesses().settings.iter().filter_map(|(id, settings)| {
+        let resource = state.resources().get(id)?;
+        let keys = Arc::new(keys.remove(id).unwrap_or_default());
+        let sign_in = PlannedSignIn::of(state, resource).map(Arc::new);
+        let mut settings = settings.clone();
+        let mut guests = state.identity().guests.get(id).cloned().unwrap_or_default();
+        // Without the methods that have one factor, the edge neither accepts them nor asks for them.
+        if needs_second_factor(state, resource) {
+            (settings.pin, settings.password, guests) = (None, None, BTreeSet::new());
+            // With users, the policy refuses Basic credentials, and the edge can still remove them from requests.
+            if sign_in.is_none() {
+                settings.basic.clear();
+            }
+        }
+        Some((*id, PlannedAccess { settings: Arc::new(settings), keys, sign_in, guests: Arc::new(guests) }))
     });
     planned.collect()
 }

@@ -10,7 +10,10 @@ pub(crate) use challenges::challenge_obstacle;
 pub use challenges::{CHALLENGE_LABEL, challenge_names};
 pub use dns::{DnsPlan, PlannedSet, RecordSets, ZonePlan, served_below};
 pub(crate) use dns::{Serving, addresses_of, apexes, nodes_in_order};
-pub use edge::{EdgePlan, LocalSite, PlannedCertificate, PlannedPort, Route, RouteTarget, is_routed};
+pub use edge::{
+    EdgePlan, LocalSite, PlannedCertificate, PlannedPort, Route, RouteTarget, is_restricted, is_routed,
+    serving_resource,
+};
 pub use peers::{PeerPlan, PlannedPeer};
 pub use tunnel::{SiteTunnel, TunnelNode, TunnelPlan, TunnelTarget};
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Explanation, Fact, certificate, history::History, node, site};
 use crate::{
     access::AccessSettings,
+    account::needs_second_factor,
     decision::Decision,
     dns::AnswerPolicy,
     name::HostName,
@@ -200,18 +201,20 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
     let has_key = |is_token| {
         accesses.keys.values().any(|key| key.resource == resource.id && key.kind.is_token() == is_token)
     };
+    let one_factor = !needs_second_factor(history.state, resource);
     let methods = [
         ("an account", history.state.accounts().resources.contains_key(&resource.id)),
-        ("a code sent by mail", history.state.identity().guests.contains_key(&resource.id)),
-        ("the PIN", settings.pin.is_some()),
-        ("the password", settings.password.is_some()),
-        ("Basic credentials", !settings.basic.is_empty()),
+        ("a code sent by mail", one_factor && history.state.identity().guests.contains_key(&resource.id)),
+        ("the PIN", one_factor && settings.pin.is_some()),
+        ("the password", one_factor && settings.password.is_some()),
+        ("Basic credentials", one_factor && !settings.basic.is_empty()),
         ("a share link", has_key(false)),
         ("an access token", has_key(true)),
     ];
     let methods: Vec<&str> = methods.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name).collect();
     let mut text = match (settings.public, methods.is_empty()) {
         (true, _) => "access: anyone who can reach the name".to_owned(),
+        (false, true) if !one_factor => "access: nobody, because a second factor is required".to_owned(),
         (false, true) => "access: nobody, because no access method is set".to_owned(),
         (false, false) => format!("access: visitors with {}", methods.join(" or ")),
     };

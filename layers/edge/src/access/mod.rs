@@ -191,6 +191,11 @@ async fn check(
         place: ClientPlace::to_fact(place.as_ref()),
         kind: client.kind(),
         origin: origin.as_ref().and_then(|origin| origin.to_str().ok()),
+        cross_origin: pangolin_core::access::is_cross_origin(
+            visitor.authority,
+            origin.as_ref().map(HeaderValue::as_bytes),
+            head.headers.get("sec-fetch-site").map(HeaderValue::as_bytes),
+        ),
         session: session.as_ref().map(|(_, session)| session.to_fact()),
         pin: None,
         password: None,
