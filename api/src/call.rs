@@ -22,6 +22,7 @@ use crate::{
     node_port::NodePort,
     tags,
     view::View,
+    widening::Change,
 };
 
 /// How long a node waits until it has applied a revision that the client has already seen or has just written.
@@ -133,6 +134,11 @@ impl Call {
         View { state: &changed.state, principal: &self.principal }
     }
 
+    /// The states before and after a change.
+    pub(crate) fn compare<'a>(&'a self, changed: &'a AppliedChange) -> Change<'a> {
+        Change { before: &self.state, after: &changed.state }
+    }
+
     /// Rejects callers without access to the whole cluster.
     pub(crate) fn require_administrator(&self) -> Result<(), ApiFailure> {
         if self.principal.is_administrator() {
@@ -152,8 +158,19 @@ impl Call {
         text.parse().map_err(|error| ApiFailure::invalid(format!("invalid {name} {text:?}: {error}")))
     }
 
-    /// Parses the body. An empty body is the same as an empty object.
+    /// Parses the body, which must not be empty: an empty file or variable in a script must not reset any settings.
     pub(crate) fn body<T: DeserializeOwned>(&self) -> Result<T, ApiFailure> {
+        let body = read_body(&self.request.body)?;
+        if without_mark(&self.request.body).is_empty() {
+            return Err(ApiFailure::invalid("missing request body: nothing was changed")
+                .hint("Send a JSON object. To use the defaults of all fields, send {}."));
+        }
+        Ok(body)
+    }
+
+    /// Parses a body whose fields are only options of an action that the path names. An empty body is the same as an
+    /// empty object.
+    pub(crate) fn optional_body<T: DeserializeOwned>(&self) -> Result<T, ApiFailure> {
         read_body(&self.request.body)
     }
 
@@ -452,9 +469,14 @@ fn unauthorized(message: &str) -> ApiFailure {
     )
 }
 
+/// Removes a byte-order mark.
+fn without_mark(body: &[u8]) -> &[u8] {
+    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
+}
+
 /// Parses the body of a request. An empty body is the same as an empty object.
 pub(crate) fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiFailure> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let body = without_mark(body);
     let body: &[u8] = if body.is_empty() { b"{}" } else { body };
     // The position of an error is only determined if there is one, because tracking positions is slower than parsing.
     if let Ok(JsonObject(value)) = serde_json::from_slice(body) {

@@ -29,6 +29,7 @@ mod routes;
 mod service;
 mod tags;
 mod view;
+mod widening;
 mod zones;
 
 pub use backups::BackupPort;

@@ -7,7 +7,7 @@ use serde::Serialize;
 use uuid::Uuid;
 use warp::reply::Response;
 
-use crate::{failure::ApiFailure, tags};
+use crate::{failure::ApiFailure, tags, widening};
 
 /// Seconds until clients should try again if there is no leader. An election is faster.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
@@ -48,6 +48,18 @@ impl ApiResponse {
         let envelope = Envelope::<()>::success(status.as_u16(), message, None);
         // Numbers and strings can always be encoded as JSON.
         Self { status, body: serde_json::to_vec(&envelope).unwrap_or_default(), revision, tag: None }
+    }
+
+    /// Adds warnings about effects that the request did not name.
+    pub(crate) fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
+        let warnings = widening::shortened(warnings.into_iter().collect());
+        if !warnings.is_empty()
+            && let Ok(envelope) = serde_json::from_slice::<Envelope<serde_json::Value>>(&self.body)
+            && let Ok(body) = serde_json::to_vec(&Envelope { warnings, ..envelope })
+        {
+            self.body = body;
+        }
+        self
     }
 
     /// Sets the `ETag`.

@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
 use clap::Args;
 
-use crate::failure::Failure;
+use crate::{escape, failure::Failure};
 
 /// Maximum bytes of an answer.
 const ANSWER_MAX: u64 = 256;
@@ -36,6 +36,7 @@ impl Confirmation {
         if self.yes || !is_interactive() {
             return Ok(());
         }
+        let action = escape::line(action);
         let mut stderr = io::stderr().lock();
         // If this fails, reading the answer fails, too.
         let _ = write!(stderr, "This will {action}. It can't be undone. Continue? [y/N] ");

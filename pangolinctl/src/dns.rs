@@ -260,7 +260,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Zones => session.show(&session.get("/dns/zones").await?, zones),
         Verb::Dump { zone } => {
             let answer = session.get(&format!("/dns/zone/{zone}/file")).await?;
-            session.show(&answer, |file: ZoneFile| file.text.trim_end().to_owned())
+            session.show_document(&answer, |file: ZoneFile| file.text)
         }
         Verb::Check { zone, server } => check(session, &zone, server).await,
         Verb::Query { name, kind, client } => {

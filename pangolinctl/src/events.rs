@@ -52,8 +52,8 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
         Some(node) => (format!("&node={}", names::node(session, node).await?), NODE_WAIT),
     };
     let mut page: EventPage = match &args.since {
-        None => fetch(session, &format!("/events?limit={}{node}", args.limit)).await?,
-        Some(since) => fetch(session, &events_after(since, 0)?).await?,
+        None => fetch(session, &format!("/events?limit={}{node}", args.limit), json).await?,
+        Some(since) => fetch(session, &events_after(since, 0)?, json).await?,
     };
     let (mut is_reported, mut unavailable) = (false, BTreeMap::new());
     loop {
@@ -64,7 +64,7 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
         }
         let wait = if page.more { 0 } else { wait_max };
         let after = page.after.as_ref().map(|after| format!("{node}&after={after}")).unwrap_or_default();
-        match fetch(session, &(events_after(&page.next.to_string(), wait)? + &after)).await {
+        match fetch(session, &(events_after(&page.next.to_string(), wait)? + &after), json).await {
             Ok(next) => (page, is_reported) = (next, false),
             Err(failure) if !args.follow => return Err(failure),
             // The log position is the same on every node, so that the next response has all events since then.
@@ -84,8 +84,9 @@ pub(crate) async fn pause(failure: &Failure, is_reported: &mut bool) {
     tokio::time::sleep(RETRY_PAUSE).await;
 }
 
-async fn fetch(session: &Session, path: &str) -> Result<EventPage, Failure> {
-    session.parse(&session.get(path).await?)
+async fn fetch(session: &Session, path: &str, json: bool) -> Result<EventPage, Failure> {
+    let answer = session.get(path).await?;
+    if json { session.parse_exact(&answer) } else { session.parse(&answer) }
 }
 
 fn events_after(since: &str, wait: u64) -> Result<String, Failure> {

@@ -1,11 +1,11 @@
 //! Errors of commands, with their exit codes.
 
-use std::{io::Write as _, process::ExitCode};
+use std::process::ExitCode;
 
 use pangolin_wire::{ClientError, Code};
 use serde_json::json;
 
-use crate::print;
+use crate::{escape, print};
 
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
@@ -17,6 +17,8 @@ pub(crate) struct Failure {
     /// Error code, for programs.
     code: String,
     message: String,
+    /// The message of the server before it was escaped.
+    original: Option<String>,
     hint: Option<String>,
     exit: u8,
 }
@@ -24,17 +26,23 @@ pub(crate) struct Failure {
 impl Failure {
     /// A failure with exit code 1.
     pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self { code: "failed".to_owned(), message: message.into(), hint: None, exit: FAILED }
+        Self { code: "failed".to_owned(), message: message.into(), original: None, hint: None, exit: FAILED }
     }
 
     /// Invalid, conflicting or missing options.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
-        Self { code: "usage".to_owned(), message: message.into(), hint: None, exit: USAGE }
+        Self { code: "usage".to_owned(), message: message.into(), original: None, hint: None, exit: USAGE }
     }
 
     /// Something does not respond yet. The command might succeed later.
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
-        Self { code: "unavailable".to_owned(), message: message.into(), hint: None, exit: UNAVAILABLE }
+        Self {
+            code: "unavailable".to_owned(),
+            message: message.into(),
+            original: None,
+            hint: None,
+            exit: UNAVAILABLE,
+        }
     }
 
     /// Adds what the user can do.
@@ -54,9 +62,9 @@ impl Failure {
         self.code == code
     }
 
-    /// Changes the message.
+    /// Changes a message that can have several lines.
     pub(crate) fn map_message(mut self, change: impl FnOnce(&str) -> String) -> Self {
-        self.message = change(&self.message);
+        self.message = change(&self.original.take().unwrap_or(self.message));
         self
     }
 
@@ -72,17 +80,15 @@ impl Failure {
 
     /// Prints the failure to stderr, as text or as JSON.
     pub(crate) fn report(&self, is_json: bool) -> ExitCode {
-        let mut stderr = std::io::stderr().lock();
         if is_json {
-            let error =
-                json!({ "error": true, "code": self.code, "message": self.message, "hint": self.hint });
-            let _ = writeln!(stderr, "{error:#}");
+            let message = self.original.as_ref().unwrap_or(&self.message);
+            let error = json!({ "error": true, "code": self.code, "message": message, "hint": self.hint });
+            print::remark(&format!("{error:#}"));
             return ExitCode::from(self.exit);
         }
-        // If stderr is closed, there is no other place for the message.
-        let _ = writeln!(stderr, "pangolinctl: {}", self.message);
+        print::remark(&format!("pangolinctl: {}", self.message));
         if let Some(hint) = &self.hint {
-            let _ = writeln!(stderr, "  {hint}");
+            print::remark(&format!("  {}", escape::line(hint)));
         }
         ExitCode::from(self.exit)
     }
@@ -118,7 +124,8 @@ impl From<ClientError> for Failure {
             }
             ClientError::Setup(_) => None,
         };
-        Self { code, message: error.to_string(), hint, exit }
+        let original = error.to_string();
+        Self { code, message: escape::line(&original), original: Some(original), hint, exit }
     }
 }
 

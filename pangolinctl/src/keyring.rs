@@ -65,7 +65,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 
 async fn escrow(session: &Session, file: Option<PathBuf>) -> Result<(), Failure> {
     let answer = session.post("/cluster/keyring/escrow", &serde_json::json!({})).await?;
-    let found: KeyringEscrow = session.parse(&answer)?;
+    let found: KeyringEscrow = session.parse_exact(&answer)?;
     match file {
         None if session.is_json() => return session.done(&answer),
         None => print::line(found.escrow.trim_end())?,

@@ -11,6 +11,7 @@ mod cert;
 mod confirm;
 mod dns;
 mod domain;
+mod escape;
 mod events;
 mod failure;
 mod journal;

@@ -43,8 +43,8 @@ pub(crate) enum Verb {
     Limits {
         /// Short name
         id: Slug,
-        /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields and
-        /// redirects in total
+        /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields,
+        /// redirects, access settings and accounts at identity providers in total
         #[arg(long, value_name = "N")]
         objects: Option<u32>,
         /// Maximum number of open ports
@@ -65,7 +65,7 @@ pub(crate) enum Verb {
         /// Short name
         #[arg(value_parser = short_name)]
         id: Slug,
-        /// Whether users need a second factor
+        /// Whether users need a second factor. PINs, shared passwords, Basic credentials and guests then give no access
         #[arg(long, value_name = "true|false")]
         second_factor: Option<bool>,
         /// How long after signing in users must sign in again, such as 12h, or unlimited

@@ -1,4 +1,4 @@
-//! Output: tables for people, JSON for programs.
+//! Output: tables for people, JSON for programs. Nothing is written without escaping its control characters.
 
 use std::io::{IsTerminal as _, Write as _};
 
@@ -7,10 +7,24 @@ use pangolin_core::Timestamp;
 use pangolin_wire::Moment;
 use serde_json::Value;
 
-use crate::failure::Failure;
+use crate::{escape, failure::Failure};
+
+/// The control sequences in tables: the end of a line, green, red, and the default colour.
+const WITH_COLOURS: [&str; 4] = ["\n", "\x1b[38;5;10m", "\x1b[38;5;9m", "\x1b[39m"];
 
 /// Writes a text and a line feed to stdout.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
+    write(&escape::except(text, if colours() { &WITH_COLOURS } else { &["\n"] }))
+}
+
+/// Replaces the content of the terminal with a text.
+pub(crate) fn screen(text: &str) -> Result<(), Failure> {
+    // Cursor to the top left, then clear the screen. The text begins in the same line.
+    let _ = write!(std::io::stdout().lock(), "\x1b[H\x1b[2J");
+    line(text)
+}
+
+fn write(text: &str) -> Result<(), Failure> {
     match writeln!(std::io::stdout().lock(), "{text}") {
         Ok(()) => Ok(()),
         // The reader has closed the pipe, as in `pangolinctl … | head`.
@@ -21,7 +35,8 @@ pub(crate) fn line(text: &str) -> Result<(), Failure> {
 
 /// Writes a remark to stderr, so that it is not part of piped output.
 pub(crate) fn remark(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    // If stderr is closed, there is no other place for the text.
+    let _ = writeln!(std::io::stderr().lock(), "{}", escape::except(text, &["\n"]));
 }
 
 /// Writes JSON to stdout.
@@ -70,12 +85,12 @@ pub(crate) fn pairs<const N: usize>(rows: [(&str, String); N]) -> String {
 
 /// A cell with a text.
 pub(crate) fn cell(text: impl ToString) -> Cell {
-    Cell::new(text.to_string())
+    Cell::new(escape::line(&text.to_string()))
 }
 
 /// A cell with a state, green if good and red if not.
 pub(crate) fn state(text: impl ToString, good: bool) -> Cell {
-    let cell = Cell::new(text.to_string());
+    let cell = cell(text);
     if !colours() {
         return cell;
     }
@@ -121,6 +136,14 @@ mod tests {
     fn a_table_is_plain_text_with_aligned_columns() {
         let text = table(["ID", "NAME"], [[cell(1), cell("home")], [cell(12), cell("-")]]);
         assert_eq!(text, "ID  NAME\n1   home\n12  -");
+    }
+
+    #[test]
+    fn the_colours_of_tables_are_not_escaped() {
+        let mut table = Table::new();
+        table.enforce_styling().add_row([cell("up").fg(Color::Green), cell("down").fg(Color::Red)]);
+        let text = table.to_string();
+        assert_eq!(escape::except(&text, &WITH_COLOURS), text);
     }
 
     #[test]

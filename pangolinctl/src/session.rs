@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use crate::{
     args::{Global, Output},
+    escape,
     failure::Failure,
     print,
 };
@@ -76,12 +77,12 @@ impl Session {
 
     /// Sends a GET request. A list contains only its first page.
     pub(crate) async fn get_page(&self, path: &str) -> Result<ClientResponse, Failure> {
-        Ok(self.client.send(Method::GET, path, None, Uuid::new_v4()).await?)
+        Ok(self.received(self.client.send(Method::GET, path, None, Uuid::new_v4()).await?))
     }
 
     /// Sends a GET request that can take up to `timeout`.
     pub(crate) async fn get_within(&self, path: &str, timeout: Duration) -> Result<ClientResponse, Failure> {
-        Ok(self.client.send_within(Method::GET, path, None, Uuid::new_v4(), timeout).await?)
+        Ok(self.received(self.client.send_within(Method::GET, path, None, Uuid::new_v4(), timeout).await?))
     }
 
     /// Creates an object with a PUT request.
@@ -102,7 +103,8 @@ impl Session {
         timeout: Duration,
     ) -> Result<ClientResponse, Failure> {
         let request = Uuid::new_v4();
-        Ok(self.client.send_within(Method::PUT, path, Some(json(body)?), request, timeout).await?)
+        Ok(self
+            .received(self.client.send_within(Method::PUT, path, Some(json(body)?), request, timeout).await?))
     }
 
     /// Sends a POST request that can take up to `timeout`.
@@ -113,7 +115,9 @@ impl Session {
         timeout: Duration,
     ) -> Result<ClientResponse, Failure> {
         let request = Uuid::new_v4();
-        Ok(self.client.send_within(Method::POST, path, Some(json(body)?), request, timeout).await?)
+        Ok(self.received(
+            self.client.send_within(Method::POST, path, Some(json(body)?), request, timeout).await?,
+        ))
     }
 
     /// Deletes an object and prints the result.
@@ -123,13 +127,13 @@ impl Session {
 
     /// Deletes an object.
     pub(crate) async fn remove(&self, path: &str) -> Result<ClientResponse, Failure> {
-        Ok(self.client.send(Method::DELETE, path, None, Uuid::new_v4()).await?)
+        Ok(self.received(self.client.send(Method::DELETE, path, None, Uuid::new_v4()).await?))
     }
 
     /// Deletes an object with a request that can take up to `timeout`, and prints the result.
     pub(crate) async fn delete_within(&self, path: &str, timeout: Duration) -> Result<(), Failure> {
         let answer = self.client.send_within(Method::DELETE, path, None, Uuid::new_v4(), timeout).await?;
-        self.done(&answer)
+        self.done(&self.received(answer))
     }
 
     async fn write(
@@ -138,12 +142,45 @@ impl Session {
         path: &str,
         body: &impl Serialize,
     ) -> Result<ClientResponse, Failure> {
-        Ok(self.client.send(method, path, Some(json(body)?), Uuid::new_v4()).await?)
+        Ok(self.received(self.client.send(method, path, Some(json(body)?), Uuid::new_v4()).await?))
     }
 
-    /// Decodes the data of a response.
+    /// Escapes the message of a response, and prints its warnings. Commands print those in the data themselves.
+    fn received(&self, mut answer: ClientResponse) -> ClientResponse {
+        answer.message = escape::line(&answer.message);
+        let in_data = answer.data["warnings"].as_array().map(Vec::as_slice).unwrap_or_default();
+        answer.warnings.retain(|warning| !in_data.iter().any(|known| known == warning));
+        if self.is_json() && !answer.warnings.is_empty() {
+            print::remark(&serde_json::json!({ "warnings": answer.warnings }).to_string());
+        }
+        self.warn(&answer.warnings);
+        answer
+    }
+
+    /// Decodes the data of a response. Unless the output is JSON, each text is escaped, and has only one line.
     pub(crate) fn parse<T: DeserializeOwned>(&self, answer: &ClientResponse) -> Result<T, Failure> {
+        if self.is_json() {
+            return self.parse_exact(answer);
+        }
+        let (message, warnings, data) = (String::new(), Vec::new(), escape::texts(&answer.data));
+        self.parse_exact(&ClientResponse { message, warnings, data, ..*answer })
+    }
+
+    /// Decodes the data of a response without escaping it: for files, and for values that are sent back.
+    pub(crate) fn parse_exact<T: DeserializeOwned>(&self, answer: &ClientResponse) -> Result<T, Failure> {
         Ok(answer.parse(self.client.endpoint())?)
+    }
+
+    /// Prints the data of a response as JSON, or the text with several lines that `document` selects.
+    pub(crate) fn show_document<T: DeserializeOwned>(
+        &self,
+        answer: &ClientResponse,
+        document: impl FnOnce(T) -> String,
+    ) -> Result<(), Failure> {
+        if self.is_json() {
+            return print::json(&answer.data);
+        }
+        print::line(document(self.parse_exact(answer)?).trim_end())
     }
 
     /// Prints the data of a response as JSON, or as text from `human`.
@@ -166,7 +203,9 @@ impl Session {
     /// Prints warnings to stderr. JSON contains them already.
     pub(crate) fn warn<'a>(&self, warnings: impl IntoIterator<Item = &'a String>) {
         if !self.is_json() {
-            warnings.into_iter().for_each(|warning| print::remark(&format!("warning: {warning}")));
+            for warning in warnings {
+                print::remark(&format!("warning: {}", escape::line(warning)));
+            }
         }
     }
 }

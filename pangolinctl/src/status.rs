@@ -43,8 +43,7 @@ pub(crate) async fn run(session: &Session, args: &Status) -> Result<(), Failure>
             }
         };
         if print::on_terminal() {
-            // Cursor to the top left, then clear the screen.
-            print::line(&format!("\x1b[H\x1b[2J{text}"))?;
+            print::screen(&text)?;
         } else if text != last {
             print::line(&text)?;
         }
@@ -56,7 +55,7 @@ pub(crate) async fn run(session: &Session, args: &Status) -> Result<(), Failure>
 /// Prints the CA certificate of the internal issuer, for browsers, curl and connectors.
 pub(crate) async fn issuer(session: &Session) -> Result<(), Failure> {
     let answer = session.get("/cluster/issuer").await?;
-    session.show(&answer, |issuer: Issuer| issuer.pem.trim_end().to_owned())
+    session.show_document(&answer, |issuer: Issuer| issuer.pem)
 }
 
 async fn fetch(session: &Session, args: &Status) -> Result<String, Failure> {

@@ -13,7 +13,7 @@ use tokio::{
 use crate::hosts::{TIMEOUT, shared, wait_for};
 
 /// Sends a request and returns the response as text. `fields` are whole lines.
-async fn ask(
+pub(super) async fn ask(
     https: &Https,
     at: SocketAddr,
     (host, request): (&str, &str),
@@ -31,12 +31,12 @@ async fn ask(
     String::from_utf8_lossy(&text).into_owned()
 }
 
-fn status(response: &str) -> &str {
+pub(super) fn status(response: &str) -> &str {
     response.split(' ').nth(1).unwrap_or_default()
 }
 
 /// The visit cookie that a response sets, as a line of a request.
-fn cookie(response: &str) -> String {
+pub(super) fn cookie(response: &str) -> String {
     let line = response.lines().find_map(|line| line.strip_prefix("set-cookie: __Host-pangolin_visit="));
     let value =
         line.and_then(|line| line.split(';').next()).unwrap_or_else(|| panic!("no cookie: {response}"));

@@ -17,4 +17,5 @@ mod publish;
 mod routing;
 mod status;
 mod tenants;
+mod widening;
 mod zones;

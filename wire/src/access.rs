@@ -189,9 +189,9 @@ request! {
         /// Roles whose users have access.
         #[serde(default)]
         role_ids: Vec<RoleId>,
-        /// A second factor is required.
-        #[serde(default)]
-        second_factor: bool,
+        /// Whether a second factor is required. If this is missing, `POST` keeps the requirement.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        second_factor: Option<bool>,
     }
 
     /// Request body of `PUT /resource/{resourceId}/access-key`.

@@ -104,6 +104,9 @@ pub struct Envelope<T> {
     /// What to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// Effects on access that the request did not name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl<T> Envelope<T> {
@@ -120,6 +123,7 @@ impl<T> Envelope<T> {
             reason: None,
             request_id: None,
             hint: None,
+            warnings: Vec::new(),
         }
     }
 
@@ -127,8 +131,19 @@ impl<T> Envelope<T> {
     #[must_use]
     pub fn failure(failure: Failure) -> Self {
         let Failure { status, code, reason, message, hint, request_id } = failure;
-        let code = Some(code);
-        Self { data: None, success: false, error: true, message, status, code, reason, request_id, hint }
+        let (code, warnings) = (Some(code), Vec::new());
+        Self {
+            data: None,
+            success: false,
+            error: true,
+            message,
+            status,
+            code,
+            reason,
+            request_id,
+            hint,
+            warnings,
+        }
     }
 }
 

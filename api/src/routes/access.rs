@@ -18,6 +18,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::RouteTable,
+    widening::{blocked_by_second_factor, unprotected_ports},
 };
 
 /// Number of digits of a PIN. Shorter ones are too easy to guess.
@@ -43,8 +44,8 @@ async fn replace(call: Call) -> Result<ApiResponse, ApiFailure> {
     let sign_in = Some(sign_in(&call, &wanted)?.flatten());
     let guests = Some(wanted.guests.clone().unwrap_or_default());
     let settings = |_| Some(apply_changes(&wanted, AccessSettings::default()));
-    let changed = change(&call, (sign_in, guests), settings).await?;
-    respond(&call, &changed)
+    let changed = change(&call, (sign_in, guests), false, settings).await?;
+    respond(&call, &changed, &wanted)
 }
 
 async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
@@ -56,30 +57,37 @@ async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
     }
     let sign_in = sign_in(&call, &wanted)?;
     let visitors = (sign_in, wanted.guests.clone());
-    let changed = change(&call, visitors, |before| Some(apply_changes(&wanted, before))).await?;
-    respond(&call, &changed)
+    let keeps_factor = matches!(wanted.sign_in, Some(Some(SetSignIn { second_factor: None, .. })));
+    let changed =
+        change(&call, visitors, keeps_factor, |before| Some(apply_changes(&wanted, before))).await?;
+    respond(&call, &changed, &wanted)
 }
 
 async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
     call.view().resource(call.parameter("resourceId")?)?;
-    let changed = change(&call, (None, None), |_| None).await?;
-    respond(&call, &changed)
+    let changed = change(&call, (None, None), false, |_| None).await?;
+    respond(&call, &changed, &SetAccess { access: Some(AccessMode::Public), ..SetAccess::default() })
 }
 
-fn respond(call: &Call, changed: &AppliedChange) -> Result<ApiResponse, ApiFailure> {
+fn respond(call: &Call, changed: &AppliedChange, named: &SetAccess) -> Result<ApiResponse, ApiFailure> {
     let resource = call.view_of(changed).resource(call.parameter("resourceId")?)?;
-    let access = render(&changed.state, resource);
+    let mut access = render(&changed.state, resource);
+    let opened = call.compare(changed).of_access(resource, named);
+    // Earlier clients show only the warnings in the data.
+    access.warnings.extend(opened.iter().cloned());
     let message = match access.access {
         AccessMode::Public => format!("{} is public", resource.host),
         AccessMode::Protected => format!("{} is protected", resource.host),
     };
-    ApiResponse::ok(changed.revision, message, &access)
+    Ok(ApiResponse::ok(changed.revision, message, &access)?.with_warnings(opened))
 }
 
 /// Changes the current settings; none = public. `sign_in` and `guests`: the new users and guests, if they change.
+/// `keeps_factor`: the new users need a second factor if the current ones do.
 async fn change(
     call: &Call,
     (sign_in, guests): (Option<Option<SignIn>>, Option<BTreeSet<String>>),
+    keeps_factor: bool,
     settings: impl Fn(AccessSettings) -> Option<AccessSettings>,
 ) -> Result<AppliedChange, ApiFailure> {
     let id: ResourceId = call.parameter("resourceId")?;
@@ -88,7 +96,10 @@ async fn change(
         // A public resource needs neither users nor guests.
         let is_protected = settings.as_ref().is_some_and(|settings| !settings.public);
         let before = || state.accounts().resources.get(&id).cloned();
-        let sign_in = sign_in.clone().unwrap_or_else(before).filter(|_| is_protected);
+        let mut sign_in = sign_in.clone().unwrap_or_else(before).filter(|_| is_protected);
+        if let Some(sign_in) = sign_in.as_mut().filter(|_| keeps_factor) {
+            sign_in.second_factor = before().is_some_and(|before| before.second_factor);
+        }
         let before = || state.identity().guests.get(&id).cloned().unwrap_or_default();
         let guests = if is_protected { guests.clone().unwrap_or_else(before) } else { BTreeSet::new() };
         Patch::AccessOfGuests { settings: settings.map(Box::new), sign_in, guests }
@@ -117,7 +128,7 @@ fn sign_in(call: &Call, wanted: &SetAccess) -> Result<Option<Option<SignIn>>, Ap
         members: *members,
         users: users.iter().map(user).collect::<Result<_, _>>()?,
         roles: role_ids.iter().copied().collect(),
-        second_factor: *second_factor,
+        second_factor: second_factor.unwrap_or_default(),
     })))
 }
 
@@ -251,8 +262,9 @@ fn render_sign_in(state: &ClusterState, sign_in: &SignIn) -> SignInAccess {
 
 /// Settings that probably have another effect than expected.
 fn warnings(state: &ClusterState, resource: &record::Resource, settings: &AccessSettings) -> Vec<String> {
+    let ports = unprotected_ports(state, resource, |_| true);
     if settings.public {
-        return Vec::new();
+        return ports;
     }
     let mut warnings = Vec::new();
     let has_guests = state.identity().guests.contains_key(&resource.id);
@@ -263,9 +275,7 @@ fn warnings(state: &ClusterState, resource: &record::Resource, settings: &Access
         );
     }
     let sign_in = PlannedSignIn::of(state, resource);
-    if has_guests && sign_in.as_ref().is_some_and(|sign_in| sign_in.second_factor) {
-        warnings.push("guests have no access, because a second factor is required".to_owned());
-    }
+    warnings.extend(blocked_by_second_factor(state, resource));
     let has_method = settings.pin.is_some()
         || settings.password.is_some()
         || !settings.basic.is_empty()
@@ -287,11 +297,7 @@ fn warnings(state: &ClusterState, resource: &record::Resource, settings: &Access
             rule.priority, rule.priority
         )
     }));
-    let ports: Vec<String> =
-        state.traffic().ports_of(resource.id).map(|(kind, _)| kind.to_string()).collect();
-    if !ports.is_empty() {
-        warnings.push(format!("only HTTPS is protected, not the open ports {}", ports.join(", ")));
-    }
+    warnings.extend(ports);
     warnings
 }
 

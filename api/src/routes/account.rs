@@ -19,6 +19,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::RouteTable,
+    widening::Change,
 };
 
 /// Lifetime of a one-time link: a day is enough to read a message, and short enough for one that is forgotten.
@@ -42,7 +43,7 @@ async fn create_administrator_link(call: Call) -> Result<ApiResponse, ApiFailure
 async fn create_link(call: Call) -> Result<ApiResponse, ApiFailure> {
     call.require_administrator()?;
     let id: UserId = call.parameter("userId")?;
-    let CreateAccountLink { mail } = call.body()?;
+    let CreateAccountLink { mail } = call.optional_body()?;
     let user = call.view().user(id)?;
     let (revision, link) = link(&call, Some(id)).await?;
     if !mail {
@@ -120,7 +121,9 @@ async fn show_rules(call: Call) -> Result<ApiResponse, ApiFailure> {
     let org: Slug = call.parameter("orgId")?;
     call.view().org(&org)?;
     let rules = call.state.accounts().orgs.get(&org).copied().unwrap_or_default();
-    ApiResponse::ok(call.state.revision(), format!("sign-in requirements of {org}"), &render(&org, rules))
+    let message = format!("sign-in requirements of {org}");
+    let warnings = Change { before: &call.state, after: &call.state }.of_org(&org);
+    Ok(ApiResponse::ok(call.state.revision(), message, &render(&org, rules))?.with_warnings(warnings))
 }
 
 async fn set_rules(call: Call) -> Result<ApiResponse, ApiFailure> {
@@ -136,7 +139,9 @@ async fn set_rules(call: Call) -> Result<ApiResponse, ApiFailure> {
         session_limit: session_limit_seconds.unwrap_or(before.session_limit),
     };
     let changed = propose(&call, AccountChange::RulesSet { org: org.clone(), rules }).await?;
-    ApiResponse::ok(changed.revision, format!("sign-in requirements of {org} changed"), &render(&org, rules))
+    let message = format!("sign-in requirements of {org} changed");
+    let warnings = call.compare(&changed).of_org(&org);
+    Ok(ApiResponse::ok(changed.revision, message, &render(&org, rules))?.with_warnings(warnings))
 }
 
 fn render(org: &Slug, rules: SignInRules) -> OrgSignIn {

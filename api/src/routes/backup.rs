@@ -2,7 +2,9 @@
 
 use pangolin_wire::{BackupList, ChangeRecoveryKey, RestoreCatalog};
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable, widening::Change,
+};
 
 pub(super) fn routes(routes: &mut RouteTable) {
     routes.get("/node/backups", list);
@@ -45,7 +47,9 @@ async fn restore(call: Call) -> Result<ApiResponse, ApiFailure> {
         Some(from) => format!("catalog restored from revision {from}"),
         None => "the catalog was already restored by an earlier attempt of this request".to_owned(),
     };
-    ApiResponse::ok(call.app.cluster.state().revision(), message, &restored)
+    let after = call.latest().await;
+    let warnings = Change { before: &call.state, after: &after }.of_restore();
+    Ok(ApiResponse::ok(after.revision(), message, &restored)?.with_warnings(warnings))
 }
 
 async fn new_key(call: Call) -> Result<ApiResponse, ApiFailure> {

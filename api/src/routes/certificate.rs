@@ -118,7 +118,7 @@ async fn renew(call: Call) -> Result<ApiResponse, ApiFailure> {
 async fn revoke(call: Call) -> Result<ApiResponse, ApiFailure> {
     let id: CertificateId = call.parameter("certificateId")?;
     names_of(&call, id)?;
-    let RevokeCertificate { reason } = call.body()?;
+    let RevokeCertificate { reason } = call.optional_body()?;
     let changed = call.propose(body(CertificatesChange::RevocationWanted { id, reason })).await?;
     let message = format!("revocation of certificate {id} started; a new certificate will replace it");
     ApiResponse::ok(changed.revision, message, &render_changed(&changed, id)?)

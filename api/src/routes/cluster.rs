@@ -127,7 +127,7 @@ async fn upgrade(call: Call) -> Result<ApiResponse, ApiFailure> {
 
 async fn transfer(call: Call) -> Result<ApiResponse, ApiFailure> {
     call.require_administrator()?;
-    let TransferLeader { to } = call.body()?;
+    let TransferLeader { to } = call.optional_body()?;
     if let Some(id) = to
         && !call.state.nodes().contains_key(&id)
     {

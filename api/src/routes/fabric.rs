@@ -77,7 +77,7 @@ async fn set_region(call: Call) -> Result<ApiResponse, ApiFailure> {
 async fn invite(call: Call) -> Result<ApiResponse, ApiFailure> {
     let site: SiteId = call.parameter("siteId")?;
     call.view().site(site)?;
-    let CreateInvitation { lifetime_seconds } = call.body()?;
+    let CreateInvitation { lifetime_seconds } = call.optional_body()?;
     let invitation = invitation(&call.state, site)?;
     let secret = invitation.secret_digest();
     let lifetime_s = lifetime_seconds.unwrap_or(LIFETIME_DEFAULT);

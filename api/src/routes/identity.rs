@@ -56,11 +56,9 @@ async fn set(call: Call) -> Result<ApiResponse, ApiFailure> {
     let changed =
         propose(&call, IdentityChange::ProviderSet { id: id.clone(), provider: Box::new(provider.clone()) })
             .await?;
-    ApiResponse::created(
-        changed.revision,
-        format!("identity provider {id} set"),
-        &render(&changed.state, &id, &provider),
-    )
+    let provider = render(&changed.state, &id, &provider);
+    let response = ApiResponse::created(changed.revision, format!("identity provider {id} set"), &provider)?;
+    Ok(response.with_warnings(call.compare(&changed).of_provider(&id)))
 }
 
 /// Returns the provider with the new settings. Others keep their value, or the default.

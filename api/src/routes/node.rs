@@ -92,7 +92,7 @@ async fn promote(call: Call) -> Result<ApiResponse, ApiFailure> {
 /// Creates a join token for a host that replaces this node. The node leaves when the new one votes.
 async fn replace(call: Call) -> Result<ApiResponse, ApiFailure> {
     call.require_administrator()?;
-    let (node, ReplaceNode { lifetime_seconds }) = (call.parameter("nodeId")?, call.body()?);
+    let (node, ReplaceNode { lifetime_seconds }) = (call.parameter("nodeId")?, call.optional_body()?);
     let role = find(&call.state, node)?.spec.role;
     let lifetime = super::token::lifetime(lifetime_seconds)?;
     super::token::create_token(&call, NewToken { role, lifetime, replaces: Some(node) }).await

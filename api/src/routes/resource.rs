@@ -40,7 +40,8 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
     })?;
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
     let message = format!("resource {} created with id {id}", resource.full_domain);
-    ApiResponse::created(changed.revision, message, &resource)
+    let warning = call.compare(&changed).of_name(&resource.full_domain);
+    Ok(ApiResponse::created(changed.revision, message, &resource)?.with_warnings(warning))
 }
 
 /// The domain and the full name of a new resource.
@@ -109,14 +110,16 @@ async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
     }
     let changed = call.update(Object::Resource(id), Patch::Resource { name, enabled }).await?;
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
-    ApiResponse::ok(changed.revision, format!("resource {id} updated"), &resource)
+    let warning = call.compare(&changed).of_name(&resource.full_domain);
+    Ok(ApiResponse::ok(changed.revision, format!("resource {id} updated"), &resource)?.with_warnings(warning))
 }
 
 async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
     let id: ResourceId = call.parameter("resourceId")?;
     call.check_removal(|view| view.resource(id).map(|_| ()))?;
     let changed = call.change(CatalogChange::ResourceRemoved(id)).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("resource {id} deleted")))
+    let warning = call.state.resources().get(&id).and_then(|old| call.compare(&changed).of_name(&old.host));
+    Ok(ApiResponse::without_data(changed.revision, format!("resource {id} deleted")).with_warnings(warning))
 }
 
 pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resource {

@@ -16,6 +16,10 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
     let org: Slug = call.parameter("orgId")?;
     call.view().org(&org)?;
     let CreateRole { name } = call.body()?;
+    if name.contains(',') {
+        return Err(ApiFailure::invalid("invalid name of a role: it must not contain a comma")
+            .hint("Applications get the roles of a user as a list with commas, in Remote-Role."));
+    }
     let changed = call.change(CatalogChange::RoleCreated { id: None, org, name }).await?;
     let id = changed.created(|object| match object {
         Object::Role(id) => Some(*id),

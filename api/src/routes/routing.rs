@@ -7,7 +7,7 @@ use pangolin_core::{
 use pangolin_wire::{Proxy, ProxyList, RemoveProxy, RemoveRedirect, SetHeaders, SetRedirect, TrustProxy};
 
 use super::resource;
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable, widening};
 
 /// Browsers cache permanent redirects, including those that were a mistake.
 const DEFAULT_STATUS: u16 = 302;
@@ -95,7 +95,9 @@ async fn remove_proxy(call: Call) -> Result<ApiResponse, ApiFailure> {
     let RemoveProxy { network } = call.body()?;
     let change = RoutingChange::ProxySet { network, source: None };
     let changed = call.propose(Body::Routing(Box::new(change))).await?;
-    proxies(&changed.state, changed.revision, &format!("proxies in {network} are no longer trusted"))
+    let message = format!("proxies in {network} are no longer trusted");
+    let response = proxies(&changed.state, changed.revision, &message)?;
+    Ok(response.with_warnings(widening::of_untrusted_proxy(&changed.state)))
 }
 
 fn proxies(state: &ClusterState, revision: Revision, message: &str) -> Result<ApiResponse, ApiFailure> {

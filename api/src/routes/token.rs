@@ -20,7 +20,7 @@ pub(super) fn routes(routes: &mut RouteTable) {
 
 async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
     call.require_administrator()?;
-    let CreateToken { role, lifetime_seconds } = call.body()?;
+    let CreateToken { role, lifetime_seconds } = call.optional_body()?;
     let (role, lifetime) = (role.unwrap_or(NodeRole::Data), lifetime(lifetime_seconds)?);
     create_token(&call, NewToken { role, lifetime, replaces: None }).await
 }

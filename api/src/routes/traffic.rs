@@ -92,7 +92,8 @@ async fn open(call: Call) -> Result<ApiResponse, ApiFailure> {
     let changed = change(&call, change_to).await?;
     let resource = call.view_of(&changed).resource(id)?;
     let port = render(&changed.state, resource, kind, &rules);
-    ApiResponse::created(changed.revision, opened_message(resource, kind), &port)
+    let response = ApiResponse::created(changed.revision, opened_message(resource, kind), &port)?;
+    Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
 }
 
 fn render(state: &ClusterState, resource: &record::Resource, kind: PortKind, rules: &PortRules) -> Port {
@@ -124,11 +125,9 @@ async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
     let resource = call.view_of(&changed).resource(id)?;
     let rules = changed.state.traffic().ports.get(&(id, kind));
     let rules = rules.ok_or_else(|| ApiFailure::invalid(format!("{kind} is not open for resource {id}")))?;
-    ApiResponse::ok(
-        changed.revision,
-        format!("{kind} of {} updated", resource.host),
-        &render(&changed.state, resource, kind, rules),
-    )
+    let port = render(&changed.state, resource, kind, rules);
+    let response = ApiResponse::ok(changed.revision, format!("{kind} of {} updated", resource.host), &port)?;
+    Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
 }
 
 fn check_idle(kind: PortKind, seconds: u32) -> Result<(), ApiFailure> {
@@ -155,11 +154,13 @@ fn opened_message(resource: &record::Resource, kind: PortKind) -> String {
 
 async fn close(call: Call) -> Result<ApiResponse, ApiFailure> {
     let id: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(id)?;
+    let resource = call.view().resource(id)?;
     let ClosePort { port } = call.body()?;
     let kind = kind(&port)?;
     let changed = change(&call, TrafficChange::PortClosed { resource: id, kind }).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("port {kind} of resource {id} closed")))
+    let response =
+        ApiResponse::without_data(changed.revision, format!("port {kind} of resource {id} closed"));
+    Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
 }
 
 /// Targets of such a site can be on any host that the nodes can reach, including their own loopback. So this requires

@@ -19,5 +19,6 @@ mod unchecked_certificates;
 mod unchecked_identity;
 mod visitors;
 mod why;
+mod widening;
 
 use server::Server;

@@ -48,9 +48,12 @@ pub(crate) struct Set {
     /// Give users with a role access after signing in: id or name (can be repeated). Replaces all users and roles
     #[arg(long, value_name = "ROLE")]
     role: Vec<String>,
-    /// Require a second factor of these users
+    /// Require a second factor of these users. This stays when you replace the users
     #[arg(long)]
     second_factor: bool,
+    /// Stop requiring a second factor of these users
+    #[arg(long, conflicts_with_all = ["second_factor", "no_sign_in"])]
+    no_second_factor: bool,
     /// Remove the access of all users
     #[arg(long, conflicts_with_all = ["sign_in", "user", "role", "second_factor"])]
     no_sign_in: bool,
@@ -115,9 +118,13 @@ fn rule(text: &str) -> Result<(u32, String), String> {
 }
 
 impl Set {
-    /// The request. Asks for passwords.
-    async fn request(&self, session: &Session) -> Result<(SetAccess, Option<ChosenPin>), Failure> {
-        let sign_in = self.users(session).await?;
+    /// The request for `path`. Asks for passwords.
+    async fn request(
+        &self,
+        session: &Session,
+        path: &str,
+    ) -> Result<(SetAccess, Option<ChosenPin>), Failure> {
+        let sign_in = self.users(session, path).await?;
         let pin = self.pin.choose()?;
         let password = match self.password || self.password_file.is_some() {
             true => Some(secret::choose("password", self.password_file.as_deref(), "--password-file")?),
@@ -155,18 +162,25 @@ impl Set {
 
 impl Set {
     /// The users with access; none if they do not change.
-    async fn users(&self, session: &Session) -> Result<Option<SetSignIn>, Failure> {
+    async fn users(&self, session: &Session, path: &str) -> Result<Option<SetSignIn>, Failure> {
+        let second_factor = (self.second_factor || self.no_second_factor).then_some(self.second_factor);
         if !self.sign_in && self.user.is_empty() && self.role.is_empty() {
-            return match self.second_factor {
-                true => Err(Failure::usage("--second-factor needs users: add --sign-in, --user or --role")),
-                false => Ok(None),
+            let option = if self.second_factor { "--second-factor" } else { "--no-second-factor" };
+            return match second_factor {
+                Some(_) => {
+                    Err(Failure::usage(format!("{option} needs users: add --sign-in, --user or --role")))
+                }
+                None => Ok(None),
             };
         }
-        let mut sign_in =
-            SetSignIn { members: self.sign_in, second_factor: self.second_factor, ..SetSignIn::default() };
+        // A node of version 0.2 removes the requirement if the request does not repeat it.
+        let current: ResourceAccess = session.parse(&session.get(path).await?)?;
+        let second_factor =
+            second_factor.or(current.sign_in.filter(|users| users.second_factor).map(|_| true));
+        let mut sign_in = SetSignIn { members: self.sign_in, second_factor, ..SetSignIn::default() };
         for user in &self.user {
             let id = names::user(session, user).await?;
-            let user: User = session.parse(&session.get(&format!("/user/{id}")).await?)?;
+            let user: User = session.parse_exact(&session.get(&format!("/user/{id}")).await?)?;
             sign_in.users.push(user.email);
         }
         for role in &self.role {
@@ -183,11 +197,12 @@ fn change<T>(new: Option<T>, is_removed: bool) -> Option<Option<T>> {
 
 pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
     let id = names::resource(session, &set.resource).await?;
-    let (request, pin) = set.request(session).await?;
+    let path = format!("/resource/{id}/access");
+    let (request, pin) = set.request(session, &path).await?;
     if request == SetAccess::default() {
         return Err(Failure::usage("nothing to change").hint("See `pangolinctl access set --help`."));
     }
-    let mut answer = session.post(&format!("/resource/{id}/access"), &request).await?;
+    let mut answer = session.post(&path, &request).await?;
     let warnings = session.parse::<ResourceAccess>(&answer)?.warnings;
     match pin.filter(|chosen| chosen.is_new) {
         Some(ChosenPin { pin, .. }) if session.is_json() => {

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use pangolin_core::{HostName, SiteId, Slug, typed::check_domain};
 use pangolin_wire::{
-    AccessMode, ClientResponse, ClusterStatus, CreateDomain, CreateOrg, CreateResource, CreateSite,
-    CreateTarget, CreatedSite, Domain, Org, PublishService, PublishedService, Resource, ResourceAccess,
-    SetAccess, SetLocal, SetSignIn, Settings, Site, Target, random_id, random_secret,
+    AccessKeyList, AccessMode, ClientResponse, ClusterStatus, CreateDomain, CreateOrg, CreateResource,
+    CreateSite, CreateTarget, CreatedSite, Domain, Org, PublishService, PublishedService, Resource,
+    ResourceAccess, SetAccess, SetLocal, SetSignIn, Settings, Site, Target, random_id, random_secret,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -175,7 +175,13 @@ async fn protect(
 ) -> Result<Option<String>, Failure> {
     let path = format!("/resource/{}/access", resource.resource_id);
     let access: ResourceAccess = session.parse(&session.get(&path).await?)?;
-    if access.pin || access.password || access.sign_in.is_some() || !access.basic.is_empty() {
+    let has_method = access.pin || access.password || access.sign_in.is_some() || !access.basic.is_empty();
+    // The command does not name the members, so they must not get access to a resource that is meant for others.
+    let is_for_others = chosen.is_none() && !has_method && {
+        let keys: AccessKeyList = session.parse(&session.get_page(&format!("{path}-keys")).await?)?;
+        !access.guests.is_empty() || !keys.access_keys.is_empty()
+    };
+    if has_method || is_for_others {
         if !session.is_json() {
             print::remark(&format!(
                 "{} is protected already: its access settings stay",
@@ -196,7 +202,7 @@ async fn protect(
         return Ok(None);
     };
     let request = SetAccess { pin: Some(Some(pin.clone())), ..SetAccess::default() };
-    session.post(&path, &request).await?;
+    session.warn(&session.parse::<ResourceAccess>(&session.post(&path, &request).await?)?.warnings);
     // The rest of the command can fail, and the PIN is not stored.
     if *is_new && !session.is_json() {
         print::remark(&format!("PIN for visitors: {pin}. It is shown only once."));

@@ -16,6 +16,7 @@ mod server;
 mod unchecked_certificates;
 #[path = "../../../api/tests/rest/unchecked_identity.rs"]
 mod unchecked_identity;
+mod warnings;
 
 use std::{
     path::PathBuf,

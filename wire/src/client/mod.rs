@@ -110,6 +110,8 @@ pub struct ClientResponse {
     pub status: u16,
     /// Message for people.
     pub message: String,
+    /// Effects on access that the request did not name.
+    pub warnings: Vec<String>,
     /// The data, exactly as received.
     pub data: Value,
     /// The revision of the data.
@@ -426,10 +428,11 @@ impl Client {
             let mut last = self.last_revision.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             *last = (*last).max(Some(revision));
         }
-        let Envelope { data, success, message, code, reason, request_id, hint, .. } = envelope;
+        let Envelope { data, success, message, code, reason, request_id, hint, warnings, .. } = envelope;
         let status = status.as_u16();
         if success && status < 400 {
-            return Ok(ClientResponse { status, message, data: data.unwrap_or(Value::Null), revision });
+            let data = data.unwrap_or(Value::Null);
+            return Ok(ClientResponse { status, message, warnings, data, revision });
         }
         let code = code.unwrap_or(crate::Code::Unknown);
         Err(Failure { status, code, reason, message, hint, request_id }.into())

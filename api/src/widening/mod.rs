@@ -1,0 +1,231 @@
+//! Warnings about changes that give more access than their request names.
+//!
+//! Most functions compare the states before and after a change, so it does not matter which command has caused it.
+
+mod grants;
+mod ports;
+
+use pangolin_core::{
+    ClusterState, HostName, ResourceId, Slug,
+    access::{AccessSettings, Action, Rule},
+    account::needs_second_factor,
+    identity::{ANY_DOMAIN, IdentityProvider},
+    plan::{is_restricted, serving_resource},
+    record::Resource,
+};
+use pangolin_wire::{AccessMode, SetAccess};
+
+pub(crate) use self::{grants::blocked_by_second_factor, ports::unprotected_ports};
+
+/// Most names in one warning, and most warnings in one response. More are only counted.
+const LISTED_MAX: usize = 20;
+
+/// The states before and after a change.
+#[derive(Clone, Copy)]
+pub(crate) struct Change<'a> {
+    pub(crate) before: &'a ClusterState,
+    pub(crate) after: &'a ClusterState,
+}
+
+impl Change<'_> {
+    /// Warns about a change of access settings. `named` is what the request has asked for.
+    pub(crate) fn of_access(self, resource: &Resource, named: &SetAccess) -> Vec<String> {
+        let (host, public) = (&resource.host, AccessSettings::public());
+        let [was, is] = [self.before, self.after]
+            .map(|state| state.accesses().settings.get(&resource.id).unwrap_or(&public));
+        let mut warnings: Vec<String> = self.of_name(host).into_iter().collect();
+        if is.public && !was.public && named.access != Some(AccessMode::Public) {
+            warnings.push(format!("{host} was protected, and is now public"));
+        }
+        warnings.extend(self.new_grants(resource, named));
+        let names_factor = matches!(&named.sign_in, Some(Some(users)) if users.second_factor.is_some());
+        if needs_second_factor(self.before, resource)
+            && !needs_second_factor(self.after, resource)
+            && self.after.accounts().resources.contains_key(&resource.id)
+            && !names_factor
+        {
+            warnings.push(format!("{host} no longer requires a second factor"));
+        }
+        warnings
+            .extend(lost_rules(was, is, named).map(|rule| format!("{host} no longer has the rule {rule:?}")));
+        if named.requests_per_minute.is_none()
+            && let Some(rate) = raised(was.requests_per_minute, is.requests_per_minute)
+        {
+            warnings.push(format!("{host} no longer limits clients to {rate} requests per minute"));
+        }
+        if named.isolated_grace_seconds.is_none()
+            && !is.public
+            && let Some(grace) = raised(was.isolated_grace, is.isolated_grace)
+        {
+            warnings
+                .push(format!("isolated nodes now accept credentials for {host} for more than {grace} s"));
+        }
+        warnings
+    }
+
+    /// Warns if another resource now serves a name that was restricted, such as a wildcard after a deletion.
+    pub(crate) fn of_name(self, host: &HostName) -> Option<String> {
+        let former = self.before.resource_for(host)?;
+        // A disabled resource without restrictions leaves its name to the wildcard.
+        let former = serving_resource(self.before, host).unwrap_or(former);
+        let now = serving_resource(self.after, host)?;
+        if now.id == former.id || !is_restricted(self.before, former.id) {
+            return None;
+        }
+        let is_protected = is_protected(self.after, now.id);
+        let (name, id) = (&now.host, now.id);
+        match (now.host == *host, is_protected) {
+            // This is how `publish` begins. Nobody has access yet.
+            (true, true) => None,
+            (true, false) => {
+                Some(format!("{host} is now public: the restrictions of {} do not apply to it", former.host))
+            }
+            (false, true) => Some(format!(
+                "{name} (resource {id}) now serves {host}, with its own access settings. To keep a name closed, \
+                 disable its resource instead of deleting it"
+            )),
+            (false, false) => Some(format!(
+                "{host} is now public: {name} (resource {id}) serves it. To keep a name closed, keep its resource \
+                 protected and disable it"
+            )),
+        }
+    }
+
+    /// Warns about a change of the sign-in requirements of an organisation, and names what they exclude.
+    pub(crate) fn of_org(self, org: &Slug) -> Vec<String> {
+        let own = self.after.resources().values().filter(|resource| resource.org == *org);
+        let warning = |resource| {
+            blocked_by_second_factor(self.after, resource)
+                .or_else(|| self.new_grants(resource, &SetAccess::default()))
+        };
+        own.filter_map(warning).collect()
+    }
+
+    /// Warns about everything that a restore has opened.
+    pub(crate) fn of_restore(self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for resource in self.after.resources().values() {
+            if !is_restricted(self.before, resource.id) {
+                warnings.extend(self.of_name(&resource.host));
+            } else if is_protected(self.before, resource.id) || !is_protected(self.after, resource.id) {
+                warnings.extend(self.of_access(resource, &SetAccess::default()));
+            } else {
+                // The resource was public, so its credentials open nothing.
+                warnings.extend(self.of_name(&resource.host));
+            }
+            for (kind, _) in self.after.traffic().ports_of(resource.id) {
+                warnings.extend(self.lost_port_rules(resource, kind));
+                if !self.before.traffic().ports.contains_key(&(resource.id, kind)) {
+                    warnings.extend(unprotected_ports(self.after, resource, |open| open == kind));
+                }
+            }
+        }
+        let removed =
+            self.before.resources().values().filter(|old| !self.after.resources().contains_key(&old.id));
+        warnings.extend(removed.filter_map(|resource| self.of_name(&resource.host)));
+        warnings
+    }
+
+    /// Warns about the accounts that a change of an identity provider has opened.
+    pub(crate) fn of_provider(self, id: &Slug) -> Vec<String> {
+        let Some(is) = self.after.identity().providers.get(id) else { return Vec::new() };
+        let was = self.before.identity().providers.get(id).filter(|was| was.issuer == is.issuer);
+        let confirms = |provider: &IdentityProvider, email: &str| {
+            email.rsplit_once('@').is_some_and(|(_, domain)| provider.confirms(domain))
+        };
+        let administrators = self.after.users().values().filter(|user| user.administrator);
+        let emails = administrators.map(|user| &user.email);
+        let new = emails.filter(|email| confirms(is, email) && !was.is_some_and(|was| confirms(was, email)));
+        let mut warnings = Vec::new();
+        warnings.extend(listed(new).map(|administrators| {
+            format!("{id} can now sign in to the accounts of these administrators: {administrators}")
+        }));
+        let open_org = |provider: &IdentityProvider| {
+            provider.org.clone().filter(|_| provider.domains.contains(ANY_DOMAIN))
+        };
+        if let Some(org) = open_org(is).filter(|org| was.and_then(open_org).as_ref() != Some(org)) {
+            warnings.push(format!(
+                "anyone with an account at {} can now become a member of org {org}, and use the applications for its \
+                 members",
+                is.issuer
+            ));
+        }
+        warnings
+    }
+}
+
+/// Warns that rules see the address of a proxy that is no longer trusted, instead of those of its clients.
+pub(crate) fn of_untrusted_proxy(state: &ClusterState) -> Option<String> {
+    let checks_address = |rule: &String| {
+        rule.split_whitespace()
+            .any(|word| ["net", "country", "asn"].iter().any(|kind| word.eq_ignore_ascii_case(kind)))
+    };
+    let settings =
+        state.accesses().settings.iter().filter(|(_, settings)| settings.rules.iter().any(checks_address));
+    let hosts = listed(settings.filter_map(|(id, _)| Some(&state.resources().get(id)?.host)))?;
+    Some(format!(
+        "clients behind these proxies now have the proxy's address, which might pass the access rules of {hosts}"
+    ))
+}
+
+/// Shortens a long list of texts, and counts the rest.
+pub(crate) fn shortened(mut texts: Vec<String>) -> Vec<String> {
+    if texts.len() > LISTED_MAX {
+        let more = texts.split_off(LISTED_MAX).len();
+        texts.push(format!("and {more} more"));
+    }
+    texts
+}
+
+/// Joins names with commas. `None` if there are none.
+fn listed(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+    let names = shortened(names.into_iter().map(|name| name.to_string()).collect());
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+fn is_protected(state: &ClusterState, resource: ResourceId) -> bool {
+    state.accesses().settings.get(&resource).is_some_and(|settings| !settings.public)
+}
+
+/// Returns the former limit if the new one is higher. `None` is unlimited.
+fn raised<T: Ord + Copy>(was: Option<T>, is: Option<T>) -> Option<T> {
+    was.filter(|was| is.is_none_or(|is| is > *was))
+}
+
+/// Returns the rules that are used, with their texts.
+fn enabled_rules(settings: &AccessSettings) -> impl Iterator<Item = (Rule, &String)> {
+    let parsed = settings.rules.iter().filter_map(|text| Some((text.parse::<Rule>().ok()?, text)));
+    parsed.filter(|(rule, _)| rule.enabled)
+}
+
+/// Returns the rules that kept visitors out, and were replaced or removed without being named.
+fn lost_rules<'a>(
+    was: &'a AccessSettings,
+    is: &AccessSettings,
+    named: &'a SetAccess,
+) -> impl Iterator<Item = &'a String> {
+    let kept: Vec<Rule> = enabled_rules(is).map(|(rule, _)| rule).collect();
+    let is_lost = move |rule: &Rule| {
+        let restricts = match rule.action {
+            Action::Deny => true,
+            Action::Pass => {
+                kept.iter().any(|later| later.action == Action::Allow && later.priority >= rule.priority)
+            }
+            Action::Allow => false,
+        };
+        restricts && !kept.contains(rule) && !matches!(named.rules.get(&rule.priority), Some(None))
+    };
+    enabled_rules(was).filter(move |(rule, _)| is_lost(rule)).map(|(_, text)| text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lists_are_shortened() {
+        assert_eq!(listed(0..0), None);
+        assert_eq!(listed(1..3).as_deref(), Some("1, 2"));
+        assert!(listed(0..25).is_some_and(|text| text.ends_with("18, 19, and 5 more")));
+    }
+}

@@ -1,0 +1,70 @@
+//! Warnings about open ports, to which access settings do not apply.
+
+use pangolin_core::{
+    ClusterState,
+    access::Action,
+    record::{Method, Resource},
+    traffic::PortKind,
+};
+
+use super::{Change, enabled_rules, is_protected, listed};
+
+/// Warns about the open ports of a resource that is protected or has deny rules. `is_meant` selects the ports.
+pub(crate) fn unprotected_ports(
+    state: &ClusterState,
+    resource: &Resource,
+    is_meant: impl Fn(PortKind) -> bool,
+) -> Vec<String> {
+    let Some(settings) = state.accesses().settings.get(&resource.id) else { return Vec::new() };
+    if settings.public && !enabled_rules(settings).any(|(rule, _)| rule.action == Action::Deny) {
+        return Vec::new();
+    }
+    let ports = state.traffic().ports_of(resource.id).map(|(kind, _)| kind).filter(|kind| is_meant(*kind));
+    let (tls, others): (Vec<_>, Vec<_>) = ports.partition(|kind| *kind == PortKind::Tls);
+    let host = &resource.host;
+    let tls = (!tls.is_empty()).then(|| {
+        format!(
+            "https://{host} is not protected: the port tls forwards its connections without checking access settings \
+             and rules. To close it: pangolinctl port close tls --resource {host}"
+        )
+    });
+    let others = listed(others)
+        .map(|ports| format!("access settings and rules do not apply to the open ports {ports}"));
+    tls.into_iter().chain(others).collect()
+}
+
+impl Change<'_> {
+    /// Warns about a port that was opened, changed or closed.
+    pub(crate) fn of_port(self, resource: &Resource, kind: PortKind) -> Vec<String> {
+        let mut warnings = unprotected_ports(self.after, resource, |open| open == kind);
+        warnings.extend(self.lost_port_rules(resource, kind));
+        warnings.extend(self.of_name(&resource.host));
+        warnings
+    }
+
+    /// Warns about clients that a port has refused, and that can now connect.
+    pub(super) fn lost_port_rules(self, resource: &Resource, kind: PortKind) -> Vec<String> {
+        let (host, key) = (&resource.host, (resource.id, kind));
+        let Some(was) = self.before.traffic().ports.get(&key) else { return Vec::new() };
+        let Some(is) = self.after.traffic().ports.get(&key) else {
+            // Without the port tls, the edge itself answers for the name.
+            let is_served = || {
+                self.after
+                    .targets_of(resource.id)
+                    .any(|target| !matches!(target.method, Method::Tcp | Method::Udp))
+            };
+            let is_opened = kind == PortKind::Tls
+                && !(was.allow.is_empty() && was.deny.is_empty())
+                && !is_protected(self.after, resource.id)
+                && is_served();
+            let warning = format!("https://{host} is public: the networks of the port tls no longer apply");
+            return is_opened.then_some(warning).into_iter().collect();
+        };
+        let denied = listed(was.deny.iter().filter(|old| !is.deny.iter().any(|new| new.contains(*old))));
+        let allowed = listed(&was.allow).filter(|_| is.allow.is_empty());
+        let denied = denied.map(|networks| format!("port {kind} of {host} no longer denies {networks}"));
+        let allowed =
+            allowed.map(|networks| format!("port {kind} of {host} is no longer limited to {networks}"));
+        denied.into_iter().chain(allowed).collect()
+    }
+}
