@@ -4,7 +4,7 @@ use clap::Args;
 use pangolin_core::typed::visited_host;
 use pangolin_wire::Explanation;
 
-use crate::{failure::Failure, session::Session};
+use crate::{escape, failure::Failure, session::Session};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -24,7 +24,15 @@ pub(crate) struct Why {
 
 pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
     let answer = session.get(&path(&args.subject, session.org.as_ref().map(|org| org.as_str()))?).await?;
-    session.show(&answer, |explanation: Explanation| explanation.text.trim_end().to_owned())
+    session.show_document(&answer, text)
+}
+
+/// Returns the text of an explanation. Only its own line ends stay, not those within a fact or a reason.
+fn text(Explanation { about, facts, text }: Explanation) -> String {
+    let steps = facts.iter().flat_map(|fact| &fact.steps);
+    let of_steps = steps.flat_map(|step| [&step.actor, &step.reason, &step.what]).flatten();
+    let parts = facts.iter().map(|fact| &fact.text).chain(of_steps).chain([&about]);
+    parts.filter(|part| part.contains('\n')).fold(text, |text, part| text.replace(part, &escape::line(part)))
 }
 
 /// Explains the certificate for a name.

@@ -91,9 +91,10 @@ async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
 }
 
 async fn change_secret(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let (id, ChangeSiteSecret { secret }) = (call.parameter("siteId")?, call.body()?);
-    let [inactive] = call.query(["inactive"])?;
+    let id = call.parameter("siteId")?;
     call.view().site(id)?;
+    let ChangeSiteSecret { secret } = call.body()?;
+    let [inactive] = call.query(["inactive"])?;
     let secret = Secret::given_or_new(secret)?;
     if parse("inactive", inactive)? == Some(true) {
         let site = CreatedSite {

@@ -87,7 +87,7 @@ async fn invalid_leave_and_transfer_requests_are_explained() {
     server.send(Method::POST, path, r#"{"to":9}"#).await.assert_error(Code::NotFound, "there is no node 9");
     let response = server.send(Method::POST, "/cluster/leave", r#"{"nodeId":9}"#).await;
     response.assert_error(Code::NotFound, "there is no node 9");
-    let response = server.send(Method::POST, "/cluster/leave", "").await;
+    let response = server.send(Method::POST, "/cluster/leave", "{}").await;
     response.assert_error(Code::Invalid, "the last node of a cluster cannot leave it");
     assert_eq!(response.body["data"], Value::Null);
 }

@@ -135,7 +135,7 @@ async fn restrictions_that_disappear_are_named() {
         ("PUT", json!({}), &[deny, rate, grace]),
         ("DELETE", Value::Null, &[deny, rate]),
     ] {
-        send(&server, ("PUT", &access), strict.clone(), &[]).await;
+        assert!(server.send(Method::PUT, &access, strict.to_string()).await.status.is_success());
         send(&server, (method, &access), body, warnings).await;
     }
 }

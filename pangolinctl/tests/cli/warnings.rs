@@ -83,6 +83,7 @@ async fn texts_from_the_server_stay_on_their_line_and_control_nothing() {
     let org = json!({ "orgId": "lab", "name": TEXT, "createdAt": at });
     let mut data = json!({
         "events": [event], "next": "1.1", "more": false, "nodeId": 1, "orgs": [org],
+        "about": "n1", "facts": [{ "text": TEXT, "steps": [] }], "text": format!("n1\n\n{TEXT}\n"),
         "entries": [{ "serial": 1, "at": at, "what": TEXT, "event": null }],
         "pagination": { "total": 1, "limit": 1000, "offset": 0 },
     });
@@ -91,6 +92,7 @@ async fn texts_from_the_server_stay_on_their_line_and_control_nothing() {
     for (line, lines) in [
         ("events --node all", 1),
         ("journal", 1),
+        ("why n1", 3),
         ("org list", 2),
         ("org show lab", 3),
         ("org delete lab", 1),
