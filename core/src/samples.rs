@@ -76,6 +76,7 @@ pub fn request<'a>(host: &'a HostName, path: &'a str, now: Timestamp) -> Request
         place: Place::default(),
         kind: RequestKind::Page,
         origin: None,
+        cross_origin: false,
         session: None,
         pin: None,
         password: None,

@@ -7,6 +7,7 @@ use pangolin_core::{
     HostName, Timestamp,
     access::{
         Access, AccessPolicy, Basic, Member, Pass, Place, RequestFacts, RequestKind, Session, check_access,
+        is_cross_origin,
     },
     samples,
 };
@@ -163,6 +164,11 @@ impl Facts {
                 _ => panic!("{kind}"),
             },
             origin: fact("origin"),
+            cross_origin: is_cross_origin(
+                &format!("{host}:{}", fact("port").unwrap_or("443")),
+                fact("origin").map(str::as_bytes),
+                fact("site").map(str::as_bytes),
+            ),
             session,
             pin: number("pin"),
             password: number("password"),

@@ -17,5 +17,6 @@ mod publish;
 mod routing;
 mod status;
 mod tenants;
+mod widening;
 mod withdrawals;
 mod zones;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use http::{HeaderValue, Method, header, request::Parts, uri::PathAndQuery};
 use pangolin_core::{
     HostName, ResourceId, Timestamp,
-    access::{Basic, Pass, Place, RequestFacts},
+    access::{Basic, Pass, Place, RequestFacts, is_cross_origin},
 };
 
 use super::{
@@ -41,6 +41,7 @@ pub(crate) struct Claims {
     pub(super) path: PathAndQuery,
     pub(super) kind: ClientKind,
     origin: Option<HeaderValue>,
+    cross_origin: bool,
     /// Values of the visit cookies.
     visits: Vec<String>,
     pub(super) token: Option<Token>,
@@ -80,6 +81,7 @@ impl Proof {
 impl Claims {
     /// Reads everything except tokens and Basic credentials, which only resources with access settings have.
     pub(super) fn of(head: &Parts, info: RequestInfo<'_>) -> Self {
+        let origin = head.headers.get(header::ORIGIN);
         Self {
             resource: info.resource,
             host: info.host.clone(),
@@ -89,7 +91,12 @@ impl Claims {
             method_override: client::method_override(&head.headers).map(|method| method.map(str::to_owned)),
             path: path_of(&head.uri),
             kind: ClientKind::of(head),
-            origin: head.headers.get(header::ORIGIN).cloned(),
+            origin: origin.cloned(),
+            cross_origin: is_cross_origin(
+                info.host.value.to_str().unwrap_or_default(),
+                origin.map(HeaderValue::as_bytes),
+                head.headers.get("sec-fetch-site").map(HeaderValue::as_bytes),
+            ),
             visits: client::visits(&head.headers).map(str::to_owned).collect(),
             token: None,
             basic: None,
@@ -148,6 +155,7 @@ impl Claims {
             place: Place { country: place.country.as_deref(), asn: place.asn },
             kind: self.kind.kind(),
             origin: self.origin.as_ref().and_then(|origin| origin.to_str().ok()),
+            cross_origin: self.cross_origin,
             session: proof.session.as_ref().map(SessionState::to_fact),
             pin: None,
             password: None,
