@@ -1,6 +1,7 @@
 //! `pangolinctl dns`.
 
 mod import;
+mod zone_text;
 
 use std::{
     net::{IpAddr, SocketAddr},

@@ -177,3 +177,16 @@ async fn texts_are_stored_as_they_are_typed() {
     let refused = ctl(cluster, &["dns", "record", "add", "scan room.hemp.demo.test", "A", "192.0.2.1"]);
     assert!(!refused.success && refused.stderr.contains("host name"), "{refused:?}");
 }
+
+#[tokio::test]
+async fn zone_files_with_locations_and_latin_1_are_imported() {
+    let cluster = shared().await;
+    create(cluster, "canal.test");
+    let file = b"; B\xfcro\na IN LOC 52 22 23.000 N 4 53 32.000 E -2m ; S\xfcd\n";
+    let imported = import(cluster, "canal.test", file, &[]);
+    assert!(imported.success && imported.stderr.is_empty(), "{imported:?}");
+    let imported = import(cluster, "canal.test", b"b TXT \"B\xfcro\"\n", &[]);
+    assert!(imported.success && imported.stderr.contains("their bytes unchanged"), "{imported:?}");
+    let location = "a.canal.test. 3600 IN LOC 52 22 23.000 N 4 53 32.000 E -2.00m 1.00m 10000.00m 10.00m";
+    wait_for_records(cluster, &[location, r#"b.canal.test. 3600 IN TXT "B\252ro""#]).await;
+}

@@ -1,8 +1,10 @@
 //! Reads and writes zone files (RFC 1035 §5), and reads single values from users.
 
 mod generate;
+mod loc;
 mod names;
 mod print;
+mod rare;
 mod reader;
 mod tokens;
 mod values;
@@ -426,7 +428,10 @@ svc IN HTTPS 1 . alpn=h2
             ("a TXT “b”", 1, "typographic quotation marks"),
             ("a TXT \"\\300\"", 1, "incomplete escape"),
             ("a TLSA 3 1 x", 1, "not the value of a record of type TLSA"),
-            ("a LOC 52 N", 1, "written as \\#"),
+            ("a LOC 52 N", 1, "invalid longitude"),
+            ("a CERT PGP 0 0 %", 1, "not in Base64"),
+            ("a EUI48 00:00:5e:00:53:2a", 1, "6 pairs of hexadecimal digits"),
+            ("a NSAP 0x47", 1, "written as \\#"),
             ("a TYPE65400 \\# 2 00", 1, "number of bytes"),
             ("a A \\# 4 c0000201", 1, "write it as text"),
             (

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use domain::base::{Message, Rtype, ToName as _, iana::Rcode};
 use engine::{DnsProcess, OurServer, ask, by_tcp, free_port, is_installed, query};
 use pangolin_core::{plan::DnsPlan, record::RecordData};
-use pangolin_dns::print_zone;
+use pangolin_dns::{print_zone, read_zone};
 
 /// Number of queries.
 const QUESTIONS: usize = 12_000;
@@ -209,4 +209,70 @@ fn answers_equal_those_of_nsd_except_for_known_differences() {
     assert!(asked >= 10_000, "{asked}");
     assert!(seen.contains_key(&Some(Difference::ServiceAddresses)), "{seen:?}");
     assert!(seen.get(&None).is_some_and(|equal| *equal > asked / 2), "{seen:?}");
+}
+
+/// Records whose text both servers have to convert. The first five are the examples of RFC 1876.
+const RECORDS: &[&str] = &[
+    "LOC 42 21 54 N 71 06 18 W -24m 30m",
+    "LOC 42 21 43.952 N 71 5 6.344 W -24m 1m 200m",
+    "LOC 52 14 05 N 00 08 50 E 10m",
+    "LOC 32 7 19 S 116 2 25 E 10m",
+    "LOC 42 21 28.764 N 71 00 51.617 W -44m 2000m",
+    "LOC 52 22 23.000 N 4 53 32.000 E -2m",
+    "LOC 52 N 4 E 0",
+    "LOC 52 22 S 4 53 W 1.5 0.5",
+    "LOC 0 0 0.5 S 0 0 0.05 W -0.01m 0.01m 0.19m 25m",
+    "LOC 90 N 180 W 42849672.95m 90000000m 90000000.00m 90000000m",
+    "LOC 90 S 180 E -100000.00m 0 0 0",
+    "LOC ( 89 59 59.999 N\n 179 59 59.999 E 0.00 0.00 0.00 0.00 )",
+    "AFSDB 1 afs",
+    "RT 10 relay.else.test.",
+    "KX 10 @",
+    "CERT PGP 0 0 AQID BAU=",
+    "CERT 1 12345 RSASHA256 AQID",
+    "DHCID ( AAIBY2/AuCccgoJbsaxcQc9TUapptP69l OjxfNuVAA2kjEA= )",
+    "EUI48 00-00-5e-00-53-2a",
+    "EUI64 00-00-5E-EF-10-00-00-2A",
+    "HINFO \"PC\" \"Linux\"",
+    "RP admin info",
+    "NAPTR 100 10 \"u\" \"E2U+sip\" \"!^.*$!sip:a@z.test!\" .",
+    "SSHFP 4 1 00112233445566778899aabbccddeeff00112233",
+    "TLSA 3 1 0 aabb ccdd",
+    "SMIMEA 3 0 0 aabb",
+    "OPENPGPKEY AQID BAU=",
+    "URI 10 1 \"https://z.test/\"",
+    "SVCB 1 svc port=8443 alpn=h2",
+    "TXT \"B\\252ro\"",
+];
+
+#[test]
+fn imported_and_printed_records_equal_those_that_nsd_reads() {
+    if !is_installed("nsd") {
+        return;
+    }
+    let mut file = "$ORIGIN z.test.\n$TTL 60\n@ SOA n1 admin 1 2 3 4 5\n@ NS n1\n".to_owned();
+    file.extend(RECORDS.iter().enumerate().map(|(number, record)| format!("r{number} IN {record}\n")));
+    let imported = read_zone(&zone::host("z.test"), &file).expect("a zone");
+    assert_eq!(imported.sets.len(), RECORDS.len(), "{:#?}", imported.invalid);
+    let names: Vec<String> = imported.sets.iter().map(|(name, _)| name.to_string()).collect();
+    let sets = names.iter().zip(&imported.sets).map(|(name, (_, set))| (&**name, set.ttl, set.data.clone()));
+    let plan =
+        DnsPlan { zones: vec![zone::zone("z.test", 1, &sets.collect::<Vec<_>>())], ..DnsPlan::default() };
+    let ours = OurServer::start(&plan);
+    let printed = print_zone(&plan.zones[0]).expect("a zone file");
+    assert!(
+        printed.contains(" LOC 52 22 23.000 N 4 53 32.000 E -2.00m 1.00m 10000.00m 10.00m\n"),
+        "{printed}"
+    );
+    for text in [&file, &printed] {
+        let settings = "zone:\n  name: z.test\n  zonefile: z.test.zone\n";
+        let mut nsd = DnsProcess::nsd(free_port(), settings, &[("z.test.zone", text)]);
+        nsd.wait("z.test", Rtype::SOA);
+        for ((name, set), record) in imported.sets.iter().zip(RECORDS) {
+            let query = query(&name.to_string(), set.data[0].kind().number().into(), false, 1);
+            let [[one, ..], [other, ..]] =
+                [ours.address(), nsd.address].map(|server| decode(&ask(server, &query)).sections);
+            assert!(one.len() == 1 && one == other, "{record}\n  ours {one:?}\n  NSD  {other:?}");
+        }
+    }
 }

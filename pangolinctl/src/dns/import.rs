@@ -2,9 +2,10 @@
 
 use std::{io::Read as _, path::Path, time::Duration};
 
-use pangolin_core::{HostName, decode_text, dns::ZONE_FILE_MAX};
+use pangolin_core::{HostName, dns::ZONE_FILE_MAX};
 use pangolin_wire::{ImportRecords, ImportedRecords};
 
+use super::zone_text;
 use crate::{failure::Failure, print, session::Session};
 
 /// A large file is imported in several steps.
@@ -45,7 +46,14 @@ fn read(file: &Path) -> Result<String, Failure> {
             "it is larger than {limit} MiB, the limit for zone files. Split it into several files"
         )));
     }
-    decode_text(&bytes).map_err(|error| cannot(error.to_string()))
+    let decoded = zone_text::decode(&bytes).map_err(|error| cannot(error.to_string()))?;
+    if decoded.has_raw_bytes {
+        print::remark(
+            "note: texts in quotation marks are not UTF-8, and DNS will return their bytes unchanged. If clients \
+             expect UTF-8, save the file as UTF-8 and import it with --replace",
+        );
+    }
+    Ok(decoded.text)
 }
 
 /// Adds the name of the file to each line that starts with a line number.

@@ -14,6 +14,7 @@ use domain::{
 };
 use pangolin_core::plan::ZonePlan;
 
+use super::loc;
 use crate::{
     DnsError,
     sign::planned_key_sets,
@@ -69,7 +70,12 @@ fn record_line(record: &ParsedRecord<'_, Vec<u8>>) -> String {
     match record.to_any_record::<AllRecordData<_, _>>() {
         // `Display` omits the last dot of an SRV target.
         Ok(typed) => {
-            let data = typed.data().display_zonefile(DisplayKind::Simple);
+            let location = match typed.data() {
+                AllRecordData::Unknown(data) if kind == Rtype::LOC => loc::print(data.data()),
+                _ => None,
+            };
+            let data =
+                location.unwrap_or_else(|| typed.data().display_zonefile(DisplayKind::Simple).to_string());
             format!("{owner} {ttl} IN {kind} {data}")
         }
         Err(_) => format!("{owner} {ttl} IN {kind} ; unreadable"),

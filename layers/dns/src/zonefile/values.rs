@@ -11,6 +11,7 @@ use pangolin_core::{
 
 use super::{
     names::{NameReader, escape_non_ascii, excerpt, unescape_text},
+    rare,
     tokens::Token,
 };
 use crate::wire_set::{rtype, text_wire};
@@ -98,7 +99,10 @@ pub(super) fn read(
         }
         // SMIMEA has the same format as TLSA (RFC 8162 §2).
         RecordKind::Other(SMIMEA) => RecordData::Other(SMIMEA, scan(RecordKind::Other(TLSA), tokens, names)?),
-        RecordKind::Other(number) => RecordData::Other(number, scan(kind, tokens, names)?),
+        RecordKind::Other(number) => RecordData::Other(
+            number,
+            rare::read(kind, tokens, names).unwrap_or_else(|| scan(kind, tokens, names))?,
+        ),
     })
 }
 
@@ -124,21 +128,25 @@ fn check_quotes(text: &str) -> Result<(), String> {
     }
 }
 
-fn is_not(token: &Token<'_>, what: &str) -> String {
+pub(super) fn is_not(token: &Token<'_>, what: &str) -> String {
     format!("{} is not {what}", excerpt(token.text))
 }
 
-fn number(token: &Token<'_>) -> Result<u16, String> {
+pub(super) fn number(token: &Token<'_>) -> Result<u16, String> {
     token.text.parse().map_err(|_| is_not(token, "a number from 0 to 65535"))
 }
 
-fn fields<'t, 'a, const N: usize>(
+pub(super) fn fields<'t, 'a, const N: usize>(
     kind: RecordKind,
     tokens: &'t [Token<'a>],
 ) -> Result<[&'t Token<'a>; N], String> {
     let fields: Vec<&Token<'_>> = tokens.iter().collect();
     fields.try_into().map_err(|found: Vec<_>| {
-        format!("a record of type {kind} has {N} fields after the type, and this one has {}", found.len())
+        format!(
+            "a record of type {} has {N} fields after the type, and this one has {}",
+            rtype(kind),
+            found.len()
+        )
     })
 }
 
