@@ -14,6 +14,7 @@ use std::{
 use file::V1;
 pub use interfaces::{Interfaces, is_private};
 use pangolin_core::{Slug, decode_text, toml_error};
+use pangolin_dns::GeoFiles;
 use pangolin_edge::Limits;
 use pangolin_storage::{postgres::PostgresConfig, valkey::ValkeyConfig};
 use pangolin_tunnel::BackendChoice;
@@ -109,8 +110,8 @@ pub struct Config {
     pub edge_limits: Limits,
     /// Addresses for DNS.
     pub dns: Vec<SocketAddr>,
-    /// A database in MaxMind's format with the regions of DNS clients.
-    pub dns_regions: Option<PathBuf>,
+    /// Databases in MaxMind's format with the locations of DNS clients and visitors.
+    pub dns_regions: Vec<PathBuf>,
     /// Address on which WireGuard listens.
     pub tunnel_listen: SocketAddr,
     /// Address to which connectors send WireGuard packets.
@@ -171,6 +172,12 @@ impl Config {
         let file = V1::parse(&read(path)?, path)?;
         let config = file.clone().check(path, interfaces::listening_address)?;
         file.with_defaults(&config).to_text(path)
+    }
+
+    /// Returns problems that don't prevent the start of the node. Reads the databases.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        GeoFiles::open(&self.dns_regions).report().problems
     }
 
     /// The local socket for `pangolinctl`.

@@ -119,6 +119,9 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::OpenEscrow(options) => open_escrow(&options),
         Verb::Config(file) => {
             say(Config::explain(&file.config)?.trim_end());
+            for warning in Config::load(&file.config)?.warnings() {
+                remark(&format!("warning: {warning}"));
+            }
             Ok(())
         }
         Verb::Man => write_manual(),

@@ -19,7 +19,7 @@ use arc_swap::ArcSwap;
 use old_lineage::detect_new_lineage;
 use pangolin_api::Api;
 use pangolin_core::{ClusterState, error_text::error_text, plan::plan, record::NodeRole};
-use pangolin_dns::DnsServer;
+use pangolin_dns::{DnsServer, GeoFiles};
 use pangolin_edge::BoundEdge;
 use pangolin_peer::{BoundPeers, Service};
 use pangolin_raft::{Cluster, RaftConfig, Timing};
@@ -350,13 +350,15 @@ async fn start_layers(
     tunnel.restore_endpoints(endpoints.read());
     tasks.spawn_traffic("endpoints", endpoints.keep(tunnel.endpoints(), shutdown.clone()));
     tasks.spawn_traffic("tunnels", tunnel_task.run(shutdown.clone()));
-    let (config, regions) = dns_config(core, &keyring.now())?;
+    let paths = core.config.dns_regions.clone();
+    let geo_files = traffic.spawn_blocking(move || GeoFiles::open(&paths)).await?;
     let (dns, dns_task) = {
         let _on = traffic.enter();
-        DnsServer::bind(config)?
+        DnsServer::bind(dns_config(&core.config, &keyring.now(), &geo_files))?
     };
-    if let Some(file) = regions {
-        tasks.spawn("regions", regions::follow(file, dns.clone(), shutdown.clone()));
+    let (locations_tx, locations) = watch::channel(Some(geo_files.report()));
+    if !core.config.dns_regions.is_empty() {
+        tasks.spawn("regions", regions::follow(geo_files, dns.clone(), locations_tx, shutdown.clone()));
     }
 
     core.backend.zones.serve(dns.clone());
@@ -425,6 +427,7 @@ async fn start_layers(
             stopped_connectors: control.stopped_connectors(),
             serving: is_serving,
             connectors: control.connectors(),
+            locations,
         },
         started: core.started,
         stopping: core.stopping.clone(),

@@ -202,13 +202,8 @@ async fn a_new_region_database_is_used_without_a_restart() {
     let mut cluster =
         Cluster::prepare(Options::with_nodes(3).expect("addresses and ports")).expect("prepared");
     let file = |node: &Node| cluster.dir().join(format!("{}.mmdb", node.name));
-    let database = |country| {
-        mmdb::database(&[(
-            [172, 16, 0, 0],
-            12,
-            [("country", "iso_code", country), ("continent", "code", "EU")],
-        )])
-    };
+    let database =
+        |country| mmdb::database(&[("172.16.0.0/12", serde_json::json!({"country": {"iso_code": country}}))]);
     for (node, region) in cluster.nodes.iter().zip(["de", "fr", "us"]) {
         let text = std::fs::read_to_string(node.config()).expect("read");
         let text = text.replace("[node]\n", &format!("[node]\nregion = \"{region}\"\n"));
@@ -240,7 +235,7 @@ async fn a_new_region_database_is_used_without_a_restart() {
     std::fs::remove_file(&files[2]).expect("removed");
     wait_for_nearest(german, french).await;
     let end = Instant::now() + TIMEOUT;
-    let warning = "the previous database of regions stays in use";
+    let warning = "uses the previous content";
     while !std::fs::read_to_string(french.log()).expect("a log").contains(warning) {
         assert!(Instant::now() < end, "{} does not warn", french.name);
         tokio::time::sleep(Duration::from_millis(200)).await;

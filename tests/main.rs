@@ -13,6 +13,7 @@ mod dns;
 mod hosts;
 mod issuance;
 mod keyring;
+mod locations;
 mod members;
 mod metrics;
 mod newt;

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, SiteId, Slug,
     observation::ConnectorSeen,
-    record::{NodeRole, Target},
+    record::{NodeRole, Resource, Target},
 };
 use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, TargetState};
 
@@ -37,6 +37,11 @@ pub trait NodePort: Send + Sync + 'static {
 
     /// The connectors of a site with a control socket on any node. The one with the site's tunnels is first.
     fn connectors(&self, _site: SiteId) -> Vec<ConnectorSeen> {
+        Vec::new()
+    }
+
+    /// Returns warnings about the `country` and `asn` rules of a resource that nodes can't evaluate.
+    fn location_warnings(&self, _state: &ClusterState, _resource: &Resource) -> Vec<String> {
         Vec::new()
     }
 

@@ -83,6 +83,17 @@ pub struct ConnectorSeen {
     pub active: bool,
 }
 
+/// What the databases in `dns.regions` of a node contain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocationDatabases {
+    /// Whether one of them contains countries.
+    pub has_countries: bool,
+    /// Whether one of them contains the numbers of autonomous systems.
+    pub has_asns: bool,
+    /// A message for each file that the node can't use.
+    pub problems: Vec<String>,
+}
+
 /// Report of a node about itself and its observations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
@@ -124,6 +135,8 @@ pub struct Report {
     pub disk: Option<DiskWarning>,
     /// Connectors with a control socket at this node, by site.
     pub connectors: BTreeMap<SiteId, Vec<ConnectorSeen>>,
+    /// Its databases with the locations of addresses. `None` on a witness, or if its version does not report them.
+    pub locations: Option<LocationDatabases>,
 }
 
 impl Report {
@@ -147,6 +160,7 @@ impl Report {
             stopped_connectors: BTreeSet::new(),
             serving: None,
             connectors: BTreeMap::new(),
+            locations: None,
             ..self
         }
     }

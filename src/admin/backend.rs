@@ -12,8 +12,11 @@ use pangolin_api::{
     ApiFailure, BackupPort, CertificatePort, DnsPort, IdentityPort, KeyringPort, NewToken, NodePort,
 };
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, SiteId, Slug, decide::remarks, issuance::untrusted,
-    observation::ConnectorSeen, record::Target,
+    Cause, ClusterState, NodeId, RequestId, SiteId, Slug,
+    decide::remarks,
+    issuance::untrusted,
+    observation::ConnectorSeen,
+    record::{Resource, Target},
 };
 use pangolin_peer::Service;
 use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalEvent, JournalPage, TargetState};
@@ -38,7 +41,10 @@ use crate::{
         local_targets::{LocalTargets, former_targets},
         published_services::PublishedServices,
     },
-    reports::clocks::wrong_clocks,
+    reports::{
+        clocks::wrong_clocks,
+        locations::{location_remarks, rule_warnings},
+    },
 };
 
 /// How long the leader can take to return the status.
@@ -91,6 +97,7 @@ impl ApiBackend {
         remarks.extend(closed_ports(&state, &seen, now));
         remarks.extend(unused_ports(&state));
         remarks.extend(full_disks(&state, &seen, now));
+        remarks.extend(location_remarks(&state, &seen, now));
         remarks.extend(untrusted(&state, state.time()));
         let nodes = || state.nodes().values();
         let addresses = nodes().map(|node| (node.id, (node.spec.name.clone(), node.spec.peer_address)));
@@ -140,6 +147,10 @@ impl NodePort for ApiBackend {
 
     fn connectors(&self, site: SiteId) -> Vec<ConnectorSeen> {
         self.ctx.reports.connectors(site, |node| self.ctx.peers.is_suspect(node))
+    }
+
+    fn location_warnings(&self, state: &ClusterState, resource: &Resource) -> Vec<String> {
+        rule_warnings(state, &self.ctx.reports.snapshot(), clock::steady(), [resource])
     }
 
     fn accepts_changes(&self) -> bool {

@@ -34,6 +34,8 @@ const S3_REGION: &str = "us-east-1";
 const EDGE_SECONDS_MAX: u32 = 7 * 24 * 3600;
 /// Most addresses of one kind.
 const LISTEN_MAX: usize = 16;
+/// Most files in `dns.regions`. Each is kept in memory, and a lookup can use all of them.
+const DATABASES_MAX: usize = 8;
 /// Longest name of a network interface (Linux `IFNAMSIZ` less the terminating zero).
 const INTERFACE_MAX: usize = 15;
 
@@ -212,6 +214,13 @@ impl V1 {
             );
             return Err(bad("dns.listen", reason));
         }
+        let dns_regions = self.dns.regions.map(Vec::from).unwrap_or_default();
+        if dns_regions.len() > DATABASES_MAX {
+            return Err(bad(
+                "dns.regions",
+                format!("{} files; {DATABASES_MAX} are allowed", dns_regions.len()),
+            ));
+        }
         if https.is_empty() {
             return Err(bad("edge.https", "connectors and users need at least one address".into()));
         }
@@ -239,7 +248,7 @@ impl V1 {
             http,
             edge_limits,
             dns,
-            dns_regions: self.dns.regions,
+            dns_regions,
             tunnel_listen,
             tunnel_endpoint,
             tunnel_backend: self.tunnel.backend.into(),

@@ -84,7 +84,24 @@ pub(super) struct EdgeSection {
 #[serde(deny_unknown_fields)]
 pub(super) struct DnsSection {
     pub(super) listen: Option<Vec<SocketAddr>>,
-    pub(super) regions: Option<PathBuf>,
+    pub(super) regions: Option<Paths>,
+}
+
+/// One path or several.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged, expecting = "expected a path in quotation marks, or a list of paths")]
+pub(super) enum Paths {
+    One(PathBuf),
+    List(Vec<PathBuf>),
+}
+
+impl From<Paths> for Vec<PathBuf> {
+    fn from(paths: Paths) -> Self {
+        match paths {
+            Paths::One(path) => vec![path],
+            Paths::List(paths) => paths,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

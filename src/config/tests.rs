@@ -26,6 +26,14 @@ fn timeouts_of_the_edge_are_seconds() {
 }
 
 #[test]
+fn regions_are_one_path_or_a_list() {
+    for (value, paths) in [(r#""/a""#, &["/a"][..]), (r#"["/a", "/b"]"#, &["/a", "/b"]), ("[]", &[])] {
+        let config = parse(&format!("{MINIMAL}[dns]\nregions = {value}\n")).expect("a configuration");
+        assert_eq!(config.dns_regions, paths.iter().map(PathBuf::from).collect::<Vec<_>>());
+    }
+}
+
+#[test]
 fn errors_contain_the_place_of_unknown_keys() {
     let error = parse(&format!("{MINIMAL}colour = \"red\"\n")).expect_err("refused").to_string();
     assert!(error.contains("colour") && error.contains("line 5"), "{error}");
@@ -49,6 +57,8 @@ fn errors_contain_the_key_of_invalid_values() {
         (format!("{MINIMAL}[edge]\nstream_timeout = 604801\n"), "edge.stream_timeout"),
         (format!("{MINIMAL}[dns]\nlisten = [\"192.0.2.1:53\", \"0.0.0.0:53\"]\n"), "dns.listen"),
         (format!("{MINIMAL}[dns]\nlisten = [\"[::]:53\"]\n"), "dns.listen"),
+        (format!("{MINIMAL}[dns]\nregions = {:?}\n", ["/a"; 9]), "dns.regions: 9 files; 8 are allowed"),
+        (format!("{MINIMAL}[dns]\nregions = true\n"), "a list of paths"),
         (format!("{MINIMAL}[backup]\narchive_seconds = 0\n"), "backup.archive_seconds"),
         (format!("{MINIMAL}[backup]\ndir = \"/b\"\nsecond_dir = \"/b\"\n"), "backup.second_dir"),
         (s3("endpoint = \"s3.example.com\"\nbucket = \"b\""), "backup.s3.endpoint"),

@@ -3,12 +3,11 @@
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use pangolin_core::ClusterState;
-use pangolin_dns::{DnsConfig, RegionsFile};
+use pangolin_dns::{DnsConfig, GeoFiles};
 use pangolin_edge::{BoundEdge, EdgeConfig};
 use pangolin_peer::identity::{AuthorityKey, Keyring};
 use pangolin_tunnel::TunnelConfig;
@@ -76,18 +75,14 @@ pub(super) fn certify_addresses(edge: &mut BoundEdge, core: &Core, keyring: &Key
     }
 }
 
-/// The settings of DNS, and the file with regions, which has to be watched for changes.
-pub(super) fn dns_config(core: &Core, keyring: &Keyring) -> anyhow::Result<(DnsConfig, Option<RegionsFile>)> {
-    let opened = core.config.dns_regions.as_deref().map(RegionsFile::open).transpose()?;
-    let (file, regions) = opened.unzip();
-    let config = DnsConfig {
-        listen: core.config.dns.clone(),
-        nsid: core.config.name.to_string(),
+pub(super) fn dns_config(config: &Config, keyring: &Keyring, files: &GeoFiles) -> DnsConfig {
+    DnsConfig {
+        listen: config.dns.clone(),
+        nsid: config.name.to_string(),
         cookie_secrets: cookie_secrets(keyring),
-        regions: regions.map(Arc::new),
+        regions: files.databases(),
         ..DnsConfig::default()
-    };
-    Ok((config, file))
+    }
 }
 
 pub(super) fn tunnel_config(config: &Config, state_dir: &StateDir) -> anyhow::Result<TunnelConfig> {

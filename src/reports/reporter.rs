@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use pangolin_core::{
     NodeId, Report, SiteId, TargetId, Timestamp, codec, feature,
-    observation::{Attachment, ConnectorSeen, DiskWarning, Reachability, TargetHealth},
+    observation::{Attachment, ConnectorSeen, DiskWarning, LocationDatabases, Reachability, TargetHealth},
     traffic::PortKind,
 };
 use pangolin_peer::{Peers, Service};
@@ -59,6 +59,7 @@ impl Reporter {
             mut stopped_connectors,
             mut serving,
             mut connectors,
+            locations,
         } = std::mem::replace(&mut self.sources, ReportSources::none());
         let mut deliveries = Deliveries::default();
         loop {
@@ -85,6 +86,7 @@ impl Reporter {
                 serving: *serving.borrow_and_update(),
                 disk: disk_warning(&self.ctx.cluster),
                 connectors: connectors.borrow_and_update().clone(),
+                locations: locations.borrow().clone(),
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);
@@ -152,6 +154,8 @@ pub struct ReportSources {
     pub serving: watch::Receiver<Option<bool>>,
     /// Connectors with a control socket here.
     pub connectors: watch::Receiver<BTreeMap<SiteId, Vec<ConnectorSeen>>>,
+    /// What the databases in `dns.regions` contain. None on a witness.
+    pub locations: watch::Receiver<Option<LocationDatabases>>,
 }
 
 impl ReportSources {
@@ -169,6 +173,7 @@ impl ReportSources {
             stopped_connectors: watch::channel(BTreeMap::new()).1,
             serving: watch::channel(None).1,
             connectors: watch::channel(BTreeMap::new()).1,
+            locations: watch::channel(None).1,
         }
     }
 }

@@ -34,7 +34,8 @@ pub(super) fn routes(routes: &mut RouteTable) {
 
 async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
     let resource = call.view().resource(call.parameter("resourceId")?)?;
-    let access = render(&call.state, resource);
+    let mut access = render(&call.state, resource);
+    access.warnings.extend(call.app.node.location_warnings(&call.state, resource));
     ApiResponse::ok(call.state.revision(), format!("access to {}", resource.host), &access)
 }
 
@@ -68,7 +69,8 @@ async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
 
 fn respond(call: &Call, changed: &AppliedChange) -> Result<ApiResponse, ApiFailure> {
     let resource = call.view_of(changed).resource(call.parameter("resourceId")?)?;
-    let access = render(&changed.state, resource);
+    let mut access = render(&changed.state, resource);
+    access.warnings.extend(call.app.node.location_warnings(&changed.state, resource));
     let message = match access.access {
         AccessMode::Public => format!("{} is public", resource.host),
         AccessMode::Protected => format!("{} is protected", resource.host),

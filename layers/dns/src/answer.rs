@@ -40,7 +40,7 @@ pub struct Policy {
     /// The first secret creates cookies, all of them are accepted. Empty: no cookies.
     pub cookie_secrets: Vec<CookieSecret>,
     /// Maps clients to regions if no rule of the operator matches.
-    pub regions: Option<Arc<GeoDatabase>>,
+    pub regions: Vec<Arc<GeoDatabase>>,
 }
 
 /// Context of a query.
@@ -187,7 +187,7 @@ fn resolve_question(
         address: edns.and_then(|e| e.subnet).filter(|s| s.source > 0).map_or(context.client, |s| s.address),
         dnssec_ok: edns.is_some_and(|edns| edns.dnssec_ok),
         compact_ok: edns.is_some_and(|edns| edns.compact_ok),
-        regions: context.policy.regions.as_deref(),
+        regions: &context.policy.regions,
         now: context.now,
     };
     match resolve(store, &client, question, reply) {

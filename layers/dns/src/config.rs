@@ -39,8 +39,8 @@ pub struct DnsConfig {
     pub cookie_secrets: Vec<CookieSecret>,
     /// Limit of UDP answers per network. `None`: no limit, for benchmarks. Default: [`RateLimit::default`].
     pub rate_limit: Option<RateLimit>,
-    /// Maps clients to regions if no rule of the operator matches. Default: none.
-    pub regions: Option<Arc<GeoDatabase>>,
+    /// Databases that map clients to regions if no rule of the operator matches. Default: none.
+    pub regions: Vec<Arc<GeoDatabase>>,
 }
 
 impl Default for DnsConfig {
@@ -55,7 +55,7 @@ impl Default for DnsConfig {
             tcp_idle: Duration::from_secs(10),
             cookie_secrets: Vec::new(),
             rate_limit: Some(RateLimit::default()),
-            regions: None,
+            regions: Vec::new(),
         }
     }
 }

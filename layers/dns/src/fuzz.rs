@@ -1,5 +1,5 @@
-//! Entry points for fuzz targets: queries, replies of other servers, and zone files. Compiled only for fuzzing and
-//! tests, which also run them with random input.
+//! Entry points for fuzz targets: queries, replies of other servers, zone files and databases. Compiled only for
+//! fuzzing and tests, which also run them with random input.
 
 use std::{
     collections::BTreeMap,
@@ -138,7 +138,8 @@ fn served() -> Served {
 /// Sends a query over UDP and TCP, unsigned and signed with a secondary's key. Checks that each reply is a valid DNS
 /// message within the size limit and matches the query.
 pub fn query(bytes: &[u8]) {
-    let policy = Policy { nsid: b"n1".to_vec(), cookie_secrets: vec![CookieSecret([7; 16])], regions: None };
+    let policy =
+        Policy { nsid: b"n1".to_vec(), cookie_secrets: vec![CookieSecret([7; 16])], regions: Vec::new() };
     let signed = sign(bytes);
     for (transport, limit) in [(Transport::Udp, UDP_REPLY_MAX), (Transport::Tcp, TCP_REPLY_MAX)] {
         for leader_contact in [true, false] {
@@ -211,6 +212,17 @@ pub fn zone_file(bytes: &[u8]) {
     }
 }
 
+/// Reads a database of locations, and looks up addresses in it.
+pub fn database(bytes: &[u8]) {
+    let Ok(database) = crate::GeoDatabase::from_bytes(bytes.to_vec()) else { return };
+    let databases = [Arc::new(database)];
+    for address in [IpAddr::from([192, 0, 2, 1]), IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1])] {
+        assert!(crate::geo::country(&databases, address).is_none_or(|code| code.len() == 2));
+        assert_ne!(crate::geo::asn(&databases, address), Some(0));
+        assert!(crate::geo::regions(&databases, address).1 <= 128);
+    }
+}
+
 /// Adds a valid signature to a message.
 fn sign(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut builder = to_builder(bytes)?;
@@ -248,12 +260,24 @@ mod tests {
             words in prop::collection::vec(prop::sample::select(vec![
                 "a", "@", "*", "z.test.", "a\\032b", "ü", "\"", "\\", ";", "(", ")", "\n", "\t", "\"x\" ", "\"\\\"\"", "60", "1h",
                 "IN", "[AGE:1]", "A", "AAAA", "TXT", "CNAME", "MX", "NS", "SRV", "CAA", "PTR", "SOA", "HTTPS", "TLSA", "NAPTR",
+                "LOC", "LOC 1 N 2 3 E", "-2.5m", "CERT", "AFSDB", "DHCID", "EUI48", "AA==", "=",
                 "192.0.2.1", "2001:db8::1", "0", "1", ".", "issue", "\\# 1 00", "$ORIGIN", "$TTL", "$GENERATE 1-3", "$", "${1,2,x}",
             ]), 0..40),
         ) {
             zone_file(&bytes);
             zone_file(words.join(" ").as_bytes());
             zone_file(format!("a 60 IN {}\nb TXT {}", words.join(" "), words.concat()).as_bytes());
+        }
+
+        #[test]
+        fn fuzzing_databases_with_random_input_succeeds(
+            bytes in prop::collection::vec(any::<u8>(), 0..1500),
+            size in "[0-7]{1,12}",
+        ) {
+            database(&bytes);
+            database(&[&bytes[..], b"\xab\xcd\xefMaxMind.com", &bytes].concat());
+            // The header of a tar archive.
+            database(&[format!("{:\0<124}{size:\0<133}ustar", "a.mmdb").as_bytes(), &bytes].concat());
         }
 
         #[test]

@@ -12,6 +12,7 @@
 //! | `wire_set`, `store`, `build`, `defect` | record sets in wire form |
 //! | `answer`, `resolve` | answering queries (RFC 1034 §4.3.2) |
 //! | `region` | mapping clients to regions |
+//! | `geo` | databases with countries and autonomous systems |
 //! | `sign` | DNSSEC with online signing |
 //! | `transfer`, `notify` | zone transfers to secondaries |
 //! | `zonefile`, `inspect` | zones and replies as text |
@@ -36,6 +37,7 @@ mod exchange;
 mod external;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+mod geo;
 mod inspect;
 mod limit;
 mod name;
@@ -63,8 +65,8 @@ pub use config::{CookieSecret, DnsConfig, RateLimit};
 pub use counters::DnsCounters;
 pub use error::{DnsError, Protocol};
 pub use external::{ask_external_txt, external_servers};
+pub use geo::{GeoDatabase, GeoError, GeoFiles};
 pub use inspect::ReplyText;
-pub use region::{GeoDatabase, RegionsFile};
 pub use server::{DnsServer, DnsTask, Open, Secret};
 pub use sign::{Signers, ZoneSigner, delegation_signer, new_zone_key};
 pub use store::Store;

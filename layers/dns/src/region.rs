@@ -1,20 +1,15 @@
-//! Maps clients to regions, with the operator's rules and a database in MaxMind's format.
+//! Maps clients to regions, with the operator's rules and databases in MaxMind's format.
 
 use std::{
     collections::{BTreeSet, HashMap},
-    fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    os::unix::fs::MetadataExt as _,
-    panic::{AssertUnwindSafe, catch_unwind},
-    path::{Path, PathBuf},
-    time::SystemTime,
+    sync::Arc,
 };
 
 use ipnet::IpNet;
-use maxminddb::{Reader, geoip2};
 use pangolin_core::name::Slug;
 
-use crate::DnsError;
+use crate::geo::{self, GeoDatabase};
 
 /// EDNS Client Subnet option: the part of a client's address that its resolver forwards (RFC 7871 §6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,121 +97,6 @@ impl Rules {
     }
 }
 
-/// Returns `None` if `read` panics. The `maxminddb` crate does not validate all offsets in a file, and a damaged file
-/// must not stop the threads that answer queries.
-fn catch_panic<T>(read: impl FnOnce() -> T) -> Option<T> {
-    catch_unwind(AssertUnwindSafe(read)).ok()
-}
-
-/// A database in MaxMind's format: City, Country, or one with a `region` field.
-pub struct GeoDatabase {
-    reader: Reader<Vec<u8>>,
-}
-
-impl GeoDatabase {
-    /// Opens a database.
-    ///
-    /// # Errors
-    /// The file can't be read, or is not a valid database.
-    pub fn open(path: &Path) -> Result<Self, DnsError> {
-        let refuse = |why: String| DnsError::Config {
-            what: format!("can't use the region database {}: {why}", path.display()),
-        };
-        let bytes = std::fs::read(path).map_err(|error| refuse(error.to_string()))?;
-        let read =
-            catch_panic(|| Reader::from_source(bytes)).ok_or_else(|| refuse("it is damaged".to_owned()))?;
-        Ok(Self { reader: read.map_err(|error| refuse(error.to_string()))? })
-    }
-
-    /// Returns the country of an address, as a code in capitals, and the number of its autonomous system. Returns `None`
-    /// if the database lacks a requested value, which its type name shows.
-    pub(crate) fn country_and_asn(
-        &self,
-        address: IpAddr,
-        (country, asn): (bool, bool),
-    ) -> Option<(Option<String>, Option<u32>)> {
-        let kind = self.reader.metadata.database_type.to_ascii_lowercase();
-        let is_any = |names: &[&str]| names.iter().any(|name| kind.contains(name));
-        let has_asn = is_any(&["asn", "isp", "enterprise"]);
-        let has_country = !has_asn || is_any(&["country", "city", "enterprise"]);
-        if country && !has_country || asn && !has_asn {
-            return None;
-        }
-        catch_panic(|| {
-            let found = self.reader.lookup(address.to_canonical()).ok()?;
-            let place = found.decode::<geoip2::Country<'_>>().ok().flatten();
-            let code = place.as_ref().and_then(|place| place.country.iso_code).map(str::to_ascii_uppercase);
-            let network = found.decode::<geoip2::Asn<'_>>().ok().flatten();
-            Some((code, network.and_then(|network| network.autonomous_system_number)))
-        })
-        .flatten()
-    }
-
-    /// Returns the regions of an address in lower case, and the matched prefix length. The `region` field comes first,
-    /// then country and continent.
-    fn find(&self, address: IpAddr) -> Option<(Vec<String>, u8)> {
-        catch_panic(|| self.look_up(address)).flatten()
-    }
-
-    fn look_up(&self, address: IpAddr) -> Option<(Vec<String>, u8)> {
-        let found = self.reader.lookup(address).ok().filter(maxminddb::LookupResult::has_data)?;
-        let own = found.decode_path::<&str>(&[maxminddb::PathElement::Key("region")]).ok().flatten();
-        let record = found.decode::<geoip2::Country<'_>>().ok().flatten();
-        let country = record.as_ref().and_then(|record| record.country.iso_code);
-        let continent = record.as_ref().and_then(|record| record.continent.code);
-        let words = [own, country, continent].into_iter().flatten().map(str::to_ascii_lowercase);
-        Some((words.collect(), found.network().ok()?.prefix()))
-    }
-}
-
-impl fmt::Debug for GeoDatabase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "GeoDatabase({})", self.reader.metadata.database_type)
-    }
-}
-
-/// A database file that is reloaded when it changes. New versions are often published weekly.
-#[derive(Debug)]
-pub struct RegionsFile {
-    path: PathBuf,
-    version: Option<FileVersion>,
-}
-
-/// Identifies a version of a file: inode, size and modification time.
-type FileVersion = (u64, u64, SystemTime);
-
-impl RegionsFile {
-    /// Opens a database file.
-    ///
-    /// # Errors
-    /// Same as [`GeoDatabase::open`].
-    pub fn open(path: &Path) -> Result<(Self, GeoDatabase), DnsError> {
-        // Before reading, so that a change during the read is detected next time.
-        let version = file_version(path);
-        let database = GeoDatabase::open(path)?;
-        Ok((Self { path: path.to_owned(), version }, database))
-    }
-
-    /// Returns the database if the file has changed. Returns an error only once for each version of the file. A missing
-    /// file counts as unchanged, because it is probably being replaced.
-    ///
-    /// # Errors
-    /// Same as [`GeoDatabase::open`].
-    pub fn changed(&mut self) -> Result<Option<GeoDatabase>, DnsError> {
-        let now = file_version(&self.path);
-        if now.is_none() || now == self.version {
-            return Ok(None);
-        }
-        self.version = now;
-        GeoDatabase::open(&self.path).map(Some)
-    }
-}
-
-fn file_version(path: &Path) -> Option<FileVersion> {
-    let metadata = std::fs::metadata(path).ok()?;
-    Some((metadata.ino(), metadata.len(), metadata.modified().ok()?))
-}
-
 /// Location of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Location {
@@ -227,7 +107,7 @@ pub(crate) struct Location {
 }
 
 /// Finds the location of a client.
-pub(crate) fn locate(rules: &Rules, database: Option<&GeoDatabase>, client: IpAddr) -> Location {
+pub(crate) fn locate(rules: &Rules, databases: &[Arc<GeoDatabase>], client: IpAddr) -> Location {
     let client = client.to_canonical();
     // RFC 7871 §7.2.1: a more specific rule can exist within the matched network, so the scope covers the longest
     // prefix.
@@ -235,8 +115,7 @@ pub(crate) fn locate(rules: &Rules, database: Option<&GeoDatabase>, client: IpAd
     if let Some(region) = rules.find(client) {
         return Location { regions: vec![region.to_string()], scope: finest };
     }
-    let found = database.and_then(|database| database.find(client));
-    let (regions, scope) = found.unwrap_or_default();
+    let (regions, scope) = geo::regions(databases, client);
     Location { regions, scope: scope.max(finest) }
 }
 
@@ -255,7 +134,7 @@ mod tests {
     fn the_longest_prefix_determines_the_region() {
         let rules = rules(&[("10.0.0.0/8", "eu"), ("10.1.0.0/16", "us"), ("2001:db8::/32", "eu")]);
         let location = |address: &str| {
-            let location = locate(&rules, None, address.parse().expect("an address"));
+            let location = locate(&rules, &[], address.parse().expect("an address"));
             (location.regions.join(","), location.scope)
         };
         assert_eq!(location("10.2.3.4"), ("eu".to_owned(), 16), "10.1.0.0/16 is another region's");

@@ -28,7 +28,7 @@ pub(crate) struct Client<'a> {
     /// CO: the client accepts NXDOMAIN with a compact denial.
     pub(crate) compact_ok: bool,
     /// Database that maps addresses to regions.
-    pub(crate) regions: Option<&'a GeoDatabase>,
+    pub(crate) regions: &'a [std::sync::Arc<GeoDatabase>],
     /// Seconds since 1970.
     pub(crate) now: u32,
 }

@@ -31,6 +31,7 @@ use crate::{
     bind::{Listening, bind_all},
     build::{DefectiveSet, build, rebuild_soa, same_sets},
     counters::Counters,
+    geo,
     limit::Limiter,
     notify,
     shared::{Shared, unix_seconds},
@@ -191,20 +192,35 @@ impl DnsServer {
         self.change_policy(|policy| policy.cookie_secrets = secrets.to_vec());
     }
 
-    /// Sets the database that maps clients to regions.
-    pub fn set_regions(&self, regions: Arc<GeoDatabase>) {
-        self.change_policy(|policy| policy.regions = Some(Arc::clone(&regions)));
+    /// Sets the databases with the locations of clients. For each value, the first one that contains it applies.
+    pub fn set_regions(&self, databases: &[Arc<GeoDatabase>]) {
+        self.change_policy(|policy| policy.regions = databases.to_vec());
     }
 
-    /// Returns the country of a client, as a code in capitals, and the number of its autonomous system. `wanted` selects
-    /// the two values. Returns `None` if no database contains all of the selected ones.
+    /// Returns the country of a client, as a code in capitals, and the number of its autonomous system. A value is
+    /// `None` if it is not wanted or unknown: no database has the address, or its record has no such value.
+    #[must_use]
+    pub fn locate(
+        &self,
+        client: IpAddr,
+        (wants_country, wants_asn): (bool, bool),
+    ) -> (Option<String>, Option<u32>) {
+        let policy = self.shared.policy.load();
+        (
+            wants_country.then(|| geo::country(&policy.regions, client)).flatten(),
+            wants_asn.then(|| geo::asn(&policy.regions, client)).flatten(),
+        )
+    }
+
+    /// Like [`Self::locate`], but returns `None` if a wanted value is unknown.
     #[must_use]
     pub fn country_and_asn(
         &self,
         client: IpAddr,
         wanted: (bool, bool),
     ) -> Option<(Option<String>, Option<u32>)> {
-        self.shared.policy.load().regions.as_ref()?.country_and_asn(client, wanted)
+        let (country, asn) = self.locate(client, wanted);
+        ((country.is_some(), asn.is_some()) == wanted).then_some((country, asn))
     }
 
     fn change_policy(&self, change: impl Fn(&mut Policy)) {

@@ -470,7 +470,7 @@ fn server_cookies_match_rfc_9018() {
     let policy = Policy {
         cookie_secrets: vec![CookieSecret(0xe5e9_73e5_a6b2_a43f_48e7_dc84_9e37_bfcf_u128.to_be_bytes())],
         nsid: Vec::new(),
-        regions: None,
+        regions: Vec::new(),
     };
     let mut context = context(&policy, Transport::Udp);
     context.client = "198.51.100.100".parse().expect("an address");

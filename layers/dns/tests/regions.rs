@@ -15,7 +15,8 @@ use pangolin_core::{
     plan::{DnsPlan, PlannedSet},
     record::RecordData,
 };
-use pangolin_dns::{Context, GeoDatabase, Outcome, Policy, RegionsFile, Signers, Store, Transport, answer};
+use pangolin_dns::{Context, GeoDatabase, Outcome, Policy, Signers, Store, Transport, answer};
+use serde_json::{Value, json};
 use zone::{a, at, host};
 
 /// `app.z.test` has different addresses in `eu`, `de` and `us`. `control.z.test` has the same one everywhere.
@@ -128,72 +129,44 @@ fn the_client_subnet_determines_region_and_scope() {
     assert_eq!((rcode, last), (OptRcode::FORMERR, vec![]), "malformed");
 }
 
-#[test]
-fn the_database_applies_after_the_rules_and_prefers_countries() {
+fn policy(databases: &[&[(&str, Value)]]) -> Policy {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("test.mmdb");
-    let europe = [("country", "iso_code", "FR"), ("continent", "code", "EU")];
-    let germany = [("country", "iso_code", "DE"), ("continent", "code", "EU")];
-    let networks = [([172, 16, 0, 0], 12, europe), ([172, 32, 0, 0], 12, germany)];
-    std::fs::write(&path, database(&networks)).expect("a file");
-    let database = Arc::new(GeoDatabase::open(&path).expect("a database"));
-    let policy = Policy { regions: Some(database), ..Policy::default() };
-    let store = store(&[("172.16.1.0/24", "us")]);
-    let answered = |client: &str| ask(&store, &policy, client, &query("app.z.test", None)).1;
-    assert_eq!(answered("172.17.0.1"), [1], "the continent");
-    assert_eq!(answered("172.33.0.1"), [2], "the country before the continent");
-    assert_eq!(answered("172.16.1.1"), [3], "a rule before the database");
-    assert_eq!(answered("192.0.2.1"), [1, 2, 3]);
-    std::fs::write(&path, b"no database").expect("a file");
-    let refused = GeoDatabase::open(&path).expect_err("an error").to_string();
-    assert!(refused.contains("can't use"), "{refused}");
+    let open = |networks: &&[(&str, Value)]| {
+        std::fs::write(&path, database(networks)).expect("a file");
+        Arc::new(GeoDatabase::open(&path).expect("a database"))
+    };
+    Policy { regions: databases.iter().map(open).collect(), ..Policy::default() }
 }
 
 #[test]
-fn a_damaged_database_is_rejected_or_incomplete() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("test.mmdb");
-    let place = [("country", "iso_code", "DE"), ("continent", "code", "EU")];
-    let whole = database(&[([172, 16, 0, 0], 12, place), ([10, 0, 0, 0], 8, place)]);
-    let store = store(&[]);
-    for at in 0..whole.len() {
-        let mut damaged = whole.clone();
-        damaged[at] ^= 0xff;
-        std::fs::write(&path, damaged).expect("a file");
-        let Ok(database) = GeoDatabase::open(&path) else { continue };
-        let policy = Policy { regions: Some(Arc::new(database)), ..Policy::default() };
-        for client in ["172.16.0.1", "10.1.1.1", "192.0.2.1", "2001:db8::1"] {
-            let (rcode, last, _) = ask(&store, &policy, client, &query("app.z.test", None));
-            assert!(rcode == OptRcode::NOERROR && !last.is_empty(), "byte {at}, {client}");
-        }
+fn a_database_of_any_layout_applies_after_the_rules_and_prefers_countries() {
+    let layouts: [fn(&str) -> Value; 3] = [
+        |code| json!({"continent": {"code": "EU"}, "country": {"iso_code": code}}),
+        |code| json!({"continent": "Europe", "continent_code": "EU", "country": "Name", "country_code": code}),
+        |code| json!({"continent": "EU", "continent_name": "Europe", "country": code, "country_name": "Name"}),
+    ];
+    for record in layouts {
+        let policy = policy(&[&[("172.16.0.0/12", record("FR")), ("172.32.0.0/12", record("DE"))]]);
+        let store = store(&[("172.16.1.0/24", "us")]);
+        let answered = |client: &str| ask(&store, &policy, client, &query("app.z.test", None)).1;
+        assert_eq!(answered("172.17.0.1"), [1], "the continent");
+        assert_eq!(answered("172.33.0.1"), [2], "the country before the continent");
+        assert_eq!(answered("172.16.1.1"), [3], "a rule before the database");
+        assert_eq!(answered("192.0.2.1"), [1, 2, 3]);
     }
 }
 
 #[test]
-fn a_changed_database_file_is_reloaded() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("test.mmdb");
-    let of = |network: [u8; 4]| {
-        database(&[(network, 12, [("country", "iso_code", "DE"), ("continent", "code", "EU")])])
-    };
-    std::fs::write(&path, of([172, 16, 0, 0])).expect("a file");
-    let (mut file, first) = RegionsFile::open(&path).expect("a database");
-    let store = store(&[]);
-    let answered = |database: GeoDatabase, client: &str| {
-        let policy = Policy { regions: Some(Arc::new(database)), ..Policy::default() };
-        ask(&store, &policy, client, &query("app.z.test", None)).1
-    };
-    assert_eq!(answered(first, "172.16.0.1"), [2]);
-    assert!(file.changed().expect("a database").is_none());
-    // Updaters usually replace the file atomically.
-    let other = folder.path().join("other.mmdb");
-    std::fs::write(&other, of([172, 32, 0, 0])).expect("a file");
-    std::fs::rename(&other, &path).expect("replaced");
-    let second = file.changed().expect("a database").expect("another one");
-    assert_eq!(answered(second, "172.32.0.1"), [2]);
-    std::fs::write(&path, b"no database").expect("a file");
-    assert!(file.changed().is_err() && file.changed().expect("only one error").is_none());
-    std::fs::remove_file(&path).expect("removed");
-    assert!(file.changed().expect("a missing file is ignored").is_none());
-    assert!(RegionsFile::open(&path).is_err());
+fn the_first_database_with_a_region_applies_and_earlier_ones_limit_the_scope() {
+    let policy = policy(&[
+        &[("10.0.0.0/24", json!({"autonomous_system_number": 64496}))],
+        &[("10.1.0.0/16", json!({"region": "US"}))],
+        &[("10.0.0.0/8", json!({"country_code": "DE"}))],
+    ]);
+    for (second, address, scope) in [(1, 3, 16), (0, 2, 16), (200, 2, 9)] {
+        let query = query("app.z.test", Some(&[0, 1, 24, 0, 10, second, 0]));
+        let (_, last, option) = ask(&store(&[]), &policy, "192.0.2.77", &query);
+        assert_eq!((last, option), (vec![address], Some(vec![0, 1, 24, scope, 10, second, 0])));
+    }
 }

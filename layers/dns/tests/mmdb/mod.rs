@@ -2,21 +2,22 @@
 
 use std::net::Ipv4Addr;
 
-/// A network (address and prefix length) with two values. Each value is in two nested maps with these keys.
-pub(crate) type Area = ([u8; 4], u32, [(&'static str, &'static str, &'static str); 2]);
+use serde_json::Value;
 
-/// Creates a database of IPv4 networks in MaxMind's format, version 2.0.
-pub(crate) fn database(networks: &[Area]) -> Vec<u8> {
+/// Creates a database in MaxMind's format, version 2.0, from IPv4 networks and their records.
+pub(crate) fn database(networks: &[(&str, Value)]) -> Vec<u8> {
     const DATA: u32 = 1 << 31;
     // A binary tree. An entry is the index of a node, or an offset in the data with the highest bit set.
     let mut tree: Vec<[Option<u32>; 2]> = vec![[None; 2]];
     let mut data = Vec::new();
-    for (address, prefix, place) in networks {
-        let bits = Ipv4Addr::from(*address).to_bits();
+    for (network, record) in networks {
+        let (address, prefix) = network.split_once('/').expect("a network");
+        let bits = address.parse::<Ipv4Addr>().expect("an address").to_bits();
+        let prefix: u32 = prefix.parse().expect("a length");
         let mut node = 0;
-        for depth in 0..*prefix {
+        for depth in 0..prefix {
             let side = (bits >> (31 - depth) & 1) as usize;
-            if depth + 1 == *prefix {
+            if depth + 1 == prefix {
                 tree[node][side] = Some(DATA | u32::try_from(data.len()).expect("small"));
             } else if let Some(next) = tree[node][side] {
                 node = next as usize;
@@ -27,13 +28,7 @@ pub(crate) fn database(networks: &[Area]) -> Vec<u8> {
                 node = next as usize;
             }
         }
-        data.push(0xe2);
-        for (outer, inner, value) in place {
-            text(&mut data, outer);
-            data.push(0xe1);
-            text(&mut data, inner);
-            text(&mut data, value);
-        }
+        value(&mut data, record);
     }
     let count = u32::try_from(tree.len()).expect("small");
     let mut file = Vec::new();
@@ -65,12 +60,31 @@ pub(crate) fn database(networks: &[Area]) -> Vec<u8> {
     number("binary_format_minor_version", [5, 0], &[0]);
     number("build_epoch", [0, 2], &[1]);
     text(&mut file, "database_type");
-    text(&mut file, "Test-Country");
+    text(&mut file, "Test");
     text(&mut file, "languages");
     file.extend([0x00, 0x04]);
     text(&mut file, "description");
     file.push(0xe0);
     file
+}
+
+/// Appends a small map, a text or a number. `null` becomes a pointer to the first record.
+fn value(out: &mut Vec<u8>, record: &Value) {
+    match record {
+        Value::Object(fields) => {
+            out.push(0xe0 | u8::try_from(fields.len()).expect("few"));
+            for (name, field) in fields {
+                text(out, name);
+                value(out, field);
+            }
+        }
+        Value::String(string) => text(out, string),
+        Value::Null => out.extend([0x20, 0]),
+        number => {
+            out.push(0xc4);
+            out.extend(&number.as_u64().expect("a number").to_be_bytes()[4..]);
+        }
+    }
 }
 
 fn text(out: &mut Vec<u8>, text: &str) {

@@ -163,7 +163,7 @@ pub(crate) fn store() -> Store {
 
 pub(crate) fn policy() -> Policy {
     let cookie_secrets = vec![CookieSecret(*b"sixteen bytes ok")];
-    Policy { nsid: b"n1".to_vec(), cookie_secrets, regions: None }
+    Policy { nsid: b"n1".to_vec(), cookie_secrets, regions: Vec::new() }
 }
 
 pub(crate) const CLIENT: &str = "192.0.2.200";
