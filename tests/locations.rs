@@ -2,10 +2,7 @@
 
 use std::{fs, process::Command};
 
-use pangolin_chaos::{
-    cluster::{Cluster, START_TIMEOUT},
-    site::Site,
-};
+use pangolin_chaos::{cluster::Cluster, site::Site};
 use pangolin_wire::AccessExplanation;
 use serde_json::json;
 
@@ -42,7 +39,6 @@ async fn nodes_that_cannot_evaluate_rules_are_named_until_their_databases_are_re
     }
     cluster.init().await.expect("it runs");
     cluster.join(1).await.expect("it starts without its databases");
-    cluster.wait_until_healthy(START_TIMEOUT).await.expect("healthy");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let ctl = |words: &[&str]| {
         let output = pangolinctl(&cluster, 0, &[&["--org", "demo"], words].concat());
