@@ -3,6 +3,9 @@
 
 #![expect(clippy::print_stdout, reason = "says why it is skipped")]
 
+mod backups;
+mod credentials;
+
 use std::{
     path::{Path, PathBuf},
     process::Command,
@@ -17,7 +20,7 @@ use pangolin_chaos::{
 };
 use pangolin_core::agreement::CHECKPOINT_PERIOD;
 use pangolin_wire::Client;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
 use crate::{
@@ -28,8 +31,8 @@ use crate::{
 /// Returns the directories of all releases.
 fn releases() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
-    let mut found: Vec<PathBuf> =
-        std::fs::read_dir(folder).expect("listed").map(|entry| entry.expect("an entry").path()).collect();
+    let entries = std::fs::read_dir(folder).expect("listed").map(|entry| entry.expect("an entry").path());
+    let mut found: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
     found.sort();
     assert!(!found.is_empty(), "no data of earlier releases");
     found
@@ -48,20 +51,36 @@ fn hosts() -> Cluster {
     Cluster::prepare(Options::with_nodes(2).expect("addresses and ports")).expect("configuration files")
 }
 
+/// Returns the responses of the release by path.
+fn objects(release: &Path) -> Map<String, Value> {
+    serde_json::from_str(&std::fs::read_to_string(release.join("objects.json")).expect("read")).expect("JSON")
+}
+
 /// Asserts that every object has all fields that the earlier release returned.
 async fn check_objects(client: &Client, release: &Path) {
-    let text = std::fs::read_to_string(release.join("objects.json")).expect("read");
-    let expected: Map<String, Value> = serde_json::from_str(&text).expect("JSON");
-    for (path, old) in &expected {
+    for (path, old) in &objects(release) {
         let new: Value = client.get(path).await.unwrap_or_else(|error| panic!("{path}: {error}"));
         let differences = differences(old, &new);
         assert!(differences.is_empty(), "{path}: {differences:#?}\n{new:#}");
     }
 }
 
-/// Fields that depend on the time, or on what the node does after its start.
-const CHANGING: &[&str] =
-    &["epoch", "generation", "home", "notAfter", "notBefore", "reason", "renewAt", "serial", "state"];
+/// Fields that depend on the time, on the ports of the node or on what it does after its start, and advice for people.
+const CHANGING: &[&str] = &[
+    "epoch",
+    "generation",
+    "home",
+    "logoutUrl",
+    "notAfter",
+    "notBefore",
+    "reason",
+    "redirectUrl",
+    "renewAt",
+    "serial",
+    "state",
+    "warning",
+    "warnings",
+];
 
 /// Returns the paths at which `new` differs from `old`. Additional fields are allowed.
 fn differences(old: &Value, new: &Value) -> Vec<String> {
@@ -70,7 +89,14 @@ fn differences(old: &Value, new: &Value) -> Vec<String> {
             .iter()
             .filter(|(name, _)| !CHANGING.contains(&name.as_str()))
             .flat_map(|(name, old)| {
-                let found = differences(old, new.get(name).unwrap_or(&Value::Null));
+                let new = new.get(name).unwrap_or(&Value::Null);
+                let found = match (name.as_str(), old, new) {
+                    // Each version prints access rules in its own way, so only their numbers are compared.
+                    ("rules", Value::Object(old), Value::Object(new)) if old.keys().eq(new.keys()) => {
+                        Vec::new()
+                    }
+                    _ => differences(old, new),
+                };
                 found.into_iter().map(move |path| format!(".{name}{path}"))
             })
             .collect(),
@@ -94,6 +120,9 @@ fn changed_values_are_reported_and_new_fields_are_allowed() {
     assert_eq!(differences(&old, &json(r#"{"a": [{"b": 1, "c": 2}], "d": 3}"#)), [""; 0]);
     assert_eq!(differences(&old, &json(r#"{"a": [{"b": 2}]}"#)), [".a[0].b: 1 became 2"]);
     assert_eq!(differences(&old, &json(r#"{"a": []}"#)).len(), 1);
+    let rules = json(r#"{"rules": {"10": "a", "20": "b"}}"#);
+    assert_eq!(differences(&rules, &json(r#"{"rules": {"10": "A", "20": "B"}}"#)), [""; 0]);
+    assert_eq!(differences(&rules, &json(r#"{"rules": {"10": "a"}}"#)).len(), 1);
 }
 
 #[tokio::test]
@@ -107,7 +136,41 @@ async fn the_state_directory_of_an_earlier_release_is_read_completely() {
         let journal: Value = client.get("/node/journal?limit=1000").await.expect("the journal");
         let events = journal["entries"].as_array().expect("entries");
         assert!(events.len() > 20, "the journal has lost entries: {journal:#}");
+        credentials::check(&cluster.nodes[0], &release).await;
         crate::hosts::create_org(&client, "after").await;
+    }
+}
+
+#[tokio::test]
+async fn rules_of_an_earlier_release_are_restored_after_the_upgrade() {
+    for release in releases() {
+        let mut objects = objects(&release);
+        objects.retain(|path, _| path.ends_with("/access"));
+        if objects.is_empty() {
+            continue;
+        }
+        let mut cluster = hosts();
+        unpack(&release.join("state.tar.xz"), &cluster.nodes[0].state_dir());
+        let backup = backups::last_revision(&cluster.nodes[0].state_dir()).to_string();
+        cluster.nodes[0].start_ready().await.expect("it starts");
+        crate::hosts::wait_for("the newest feature level", || async {
+            crate::hosts::pangolinctl(&cluster, 0, &["upgrade", "finish"]);
+            (cluster.status().await.ok()?.feature_level == pangolin_core::feature::NEWEST).then_some(())
+        })
+        .await;
+        let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+        for (path, access) in &objects {
+            let numbers = access["rules"].as_object().expect("rules").keys();
+            let rules: Map<String, Value> = numbers.map(|number| (number.clone(), Value::Null)).collect();
+            if !rules.is_empty() {
+                let changed: Value = client.post(path, &json!({ "rules": rules })).await.expect("removed");
+                assert_eq!(changed["rules"], json!({}));
+            }
+        }
+        let restored =
+            crate::hosts::pangolinctl(&cluster, 0, &["backup", "restore", "--at", &backup, "--yes"]);
+        assert!(restored.success, "{restored:?}");
+        check_objects(&client, &release).await;
     }
 }
 
@@ -164,6 +227,7 @@ async fn restore_and_check(cluster: &mut Cluster, backups: &Path, release: &Path
     let (restored, output) = restore_on_second_host(cluster, backups, key.trim()).await;
     assert!(restored, "{output}");
     check_objects(&cluster.nodes[1].client().with_deadline(TIMEOUT), release).await;
+    credentials::check(&cluster.nodes[1], release).await;
 }
 
 /// Sends requests whose names or reasons are stored in the state.
@@ -175,6 +239,7 @@ fn leave_texts_in_the_state(cluster: &Cluster, node: usize) {
         (&["resource", "create", &host][..], true),
         (&target, true),
         (&["dns", "record", "add", &name, "A", "192.0.2.1"], true),
+        (&["dns", "record", "add", &name, "LOC", "52 22 23.000 N 4 53 32.000 E -2m"], true),
         (&["dns", "record", "add", &name, "CNAME", "www.example.com"], false),
     ] {
         let output = crate::hosts::pangolinctl(cluster, node, &[&["--org", "demo"], arguments].concat());

@@ -1,0 +1,131 @@
+#!/usr/bin/env python3
+"""Acts as people with a browser, to create the objects that pangolinctl can't: passwords, sessions, TOTP secrets and passkeys.
+
+    people.py provider PORT                 runs an OpenID provider that signs in eve@example.com without asking
+    people.py account LINK PASSWORD         sets the password, adds a passkey and a TOTP secret, and prints this secret
+    people.py sign-in ADDRESS               signs in with the provider that this page offers
+
+Run it in the working directory of release-data.sh, which contains the certificate local.pem and its key local.key.
+"""
+
+import base64
+import hashlib
+import hmac
+import html
+import http.server
+import json
+import re
+import ssl
+import subprocess
+import sys
+import time
+import urllib.parse
+
+
+def run(*command: str, given: bytes = b"") -> bytes:
+    return subprocess.run(command, input=given, stdout=subprocess.PIPE, check=True).stdout
+
+
+def encode(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def find(pattern: str, page: str) -> str:
+    found = re.search(pattern, page)
+    if not found:
+        sys.exit(f"the page does not contain {pattern}:\n{page}")
+    return html.unescape(found[found.lastindex or 0])
+
+
+def origin(address: str) -> str:
+    return "https://" + urllib.parse.urlsplit(address).netloc
+
+
+def browse(address: str, form: dict[str, str] | None = None) -> str:
+    """Opens a page or sends a form, with cookies and redirects. All hosts are on 127.0.0.1."""
+    command = ["curl", "-sSkL", "--noproxy", "*", "--connect-to", "::127.0.0.1:", "-b", "cookies", "-c", "cookies"]
+    command += ["-A", "Mozilla/5.0 (X11; Linux x86_64) Firefox/140.0", "-H", "Accept: text/html"]
+    if form is not None:
+        command += ["-H", f"Origin: {origin(address)}", "-d", urllib.parse.urlencode(form)]
+    return run(*command, address).decode()
+
+
+def add_passkey(control: str) -> None:
+    challenge = find(r'data-challenge="([^"]*)"', browse(f"{control}/account"))
+    client = {"type": "webauthn.create", "challenge": encode(challenge.encode()), "origin": control}
+    host = urllib.parse.urlsplit(control).hostname or ""
+    # WebAuthn §6.1: flags for a verified user and a new credential, counter, model, length of the ID, and the ID.
+    data = hashlib.sha256(host.encode()).digest() + b"\x45" + bytes(4 + 16) + b"\0\x10" + bytes(range(16))
+    key = run("openssl", "pkey", "-in", "local.key", "-pubout", "-outform", "DER")
+    form = {"client": encode(json.dumps(client).encode()), "data": encode(data), "key": encode(key), "algorithm": "-257"}
+    find("The passkey was added", browse(f"{control}/account/passkey", form))
+
+
+def add_totp(control: str) -> str:
+    address = f"{control}/account/second-factor"
+    fields = re.findall(r'type="hidden" name="([^"]*)" value="([^"]*)"', browse(address))
+    form = {name: html.unescape(value) for name, value in fields}
+    # RFC 6238 and RFC 4226 §5.3.
+    digest = hmac.digest(base64.b32decode(form["secret"]), (int(time.time()) // 30).to_bytes(8, "big"), "sha1")
+    number = int.from_bytes(digest[digest[-1] & 15 :][:4], "big") & 0x7FFFFFFF
+    find("recovery codes", browse(address, form | {"code": f"{number % 10**6:06}"}))
+    return form["secret"]
+
+
+class Provider(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        issuer = f"https://{self.headers['Host']}"
+        path, _, query = self.path.partition("?")
+        if path == "/authorize":
+            asked = dict(urllib.parse.parse_qsl(query))
+            # The code carries the nonce to the token endpoint.
+            answer = urllib.parse.urlencode({"code": asked["nonce"], "state": asked["state"]})
+            self.send_response(302)
+            self.send_header("Location", f"{asked['redirect_uri']}?{answer}")
+            self.end_headers()
+        elif path == "/keys":
+            modulus = run("openssl", "rsa", "-in", "local.key", "-noout", "-modulus").decode().split("=")[1]
+            self.reply({"keys": [{"kty": "RSA", "alg": "RS256", "e": "AQAB", "n": encode(bytes.fromhex(modulus))}]})
+        else:
+            endpoints = {"authorization_endpoint": "authorize", "token_endpoint": "token", "jwks_uri": "keys"}
+            self.reply({"issuer": issuer} | {name: f"{issuer}/{end}" for name, end in endpoints.items()})
+
+    def do_POST(self) -> None:
+        form = dict(urllib.parse.parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        now = int(time.time())
+        claims = {"iss": f"https://{self.headers['Host']}", "aud": "pangolin", "iat": now, "exp": now + 60}
+        claims |= {"nonce": form["code"], "sub": "1", "sid": "2", "email": "eve@example.com", "groups": ["writers"]}
+        text = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "RS256"}, claims))
+        signature = run("openssl", "dgst", "-sha256", "-sign", "local.key", given=text.encode())
+        self.reply({"access_token": "3", "token_type": "Bearer", "id_token": f"{text}.{encode(signature)}"})
+
+    def reply(self, content: object) -> None:
+        body = json.dumps(content).encode()
+        self.send_response(200)
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def main() -> None:
+    match sys.argv[1:]:
+        case ["provider", port]:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain("local.pem", "local.key")
+            server = http.server.HTTPServer(("127.0.0.1", int(port)), Provider)
+            server.socket = context.wrap_socket(server.socket, server_side=True)
+            server.serve_forever()
+        case ["account", link, password]:
+            find("Sessions", browse(link, {"password": password}))
+            add_passkey(origin(link))
+            print(add_totp(origin(link)))
+        case ["sign-in", address]:
+            button = find(r'/sign-in/with/[^"]*', browse(address))
+            find("eve@example.com", browse(origin(address) + button))
+        case _:
+            sys.exit(__doc__)
+
+
+if __name__ == "__main__":
+    main()

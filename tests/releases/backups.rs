@@ -1,0 +1,68 @@
+//! Reads the backups of earlier releases without a node. This also covers objects that the API no longer shows, because
+//! they have expired.
+
+use std::path::Path;
+
+use pangolin_core::{ClusterState, Revision, codec::SectionsReader};
+use pangolin_node::backup::{files_in, state_at};
+use pangolin_peer::identity::RecoveryKey;
+use pangolin_storage::backup::{Header, Key, Place, Point};
+
+use super::{releases, unpack};
+
+/// Returns the revision of the newest backup in a state directory.
+pub(super) fn last_revision(state_dir: &Path) -> Revision {
+    let files = files_in(&Place::new(state_dir.join("backups")), None).expect("listed");
+    let states = files.iter().filter(|(_, header)| header.is_state());
+    states.map(|(_, header)| header.revision).max().expect("a backup")
+}
+
+/// Returns the state in the newest backup, and the same state from the oldest backup and the archive of the log.
+fn stored_and_replayed(release: &Path) -> [ClusterState; 2] {
+    let folder = tempfile::tempdir().expect("a folder");
+    unpack(&release.join("state.tar.xz"), folder.path());
+    let key = std::fs::read_to_string(release.join("recovery.key")).expect("read");
+    let key: RecoveryKey = key.trim().parse().expect("a key");
+    let place = Place::new(folder.path().join("backups"));
+    let all = files_in(&place, None).expect("listed");
+    let first = all.iter().filter(|(_, header)| header.is_state()).map(|(_, header)| header.revision).min();
+    let is_early = |(_, header): &&(String, Header)| !header.is_state() || Some(header.revision) == first;
+    let early: Vec<_> = all.iter().filter(is_early).cloned().collect();
+    let point = Point::Revision(last_revision(folder.path()));
+    [all, early].map(|files| state_at(&place, &files, Key::Recovery(&key), point).expect("a state").state)
+}
+
+/// Nodes of both versions apply the same log during an upgrade, and compare hashes of their states.
+#[test]
+fn the_log_of_an_earlier_release_results_in_the_same_state() {
+    for release in releases() {
+        let [stored, replayed] = stored_and_replayed(&release).map(|state| state.encode().expect("encoded"));
+        assert!(stored == replayed, "{}", release.display());
+    }
+}
+
+#[test]
+fn the_data_of_the_second_release_contains_every_kind_of_object() {
+    /// Sections of the state that exist only during an operation, such as a restore, or after an upgrade from 0.1.0.
+    const TEMPORARY: [u8; 4] = [23, 26, 43, 63];
+    let release = releases().into_iter().find(|release| release.ends_with("0.2.0")).expect("the release");
+    let [state, _] = stored_and_replayed(&release);
+    let bytes = state.encode().expect("encoded");
+    let mut sections = SectionsReader::new(&bytes).expect("sections");
+    let tags: Vec<u8> = std::iter::from_fn(|| Some(sections.next_section().expect("a section")?.0)).collect();
+    let all = (1..=31).chain([33, 34, 36, 41, 42, 43, 50, 51]).chain(60..=64);
+    assert_eq!(tags, all.filter(|tag| !TEMPORARY.contains(tag)).collect::<Vec<u8>>());
+    let (accounts, identity) = (state.accounts(), state.identity());
+    for (what, count) in [
+        ("access keys", state.accesses().keys.len()),
+        ("sessions", accounts.sessions.len()),
+        ("links", accounts.links.len()),
+        ("passkeys", identity.passkeys.len()),
+        ("accounts at providers", identity.subjects.len()),
+        ("sessions from providers", identity.sessions.len()),
+        ("provisioning keys", state.fabric().provisioning_keys.len()),
+        ("accounts at issuers", state.issuance().accounts.len()),
+    ] {
+        assert!(count > 0, "no {what}");
+    }
+}

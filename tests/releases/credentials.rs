@@ -1,0 +1,83 @@
+//! Checks that the PINs, passwords, tokens and TOTP secrets of earlier releases still give access.
+
+use std::{path::Path, process::Command, time::SystemTime};
+
+use pangolin_chaos::{
+    cluster::{COMMAND_TIMEOUT, Node},
+    process::run,
+};
+use serde_json::Value;
+
+use crate::hosts::{browser::Page, wait_for};
+
+/// A browser that accepts any certificate, because the authority of the release's certificates no longer exists.
+struct Curl<'a> {
+    node: &'a Node,
+    folder: tempfile::TempDir,
+}
+
+impl<'a> Curl<'a> {
+    fn new(node: &'a Node) -> Self {
+        Self { node, folder: tempfile::tempdir().expect("a folder") }
+    }
+
+    fn open(&self, name: &str, path: &str, options: &[&str]) -> Page {
+        let origin = format!("https://{name}.demo.test:{}", self.node.https().port());
+        let url = format!("{origin}{path}");
+        let mut curl = Command::new("curl");
+        curl.current_dir(self.folder.path()).args([
+            "-skL",
+            "--noproxy",
+            "*",
+            "-b",
+            "cookies",
+            "-c",
+            "cookies",
+        ]);
+        curl.args(["--connect-to", &format!("::{}", self.node.https()), "-w", "%{stderr}%{http_code}"]);
+        curl.args(["-H", "Accept: text/html"]).args(options).arg(&url);
+        if options.contains(&"-d") {
+            curl.args(["-H", &format!("Origin: {origin}")]);
+        }
+        let output = run(curl, "", COMMAND_TIMEOUT).expect("curl runs");
+        Page { status: output.stderr.trim().parse().expect("a status"), url, text: output.stdout }
+    }
+
+    /// Sends the form of a page with these fields.
+    fn submit(&self, page: &Page, name: &str, path: &str, fields: &str) -> Page {
+        self.open(name, path, &["-d", &format!("{}&{fields}", page.hidden())])
+    }
+}
+
+pub(super) async fn check(node: &Node, release: &Path) {
+    // Version 0.1.0 has no access control.
+    if release.ends_with("0.1.0") {
+        return;
+    }
+    let text = std::fs::read_to_string(release.join("credentials.json")).expect("read");
+    let credentials: Value = serde_json::from_str(&text).expect("JSON");
+    let secret = |name: &str| credentials[name].as_str().expect("a secret");
+    // The resource has no targets.
+    let assert_admitted = |page: Page| assert_eq!(page.status, 503, "{page:?}");
+
+    for fields in [format!("pin={}", secret("pin")), format!("password={}", secret("sharedPassword"))] {
+        let browser = Curl::new(node);
+        let protected = async || Some(browser.open("shared", "/", &[])).filter(|page| page.status == 401);
+        let page = wait_for("the page for the PIN", || protected()).await;
+        assert_admitted(browser.submit(&page, "shared", "/.pangolin/sign-in", &fields));
+    }
+    for options in [["-u", secret("basic")], ["-H", &format!("Pangolin-Access-Token: {}", secret("token"))]] {
+        assert_admitted(Curl::new(node).open("shared", "/", &options));
+    }
+
+    let browser = Curl::new(node);
+    let page = browser.open("control", "/sign-in", &[]);
+    let fields = format!("email={}&password={}", secret("email"), secret("password"));
+    let page = browser.submit(&page, "control", "/sign-in", &fields);
+    assert!(page.text.contains("name=\"code\""), "{page:?}");
+    let totp = pangolin_identity::totp::read_secret(secret("totp")).expect("a secret");
+    let totp = totp_rs::Builder::new().with_secret(totp).build().expect("a secret");
+    let code = totp.generate(SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs());
+    let page = browser.submit(&page, "control", "/sign-in/code", &format!("code={code}"));
+    assert!(page.status == 200 && page.text.contains("Sessions"), "{page:?}");
+}
