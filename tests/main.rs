@@ -14,6 +14,7 @@ mod dns;
 mod hosts;
 mod issuance;
 mod keyring;
+mod locations;
 mod members;
 mod metrics;
 mod mixed_versions;

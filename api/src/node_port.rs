@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug,
     observation::ConnectorSeen,
-    record::{NodeRole, Target},
+    record::{NodeRole, Resource, Target},
 };
 use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, TargetState};
 
@@ -44,6 +44,11 @@ pub trait NodePort: Send + Sync + 'static {
     /// A warning for each resource of which nodes have recently dropped datagrams because they were too long.
     fn dropped_datagrams(&self) -> BTreeMap<ResourceId, String> {
         BTreeMap::new()
+    }
+
+    /// Returns warnings about the `country` and `asn` rules of a resource that nodes can't evaluate.
+    fn location_warnings(&self, _state: &ClusterState, _resource: &Resource) -> Vec<String> {
+        Vec::new()
     }
 
     /// Whether this node accepts changes. A witness only votes.

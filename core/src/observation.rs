@@ -92,6 +92,17 @@ pub struct DroppedDatagrams {
     pub reason: String,
 }
 
+/// What the databases in `dns.regions` of a node contain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocationDatabases {
+    /// Whether one of them contains countries.
+    pub has_countries: bool,
+    /// Whether one of them contains the numbers of autonomous systems.
+    pub has_asns: bool,
+    /// A message for each file that the node can't use.
+    pub problems: Vec<String>,
+}
+
 /// Report of a node about itself and its observations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
@@ -135,6 +146,8 @@ pub struct Report {
     pub connectors: BTreeMap<SiteId, Vec<ConnectorSeen>>,
     /// Datagrams that this node has recently dropped because they were too long, by target.
     pub dropped_datagrams: BTreeMap<TargetId, DroppedDatagrams>,
+    /// Its databases with the locations of addresses. `None` on a witness, or if its version does not report them.
+    pub locations: Option<LocationDatabases>,
 }
 
 impl Report {
@@ -159,6 +172,7 @@ impl Report {
             serving: None,
             connectors: BTreeMap::new(),
             dropped_datagrams: BTreeMap::new(),
+            locations: None,
             ..self
         }
     }

@@ -13,8 +13,11 @@ use pangolin_api::{
     ApiFailure, BackupPort, CertificatePort, DnsPort, IdentityPort, KeyringPort, NewToken, NodePort,
 };
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, decide::remarks, issuance::untrusted,
-    observation::ConnectorSeen, record::Target,
+    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug,
+    decide::remarks,
+    issuance::untrusted,
+    observation::ConnectorSeen,
+    record::{Resource, Target},
 };
 use pangolin_peer::Service;
 use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalEvent, JournalPage, TargetState};
@@ -40,7 +43,10 @@ use crate::{
         local_targets::{LocalTargets, former_targets},
         published_services::PublishedServices,
     },
-    reports::clocks::wrong_clocks,
+    reports::{
+        clocks::wrong_clocks,
+        locations::{location_remarks, rule_warnings},
+    },
 };
 
 /// How long the leader can take to return the status.
@@ -95,6 +101,7 @@ impl ApiBackend {
         remarks.extend(pangolin_core::access::rules_to_review(&state));
         remarks.extend(dropped::warnings(&state, &seen, now).into_values());
         remarks.extend(full_disks(&state, &seen, now));
+        remarks.extend(location_remarks(&state, &seen, now));
         remarks.extend(untrusted(&state, state.time()));
         let nodes = || state.nodes().values();
         let addresses = nodes().map(|node| (node.id, (node.spec.name.clone(), node.spec.peer_address)));
@@ -148,6 +155,10 @@ impl NodePort for ApiBackend {
 
     fn dropped_datagrams(&self) -> BTreeMap<ResourceId, String> {
         dropped::warnings(&self.ctx.cluster.state(), &self.ctx.reports.snapshot(), clock::steady())
+    }
+
+    fn location_warnings(&self, state: &ClusterState, resource: &Resource) -> Vec<String> {
+        rule_warnings(state, &self.ctx.reports.snapshot(), clock::steady(), [resource])
     }
 
     fn accepts_changes(&self) -> bool {

@@ -56,7 +56,7 @@ impl Zones {
         address: IpAddr,
         wanted: (bool, bool),
     ) -> Option<(Option<String>, Option<u32>)> {
-        self.server.get()?.country_and_asn(address, wanted)
+        Some(self.server.get()?.locate(address, wanted))
     }
 
     fn plan(&self, zone: &HostName) -> Result<ZonePlan, ApiFailure> {

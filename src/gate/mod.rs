@@ -133,7 +133,7 @@ impl Gate for NodeGate {
     }
 
     fn place(&self, client: IpAddr, query: PlaceQuery) -> ClientPlace {
-        let (country, asn) = self.dns.country_and_asn(client, (query.country, query.asn)).unwrap_or_default();
+        let (country, asn) = self.dns.locate(client, (query.country, query.asn));
         ClientPlace { country, asn }
     }
 

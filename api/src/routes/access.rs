@@ -36,7 +36,8 @@ pub(super) fn routes(routes: &mut RouteTable) {
 
 async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
     let resource = call.view().resource(call.parameter("resourceId")?)?;
-    let access = render(&call.state, resource);
+    let mut access = render(&call.state, resource);
+    access.warnings.extend(call.app.node.location_warnings(&call.state, resource));
     ApiResponse::ok(call.state.revision(), format!("access to {}", resource.host), &access)
 }
 
@@ -76,6 +77,7 @@ fn respond(call: &Call, changed: &AppliedChange, named: &SetAccess) -> Result<Ap
     let opened = call.compare(changed).of_access(resource, named);
     // Earlier clients show only the warnings in the data.
     access.warnings.extend(opened.iter().cloned());
+    access.warnings.extend(call.app.node.location_warnings(&changed.state, resource));
     let message = match access.access {
         AccessMode::Public => format!("{} is public", resource.host),
         AccessMode::Protected => format!("{} is protected", resource.host),

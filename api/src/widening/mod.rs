@@ -7,7 +7,7 @@ mod ports;
 
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Slug,
-    access::{AccessSettings, Action, Rule},
+    access::{AccessSettings, Action, ParsedRule, Rule},
     account::needs_second_factor,
     identity::{ANY_DOMAIN, IdentityProvider},
     plan::{is_restricted, serving_resource},
@@ -194,8 +194,8 @@ fn raised<T: Ord + Copy>(was: Option<T>, is: Option<T>) -> Option<T> {
 
 /// Returns the rules that are used, with their texts.
 fn enabled_rules(settings: &AccessSettings) -> impl Iterator<Item = (Rule, &String)> {
-    let parsed = settings.rules.iter().filter_map(|text| Some((text.parse::<Rule>().ok()?, text)));
-    parsed.filter(|(rule, _)| rule.enabled)
+    let parsed = settings.rules.iter().filter_map(|text| Some((ParsedRule::stored(text).ok()?.rule, text)));
+    parsed.filter(|(rule, _)| rule.action.is_some())
 }
 
 /// Returns the rules that kept visitors out, and were replaced or removed without being named.
@@ -207,11 +207,11 @@ fn lost_rules<'a>(
     let kept: Vec<Rule> = enabled_rules(is).map(|(rule, _)| rule).collect();
     let is_lost = move |rule: &Rule| {
         let restricts = match rule.action {
-            Action::Deny => true,
-            Action::Pass => {
-                kept.iter().any(|later| later.action == Action::Allow && later.priority >= rule.priority)
-            }
-            Action::Allow => false,
+            Some(Action::Deny) => true,
+            Some(Action::Pass) => kept
+                .iter()
+                .any(|later| later.action == Some(Action::Allow) && later.priority >= rule.priority),
+            Some(Action::Allow) | None => false,
         };
         restricts && !kept.contains(rule) && !matches!(named.rules.get(&rule.priority), Some(None))
     };
