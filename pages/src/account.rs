@@ -100,7 +100,7 @@ impl SignIn<'_> {
         let content = html! {
             h1 { (title) }
             @for provider in self.providers {
-                p { a .button href=(provider.address) { "Continue with " (provider.name) } }
+                p { a .button href=(provider.address) data-fragment="store" { "Continue with " (provider.name) } }
             }
             @if let Some(passkey) = self.passkey { (passkey.form(self.hidden)) }
             form method="post" action=(self.action) {
@@ -398,9 +398,19 @@ pub fn recovery_codes(codes: &[String], next: &str) -> String {
         h1 { "Save your recovery codes" }
         p { "Each code works once, if you don't have your phone. They are not shown again." }
         pre { (codes.join("\n")) }
-        p { a .button href=(next) { "Continue" } }
+        p { a .button href=(next) data-fragment="keep" { "Continue" } }
     };
     page("Save your recovery codes", &content)
+}
+
+/// Continues to an address, with the fragment that the browser has stored before it went to an identity provider.
+#[must_use]
+pub fn restore_fragment(next: &str) -> String {
+    let content = html! {
+        h1 { "Signing in" }
+        p { a .button href=(next) data-fragment="restore" { "Continue" } }
+    };
+    page("Signing in", &content)
 }
 
 /// Says that an account does not give access to a service.
@@ -418,7 +428,7 @@ pub fn no_access(host: &str, email: &str, sign_out: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::style::SCRIPT;
+    use crate::style::{FRAGMENT_SCRIPT, SCRIPT};
 
     #[test]
     fn text_is_escaped_wherever_it_is_inserted() {
@@ -465,8 +475,9 @@ mod tests {
             NewSecondFactor { action: evil, hidden, secret: evil, address: evil, error }.page(),
             recovery_codes(&[evil.to_owned()], evil),
             no_access(evil, evil, evil),
+            restore_fragment(evil),
         ] {
-            let page = page.replace(SCRIPT, "").replace("<script></script>", "");
+            let page = page.replace(SCRIPT, "").replace(FRAGMENT_SCRIPT, "").replace("<script></script>", "");
             assert!(!page.contains("<script") && !page.contains("\">&lt;script"), "{page}");
             assert!(page.contains("&lt;script&gt;"));
         }

@@ -2,7 +2,7 @@
 
 use maud::{DOCTYPE, Markup, html};
 
-use crate::style::STYLE;
+use crate::style::{FRAGMENT_SCRIPT, STYLE};
 
 /// Returns a complete page.
 pub(crate) fn page(title: &str, content: &Markup) -> String {
@@ -16,7 +16,10 @@ pub(crate) fn page(title: &str, content: &Markup) -> String {
                 title { (title) }
                 style { (maud::PreEscaped(STYLE)) }
             }
-            body { main { (content) } }
+            body {
+                main { (content) }
+                script { (maud::PreEscaped(FRAGMENT_SCRIPT)) }
+            }
         }
     };
     page.into_string()

@@ -1,8 +1,8 @@
-//! Every HTML page. All text is escaped. Only passkeys need a script.
+//! Every HTML page. All text is escaped. Only passkeys and the fragments of addresses need scripts.
 
 pub mod account;
 mod layout;
 mod style;
 pub mod visitor;
 
-pub use style::{security_policy, security_policy_for};
+pub use style::security_policy;

@@ -1,4 +1,4 @@
-//! The style and the script of pages that need no other files, and the policy that allows nothing else.
+//! The style and the scripts of pages that need no other files, and the policy that allows nothing else.
 
 use std::sync::LazyLock;
 
@@ -12,27 +12,26 @@ pub(crate) const STYLE: &str = include_str!("style.css");
 /// Passkeys need a script.
 pub(crate) const SCRIPT: &str = include_str!("passkey.js");
 
-/// Returns the script as an element.
+/// Keeps the fragment of an address during a sign-in. Every page has it.
+pub(crate) const FRAGMENT_SCRIPT: &str = include_str!("fragment.js");
+
+/// Returns the script for passkeys as an element.
 pub(crate) fn script() -> Markup {
     html! { script { (PreEscaped(SCRIPT)) } }
 }
 
-/// Returns the value of `Content-Security-Policy`: only the style and the script of the page itself, and forms to the same host.
+/// Returns the value of `Content-Security-Policy`: only the style and the scripts of the page itself.
+///
+/// It has no `form-action`. Chromium applies that to all redirects after a form, and a service can redirect to any host.
 #[must_use]
 pub fn security_policy() -> &'static str {
     static POLICY: LazyLock<String> = LazyLock::new(|| {
-        let [style, script] = [STYLE, SCRIPT].map(|text| BASE64_STANDARD.encode(Sha256::digest(text)));
+        let [style, passkeys, fragment] =
+            [STYLE, SCRIPT, FRAGMENT_SCRIPT].map(|text| BASE64_STANDARD.encode(Sha256::digest(text)));
         format!(
-            "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{script}'; form-action 'self'; \
+            "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{passkeys}' 'sha256-{fragment}'; \
              base-uri 'none'; frame-ancestors 'none'"
         )
     });
     &POLICY
-}
-
-/// The same for a page whose form leads to another address, such as `https://wiki.example.com`. Browsers also check
-/// redirects after a form.
-#[must_use]
-pub fn security_policy_for(address: &str) -> String {
-    security_policy().replace("form-action 'self'", &format!("form-action 'self' {address}"))
 }

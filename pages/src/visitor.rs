@@ -44,7 +44,9 @@ impl SignIn<'_> {
                 p { "Guests get a code by mail." }
                 (self.form("email", "Email address"))
             }
-            @if let Some(account) = self.account { p { a href=(account) { "Sign in with your account instead" } } }
+            @if let Some(account) = self.account {
+                p { a href=(account) data-fragment="keep" { "Sign in with your account instead" } }
+            }
             small { "You stay signed in on this device for " (self.days) " days." }
         };
         page(&title, &content)
@@ -145,7 +147,7 @@ impl Message<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::style::STYLE;
+    use crate::style::{FRAGMENT_SCRIPT, STYLE};
 
     #[test]
     fn text_is_escaped_wherever_it_is_inserted() {
@@ -165,6 +167,7 @@ mod tests {
             Message { title: evil, text: evil, sign_in: Some(evil), button: Some(evil), request_id: evil };
         let code = GuestCode { host: evil, action: evil, path: evil, email: evil, error: Some(evil) };
         for page in [sign_in.page(), message.page(), code.page()] {
+            let page = page.replace(&format!("<script>{FRAGMENT_SCRIPT}</script>"), "");
             assert!(!page.contains("<script") && !page.contains("\">&lt;script"), "{page}");
             assert!(page.contains("&lt;script&gt;"));
         }

@@ -41,7 +41,7 @@ impl AccountPages {
         if !is_post {
             return form(None);
         }
-        let password = match self.hash(request.form.get("password")).await {
+        let password = match self.hash_new_password(request).await {
             Ok(hash) => hash,
             Err(error) => return form(Some(&error)),
         };

@@ -5,19 +5,17 @@
 
 mod device;
 mod link;
+mod long_path;
 mod passkey;
 pub(crate) mod provider;
+mod provider_logout;
 mod request;
 mod reset;
 mod session;
 mod settings;
 mod sign_in;
 
-use std::{
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
@@ -25,13 +23,13 @@ use pangolin_core::{
     Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId, account::AccountChange, command::Actor,
     id::ClientId,
 };
-use pangolin_edge::{EdgeBody, RecentMap};
+use pangolin_edge::EdgeBody;
 use pangolin_pages::visitor::Message;
 use pangolin_raft::{Cluster, Proposal};
-use parking_lot::Mutex;
 use passkey::SIGN_IN_PASSKEY;
 use provider::Providers;
 use request::PageRequest;
+use reset::Mailed;
 use tracing::info;
 
 use crate::{
@@ -70,8 +68,7 @@ pub struct AccountPages {
     /// Prove that a password was entered.
     proofs: SignedVisits,
     providers: Providers,
-    /// Accounts for which a link was sent, with the time.
-    mailed: Mutex<RecentMap<[u8; 32], Option<Instant>>>,
+    mailed: Mailed,
     assertions: Arc<Assertions>,
     records: Arc<AccessRecords>,
 }
@@ -93,8 +90,7 @@ impl AccountPages {
     ) -> Self {
         let (codes, proofs) =
             (SignedVisits::new(keys.clone(), CODES), SignedVisits::new(keys.clone(), "entered passwords"));
-        let mailed = Mutex::new(RecentMap::new(reset::MAILED_MAX));
-        let providers = Providers::default();
+        let (providers, mailed) = (Providers::default(), Mailed::default());
         Self { cluster, keys, passwords, codes, proofs, providers, mailed, assertions, records }
     }
 
@@ -111,7 +107,11 @@ impl AccountPages {
     }
 
     /// Responds to a request.
-    pub async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<EdgeBody> {
+    pub async fn handle(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        peer: SocketAddr,
+    ) -> Response<EdgeBody> {
         let request = match PageRequest::read(request, peer, &self.cluster).await {
             Ok(request) => request,
             Err((status, text)) => return message(status, "This request is not possible", text),
@@ -119,7 +119,7 @@ impl AccountPages {
         let is_post = match request.method {
             Method::GET | Method::HEAD => false,
             // An identity provider sends this, not a browser.
-            Method::POST if request.path.starts_with(provider::LOGOUT) => {
+            Method::POST if request.path.starts_with(provider_logout::LOGOUT) => {
                 return self.provider_logout(&request).await;
             }
             Method::POST if request.is_same_origin => true,
@@ -145,7 +145,7 @@ impl AccountPages {
             (true, SIGN_IN_CODE) => self.check_code(&request).await,
             (true, SIGN_IN_PASSKEY) => self.sign_in_with_passkey(&request).await,
             (true, SIGN_OUT) => self.sign_out(&request).await,
-            (is_post, RESET) => self.reset(&request, is_post).await,
+            (is_post, RESET) => self.reset(&request, is_post),
             (false, path) if path.starts_with(provider::START) || path.starts_with(provider::RETURN) => {
                 self.provider_page(&request).await
             }
@@ -209,7 +209,8 @@ fn message(status: StatusCode, title: &str, text: &str) -> Response<EdgeBody> {
 
 /// The page while no change is possible.
 fn unavailable() -> Response<EdgeBody> {
-    let text = "The servers of this cluster can't agree on changes at the moment. People who are signed in keep their access. Try again in a minute.";
+    let text = "The servers of this cluster can't agree on changes at the moment. People who are signed in keep their \
+                access for a limited time, usually one hour. Try again in a minute.";
     message(StatusCode::SERVICE_UNAVAILABLE, "You can't sign in right now", text)
 }
 

@@ -143,7 +143,7 @@ impl AccountPages {
         let state = self.cluster.state();
         let id = bytes(request, "id");
         let again = |reason: &str| {
-            self.records.sign_in_refused("somebody with a passkey", request.peer, reason);
+            self.records.sign_in_refused("passkey", "somebody with a passkey", request.peer, reason);
             self.ask_password(
                 request,
                 destination,

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
@@ -21,20 +21,25 @@ use pangolin_core::{
 };
 use pangolin_edge::EdgeBody;
 use pangolin_identity::oidc::{Attempt, ClaimProblem, Claims, OidcClient, OidcError, OidcSettings};
+use pangolin_pages::account;
 use pangolin_peer::identity::Keyring;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::{
-    AccountPages, Problem, message,
+    AccountPages, Problem, long_path, message,
     request::{Destination, PageRequest},
     session::{ATTEMPTS, new_id},
     unavailable,
 };
 use crate::{
     clock,
-    gate::{response::see_other, users::browser_digest},
+    gate::{
+        records::printable,
+        response::{html, see_other, with_cookies},
+        users::browser_digest,
+    },
     seal,
 };
 
@@ -42,16 +47,16 @@ use crate::{
 pub(super) const START: &str = "/sign-in/with/";
 /// The provider sends the browser back to this address.
 pub(super) const RETURN: &str = "/sign-in/from/";
-/// The provider itself ends sessions here.
-pub(super) const LOGOUT: &str = "/sign-in/logout/";
 /// Purpose of the encryption of the value that comes back from the provider.
 const STATE: &str = "sign-in at an identity provider";
 /// How long people can take to sign in at the provider.
 const STATE_LIFETIME: Duration = Duration::from_secs(15 * 60);
-/// Longest path to which a visitor returns. Providers limit the length of addresses.
-const PATH_MAX: usize = 1000;
+/// Longest path in the encrypted value. Providers limit the length of addresses, so longer ones are kept in cookies.
+const STATE_PATH_MAX: usize = 1000;
 /// Maximum size of the encrypted value, in bytes.
 const STATE_MAX: usize = 8 * 1024;
+/// Shortest time between two equal warnings about a provider, because anyone can cause them.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A started sign-in, which the browser brings back from the provider.
 #[derive(Debug, Serialize, Deserialize)]
@@ -62,6 +67,12 @@ struct Begun {
     browser: String,
     until: Timestamp,
     destination: Option<Destination>,
+    /// Digest of the path of the destination, if it is kept in cookies.
+    #[serde(default)]
+    long_path: Option<String>,
+    /// Whether the browser has stored the fragment of the destination.
+    #[serde(default)]
+    has_fragment: bool,
 }
 
 impl Begun {
@@ -79,11 +90,25 @@ impl Begun {
 
 /// Clients of the identity providers. They remember the configuration of each provider.
 #[derive(Default)]
-pub(super) struct Providers(Mutex<BTreeMap<Slug, Arc<OidcClient>>>);
+pub(super) struct Providers {
+    clients: Mutex<BTreeMap<Slug, Arc<OidcClient>>>,
+    /// The time of each recent warning.
+    warned: Mutex<BTreeMap<(Slug, &'static str), Instant>>,
+}
 
 impl Providers {
-    fn client(&self, id: &Slug, settings: OidcSettings) -> Result<Arc<OidcClient>, OidcError> {
-        let mut clients = self.0.lock();
+    /// Logs a warning, unless it was logged within the last minute. `reason` can contain text of visitors.
+    pub(super) fn warn(&self, id: &Slug, what: &'static str, reason: &str) {
+        let mut warned = self.warned.lock();
+        warned.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
+        warned.entry((id.clone(), what)).or_insert_with(|| {
+            warn!(provider = %id, reason = printable(reason), "{what}");
+            Instant::now()
+        });
+    }
+
+    pub(super) fn client(&self, id: &Slug, settings: OidcSettings) -> Result<Arc<OidcClient>, OidcError> {
+        let mut clients = self.clients.lock();
         if let Some(client) = clients.get(id).filter(|client| *client.settings() == settings) {
             return Ok(Arc::clone(client));
         }
@@ -138,7 +163,7 @@ fn confirmation(
 }
 
 impl AccountPages {
-    async fn provider(&self, name: &str) -> Option<(Slug, IdentityProvider)> {
+    pub(super) async fn provider(&self, name: &str) -> Option<(Slug, IdentityProvider)> {
         let id = name.parse().ok()?;
         let provider = self.cluster.find(|state| state.identity().providers.get(&id).cloned()).await?;
         Some((id, provider))
@@ -160,7 +185,7 @@ impl AccountPages {
         let client = match client {
             Ok(client) => client,
             Err(reason) => {
-                warn!(provider = %id, reason, "an identity provider can't be used");
+                self.providers.warn(&id, "an identity provider can't be used", &reason);
                 return unavailable();
             }
         };
@@ -177,23 +202,31 @@ impl AccountPages {
         client: &OidcClient,
     ) -> Response<EdgeBody> {
         let (browser, cookie) = request.browser();
-        let destination = Destination::read(&request.form).map(|to| match to.path.len() {
-            ..=PATH_MAX => to,
-            _ => Destination { path: "/".to_owned(), ..to },
-        });
+        let destination = Destination::read(&request.form);
+        let long = destination.as_ref().map(|to| to.path.as_str()).filter(|path| path.len() > STATE_PATH_MAX);
         let attempt = Attempt::new();
         let begun = Begun {
             provider: id.clone(),
             attempt: attempt.clone(),
             browser: browser_digest(&browser),
             until: clock::now() + STATE_LIFETIME,
-            destination: destination.clone(),
+            // If the cookies are lost, the visitor still reaches the service.
+            destination: destination.clone().map(|to| match long {
+                Some(_) => Destination { path: "/".to_owned(), ..to },
+                None => to,
+            }),
+            long_path: long.map(browser_digest),
+            has_fragment: !request.form.get("fragment").is_empty(),
         };
         let Some(state) = begun.encrypt(&self.keys.now()) else { return unavailable() };
         match client.sign_in_address(&attempt, &request.address(&format!("{RETURN}{id}")), state).await {
-            Ok(address) => see_other(&address, cookie.as_deref()),
+            Ok(address) => {
+                let cookies =
+                    long.into_iter().flat_map(|path| long_path::set_cookies(path, STATE_LIFETIME.as_secs()));
+                with_cookies(see_other(&address, cookie.as_deref()), cookies)
+            }
             Err(error) => {
-                warn!(provider = %id, %error, "nobody can sign in with an identity provider");
+                self.providers.warn(id, "nobody can sign in with an identity provider", &error.to_string());
                 let text = format!("{} can't be reached right now. Try again in a minute.", provider.name);
                 self.ask_password(request, destination.as_ref(), Some(&text))
             }
@@ -210,29 +243,50 @@ impl AccountPages {
         let begun = Begun::decrypt(&self.keys.now(), request.form.get("state")).filter(|begun| {
             begun.provider == *id && begun.until > clock::now() && begun.browser == browser_digest(&browser)
         });
-        let Some(Begun { attempt, destination, .. }) = begun else {
+        let Some(Begun { attempt, mut destination, long_path, has_fragment, .. }) = begun else {
             let text = "That took too long, or your browser did not send its cookie. Try again.";
             return self.ask_password(request, None, Some(text));
         };
-        let destination = destination.as_ref();
+        if has_fragment && request.form.get("fragment").is_empty() {
+            let next = format!("{RETURN}{id}?{}", request.form.query_with("fragment", "restored"));
+            return html(StatusCode::OK, account::restore_fragment(&next));
+        }
+        let has_cookies = long_path.is_some_and(|digest| digest == browser_digest(&request.long_path));
+        if let Some(to) = destination.as_mut().filter(|_| has_cookies) {
+            to.path.clone_from(&request.long_path);
+        }
+        let response = self.finish(request, (id, provider), (client, &attempt), destination.as_ref()).await;
+        with_cookies(response, long_path::set_cookies("", 0).filter(|_| has_cookies))
+    }
+
+    /// Signs in the user that the response of the provider names.
+    async fn finish(
+        &self,
+        request: &PageRequest,
+        (id, provider): (&Slug, &IdentityProvider),
+        (client, attempt): (&OidcClient, &Attempt),
+        destination: Option<&Destination>,
+    ) -> Response<EdgeBody> {
         let refusal = request.form.get("error");
         if !refusal.is_empty() {
-            info!(provider = %id, refusal, "a sign-in with an identity provider failed");
+            self.providers.warn(id, "an identity provider has refused a sign-in", refusal);
             let text = format!("{} did not sign you in.", provider.name);
             return self.ask_password(request, destination, Some(&text));
         }
         let needed: Vec<&str> =
             ["email"].into_iter().chain(provider.roles.iter().map(|role| role.claim.as_str())).collect();
         let redirect = request.address(&format!("{RETURN}{id}"));
-        let claims =
-            match client.finish(&attempt, &redirect, request.form.get("code").to_owned(), &needed).await {
-                Ok(claims) => claims,
-                Err(error) => {
-                    warn!(provider = %id, %error, "a sign-in at an identity provider has failed");
-                    let text = format!("Signing in with {} has failed. Try again.", provider.name);
-                    return self.ask_password(request, destination, Some(&text));
-                }
-            };
+        let claims = match client
+            .finish(attempt, &redirect, request.form.get("code").to_owned(), &needed)
+            .await
+        {
+            Ok(claims) => claims,
+            Err(error) => {
+                self.providers.warn(id, "a sign-in at an identity provider has failed", &error.to_string());
+                let text = format!("Signing in with {} has failed. Try again.", provider.name);
+                return self.ask_password(request, destination, Some(&text));
+            }
+        };
         let confirmation = match confirmation(id, provider, &claims) {
             Ok(confirmation) => confirmation,
             Err(problem) => {
@@ -247,7 +301,7 @@ impl AccountPages {
             }
             Err(Problem::Refused(refusal)) => {
                 let user = claims.email(true).unwrap_or_else(|| claims.subject().to_owned());
-                self.records.sign_in_refused(&user, request.peer, &refusal.to_string());
+                self.records.sign_in_refused(id, &user, request.peer, &refusal.to_string());
                 self.ask_password(request, destination, Some(&refusal.to_string()))
             }
             Err(Problem::Unavailable) => unavailable(),
@@ -268,40 +322,6 @@ impl AccountPages {
         match result? {
             (_, Some(Object::User(user))) => Ok((user, id)),
             _ => Err(Problem::Unavailable),
-        }
-    }
-
-    /// Ends the sessions that a provider names in a signed request.
-    pub(super) async fn provider_logout(&self, request: &PageRequest) -> Response<EdgeBody> {
-        let name = request.path.strip_prefix(LOGOUT).unwrap_or_default();
-        let Some((id, provider)) = self.provider(name).await else {
-            return message(
-                StatusCode::NOT_FOUND,
-                "There is no such identity provider",
-                "Check the address.",
-            );
-        };
-        let logout = async {
-            let settings = settings_of(&self.keys.now(), &id, &provider)?;
-            let client = self.providers.client(&id, settings).map_err(|error| error.to_string())?;
-            client.logout(request.form.get("logout_token")).await.map_err(|error| error.to_string())
-        };
-        let logout = match logout.await {
-            Ok(logout) => logout,
-            Err(reason) => {
-                warn!(provider = %id, reason, "refused a logout of an identity provider");
-                return message(StatusCode::BAD_REQUEST, "The logout token is not valid", &reason);
-            }
-        };
-        let change = IdentityChange::SessionsEnded {
-            provider: id.clone(),
-            subject: logout.subject,
-            session: logout.session,
-        };
-        let body = Body::Identity(Box::new(change));
-        match self.commit(None, &format!("logout at {id}"), None, body).await {
-            Ok(_) => message(StatusCode::OK, "Signed out", "The sessions have ended."),
-            Err(_) => unavailable(),
         }
     }
 }

@@ -12,16 +12,16 @@ use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use pangolin_core::{HostName, id::SessionId, principal, record::User};
-use pangolin_edge::{UserVisit, client_network};
+use pangolin_edge::{UserVisit, cookie_values};
 use pangolin_raft::Cluster;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{APPLY_TIMEOUT, device};
+use super::{APPLY_TIMEOUT, device, long_path};
 use crate::{
     clock,
     gate::{
-        response::{is_same_origin, return_path},
+        response::{PATH_MAX, is_same_origin, return_path},
         users::{browser, port_of},
         visit::LIFETIME,
     },
@@ -29,8 +29,8 @@ use crate::{
 
 /// Name of the login cookie. Browsers send it only to the control host.
 const LOGIN: &str = "__Host-pangolin_login";
-/// Maximum size of a form, in bytes: its longest field is a path.
-const FORM_MAX: usize = 16 * 1024;
+/// Maximum size of a form, in bytes: its longest field is a path, which the encoding can make three times as long.
+const FORM_MAX: usize = 4 * PATH_MAX;
 /// How long a client can take to send a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -47,6 +47,11 @@ impl Form {
     pub(super) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
+
+    /// Returns the fields as a query, with one more.
+    pub(super) fn query_with(&self, name: &str, value: &str) -> String {
+        Serializer::new(String::new()).extend_pairs(&self.0).append_pair(name, value).finish()
+    }
 }
 
 /// A request to one of the pages.
@@ -60,11 +65,11 @@ pub(super) struct PageRequest {
     pub(super) is_same_origin: bool,
     /// The client's address.
     pub(super) peer: IpAddr,
-    /// The client address for limits: an IPv4 address or an IPv6 /64.
-    pub(super) source: IpAddr,
     /// Browser and operating system.
     pub(super) device: String,
     pub(super) login: Option<Login>,
+    /// The path that the browser has kept during a sign-in at an identity provider.
+    pub(super) long_path: String,
     /// Value of the browser cookie, and a new cookie if there was none.
     browser: (String, Option<String>),
 }
@@ -95,7 +100,7 @@ impl PageRequest {
                 let body =
                     body.map_err(|_| (StatusCode::REQUEST_TIMEOUT, "The form did not arrive in time."))?;
                 let body = body.map_err(|_| {
-                    (StatusCode::PAYLOAD_TOO_LARGE, "The form is incomplete, or has more than 16 KiB.")
+                    (StatusCode::PAYLOAD_TOO_LARGE, "The form is incomplete, or has more than 64 KiB.")
                 })?;
                 Form::read(&body.to_bytes())
             }
@@ -105,9 +110,9 @@ impl PageRequest {
             path: head.uri.path().to_owned(),
             is_same_origin: is_same_origin(&authority, &head.headers),
             peer: peer.ip().to_canonical(),
-            source: client_network(peer.ip()),
             device: device::name(text(header::USER_AGENT)),
             login: login(cluster, &head.headers).await,
+            long_path: long_path::read(&head.headers),
             browser: browser(&head.headers),
             method: head.method,
             authority,
@@ -147,9 +152,7 @@ pub(super) fn ended_cookie() -> String {
 
 /// Finds the session of a login cookie. If it is so new that this node does not know it yet, this waits for it.
 async fn login(cluster: &Cluster, headers: &HeaderMap) -> Option<Login> {
-    let fields = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = fields.flat_map(|value| value.split(';'));
-    let value = pairs.find_map(|pair| pair.trim().strip_prefix(LOGIN)?.strip_prefix('='))?;
+    let value = cookie_values(headers, LOGIN).next()?;
     let mut parts = value.splitn(4, '-');
     let (user, id, revision) =
         (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);

@@ -1,9 +1,14 @@
 //! Sends people who forgot their password a link for a new one.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use http::{Response, StatusCode};
 use pangolin_core::{
+    Body, ClusterState, Timestamp, UserId,
     access::read_access_key,
     account::{AccountChange, AccountLink},
 };
@@ -11,71 +16,123 @@ use pangolin_edge::EdgeBody;
 use pangolin_identity::mail::Mail;
 use pangolin_pages::account::ResetPassword;
 use pangolin_wire::{random_id, random_secret};
+use parking_lot::Mutex;
 use tracing::warn;
 
-use super::{AccountPages, RESET, SET_PASSWORD, message, request::PageRequest, sign_in::digest_of};
-use crate::{clock, gate::response::html, mail};
+use super::{AccountPages, RESET, SET_PASSWORD, message, request::PageRequest, settings::minute};
+use crate::{
+    clock,
+    gate::{
+        failures::Protected,
+        response::{html, retry_after},
+    },
+    mail,
+};
 
-/// Shortest time between two links for an account, so that nobody gets many messages.
+/// Shortest time between two messages for an account, so that nobody gets many.
 const MAILED_AGAIN: Duration = Duration::from_secs(5 * 60);
-/// Accounts that are remembered.
-pub(super) const MAILED_MAX: usize = 1 << 12;
 /// Lifetime of a link.
 const LINK_LIFETIME: Duration = Duration::from_secs(3600);
+/// The IDs of these links begin with this text. All other links of users are invitations.
+const ID_PREFIX: &str = "reset";
+
+/// The users who got a message recently, with the time.
+#[derive(Default)]
+pub(super) struct Mailed(Mutex<HashMap<UserId, Instant>>);
+
+impl Mailed {
+    /// Returns whether a user can get a message now, and then starts the pause.
+    fn admit(&self, now: Instant, user: UserId) -> bool {
+        let mut mailed = self.0.lock();
+        mailed.retain(|_, at| now.saturating_duration_since(*at) < MAILED_AGAIN);
+        !mailed.contains_key(&user) && mailed.insert(user, now).is_none()
+    }
+}
+
+/// Returns the end of the user's unused invitation.
+fn invited_until(state: &ClusterState, user: UserId) -> Option<Timestamp> {
+    let links = state.accounts().links.iter();
+    let invitations = links.filter(|(id, link)| link.user == Some(user) && !id.starts_with(ID_PREFIX));
+    invitations.map(|(_, link)| link.until).find(|until| *until > clock::now())
+}
 
 impl AccountPages {
     /// Asks for the email address, or sends the link.
-    pub(super) async fn reset(&self, request: &PageRequest, is_post: bool) -> Response<EdgeBody> {
+    pub(super) fn reset(self: &Arc<Self>, request: &PageRequest, is_post: bool) -> Response<EdgeBody> {
         if !is_post {
             return html(StatusCode::OK, ResetPassword { action: RESET }.page());
         }
-        let email = request.form.get("email").trim().to_lowercase();
-        if self.may_mail(&email)
-            && let Err(reason) = self.mail_link(request, &email).await
-        {
-            warn!(reason, "failed to send a link for a new password");
+        if let Err(wait) = self.passwords.count_mail(Protected::ResetLinks, request.peer) {
+            let text = "Your network has asked for too many links. Try again in 15 minutes.";
+            return retry_after(message(StatusCode::TOO_MANY_REQUESTS, "No link was sent", text), wait);
         }
-        // This page must not reveal which addresses have an account.
+        // Neither the page nor its delay must reveal which addresses have an account.
+        let (pages, email) = (Arc::clone(self), request.form.get("email").to_owned());
+        tokio::spawn(async move {
+            if let Err(reason) = pages.mail_link(&email).await {
+                warn!(reason, "failed to send a link for a new password");
+            }
+        });
         let text =
             "If there is an account with this address, a link was sent to it. It works once, within an hour.";
         message(StatusCode::OK, "Check your mail", text)
     }
 
-    fn may_mail(&self, email: &str) -> bool {
-        let mut mailed = self.mailed.lock();
-        let last = mailed.entry(digest_of(email));
-        if last.is_some_and(|at| at.elapsed() < MAILED_AGAIN) {
-            return false;
-        }
-        *last = Some(Instant::now());
-        true
-    }
-
-    async fn mail_link(&self, request: &PageRequest, email: &str) -> Result<(), String> {
+    async fn mail_link(&self, email: &str) -> Result<(), String> {
         let state = self.cluster.state();
-        let Some((user, server)) = state.user_with_email(email).zip(state.identity().mail.clone()) else {
+        let found = state.user_with_email(email).zip(state.identity().mail.as_ref());
+        let Some((user, server)) = found.filter(|(user, _)| self.mailed.admit(Instant::now(), user.id))
+        else {
             return Ok(());
         };
-        let text = format!("{}.{}", random_id(), random_secret());
-        let (id, secret) = read_access_key(&text).ok_or("invalid secret")?;
-        let link = AccountLink { user: Some(user.id), secret, until: clock::now() + LINK_LIFETIME };
-        let change = AccountChange::LinkCreated { id: id.to_owned(), link };
-        let created = self.change(None, "asked for a new password", change).await;
-        created.map_err(|_| "the link was not created")?;
-        let address = request.address(&format!("{SET_PASSWORD}{text}"));
+        // A user has only one link, so a new one would let anyone end an invitation.
+        let advice = match invited_until(&state, user.id) {
+            Some(until) => format!(
+                "to choose a new password, open the link that an administrator has given you. It is valid until {}. \
+                 If you don't have it, ask an administrator for a new one.",
+                minute(until)
+            ),
+            None => {
+                let address = self.create_link(&state, user.id).await?;
+                format!("to choose a new password, open this link within an hour:\n\n{address}")
+            }
+        };
         let text = format!(
-            "Hello {},\n\nto choose a new password, open this link within an hour:\n\n{address}\n\nIf you did not ask for \
-             it, ignore this message. Your password stays the same.\n",
+            "Hello {},\n\n{advice}\n\nIf you did not ask for it, ignore this message. Your password stays the same.\n",
             user.name
         );
-        let (keyring, email) = (self.keys.now(), user.email.clone());
-        // The response must not take longer if there is an account.
-        tokio::spawn(async move {
-            let mail = Mail { to: &email, subject: "Your new password", text };
-            if let Err(reason) = mail::send(&state, &keyring, &server, &mail).await {
-                warn!(reason, "failed to send a link for a new password");
-            }
-        });
-        Ok(())
+        let mail = Mail { to: &user.email, subject: "Your new password", text };
+        mail::send(&state, &self.keys.now(), server, &mail).await
+    }
+
+    /// Creates a link, and returns its address. No part of the address comes from the request, which anyone can send.
+    async fn create_link(&self, state: &ClusterState, user: UserId) -> Result<String, &'static str> {
+        let found = state.settings().zip(state.nodes().get(&self.cluster.status().node));
+        let (settings, node) = found.ok_or("this node is not a member of a cluster")?;
+        let text = format!("{ID_PREFIX}{}.{}", &random_id()[ID_PREFIX.len()..], random_secret());
+        let (id, secret) = read_access_key(&text).ok_or("invalid secret")?;
+        let link = AccountLink { user: Some(user), secret, until: clock::now() + LINK_LIFETIME };
+        let body = Body::Account(Box::new(AccountChange::LinkCreated { id: id.to_owned(), link }));
+        // Without a request ID: the cluster remembers a limited number, and those of operators must not be displaced.
+        let created = self.commit(None, "asked for a new password", None, body).await;
+        created.map_err(|_| "the link was not created")?;
+        let port = match node.spec.https_port {
+            443 => String::new(),
+            port => format!(":{port}"),
+        };
+        Ok(format!("https://{}{port}{SET_PASSWORD}{text}", settings.control_host))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_to_others_do_not_end_the_pause() {
+        let (mailed, now) = (Mailed::default(), Instant::now());
+        assert!((0..1000).all(|user| mailed.admit(now, UserId(user))));
+        assert!(!mailed.admit(now + MAILED_AGAIN / 2, UserId(0)));
+        assert!(mailed.admit(now + MAILED_AGAIN, UserId(0)));
     }
 }

@@ -104,7 +104,7 @@ impl AccountPages {
             Some(provider) => provider.to_string(),
             None => if by_passkey { "a passkey" } else { "a password" }.to_owned(),
         };
-        self.records.signed_in(&user.email, request.peer, format!("with {with}, {}", request.device));
+        self.records.signed_in(&user.email, request.peer, &format!("with {with}, {}", request.device));
     }
 
     /// Sends a signed-in user to the service, if they have access.
@@ -153,7 +153,9 @@ impl AccountPages {
         if let Some(Login { user, id, .. }) = &request.login {
             let change = AccountChange::SessionsEnded { user: user.id, id: Some(*id) };
             if self.change(Some(user.id), "signed out", change).await.is_err() {
-                return super::unavailable();
+                let text = "The servers of this cluster can't agree on changes at the moment. You are still signed in. \
+                            Try again in a minute.";
+                return super::message(StatusCode::SERVICE_UNAVAILABLE, "You can't sign out right now", text);
             }
         }
         see_other(&request.address(SIGN_IN), Some(&request::ended_cookie()))

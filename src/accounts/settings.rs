@@ -7,11 +7,14 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, Timestamp,
-    account::{AccountChange, Credentials, SecondFactor, Totp},
+    account::{AccountChange, Credentials, Totp},
     principal,
 };
 use pangolin_edge::EdgeBody;
-use pangolin_identity::{password, recovery, totp};
+use pangolin_identity::{
+    password::{self, Caller},
+    recovery, totp,
+};
 use pangolin_pages::account::{self, Account, NewSecondFactor};
 use pangolin_wire::Moment;
 
@@ -23,7 +26,10 @@ use super::{
 };
 use crate::{
     clock,
-    gate::response::{html, see_other},
+    gate::{
+        failures::network_of,
+        response::{html, see_other, with_cookies},
+    },
     seal,
 };
 
@@ -114,25 +120,26 @@ impl AccountPages {
         let state = self.cluster.state();
         let credentials = state.accounts().credentials.get(&login.user.id);
         let current = request.form.get("current");
-        let checked = self.check_password((&login.user.email, request.source), credentials, current).await;
+        let checked = self.check_password((&login.user.email, request.peer), credentials, current).await;
         checked.map_err(Failure::Text)?;
-        let password = self.hash(request.form.get("password")).await.map_err(Failure::Text)?;
+        let password = self.hash_new_password(request).await.map_err(Failure::Text)?;
         let change = AccountChange::PasswordSet { user: login.user.id, password, keep: Some(login.id) };
         self.change(Some(login.user.id), "changed the password", change).await?;
         Ok("Your password was changed. All other sessions were ended.")
     }
 
-    /// Hashes a new password.
+    /// Hashes the new password of a form.
     ///
     /// # Errors
-    /// The password is too short or too long.
-    pub(super) async fn hash(&self, text: &str) -> Result<String, String> {
+    /// The password is too short or too long, or this node is busy.
+    pub(super) async fn hash_new_password(&self, request: &PageRequest) -> Result<String, String> {
+        let text = request.form.get("password");
         if text.chars().count() < PASSWORD_MIN {
             return Err(format!("The password is too short: use at least {PASSWORD_MIN} characters."));
         }
-        let text = zeroize::Zeroizing::new(text.to_owned());
-        let hashed = tokio::task::spawn_blocking(move || password::hash(&text)).await;
-        hashed.map_err(|error| error.to_string())?
+        password::create(Caller::Network(network_of(request.peer)), text)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     /// Shows a new secret, or the one of the form after a wrong code.
@@ -188,31 +195,16 @@ impl AccountPages {
         };
         let codes: Vec<String> = codes.into_iter().map(recovery::write).collect();
         let next = Destination::keep(Destination::read(&request.form).as_ref(), SIGN_IN);
-        with_cookie(
+        with_cookies(
             html(StatusCode::OK, account::recovery_codes(&codes, &next)),
-            &new.cookie((user, id), revision),
+            [new.cookie((user, id), revision)],
         )
     }
 
     async fn remove_second_factor(&self, request: &PageRequest, login: &Login) -> Response<EdgeBody> {
         let (state, user) = (self.cluster.state(), login.user.id);
-        let checked = self.second_factor(&state, user, request.form.get("code"), request.source);
-        let last_step = state
-            .accounts()
-            .credentials
-            .get(&user)
-            .and_then(|known| known.totp.as_ref())
-            .map(|t| t.last_step);
-        match checked {
-            Err(error) => return self.show_account(request, login, Err(&error)),
-            Ok(SecondFactor::Totp(step)) if last_step.is_some_and(|last| step <= last) => {
-                return self.show_account(
-                    request,
-                    login,
-                    Err("This code was already used. Wait for the next one."),
-                );
-            }
-            Ok(_) => {}
+        if let Err(error) = self.second_factor(&state, user, request) {
+            return self.show_account(request, login, Err(&error));
         }
         let id = new_id();
         let new = NewSession::new(request);
@@ -226,7 +218,7 @@ impl AccountPages {
 }
 
 /// Returns a time to the minute, such as `2026-12-24 18:00 UTC`.
-fn minute(time: Timestamp) -> String {
+pub(super) fn minute(time: Timestamp) -> String {
     let text = Moment::from(time).to_string().replace('T', " ");
     format!("{} UTC", text.get(..16).unwrap_or(&text))
 }
@@ -239,11 +231,6 @@ fn random<const LENGTH: usize>() -> Option<[u8; LENGTH]> {
     let mut bytes = [0; LENGTH];
     rand::fill(&mut bytes).ok()?;
     Some(bytes)
-}
-
-fn with_cookie(mut response: Response<EdgeBody>, cookie: &str) -> Response<EdgeBody> {
-    response.headers_mut().extend(cookie.parse().ok().map(|cookie| (http::header::SET_COOKIE, cookie)));
-    response
 }
 
 /// Why an action was not possible.

@@ -2,7 +2,6 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use aws_lc_rs::digest::{SHA256, digest};
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Revision, UserId,
@@ -12,7 +11,7 @@ use pangolin_core::{
 };
 use pangolin_edge::{EdgeBody, PasswordCheck, UserVisit, Visit};
 use pangolin_identity::{recovery, totp};
-use pangolin_pages::{account, security_policy_for};
+use pangolin_pages::account;
 
 use super::{
     AccountPages, Problem, RESET, SIGN_IN, SIGN_IN_CODE,
@@ -24,7 +23,8 @@ use super::{
 use crate::{
     clock,
     gate::{
-        failures::Protected,
+        failures::{Protected, digest_of},
+        passwords::Attempt,
         response::{html, wait_text},
         visit::Scope,
     },
@@ -34,29 +34,8 @@ use crate::{
 /// How long people can take to enter the code after the password.
 const PROOF_LIFETIME: Duration = Duration::from_secs(10 * 60);
 
-/// The digest of an email address, for counting failed attempts.
-pub(super) fn digest_of(email: &str) -> [u8; 32] {
-    let mut bytes = [0; 32];
-    bytes.copy_from_slice(digest(&SHA256, email.trim().to_lowercase().as_bytes()).as_ref());
-    bytes
-}
-
-/// Returns a page whose form can lead to the destination.
-fn page_to(
-    request: &PageRequest,
-    destination: Option<&Destination>,
-    status: StatusCode,
-    page: String,
-) -> Response<EdgeBody> {
-    let mut response = html(status, page);
-    if let Some(Destination { host, .. }) = destination {
-        let policy = security_policy_for(&format!("https://{host}{}", request.port()));
-        if let Ok(policy) = policy.parse() {
-            response.headers_mut().insert(http::header::CONTENT_SECURITY_POLICY, policy);
-        }
-    }
-    response
-}
+/// The message for a code that has opened a session before.
+const CODE_USED: &str = "This code was already used. Wait for the next one.";
 
 impl AccountPages {
     /// Shows the form, or continues if the user is signed in.
@@ -95,19 +74,26 @@ impl AccountPages {
             error,
         };
         let status = if error.is_some() { StatusCode::UNAUTHORIZED } else { StatusCode::OK };
-        page_to(request, destination, status, page.page())
+        html(status, page.page())
     }
 
     /// Checks a password.
     pub(super) async fn check_password(
         &self,
-        (email, source): (&str, IpAddr),
+        (email, client): (&str, IpAddr),
         credentials: Option<&Credentials>,
         password: &str,
     ) -> Result<(), String> {
-        let owner = Protected::Account(digest_of(email));
+        let attempt = Attempt {
+            protected: Protected::Account(digest_of(email)),
+            client,
+            user: Some(email),
+            host: None,
+            wrong: "wrong email address or password",
+            records: &self.records,
+        };
         let hash = credentials.filter(|known| known.has_password()).map(|known| known.password.as_str());
-        match self.passwords.check((owner, source), hash, password).await {
+        match self.passwords.check(attempt, hash, password).await {
             PasswordCheck::Correct => Ok(()),
             PasswordCheck::Wrong => Err("Wrong email address or password.".to_owned()),
             PasswordCheck::Wait(wait) => Err(wait_text(wait)),
@@ -123,8 +109,7 @@ impl AccountPages {
         let known = state.user_with_email(email);
         let known = known.and_then(|user| Some((user.id, state.accounts().credentials.get(&user.id)?)));
         let credentials = known.map(|(_, credentials)| credentials);
-        if let Err(error) = self.check_password((email, request.source), credentials, password).await {
-            self.records.sign_in_refused(email, request.peer, &error);
+        if let Err(error) = self.check_password((email, request.peer), credentials, password).await {
             return self.ask_password(request, destination.as_ref(), Some(&error));
         }
         match known {
@@ -159,7 +144,7 @@ impl AccountPages {
             let proof = control_host(&state).map(|host| {
                 self.proofs.sign(proof_scope(host), &Visit::User(visit), clock::now() + PROOF_LIFETIME)
             });
-            return ask_code(request, destination, proof.unwrap_or_default(), None);
+            return ask_code(destination, proof.unwrap_or_default(), None);
         }
         match self.open_session(request, (user, session), second_factor, destination).await {
             Ok(response) => response,
@@ -175,7 +160,7 @@ impl AccountPages {
     pub(super) async fn check_code(&self, request: &PageRequest) -> Response<EdgeBody> {
         let destination = Destination::read(&request.form);
         let destination = destination.as_ref();
-        let (proof, code) = (request.form.get("proof"), request.form.get("code"));
+        let proof = request.form.get("proof");
         let state = self.cluster.state();
         let visit =
             control_host(&state).and_then(|host| self.proofs.read(proof_scope(host), clock::now(), proof));
@@ -186,42 +171,50 @@ impl AccountPages {
                 Some("That took too long. Enter your password again."),
             );
         };
-        let again = |error: &str| ask_code(request, destination, proof.to_owned(), Some(error));
-        let factor = match self.second_factor(&state, user, code, request.source) {
+        let again = |error: &str| ask_code(destination, proof.to_owned(), Some(error));
+        let factor = match self.second_factor(&state, user, request) {
             Ok(factor) => factor,
             Err(error) => return again(&error),
         };
         match self.open_session(request, (user, session), Some(factor), destination).await {
             Ok(response) => response,
-            Err(Problem::Refused(_)) => again("This code was already used. Wait for the next one."),
+            Err(Problem::Refused(_)) => again(CODE_USED),
             Err(Problem::Unavailable) => unavailable(),
         }
     }
 
-    /// Reads a TOTP code or a recovery code.
+    /// Checks the TOTP code or the recovery code of a form.
     pub(super) fn second_factor(
         &self,
         state: &ClusterState,
         user: UserId,
-        code: &str,
-        source: IpAddr,
+        request: &PageRequest,
     ) -> Result<SecondFactor, String> {
-        let email = state.users().get(&user).map(|user| digest_of(&user.email)).unwrap_or_default();
-        let owner = Protected::SecondFactor(email);
-        self.passwords.begin(owner, source).map_err(wait_text)?;
-        let credentials = state.accounts().credentials.get(&user);
-        let recovery_code = recovery::read(code).map(|bytes| principal::digest(&recovery::write(bytes)));
-        let found = match recovery_code {
-            Some(code) => credentials
-                .filter(|known| known.recovery_codes.contains(&code))
-                .map(|_| SecondFactor::RecoveryCode(code)),
-            None => credentials
-                .and_then(|known| self.totp_step(user, known.totp.as_ref()?, code))
-                .map(SecondFactor::Totp),
+        let attempt = Attempt {
+            protected: Protected::SecondFactor(user),
+            client: request.peer,
+            user: state.users().get(&user).map(|user| user.email.as_str()),
+            host: None,
+            wrong: "wrong second factor",
+            records: &self.records,
         };
-        let found = found.ok_or("Wrong code. Check that the clock of your phone is right.")?;
-        self.passwords.succeeded(owner, source);
-        Ok(found)
+        let mut error = "Wrong code. Check that the clock of your phone is right.";
+        let check = || {
+            let (credentials, code) = (state.accounts().credentials.get(&user)?, request.form.get("code"));
+            if let Some(bytes) = recovery::read(code) {
+                let code = principal::digest(&recovery::write(bytes));
+                return credentials
+                    .recovery_codes
+                    .contains(&code)
+                    .then_some(SecondFactor::RecoveryCode(code));
+            }
+            let known = credentials.totp.as_ref()?;
+            let step = self.totp_step(user, known, code)?;
+            error = CODE_USED;
+            (step > known.last_step).then_some(SecondFactor::Totp(step))
+        };
+        let found = self.passwords.check_code(attempt, check).map_err(wait_text)?;
+        found.ok_or_else(|| error.to_owned())
     }
 
     fn totp_step(&self, user: UserId, known: &Totp, code: &str) -> Option<u64> {
@@ -241,15 +234,10 @@ pub(super) fn proof_scope(control_host: &HostName) -> Scope<'_> {
     Scope { host: control_host, resource: ResourceId(0), browser: None }
 }
 
-fn ask_code(
-    request: &PageRequest,
-    destination: Option<&Destination>,
-    proof: String,
-    error: Option<&str>,
-) -> Response<EdgeBody> {
+fn ask_code(destination: Option<&Destination>, proof: String, error: Option<&str>) -> Response<EdgeBody> {
     let mut hidden = Destination::fields(destination);
     hidden.push(("proof", proof));
     let page = account::SecondFactor { action: SIGN_IN_CODE, hidden: &hidden, error }.page();
     let status = if error.is_some() { StatusCode::UNAUTHORIZED } else { StatusCode::OK };
-    page_to(request, destination, status, page)
+    html(status, page)
 }

@@ -1,62 +1,142 @@
-//! Counts failed attempts to enter a PIN or password. Each one delays only the next attempts of the same client.
+//! Limits failed attempts to enter a PIN, a password or a code. The counters are in the memory of this node.
+//!
+//! An attempt must pass up to three limits: that of its client at the service or account, that of its client at all of
+//! them, and that of all clients at the service or account.
 
 use std::{
-    net::IpAddr,
+    net::{IpAddr, Ipv6Addr},
     time::{Duration, Instant},
 };
 
-use pangolin_core::{ResourceId, access::FAILURES_MAX};
-use pangolin_edge::RecentMap;
+use aws_lc_rs::digest::{SHA256, digest};
+use pangolin_core::{ResourceId, UserId, access::FAILURES_MAX};
+use pangolin_edge::{RecentMap, client_network};
 
-/// Failed attempts of a client before it has to wait …
-const FREE: u32 = FAILURES_MAX;
-/// … and while a service has many failed attempts from everywhere.
-const FREE_UNDER_ATTACK: u32 = 2;
-/// Failed attempts per service or account and hour that count as many: people mistype a PIN, but not that often.
-const MANY: u32 = 100;
-const HOUR: Duration = Duration::from_secs(3600);
-/// The first wait. Each further failed attempt doubles it …
-const WAIT: Duration = Duration::from_secs(15);
-/// … up to this: about 100 attempts per day and client.
-const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
-/// Clients, and services and accounts, that are remembered.
-const CLIENTS_MAX: usize = 1 << 15;
-const PROTECTED_MAX: usize = 1 << 12;
+use super::counters::{Added, Counter, Counters, Rule};
+
+/// Failed attempts of a client at all services and accounts before it has to wait. One person who has forgotten a
+/// password stays far below this.
+const CLIENT_FREE: u32 = 50;
+/// After that, a client has one attempt in this time.
+const CLIENT_INTERVAL: Duration = Duration::from_secs(30);
+/// An IPv6 /48 has the attempts of this many clients.
+const CLIENTS_PER_NETWORK: u32 = 4;
+/// People mistype, so this many attempts of each network do not compete with clients that keep guessing.
+const FIRST_ATTEMPTS: u32 = 2;
+/// Limits these first attempts of all networks at a service, because a PIN has few digits.
+const FIRST: Rule = Rule::Rate { free: 100, interval: Duration::from_secs(1) };
+/// Limits the further attempts of all networks at a service or account.
+const FURTHER: Rule = Rule::Rate { free: 100, interval: Duration::from_secs(10) };
+/// Limits all attempts at the second factor of an account. Only someone with the first factor can use them up.
+const SECOND_FACTORS: Rule = Rule::Rate { free: 20, interval: Duration::from_secs(15 * 60) };
+/// Most successful clients that are remembered.
+const KNOWN_MAX: usize = 1 << 15;
 
 /// The object that a PIN, a password or a code protects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Protected {
     /// A service.
     Resource(ResourceId),
-    /// The mail with codes for guests of a service. Here, each message counts.
-    GuestCodes(ResourceId),
+    /// The user of a service with this digest of a name, for Basic credentials.
+    Basic(ResourceId, [u8; 32]),
     /// The account with this digest of an email address, so that unknown addresses count like known ones.
     Account([u8; 32]),
-    /// The same, after the password was entered.
-    SecondFactor([u8; 32]),
+    /// An account, after the first factor was accepted.
+    SecondFactor(UserId),
+    /// The mail with codes for guests of a service. Here, each message counts.
+    GuestCodes(ResourceId),
+    /// The mail with links for new passwords. Each message counts, too.
+    ResetLinks,
 }
 
-/// Counts failed attempts by client, and by service or account.
+/// Returns the digest of an email address or a user name.
+pub(crate) fn digest_of(name: &str) -> [u8; 32] {
+    let mut bytes = [0; 32];
+    bytes.copy_from_slice(digest(&SHA256, name.trim().to_lowercase().as_bytes()).as_ref());
+    bytes
+}
+
+/// Returns the addresses that one party can easily have: an IPv4 address, or an IPv6 /48.
+pub(crate) fn network_of(client: IpAddr) -> IpAddr {
+    match client.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 80 << 80).into(),
+        address @ IpAddr::V4(_) => address,
+    }
+}
+
+/// An attempt that counts as failed until it is taken back.
+#[derive(Debug)]
+pub(super) struct Counted(Vec<Added>);
+
+/// Counts failed attempts.
 pub(super) struct Failures {
-    clients: RecentMap<(Protected, IpAddr), Option<Count>>,
-    all: RecentMap<Protected, Option<Count>>,
-}
-
-#[derive(Clone, Copy)]
-struct Count {
-    failures: u32,
-    /// Of a client, the time of its last attempt; otherwise that of the first one.
-    at: Instant,
+    counters: Counters,
+    /// Clients that have succeeded at a service or account. The failures of others don't delay them there.
+    known: RecentMap<(Protected, IpAddr), ()>,
 }
 
 impl Default for Failures {
     fn default() -> Self {
-        Self { clients: RecentMap::new(CLIENTS_MAX), all: RecentMap::new(PROTECTED_MAX) }
+        Self { counters: Counters::default(), known: RecentMap::new(KNOWN_MAX) }
     }
 }
 
+/// Returns the client's IPv4 address, or its IPv6 /64 and /48, each with the number of clients that it counts as.
+fn scopes(client: IpAddr) -> impl Iterator<Item = (IpAddr, u32)> {
+    let network = network_of(client);
+    [(client_network(client), 1)]
+        .into_iter()
+        .chain(network.is_ipv6().then_some((network, CLIENTS_PER_NETWORK)))
+}
+
 impl Failures {
-    /// Begins an attempt, which counts as failed until [`Failures::succeeded`].
+    /// Returns the counters of a client at one service or account, that of its network last.
+    fn own_counters(&self, protected: Protected, client: IpAddr) -> Vec<Counter> {
+        let counter = |(address, clients): (IpAddr, u32)| {
+            self.counters.counter(Rule::Backoff { free: FAILURES_MAX * clients }, (protected, address))
+        };
+        scopes(client).map(counter).collect()
+    }
+
+    /// Checks whether a client can make an attempt, and returns the counters for [`Failures::count`].
+    ///
+    /// # Errors
+    /// For how long the client has to wait.
+    pub(super) fn admit(
+        &self,
+        now: Instant,
+        protected: Protected,
+        client: IpAddr,
+    ) -> Result<Vec<Counter>, Duration> {
+        let own = self.own_counters(protected, client);
+        let is_known = self.known.get(&(protected, client_network(client))).is_some();
+        let counters = &self.counters;
+        let is_first = own.last().is_some_and(|network| counters.attempts(now, *network) < FIRST_ATTEMPTS);
+        let of_all_clients = match protected {
+            Protected::SecondFactor(_) => Some(SECOND_FACTORS),
+            Protected::ResetLinks => None,
+            _ if is_known => None,
+            Protected::Resource(_) if is_first => Some(FIRST),
+            _ if is_first => None,
+            _ => Some(FURTHER),
+        };
+        let is_mail = matches!(protected, Protected::GuestCodes(_) | Protected::ResetLinks);
+        let everywhere = scopes(client).filter(|_| !is_known && !is_mail).map(|(address, clients)| {
+            let rule = Rule::Rate { free: CLIENT_FREE * clients, interval: CLIENT_INTERVAL / clients };
+            counters.counter(rule, address)
+        });
+        let shared = everywhere.chain(of_all_clients.map(|rule| counters.counter(rule, protected)));
+        let all: Vec<Counter> = own.into_iter().chain(shared).collect();
+        let wait = all.iter().map(|counter| counters.wait(now, *counter)).max().unwrap_or_default();
+        if wait.is_zero() { Ok(all) } else { Err(wait) }
+    }
+
+    /// Counts an attempt as failed.
+    pub(super) fn count(&mut self, now: Instant, admitted: Vec<Counter>) -> Counted {
+        Counted(admitted.into_iter().map(|counter| self.counters.add(now, counter)).collect())
+    }
+
+    /// Admits and counts an attempt.
     ///
     /// # Errors
     /// For how long the client has to wait.
@@ -64,32 +144,28 @@ impl Failures {
         &mut self,
         now: Instant,
         protected: Protected,
-        source: IpAddr,
-    ) -> Result<(), Duration> {
-        let recent = |count: &Count| now.saturating_duration_since(count.at) < HOUR;
-        let everywhere = self.all.entry(protected);
-        let mut all = everywhere.filter(recent).unwrap_or(Count { failures: 0, at: now });
-        let own = self.clients.entry((protected, source));
-        let failures = own.filter(recent).map_or(0, |count| count.failures);
-        let free = if all.failures >= MANY { FREE_UNDER_ATTACK } else { FREE };
-        if let (Some(count), Some(over)) = (own.as_ref(), failures.checked_sub(free)) {
-            let wait = WAIT.saturating_mul(1 << over.min(16)).min(WAIT_MAX);
-            let passed = now.saturating_duration_since(count.at);
-            if passed < wait {
-                return Err(wait - passed);
-            }
-        }
-        all.failures = all.failures.saturating_add(1);
-        *everywhere = Some(all);
-        *own = Some(Count { failures: failures.saturating_add(1), at: now });
-        Ok(())
+        client: IpAddr,
+    ) -> Result<Counted, Duration> {
+        self.admit(now, protected, client).map(|admitted| self.count(now, admitted))
     }
 
-    /// The last attempt of a client was successful.
-    pub(super) fn succeeded(&mut self, protected: Protected, source: IpAddr) {
-        let counts = [self.all.entry(protected), self.clients.entry((protected, source))];
-        for count in counts.into_iter().flatten() {
-            count.failures = count.failures.saturating_sub(1);
+    /// Takes back an attempt that was not checked.
+    pub(super) fn cancel(&mut self, counted: &Counted) {
+        for added in &counted.0 {
+            self.counters.remove(*added);
+        }
+    }
+
+    /// Takes back a successful attempt.
+    pub(super) fn succeeded(&mut self, counted: &Counted, protected: Protected, client: IpAddr) {
+        self.cancel(counted);
+        self.known.entry((protected, client_network(client)));
+    }
+
+    /// Allows a client one more attempt at a service or account.
+    pub(super) fn allow_another(&mut self, protected: Protected, client: IpAddr) {
+        for counter in self.own_counters(protected, client) {
+            self.counters.decrement(counter);
         }
     }
 }
@@ -99,55 +175,116 @@ mod tests {
     use super::*;
 
     const RESOURCE: Protected = Protected::Resource(ResourceId(1));
+    const SECOND: Duration = Duration::from_secs(1);
 
-    fn client(n: u32) -> IpAddr {
-        IpAddr::from(n.to_be_bytes())
+    fn client(number: u32) -> IpAddr {
+        IpAddr::from(number.to_be_bytes())
+    }
+
+    /// Returns an address in one of the 65,536 networks of a /48.
+    fn in_one_network(number: u32) -> IpAddr {
+        Ipv6Addr::new(0x2001, 0xdb8, 1, number as u16, 0, 0, 0, 1).into()
+    }
+
+    fn account(number: u32) -> Protected {
+        Protected::Account(digest_of(&number.to_string()))
+    }
+
+    /// Makes wrong attempts, and returns how many are checked.
+    fn checked(
+        failures: &mut Failures,
+        now: Instant,
+        attempts: u32,
+        attempt: impl Fn(u32) -> (Protected, IpAddr),
+    ) -> usize {
+        let attempts = (0..attempts).map(attempt);
+        attempts.filter(|(protected, client)| failures.begin(now, *protected, *client).is_ok()).count()
+    }
+
+    fn succeed(failures: &mut Failures, now: Instant, protected: Protected, client: IpAddr) {
+        let counted = failures.begin(now, protected, client).expect("no wait");
+        failures.succeeded(&counted, protected, client);
     }
 
     #[test]
-    fn each_failure_after_the_free_ones_doubles_the_wait() {
-        let mut failures = Failures::default();
-        let mut now = Instant::now();
-        for _ in 0..FREE {
-            assert_eq!(failures.begin(now, RESOURCE, client(1)), Ok(()));
+    fn each_way_of_guessing_has_a_limit() {
+        const CODE: Protected = Protected::SecondFactor(UserId(1));
+        type Guess = fn(u32) -> (Protected, IpAddr);
+        let cases: [(&str, Guess, usize); 10] = [
+            ("one PIN", |_| (RESOURCE, client(1)), 10),
+            ("one PIN from a /64", |n| (RESOURCE, Ipv6Addr::from_bits(1 << 125 | u128::from(n)).into()), 10),
+            ("one PIN from a /48", |n| (RESOURCE, in_one_network(n)), 40),
+            ("one PIN from many addresses", |n| (RESOURCE, client(n)), 100),
+            ("one PIN from many addresses, repeatedly", |n| (RESOURCE, client(n / 10)), 200),
+            ("many accounts", |n| (account(n), client(1)), 50),
+            ("many accounts from a /48", |n| (account(n), in_one_network(n)), 200),
+            ("one account from 20 addresses", |n| (account(1), client(n % 20)), 140),
+            ("one second factor from many addresses", |n| (CODE, client(n)), 20),
+            ("links for new passwords", |_| (Protected::ResetLinks, client(1)), 10),
+        ];
+        for (name, attempt, expected) in cases {
+            assert_eq!(checked(&mut Failures::default(), Instant::now(), 2000, attempt), expected, "{name}");
         }
-        let mut waits = Vec::new();
-        for _ in 0..8 {
-            let wait = failures.begin(now, RESOURCE, client(1)).expect_err("a wait");
-            waits.push(wait.as_secs());
-            now += wait;
-            assert_eq!(failures.begin(now, RESOURCE, client(1)), Ok(()));
-        }
-        assert_eq!(waits, [15, 30, 60, 120, 240, 480, 900, 900]);
-        assert_eq!(failures.begin(now, RESOURCE, client(2)), Ok(()), "others don't wait");
-        assert_eq!(
-            failures.begin(now, Protected::Resource(ResourceId(2)), client(1)),
-            Ok(()),
-            "it does not wait at other services"
-        );
-        assert_eq!(failures.begin(now + HOUR, RESOURCE, client(1)), Ok(()), "forgotten");
     }
 
     #[test]
-    fn clients_get_fewer_attempts_during_an_attack() {
-        let mut failures = Failures::default();
-        let now = Instant::now();
-        for n in 0..MANY {
-            assert_eq!(failures.begin(now, RESOURCE, client(n)), Ok(()));
+    fn one_network_does_not_delay_others() {
+        let attackers: [fn(u32) -> IpAddr; 2] = [|_| client(1), in_one_network];
+        for attacker in attackers {
+            let (mut failures, mut now) = (Failures::default(), Instant::now());
+            for _ in 0..200 {
+                now += 60 * SECOND;
+                checked(&mut failures, now, 50, |n| (RESOURCE, attacker(n)));
+                checked(&mut failures, now, 50, |n| (account(n), attacker(n)));
+            }
+            for protected in [RESOURCE, account(1)] {
+                assert_eq!(checked(&mut failures, now, 10, |_| (protected, client(2))), 10);
+            }
         }
-        let visitor = client(MANY);
-        for _ in 0..FREE_UNDER_ATTACK {
-            assert_eq!(failures.begin(now, RESOURCE, visitor), Ok(()));
-        }
-        assert_eq!(failures.begin(now, RESOURCE, visitor), Err(WAIT));
     }
 
     #[test]
-    fn successful_attempts_do_not_count() {
-        let mut failures = Failures::default();
-        for _ in 0..10 * MANY {
-            assert_eq!(failures.begin(Instant::now(), RESOURCE, client(1)), Ok(()));
-            failures.succeeded(RESOURCE, client(1));
+    fn wrong_passwords_of_one_person_do_not_block_a_colleague() {
+        let (mut failures, mut now) = (Failures::default(), Instant::now());
+        for colleague in 2..500 {
+            now += 20 * SECOND;
+            checked(&mut failures, now, 20, |_| (account(1), client(1)));
+            succeed(&mut failures, now, account(colleague), client(1));
         }
+    }
+
+    #[test]
+    fn made_up_accounts_do_not_reset_a_counter() {
+        let (mut failures, now) = (Failures::default(), Instant::now());
+        checked(&mut failures, now, 10, |_| (account(0), client(0)));
+        checked(&mut failures, now, 60_000, |n| (account(n + 1), client(n + 1)));
+        assert_eq!(failures.admit(now, account(0), client(0)), Err(15 * SECOND));
+    }
+
+    #[test]
+    fn visitors_get_in_while_many_addresses_guess_the_pin() {
+        let (mut failures, mut now) = (Failures::default(), Instant::now());
+        let (regular, new) = (client(1000), client(1001));
+        succeed(&mut failures, now, RESOURCE, regular);
+        let mut guesses = 0;
+        for second in 0..500 {
+            now += SECOND;
+            guesses += checked(&mut failures, now, 250, |n| (RESOURCE, client(n)));
+            assert!(failures.admit(now, RESOURCE, regular).is_ok());
+            assert!(second < 420 || failures.admit(now, RESOURCE, new).is_ok(), "after {second} s");
+        }
+        assert!(guesses <= 250 * 2 + 100 + 50, "{guesses}");
+    }
+
+    #[test]
+    fn a_success_exempts_a_client_only_from_the_failures_of_others() {
+        let (mut failures, now) = (Failures::default(), Instant::now());
+        for _ in 0..1000 {
+            succeed(&mut failures, now, account(0), client(1));
+        }
+        assert_eq!(checked(&mut failures, now, 100, |n| (account(n + 1), client(1))), 50);
+        succeed(&mut failures, now, account(0), client(1));
+        assert!(failures.admit(now, account(200), client(1)).is_err(), "a success restores no attempts");
+        assert_eq!(checked(&mut failures, now, 100, |_| (account(0), client(1))), 10);
     }
 }

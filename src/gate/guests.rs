@@ -16,7 +16,8 @@ use tracing::warn;
 use super::{
     NodeGate,
     failures::Protected,
-    response::{html, message, retry_after, wait_text},
+    records::printable,
+    response::{html, message, retry_after, wait_text, with_cookies},
     users::{browser, browser_digest},
     visit::Scope,
 };
@@ -49,7 +50,8 @@ impl NodeGate {
             let message = Message { title: "No code was sent", text, ..Message::default() };
             return self::message(visitor, StatusCode::SERVICE_UNAVAILABLE, message);
         };
-        if let Err(wait) = self.passwords.begin(Protected::GuestCodes(visitor.resource), visitor.source) {
+        if let Err(wait) = self.passwords.count_mail(Protected::GuestCodes(visitor.resource), visitor.source)
+        {
             return wait_page(visitor, (email, path), wait);
         }
         let (browser, cookie) = browser(request.headers());
@@ -64,14 +66,11 @@ impl NodeGate {
             tokio::spawn(async move {
                 let mail = Mail { to: &to, subject: &subject, text };
                 if let Err(reason) = mail::send(&state, &keyring, &server, &mail).await {
-                    warn!(reason, "failed to send a code to a guest");
+                    warn!(reason = printable(&reason), "failed to send a code to a guest");
                 }
             });
         }
-        let mut response = code_page(visitor, StatusCode::OK, (email, path), None);
-        let cookie = cookie.and_then(|cookie| cookie.try_into().ok());
-        response.headers_mut().extend(cookie.map(|cookie| (http::header::SET_COOKIE, cookie)));
-        response
+        with_cookies(code_page(visitor, StatusCode::OK, (email, path), None), cookie)
     }
 
     /// Checks the code that a guest has entered.
@@ -82,24 +81,23 @@ impl NodeGate {
         (email, path): (&str, &str),
         code: &str,
     ) -> Response<EdgeBody> {
-        let attempt = Protected::Resource(visitor.resource);
-        if let Err(wait) = self.passwords.begin(attempt, visitor.source) {
-            return wait_page(visitor, (email, path), wait);
-        }
         let code: String = code.chars().filter(char::is_ascii_digit).collect();
         let (browser, _) = browser(request.headers());
-        let is_right = |until| {
-            let right = self.guest_code(visitor, &browser, email, until);
+        let is_right = |until: &Timestamp| {
+            let right = self.guest_code(visitor, &browser, email, *until);
             verify_slices_are_equal(right.as_bytes(), code.as_bytes()).is_ok()
         };
-        if !ends(clock::now()).into_iter().any(is_right) {
-            let error =
-                "Wrong code, or it has expired. Use the latest one, in the browser that has asked for it.";
-            return code_page(visitor, StatusCode::UNAUTHORIZED, (email, path), Some(error));
+        let attempt = self.attempt(visitor, Some(email), "wrong code");
+        match self.passwords.check_code(attempt, || ends(clock::now()).into_iter().find(is_right)) {
+            Ok(Some(_)) => {}
+            Ok(None) => {
+                let error = "Wrong code, or it has expired. Use the latest one, in the browser that has asked for it.";
+                return code_page(visitor, StatusCode::UNAUTHORIZED, (email, path), Some(error));
+            }
+            Err(wait) => return wait_page(visitor, (email, path), wait),
         }
-        self.passwords.succeeded(attempt, visitor.source);
-        self.passwords.succeeded(Protected::GuestCodes(visitor.resource), visitor.source);
-        self.records.signed_in(email, visitor.source, format!("with a code for {}", visitor.host));
+        self.passwords.allow_another_mail(Protected::GuestCodes(visitor.resource), visitor.source);
+        self.records.signed_in(email, visitor.source, &format!("with a code for {}", visitor.host));
         self.enter(visitor, &Visit::Guest(email.to_owned()), None, path)
     }
 

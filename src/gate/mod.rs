@@ -3,6 +3,7 @@
 
 pub(crate) mod assertions;
 mod contact;
+mod counters;
 pub(crate) mod failures;
 mod guests;
 mod links;
@@ -20,7 +21,7 @@ use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 use assertions::Assertions;
 use bytes::Bytes;
 use contact::Contact;
-use failures::Protected;
+use failures::{Protected, digest_of};
 use futures_util::future::BoxFuture;
 use guests::GUEST_CODES;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
@@ -32,7 +33,7 @@ use pangolin_edge::{
 };
 use pangolin_pages::visitor::Message;
 use pangolin_raft::Cluster;
-use passwords::Passwords;
+use passwords::{Attempt, Passwords};
 use records::AccessRecords;
 use visit::{CODES, COOKIES, LIFETIME, Scope, SignedVisits};
 
@@ -65,9 +66,21 @@ impl NodeGate {
     ) -> Self {
         let contact = Contact::open(cluster.clone(), contact);
         tasks.spawn("contact", Arc::clone(&contact).run(tasks.shutdown()));
+        tasks.spawn("refusals", Arc::clone(&records).run(tasks.shutdown()));
         let [cookies, codes, guest_codes] =
             [COOKIES, CODES, GUEST_CODES].map(|purpose| SignedVisits::new(keys.clone(), purpose));
         Self { cluster, cookies, codes, guest_codes, keys, passwords, contact, dns, assertions, records }
+    }
+
+    /// Describes an attempt to enter a secret of a service. `wrong` is the reason to record if it fails.
+    fn attempt<'a>(
+        &'a self,
+        visitor: &Visitor<'a>,
+        user: Option<&'a str>,
+        wrong: &'static str,
+    ) -> Attempt<'a> {
+        let (protected, host) = (Protected::Resource(visitor.resource), Some(visitor.host));
+        Attempt { protected, client: visitor.source, user, host, wrong, records: &self.records }
     }
 
     /// Signs a visitor in, and returns to a path of the same host.
@@ -143,11 +156,9 @@ impl Gate for NodeGate {
         password: &'a str,
     ) -> BoxFuture<'a, PasswordCheck> {
         let hash = visitor.access.settings.basic.get(user).map(String::as_str);
-        Box::pin(self.passwords.check(
-            (Protected::Resource(visitor.resource), visitor.source),
-            hash,
-            password,
-        ))
+        let protected = Protected::Basic(visitor.resource, digest_of(user));
+        let attempt = Attempt { protected, ..self.attempt(visitor, Some(user), "wrong Basic credentials") };
+        Box::pin(self.passwords.check(attempt, hash, password))
     }
 
     fn answer<'a>(

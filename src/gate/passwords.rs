@@ -1,195 +1,257 @@
-//! Checks PINs and passwords. A hash takes 20 ms and 19 MiB, so only a few are computed at the same time.
+//! Checks PINs, passwords and codes within the limits for attempts, and records the failures.
+//!
+//! The limit is always checked first, so a client that has to wait learns nothing about a secret.
 
 use std::{
     net::IpAddr,
-    num::NonZero,
-    sync::{
-        Arc, LazyLock,
-        mpsc::{Receiver, SyncSender, sync_channel},
-    },
-    thread,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use aws_lc_rs::hmac;
-use pangolin_edge::{PasswordCheck, RecentMap};
-use pangolin_identity::password;
+use aws_lc_rs::{hmac, rand::SystemRandom};
+use pangolin_core::HostName;
+use pangolin_edge::{PasswordCheck, RecentMap, client_network};
+use pangolin_identity::password::{self, Caller, HashError};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::OnceCell;
 use zeroize::Zeroizing;
 
-use super::failures::{Failures, Protected};
+use super::{
+    failures::{Counted, Failures, Protected, network_of},
+    records::AccessRecords,
+};
 
-/// Most passwords that wait for a thread. With two cores, the last one waits about a second.
-const WAITING_MAX: usize = 64;
-/// How long results are cached, because clients send Basic credentials with every request.
+/// How long results for Basic credentials are cached, because clients send them with every request.
 const REMEMBERED: Duration = Duration::from_secs(5 * 60);
 const RESULTS_MAX: usize = 1 << 13;
-/// Nice value of the threads, so that requests have priority.
-const NICE: i32 = 10;
 
-/// A hash for unknown users, so that checking their passwords takes as long as for other users.
-static UNKNOWN_USER: LazyLock<String> = LazyLock::new(|| password::hash("nobody").unwrap_or_default());
-
-struct Job {
-    password: Zeroizing<String>,
-    hash: Option<String>,
-    result: oneshot::Sender<bool>,
+/// An attempt to enter a secret.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    pub(crate) protected: Protected,
+    pub(crate) client: IpAddr,
+    /// The email address or user name, as it was entered.
+    pub(crate) user: Option<&'a str>,
+    /// The host of the service. None: the secret belongs to an account.
+    pub(crate) host: Option<&'a HostName>,
+    /// The reason in the journal if the secret is wrong.
+    pub(crate) wrong: &'static str,
+    /// Where failures are recorded.
+    pub(crate) records: &'a AccessRecords,
 }
 
-/// Checks passwords, and remembers results and failed attempts.
+impl Attempt<'_> {
+    /// `exists`: whether the user or service exists. Clients can invent others without limit, so they share one record.
+    fn record(&self, reason: &'static str, exists: bool) {
+        let text = self.host.map_or_else(|| reason.to_owned(), |host| format!("{reason} for {host}"));
+        let topic = (reason, exists.then_some(self.protected));
+        self.records.sign_in_refused(topic, self.user.unwrap_or("a visitor"), self.client, &text);
+    }
+
+    fn record_wait(&self) {
+        self.record("too many attempts", false);
+    }
+}
+
+/// The check of one password of one client. Requests that repeat it share the hash, and count as one attempt.
+struct Verification {
+    begun: Instant,
+    counted: Counted,
+    is_correct: OnceCell<bool>,
+}
+
+/// Checks secrets, and remembers failed attempts.
 pub(crate) struct Passwords {
-    queue: SyncSender<Job>,
     failures: Mutex<Failures>,
-    /// Results by a digest of the password and its hash.
-    results: Mutex<RecentMap<[u8; 32], Option<(Instant, bool)>>>,
+    /// Checks of Basic credentials, by a digest of the client, the password and its hash.
+    basic: Mutex<RecentMap<[u8; 32], Option<Arc<Verification>>>>,
     /// Random key of the digests, so that they have no use outside of this process.
     key: hmac::Key,
 }
 
 impl Passwords {
-    /// Starts one thread per two processors. They end when this is dropped.
+    /// Starts without failed attempts.
     ///
     /// # Errors
-    /// A thread can't be started.
+    /// The system provides no random bytes.
     pub(crate) fn start() -> std::io::Result<Self> {
-        let (queue, jobs) = sync_channel(WAITING_MAX);
-        let jobs = Arc::new(Mutex::new(jobs));
-        let processors = thread::available_parallelism().map_or(1, NonZero::get);
-        for _ in 0..(processors / 2).max(1) {
-            let jobs = Arc::clone(&jobs);
-            thread::Builder::new().name("passwords".into()).spawn(move || work(&jobs))?;
-        }
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &rand_key());
-        let results = Mutex::new(RecentMap::new(RESULTS_MAX));
-        Ok(Self { queue, failures: Mutex::default(), results, key })
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
+            .map_err(|_| std::io::Error::other("failed to create a random key"))?;
+        Ok(Self { failures: Mutex::default(), basic: Mutex::new(RecentMap::new(RESULTS_MAX)), key })
     }
 
     /// Checks a password. Without a hash, it is wrong, but the check takes as long.
     pub(crate) async fn check(
         &self,
-        (protected, source): (Protected, IpAddr),
+        attempt: Attempt<'_>,
         hash: Option<&str>,
         password: &str,
     ) -> PasswordCheck {
-        let text = Zeroizing::new(format!("{protected:?}|{}|{password}", hash.unwrap_or_default()));
-        let mut digest = [0; 32];
-        digest.copy_from_slice(hmac::sign(&self.key, text.as_bytes()).as_ref());
-        let known = *self.results.lock().entry(digest);
-        let is_correct = match known.filter(|(at, _)| at.elapsed() < REMEMBERED) {
-            // A program that repeats an old password is not an attack.
-            Some((_, is_correct)) => is_correct,
-            None => {
-                if let Err(wait) = self.failures.lock().begin(Instant::now(), protected, source) {
-                    return PasswordCheck::Wait(wait);
-                }
-                let Some(is_correct) = self.verify(hash, password).await else {
-                    self.failures.lock().succeeded(protected, source);
-                    return PasswordCheck::Busy;
-                };
-                if is_correct {
-                    self.failures.lock().succeeded(protected, source);
-                }
-                *self.results.lock().entry(digest) = Some((Instant::now(), is_correct));
-                is_correct
+        let Attempt { protected, client, .. } = attempt;
+        let cache_key =
+            matches!(protected, Protected::Basic(..)).then(|| self.digest(attempt, hash, password));
+        let verification = match self.begin(attempt, cache_key) {
+            Ok(verification) => verification,
+            Err(wait) => {
+                attempt.record_wait();
+                return PasswordCheck::Wait(wait);
             }
         };
-        if is_correct { PasswordCheck::Correct } else { PasswordCheck::Wrong }
+        let verify = || async {
+            let is_correct = password::check(Caller::Network(network_of(client)), password, hash).await?;
+            match is_correct {
+                true => self.failures.lock().succeeded(&verification.counted, protected, client),
+                false => attempt.record(attempt.wrong, hash.is_some()),
+            }
+            Ok::<_, HashError>(is_correct)
+        };
+        match verification.is_correct.get_or_try_init(verify).await {
+            Ok(true) => PasswordCheck::Correct,
+            Ok(false) => PasswordCheck::Wrong,
+            Err(_) => {
+                // With a cache, this answer reveals that the password is not the cached one, so the attempt counts.
+                if cache_key.is_none() {
+                    self.failures.lock().cancel(&verification.counted);
+                }
+                PasswordCheck::Busy
+            }
+        }
     }
 
-    /// Begins an attempt to enter a code. It counts as failed until [`Passwords::succeeded`].
+    /// Checks the limits. Then returns the cached verification, or counts a new one.
+    fn begin(
+        &self,
+        attempt: Attempt<'_>,
+        cache_key: Option<[u8; 32]>,
+    ) -> Result<Arc<Verification>, Duration> {
+        let mut failures = self.failures.lock();
+        let now = Instant::now();
+        let admitted = failures.admit(now, attempt.protected, attempt.client)?;
+        let new = || {
+            let counted = failures.count(now, admitted);
+            Arc::new(Verification { begun: now, counted, is_correct: OnceCell::new() })
+        };
+        let Some(key) = cache_key else { return Ok(new()) };
+        let mut basic = self.basic.lock();
+        let cached = basic.entry(key);
+        cached.take_if(|cached| now.saturating_duration_since(cached.begun) >= REMEMBERED);
+        Ok(Arc::clone(cached.get_or_insert_with(new)))
+    }
+
+    fn digest(&self, attempt: Attempt<'_>, hash: Option<&str>, password: &str) -> [u8; 32] {
+        let (protected, source, hash) =
+            (attempt.protected, client_network(attempt.client), hash.unwrap_or_default());
+        let text = Zeroizing::new(format!("{protected:?}|{source}|{hash}|{password}"));
+        let mut digest = [0; 32];
+        digest.copy_from_slice(hmac::sign(&self.key, text.as_bytes()).as_ref());
+        digest
+    }
+
+    /// Checks a code with a function that returns none if the code is wrong.
     ///
     /// # Errors
     /// For how long the client has to wait.
-    pub(crate) fn begin(&self, protected: Protected, source: IpAddr) -> Result<(), Duration> {
-        self.failures.lock().begin(Instant::now(), protected, source)
-    }
-
-    /// The last attempt of a client was successful.
-    pub(crate) fn succeeded(&self, protected: Protected, source: IpAddr) {
-        self.failures.lock().succeeded(protected, source);
-    }
-
-    /// Returns whether the password is correct. None if too many are waiting.
-    async fn verify(&self, hash: Option<&str>, password: &str) -> Option<bool> {
-        let (result, answer) = oneshot::channel();
-        let password = Zeroizing::new(password.to_owned());
-        self.queue.try_send(Job { password, hash: hash.map(str::to_owned), result }).ok()?;
-        answer.await.ok()
-    }
-}
-
-fn rand_key() -> [u8; 32] {
-    let mut key = [0; 32];
-    // Without random bytes, the digests are still not readable.
-    let _ = aws_lc_rs::rand::fill(&mut key);
-    key
-}
-
-/// Processes jobs until their sender is dropped.
-fn work(jobs: &Mutex<Receiver<Job>>) {
-    // If this fails, the threads have normal priority.
-    let _ = rustix::process::nice(NICE);
-    loop {
-        let Ok(Job { password, hash, result }) = jobs.lock().recv() else { return };
-        // The client might have closed its connection.
-        if !result.is_closed() {
-            let is_correct =
-                password::verify(&password, hash.as_ref().unwrap_or(&UNKNOWN_USER)) && hash.is_some();
-            let _ = result.send(is_correct);
+    pub(crate) fn check_code<T>(
+        &self,
+        attempt: Attempt<'_>,
+        check: impl FnOnce() -> Option<T>,
+    ) -> Result<Option<T>, Duration> {
+        let verification = self.begin(attempt, None).inspect_err(|_| attempt.record_wait())?;
+        let found = check();
+        match found {
+            Some(_) => {
+                self.failures.lock().succeeded(&verification.counted, attempt.protected, attempt.client)
+            }
+            None => attempt.record(attempt.wrong, true),
         }
+        Ok(found)
+    }
+
+    /// Counts a request for a mail.
+    ///
+    /// # Errors
+    /// For how long the client has to wait.
+    pub(crate) fn count_mail(&self, protected: Protected, client: IpAddr) -> Result<(), Duration> {
+        self.failures.lock().begin(Instant::now(), protected, client).map(drop)
+    }
+
+    /// Allows a client to request another mail, because it has used the last one.
+    pub(crate) fn allow_another_mail(&self, protected: Protected, client: IpAddr) {
+        self.failures.lock().allow_another(protected, client);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::ResourceId;
+    use futures_util::future::join_all;
+    use pangolin_core::{ClusterState, NodeId, ResourceId};
+    use tokio::sync::watch;
 
     use super::*;
+    use crate::{gate::failures::digest_of, history::Journal, reports::Reports};
 
-    const CLIENT: (Protected, IpAddr) =
-        (Protected::Resource(ResourceId(1)), IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
+    const PIN: Protected = Protected::Resource(ResourceId(1));
+
+    struct Lab {
+        passwords: Passwords,
+        records: AccessRecords,
+        hash: String,
+    }
+
+    impl Lab {
+        fn new() -> Self {
+            let (_, states) = watch::channel(Arc::new(ClusterState::default()));
+            let (journal, _) = Journal::new("unused".as_ref(), NodeId(1), states, Reports::default());
+            let (passwords, hash) =
+                (Passwords::start().expect("a key"), password::hash("right").expect("a hash"));
+            Self { passwords, records: AccessRecords::new(journal), hash }
+        }
+
+        async fn check(&self, protected: Protected, client: u8, password: &str) -> PasswordCheck {
+            let (client, records) = (IpAddr::from([192, 0, 2, client]), &self.records);
+            let attempt = Attempt { protected, client, user: None, host: None, wrong: "wrong", records };
+            self.passwords.check(attempt, Some(&self.hash), password).await
+        }
+    }
+
+    fn basic(user: &str) -> Protected {
+        Protected::Basic(ResourceId(1), digest_of(user))
+    }
 
     #[tokio::test]
-    async fn a_repeated_password_is_hashed_once_and_fails_once() {
-        let passwords = Passwords::start().expect("threads");
-        let hash = password::hash("right").expect("a hash");
-        for _ in 0..50 {
-            for (hash, password, expected) in [
-                (Some(&*hash), "right", PasswordCheck::Correct),
-                (Some(&*hash), "wrong", PasswordCheck::Wrong),
-                (None, "nobody", PasswordCheck::Wrong),
-            ] {
-                assert_eq!(passwords.check(CLIENT, hash, password).await, expected, "{password}");
+    async fn repeated_and_simultaneous_basic_credentials_count_once() {
+        let lab = Lab::new();
+        for (password, expected) in [("right", PasswordCheck::Correct), ("old", PasswordCheck::Wrong)] {
+            let results = join_all((0..200).map(|_| lab.check(basic("ada"), 1, password))).await;
+            assert_eq!(results, [expected; 200]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_that_has_to_wait_gets_the_same_answer_for_the_right_password() {
+        for protected in [PIN, basic("ada"), Protected::Account(digest_of("ada"))] {
+            let lab = Lab::new();
+            for client in [1, 2] {
+                assert_eq!(lab.check(protected, client, "right").await, PasswordCheck::Correct);
             }
+            for guess in 0..10 {
+                assert_eq!(lab.check(protected, 1, &guess.to_string()).await, PasswordCheck::Wrong);
+            }
+            for guess in ["0", "new", "right"] {
+                let result = lab.check(protected, 1, guess).await;
+                assert!(matches!(result, PasswordCheck::Wait(_)), "{protected:?} {guess}: {result:?}");
+            }
+            assert_eq!(lab.check(protected, 2, "right").await, PasswordCheck::Correct, "another client");
+            assert_eq!(lab.check(basic("bob"), 1, "right").await, PasswordCheck::Correct, "a colleague");
         }
     }
 
     #[tokio::test]
-    async fn a_client_that_guesses_has_to_wait_and_keeps_its_correct_password() {
-        let passwords = Passwords::start().expect("threads");
-        let hash = password::hash("right").expect("a hash");
-        assert_eq!(passwords.check(CLIENT, Some(&hash), "right").await, PasswordCheck::Correct);
-        let mut results = Vec::new();
-        for guess in 0..12 {
-            results.push(passwords.check(CLIENT, Some(&hash), &guess.to_string()).await);
-        }
-        assert_eq!(results[9], PasswordCheck::Wrong);
-        assert!(matches!(results[10], PasswordCheck::Wait(_)), "{results:?}");
-        assert_eq!(passwords.check(CLIENT, Some(&hash), "right").await, PasswordCheck::Correct);
-    }
-
-    #[tokio::test]
-    async fn too_many_simultaneous_checks_are_refused() {
-        let passwords = Passwords::start().expect("threads");
-        let attempts = (0..300_u32).map(|n| {
-            let client = (CLIENT.0, IpAddr::from(n.to_be_bytes()));
-            let passwords = &passwords;
-            async move { passwords.check(client, None, &n.to_string()).await }
-        });
-        let results = futures_util::future::join_all(attempts).await;
-        let count = |wanted| results.iter().filter(|result| **result == wanted).count();
-        assert!(count(PasswordCheck::Wrong) >= WAITING_MAX, "{results:?}");
-        assert!(count(PasswordCheck::Busy) > 100, "{results:?}");
+    async fn a_flood_from_one_address_does_not_make_others_fail() {
+        let lab = Lab::new();
+        let flood = (0..300).map(|n| lab.check(Protected::Account(digest_of(&n.to_string())), 3, "guess"));
+        let (flood, other) = tokio::join!(biased; join_all(flood), lab.check(PIN, 4, "right"));
+        assert_eq!(other, PasswordCheck::Correct);
+        assert_eq!(flood.iter().filter(|result| matches!(result, PasswordCheck::Wait(_))).count(), 250);
     }
 }

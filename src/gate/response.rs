@@ -6,6 +6,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, uri
 use pangolin_edge::{EdgeBody, OWN_PATHS, Visitor};
 use pangolin_pages::{security_policy, visitor::Message};
 
+/// Longest path with its query to which a visitor returns after signing in, in bytes. Encoded, it fits into addresses and
+/// forms.
+pub(crate) const PATH_MAX: usize = 16 * 1024;
+
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Returns a page.
@@ -57,7 +61,7 @@ pub(super) fn refused(visitor: &Visitor<'_>, status: StatusCode) -> Response<Edg
 }
 
 /// Tells a client when it can try again.
-pub(super) fn retry_after(mut response: Response<EdgeBody>, wait: Duration) -> Response<EdgeBody> {
+pub(crate) fn retry_after(mut response: Response<EdgeBody>, wait: Duration) -> Response<EdgeBody> {
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(wait.as_secs().max(1)));
     response
 }
@@ -79,12 +83,23 @@ pub(crate) fn see_other(location: &str, cookie: Option<&str>) -> Response<EdgeBo
     response
 }
 
+/// Adds values of `Set-Cookie` to a response.
+pub(crate) fn with_cookies(
+    mut response: Response<EdgeBody>,
+    cookies: impl IntoIterator<Item = String>,
+) -> Response<EdgeBody> {
+    for cookie in cookies.into_iter().filter_map(|cookie| cookie.try_into().ok()) {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+    response
+}
+
 /// Returns the path to which a visitor goes after signing in: that of the request, if it is a path of the service.
 pub(crate) fn return_path(path: &str) -> &str {
     let is_valid =
         path.starts_with('/') && path.parse::<PathAndQuery>().is_ok_and(|parsed| parsed.as_str() == path);
     let is_own = pangolin_core::routing::normalize(path).starts_with(OWN_PATHS);
-    if is_valid && path.is_ascii() && !is_own { path } else { "/" }
+    if is_valid && path.len() <= PATH_MAX && path.is_ascii() && !is_own { path } else { "/" }
 }
 
 /// Whether a form was sent by a page of the same host.

@@ -10,9 +10,9 @@ use pangolin_pages::visitor::{Message, SignIn};
 
 use super::{
     NodeGate,
-    failures::Protected,
     response::{
-        html, is_same_origin, message, other_site, redirect, refused, retry_after, see_other, wait_text,
+        PATH_MAX, html, is_same_origin, message, other_site, redirect, refused, retry_after, see_other,
+        wait_text,
     },
     users,
     visit::LIFETIME,
@@ -58,12 +58,22 @@ pub(super) fn required(visitor: &Visitor<'_>) -> Response<EdgeBody> {
         let message = Message { title: &title, text, ..Message::default() };
         return self::message(visitor, StatusCode::UNAUTHORIZED, message);
     }
-    if matches!(*visitor.method, Method::GET | Method::HEAD) {
-        return page(visitor, StatusCode::UNAUTHORIZED, visitor.path, None);
-    }
-    // Browsers send the form again when the page is reloaded.
-    let text = "Your form was not sent. Sign in, which opens a new tab, then reload this page to send the form again.";
-    let message = Message { title: &title, text, sign_in: Some(SIGN_IN_PATH), ..Message::default() };
+    let text = match *visitor.method {
+        Method::GET | Method::HEAD if visitor.path.len() <= PATH_MAX => {
+            return page(visitor, StatusCode::UNAUTHORIZED, visitor.path, None);
+        }
+        Method::GET | Method::HEAD => format!(
+            "This address has more than {PATH_MAX} characters, which is too long to keep while you sign in. Sign in, \
+             which opens a new tab, then reload this page."
+        ),
+        // Browsers send the form again when the page is reloaded, but without cookies if it comes from another site.
+        _ => "Your form was not sent. Sign in, which opens a new tab, then reload this page to send the form again. \
+              If you then see this page again, the form came from another site, such as a single sign-on service. \
+              Browsers don't send your sign-in with such forms. Ask the owner of the service to add an allow rule \
+              for this path."
+            .to_owned(),
+    };
+    let message = Message { title: &title, text: &text, sign_in: Some(SIGN_IN_PATH), ..Message::default() };
     self::message(visitor, StatusCode::UNAUTHORIZED, message)
 }
 
@@ -117,17 +127,21 @@ impl NodeGate {
         let settings = &visitor.access.settings;
         let pin = settings.pin.as_ref().zip(form.pin.as_deref());
         let password = settings.password.as_ref().zip(form.password.as_deref());
-        let (secret, entered, visit, wrong) = match (pin, password) {
-            (Some((pin, entered)), _) => (pin, entered, Visit::Pin(pin.generation), "Wrong PIN"),
-            (None, Some((password, entered))) => {
-                (password, entered, Visit::Password(password.generation), "Wrong password")
+        let (secret, entered, visit, [shown, recorded]) = match (pin, password) {
+            (Some((pin, entered)), _) => {
+                (pin, entered, Visit::Pin(pin.generation), ["Wrong PIN", "wrong PIN"])
             }
+            (None, Some((password, entered))) => (
+                password,
+                entered,
+                Visit::Password(password.generation),
+                ["Wrong password", "wrong password"],
+            ),
             (None, None) => return page(visitor, StatusCode::OK, &form.path, None),
         };
-        let client = (Protected::Resource(visitor.resource), visitor.source);
-        match self.passwords.check(client, Some(&secret.hash), entered).await {
+        match self.passwords.check(self.attempt(visitor, None, recorded), Some(&secret.hash), entered).await {
             PasswordCheck::Correct => self.enter(visitor, &visit, None, &form.path),
-            PasswordCheck::Wrong => page(visitor, StatusCode::UNAUTHORIZED, &form.path, Some(wrong)),
+            PasswordCheck::Wrong => page(visitor, StatusCode::UNAUTHORIZED, &form.path, Some(shown)),
             PasswordCheck::Wait(wait) => {
                 let text = wait_text(wait);
                 let response = page(visitor, StatusCode::TOO_MANY_REQUESTS, &form.path, Some(&text));

@@ -70,7 +70,7 @@ impl Lab {
         let (dns, _dns_task) = DnsServer::bind(dns).expect("a port");
         let mut tasks = Tasks::new(Handle::current());
         let contact = dir.path().join("contact");
-        let passwords = Arc::new(Passwords::start().expect("threads"));
+        let passwords = Arc::new(Passwords::start().expect("a key"));
         let (journal, _journal_task) = Journal::new(dir.path(), node, cluster.watch(), Reports::default());
         let assertions = Arc::new(Assertions::new(keys.clone()));
         let verification = (passwords, assertions, Arc::new(AccessRecords::new(journal)));

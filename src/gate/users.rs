@@ -9,12 +9,12 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use form_urlencoded::Serializer;
-use http::{HeaderMap, Request, Response, StatusCode, header};
+use http::{HeaderMap, Request, Response, StatusCode};
 use pangolin_core::{
     ClusterState, ResourceId,
     account::{SignInRules, roles_in},
 };
-use pangolin_edge::{EdgeBody, SessionState, SignedInUser, UserVisit, Visit, Visitor};
+use pangolin_edge::{EdgeBody, SessionState, SignedInUser, UserVisit, Visit, Visitor, cookie_values};
 use pangolin_pages::visitor::Message;
 use pangolin_raft::Cluster;
 
@@ -100,9 +100,7 @@ pub(crate) fn browser(headers: &HeaderMap) -> (String, Option<String>) {
 
 /// Returns the value of the browser cookie.
 fn browser_of(headers: &HeaderMap) -> Option<&str> {
-    let fields = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = fields.flat_map(|value| value.split(';'));
-    pairs.find_map(|pair| pair.trim().strip_prefix(BROWSER)?.strip_prefix('='))
+    cookie_values(headers, BROWSER).next()
 }
 
 /// Returns the digest of a browser cookie, which addresses contain instead of the cookie.

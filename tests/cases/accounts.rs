@@ -59,7 +59,7 @@ impl Lab {
         Self { client, browser, user, service, resource, _site: site }
     }
 
-    async fn set_password(&mut self, password: &str) -> Page {
+    pub(super) async fn set_password(&mut self, password: &str) -> Page {
         let path = format!("/user/{}/link", self.user.user_id);
         let link: CreatedAccountLink = self.client.put(&path, &json!({})).await.expect("a link");
         let browser = &mut self.browser;
@@ -75,11 +75,6 @@ impl Lab {
     async fn sign_in(&mut self, password: &str) -> Page {
         let page = self.browser.open(&format!("{}/a?b=1", self.service)).await;
         assert!(page.text.contains("name=\"password\""), "{page:?}");
-        // Browsers follow the redirect after the form only to addresses that the one policy names.
-        let policies: Vec<&str> =
-            page.text.lines().filter(|line| line.starts_with("content-security-policy: ")).collect();
-        let allowed = format!("form-action 'self' {};", self.service);
-        assert!(policies.len() == 1 && policies[0].contains(&allowed), "{policies:?}");
         let form = format!("{}&email={}&password={password}", page.hidden(), self.user.email);
         let action = format!("{}/sign-in", origin(&page.url));
         self.browser.send("POST", &action, &form).await

@@ -2,7 +2,9 @@
 
 mod access;
 mod accounts;
+mod attempts;
 mod connectors;
+mod destinations;
 mod edge;
 mod edits;
 mod events;

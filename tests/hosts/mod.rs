@@ -1,6 +1,7 @@
 //! Clusters that a test handles like an operator: with commands, files and signals.
 
 pub(crate) mod browser;
+pub(crate) mod chromium;
 pub(crate) mod external_services;
 pub(crate) mod keys;
 mod shared;

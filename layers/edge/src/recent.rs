@@ -18,6 +18,12 @@ impl<K: Copy + Eq + Hash, V: Default> RecentMap<K, V> {
         Self { recent: HashMap::new(), older: HashMap::new(), half: (max / 2).max(1) }
     }
 
+    /// Returns the value of a key. This does not count as a use.
+    #[must_use]
+    pub fn get(&self, key: &K) -> Option<&V> {
+        self.recent.get(key).or_else(|| self.older.get(key))
+    }
+
     /// Returns the value of a key. Inserts the default if there is none.
     pub fn entry(&mut self, key: K) -> &mut V {
         if !self.recent.contains_key(&key) {

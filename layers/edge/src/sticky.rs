@@ -4,7 +4,10 @@
 
 use http::{HeaderMap, HeaderValue, header};
 
-use crate::access::client::is_own_cookie;
+use crate::{
+    access::client::is_own_cookie,
+    cookies::{pairs, value_of},
+};
 
 const NAME: &str = "pangolin_route";
 
@@ -14,12 +17,9 @@ pub(crate) fn take_number(headers: &mut HeaderMap) -> Option<u64> {
     let mut found = None;
     let mut kept: Vec<HeaderValue> = Vec::with_capacity(all.len());
     for value in &all {
-        // Services can use cookies that are not ASCII.
-        let pairs = value.as_bytes().split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-        let (ours, others): (Vec<&[u8]>, Vec<&[u8]>) = pairs
-            .filter(|pair| !pair.is_empty())
-            .partition(|pair| is_own_cookie(pair) || value_of(pair).is_some());
-        found = found.or_else(|| ours.iter().find_map(|pair| number(value_of(pair)?)));
+        let (ours, others): (Vec<&[u8]>, Vec<&[u8]>) =
+            pairs(value).partition(|pair| is_own_cookie(pair) || value_of(pair, NAME).is_some());
+        found = found.or_else(|| ours.iter().find_map(|pair| number(value_of(pair, NAME)?)));
         if ours.is_empty() {
             kept.push(value.clone());
         } else if !others.is_empty() {
@@ -35,13 +35,8 @@ pub(crate) fn take_number(headers: &mut HeaderMap) -> Option<u64> {
     found
 }
 
-fn value_of(pair: &[u8]) -> Option<&[u8]> {
-    let (name, value) = pair.split_at(pair.iter().position(|byte| *byte == b'=')?);
-    (name.trim_ascii_end() == NAME.as_bytes()).then_some(&value[1..])
-}
-
 fn number(text: &[u8]) -> Option<u64> {
-    let text = std::str::from_utf8(text.trim_ascii()).ok()?;
+    let text = std::str::from_utf8(text).ok()?;
     let plain = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     plain.then(|| u64::from_str_radix(text, 16).ok()).flatten()
 }

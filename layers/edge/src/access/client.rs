@@ -4,12 +4,12 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header, request::Parts};
 use pangolin_core::access::RequestKind;
 
-use crate::{gate::TOKEN_PATH, headers::wanted_upgrade, request::path_of};
+use crate::{cookies::cookie_values, gate::TOKEN_PATH, headers::wanted_upgrade, request::path_of};
 
 /// Prefix of all access cookies of the edge. With `__Host-`, browsers accept them only from this host.
 const OWN_COOKIES: &[u8] = b"__Host-pangolin";
 /// Cookie that proves how a visitor got access.
-const VISIT: &[u8] = b"__Host-pangolin_visit";
+const VISIT: &str = "__Host-pangolin_visit";
 /// Maximum number of visit cookies to read from one request. Browsers send one.
 const VISITS_MAX: usize = 4;
 
@@ -52,8 +52,9 @@ impl ClientKind {
         }
         match text(HeaderName::from_static("sec-fetch-mode")) {
             b"navigate" => Self::Page,
-            b"" if has(HeaderName::from_static("x-requested-with")) => Self::Fetch,
-            b"" if contains(text(header::ACCEPT), b"text/html") => Self::Page,
+            b"" | b"same-origin" if has(HeaderName::from_static("x-requested-with")) => Self::Fetch,
+            // A service worker that passes options to `fetch` changes the mode of a navigation to `same-origin`.
+            b"" | b"same-origin" if contains(text(header::ACCEPT), b"text/html") => Self::Page,
             b"" => Self::Program,
             _ => Self::Fetch,
         }
@@ -96,11 +97,7 @@ pub(super) fn method_override(headers: &HeaderMap) -> Result<Option<&str>, &'sta
 
 /// Returns the values of the visit cookies.
 pub(super) fn visits(headers: &HeaderMap) -> impl Iterator<Item = &str> {
-    // Other cookies in the same field might not be ASCII.
-    let pairs =
-        headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|b| *b == b';'));
-    let values = pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(VISIT)?.strip_prefix(b"="));
-    values.filter_map(|value| std::str::from_utf8(value).ok()).take(VISITS_MAX)
+    cookie_values(headers, VISIT).take(VISITS_MAX)
 }
 
 /// Returns whether a cookie, `NAME=VALUE`, belongs to the edge and must not reach services.
@@ -200,6 +197,8 @@ mod tests {
             ("POST", &[("sec-fetch-mode", "navigate")], ClientKind::Page),
             ("GET", &[accept], ClientKind::Page),
             ("GET", &[("sec-fetch-mode", "cors"), accept], ClientKind::Fetch),
+            ("GET", &[("sec-fetch-mode", "same-origin"), accept], ClientKind::Page),
+            ("GET", &[("sec-fetch-mode", "same-origin"), ("accept", "*/*")], ClientKind::Fetch),
             ("GET", &[("sec-fetch-mode", "no-cors")], ClientKind::Fetch),
             ("GET", &[("x-requested-with", "XMLHttpRequest"), accept], ClientKind::Fetch),
             ("GET", &[("accept", "*/*")], ClientKind::Program),

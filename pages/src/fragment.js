@@ -1,0 +1,29 @@
+// Keeps the fragment of the address (#...) during a sign-in. Browsers keep it in redirects, but not in forms and links.
+// It is never sent to a server.
+(() => {
+  const change = (selector, attribute, update) => {
+    for (const element of document.querySelectorAll(selector)) {
+      const address = new URL(element.getAttribute(attribute), location);
+      update(address);
+      element.setAttribute(attribute, address);
+    }
+  };
+  const keep = () => {
+    const { hash } = location;
+    change('form[action]', 'action', address => { address.hash = hash; });
+    change('a[data-fragment=keep]', 'href', address => { address.hash = hash; });
+    // The pages of an identity provider would lose the fragment, so the tab stores it until the visitor returns.
+    change('a[data-fragment=store]', 'href', address => {
+      sessionStorage.setItem('fragment', hash);
+      address.searchParams.set('fragment', hash && 'stored');
+    });
+  };
+  const next = document.querySelector('a[data-fragment=restore]');
+  if (next) {
+    next.hash = sessionStorage.getItem('fragment') || '';
+    location.replace(next.href);
+    return;
+  }
+  addEventListener('hashchange', keep);
+  if (location.hash) keep();
+})();
