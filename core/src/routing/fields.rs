@@ -46,15 +46,30 @@ const RESERVED: [&str; 7] = [
 /// Prefixes of further trusted fields: forwarding, and identities from common login proxies.
 const RESERVED_PREFIXES: [&str; 7] =
     ["remote-", "x-auth-request-", "x-authentik-", "x-forwarded-", "x-pangolin-", "x-remote-", "x-webauth-"];
+/// Fields from which some applications read the path or the client. The edge removes them from requests of clients, but
+/// operators can set them. Add new names here: the other lists decide which commands `apply` accepts.
+const OPERATORS_ONLY: [&str; 3] = ["true-client-ip", "x-original-url", "x-rewrite-url"];
 
-/// Returns whether clients can't send this field. Many applications get names as CGI variables with an underscore for
-/// each special character, so `Remote_User` and `Remote-User` are the same for them.
+/// Returns whether clients can't send this field.
 #[must_use]
 pub fn is_reserved(name: &str) -> bool {
+    is_for_edge(name) || is_one_of(name, &OPERATORS_ONLY)
+}
+
+/// Returns whether neither clients nor operators can set this field.
+fn is_for_edge(name: &str) -> bool {
+    is_one_of(name, &RESERVED) || RESERVED_PREFIXES.iter().any(|prefix| begins_with(name, prefix))
+}
+
+fn is_one_of(name: &str, names: &[&str]) -> bool {
+    names.iter().any(|other| name.len() == other.len() && begins_with(name, other))
+}
+
+/// Many applications get names as CGI variables with an underscore for each special character, so `Remote_User` and
+/// `Remote-User` are the same for them.
+fn begins_with(name: &str, prefix: &str) -> bool {
     let same = |(one, other): (u8, u8)| one == other || other == b'-' && !one.is_ascii_alphanumeric();
-    let begins = |prefix: &str| name.len() >= prefix.len() && name.bytes().zip(prefix.bytes()).all(same);
-    RESERVED.iter().any(|reserved| name.len() == reserved.len() && begins(reserved))
-        || RESERVED_PREFIXES.iter().any(|prefix| begins(prefix))
+    name.len() >= prefix.len() && name.bytes().zip(prefix.bytes()).all(same)
 }
 
 /// A header field.
@@ -80,7 +95,7 @@ impl HeaderField {
         if name.is_empty() || name.len() > NAME_MAX || !name.bytes().all(is_token) {
             return Err(invalid(&format!("a name has 1 to {NAME_MAX} letters, digits and hyphens")));
         }
-        if MANAGED.contains(&name.as_str()) || is_reserved(&name) {
+        if MANAGED.contains(&name.as_str()) || is_for_edge(&name) {
             return Err(invalid("the edge itself sets or removes this field"));
         }
         if value.len() > VALUE_MAX {
@@ -141,6 +156,9 @@ mod tests {
             ("X-Env", " prod ", Ok(("x-env", "prod"))),
             ("Authorization", "Basic YTpi", Ok(("authorization", "Basic YTpi"))),
             ("Server", "", Ok(("server", ""))),
+            ("X-Original-URL", "/app", Ok(("x-original-url", "/app"))),
+            ("X_Rewrite_URL", "", Ok(("x_rewrite_url", ""))),
+            ("True-Client-IP", "192.0.2.1", Ok(("true-client-ip", "192.0.2.1"))),
             ("Host", "a.example", Err("edge itself")),
             ("Transfer-Encoding", "chunked", Err("edge itself")),
             ("connection", "close", Err("edge itself")),
