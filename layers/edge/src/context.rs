@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Method, Response, StatusCode, header};
+use http_body::Body as _;
 use rustls::ServerConfig;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -40,16 +41,36 @@ pub(crate) struct EdgeContext {
 }
 
 impl EdgeContext {
-    /// Adds the node name and the request ID to a response, and counts it.
+    /// Adds the node name and the request ID to a response, removes a body that it must not have, and counts it. Each
+    /// response passes through here.
     pub(crate) fn finish_response(
         &self,
         mut response: Response<EdgeBody>,
+        method: &Method,
         id: &HeaderValue,
     ) -> Response<EdgeBody> {
         self.counters.answered(response.status());
+        remove_forbidden_body(&mut response, method);
         let fields = response.headers_mut();
         fields.insert(headers::NODE, self.node_header.clone());
         fields.insert(headers::REQUEST_ID, id.clone());
         response
     }
+}
+
+/// Removes the body of responses to HEAD, and of those with status 204 and 304 (RFC 9110 §6.4.1). hyper does this only
+/// for HTTP/1, and HTTP/2 clients reject such a response.
+fn remove_forbidden_body(response: &mut Response<EdgeBody>, method: &Method) {
+    match response.status() {
+        StatusCode::NO_CONTENT => drop(response.headers_mut().remove(header::CONTENT_LENGTH)),
+        StatusCode::NOT_MODIFIED => {}
+        _ if method == Method::HEAD => {
+            // An empty body does not show the length for GET: its creator might have omitted the content.
+            if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
+                response.headers_mut().entry(header::CONTENT_LENGTH).or_insert(length.into());
+            }
+        }
+        _ => return,
+    }
+    *response.body_mut() = EdgeBody::empty();
 }

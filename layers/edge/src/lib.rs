@@ -20,6 +20,7 @@ mod certificates;
 mod client_address;
 mod config;
 mod connection;
+mod connection_auth;
 mod context;
 mod counters;
 mod dial;

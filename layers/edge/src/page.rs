@@ -110,7 +110,7 @@ pub(crate) const NO_UPGRADE: Page = Page {
     status: StatusCode::BAD_GATEWAY,
     title: "The service speaks HTTP/2 only",
     text: Cow::Borrowed(
-        "WebSockets need a target that speaks HTTP/1.1; the one behind this address is set to h2c.",
+        "WebSockets need HTTP/1.1. The service behind this address uses h2c, and did not answer over HTTP/1.1.",
     ),
 };
 

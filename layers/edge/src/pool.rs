@@ -1,7 +1,9 @@
 //! Connections to one target.
 //!
 //! The pool keeps HTTP/1.1 connections between requests, and shares HTTP/2 connections among requests. It belongs to
-//! the target and outlives snapshots.
+//! the target and outlives snapshots. Connections that a target might have authenticated are never shared ([`private`]).
+
+mod private;
 
 use std::{
     collections::BTreeMap,
@@ -22,6 +24,8 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::private::PrivateConnections;
+pub(crate) use self::private::{Claim, Owner};
 use crate::{
     balance::TargetCondition,
     counters::{Counters, bump},
@@ -117,6 +121,7 @@ pub(crate) struct TargetPool {
     open: Arc<AtomicUsize>,
     idle: Mutex<Vec<IdleConnection>>,
     shared: Mutex<Vec<Arc<SharedConnection>>>,
+    private: PrivateConnections,
     upstreams: Mutex<Vec<Weak<UpstreamConnection>>>,
     /// Locked while an HTTP/2 connection is opened, so that simultaneous requests open only one.
     opening: tokio::sync::Mutex<()>,
@@ -164,6 +169,7 @@ impl TargetPool {
             open: Arc::default(),
             idle: Mutex::default(),
             shared: Mutex::default(),
+            private: PrivateConnections::default(),
             upstreams: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
             outage: Mutex::default(),
@@ -258,15 +264,24 @@ impl TargetPool {
         RunningGuard(Arc::clone(&self.running))
     }
 
-    /// Returns a connection for one request.
+    /// Returns a connection for one request. `claim` is none if the request can't use a private connection.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         connector: &Connector,
         protocol: Protocol,
         exclude: &[NodeId],
-        reuse: Reuse,
+        (reuse, claim): (Reuse, Option<&Claim>),
         active_request: &ActiveRequest,
     ) -> Result<Lease, AcquireError> {
+        // Boxed, so that the future of each request does not grow for this rare case.
+        if let Some(claim) = claim
+            && let Some(lease) = Box::pin(self.acquire_private(connector, protocol, exclude, claim)).await?
+        {
+            if protocol == Protocol::Http1 {
+                *lease.upstream.active_request.lock() = Some(active_request.clone());
+            }
+            return Ok(lease);
+        }
         match protocol {
             Protocol::Http1 => {
                 if let Some(lease) = self.reuse(exclude, connector.own_node(), reuse).await {
@@ -284,7 +299,8 @@ impl TargetPool {
     }
 
     fn lease(self: &Arc<Self>, sender: Sender, upstream: Arc<UpstreamConnection>, reused: bool) -> Lease {
-        Lease { sender, upstream, pool: Arc::clone(self), _running: self.begin(), reused }
+        let after = AfterResponse::Share;
+        Lease { sender, upstream, pool: Arc::clone(self), _running: self.begin(), reused, after }
     }
 
     async fn connect(
@@ -398,7 +414,7 @@ impl TargetPool {
         if !self.closed.load(Relaxed) {
             self.shared.lock().push(Arc::clone(&shared));
         }
-        Ok(self.lease(Sender::Http2(sender, StreamGuard(shared)), upstream, false))
+        Ok(self.lease(Sender::Http2(sender, Some(StreamGuard(shared))), upstream, false))
     }
 
     fn reuse_shared(
@@ -419,7 +435,7 @@ impl TargetPool {
             return None;
         }
         best.running.fetch_add(1, Relaxed);
-        let sender = Sender::Http2(best.sender.clone(), StreamGuard(Arc::clone(best)));
+        let sender = Sender::Http2(best.sender.clone(), Some(StreamGuard(Arc::clone(best))));
         Some(self.lease(sender, Arc::clone(&best.upstream), true))
     }
 
@@ -446,6 +462,7 @@ impl TargetPool {
             let used = now.saturating_duration_since(*shared.used.lock()) <= IDLE_TIME_HTTP2;
             !shared.sender.is_closed() && (busy || used)
         });
+        self.private.sweep();
         self.upstreams.lock().retain(|upstream| upstream.strong_count() > 0);
     }
 
@@ -494,6 +511,7 @@ impl TargetPool {
         self.closed.store(true, Relaxed);
         self.idle.lock().clear();
         self.shared.lock().clear();
+        self.private.clear();
     }
 
     /// Records that no path to the target was found, and returns for how long this has been the case.
@@ -560,7 +578,16 @@ fn failed(upstream: &UpstreamConnection, error: &hyper::Error) -> AcquireError {
 
 enum Sender {
     Http1(Sender1),
-    Http2(Sender2, StreamGuard),
+    /// Private connections have no guard.
+    Http2(Sender2, Option<StreamGuard>),
+}
+
+/// What happens to a connection after a complete response.
+enum AfterResponse {
+    Share,
+    /// Keep it for this client only.
+    Keep(Claim),
+    Close,
 }
 
 /// Counts one active request or connection to a target.
@@ -591,6 +618,7 @@ pub(crate) struct Lease {
     _running: RunningGuard,
     /// Whether it had earlier requests. Then an error can mean that the target has closed an idle connection.
     pub(crate) reused: bool,
+    after: AfterResponse,
 }
 
 impl Lease {
@@ -607,9 +635,18 @@ impl Lease {
 
     /// Returns the connection to the pool after the whole response was read.
     pub(crate) fn release(self) {
-        if let Sender::Http1(sender) = self.sender {
-            self.pool.put_idle(sender, self.upstream, self.reused);
+        match (self.after, self.sender) {
+            (AfterResponse::Share, Sender::Http1(sender)) => {
+                self.pool.put_idle(sender, self.upstream, self.reused);
+            }
+            (AfterResponse::Keep(claim), sender) => self.pool.put_private(claim, sender, self.upstream),
+            (AfterResponse::Share | AfterResponse::Close, _) => {}
         }
+    }
+
+    /// Closes a private connection after this response.
+    pub(crate) fn close_after_response(&mut self) {
+        self.after = AfterResponse::Close;
     }
 
     /// Records that the connection failed. Idle connections over the same path are closed, because they might be
@@ -618,7 +655,7 @@ impl Lease {
         bump(&self.pool.counters.upstream_errors);
         let via = self.upstream.via;
         self.pool.idle.lock().retain(|idle| idle.upstream.via != via);
-        if let Sender::Http2(_, StreamGuard(shared)) = &self.sender
+        if let Sender::Http2(_, Some(StreamGuard(shared))) = &self.sender
             && shared.sender.is_closed()
         {
             self.pool.shared.lock().retain(|other| !Arc::ptr_eq(other, shared));

@@ -15,16 +15,17 @@ use tokio::time::sleep;
 
 use crate::{
     access::{SignedIn, add_user_fields},
-    balance::hash_address,
+    balance::{TargetCondition, hash_address},
     body::EdgeBody,
     config::Limits,
+    connection_auth::{self, ClientLink, Http1Required},
     context::EdgeContext,
     counters::bump,
     dial::{Cause, DialError, Via},
     headers::{self, ClientFields},
     limits::Permit,
     page::{self, Problem},
-    pool::{AcquireError, Lease, Reuse, TargetPool},
+    pool::{AcquireError, Claim, Lease, Owner, Reuse, TargetPool},
     progress::{Progress, SilenceLimits},
     request::{Host, path_of},
     request_body::{BodyError, ClientBody, Replay, UpstreamBody},
@@ -46,6 +47,10 @@ pub(crate) struct ClientInfo<'a> {
     pub(crate) source: IpAddr,
     /// The user, if one is signed in.
     pub(crate) user: Option<&'a SignedIn>,
+    /// The client's connection, as the owner of private connections to targets.
+    pub(crate) owner: &'a Arc<Owner>,
+    /// The client's address, if a trusted proxy has forwarded the request.
+    pub(crate) forwarded: Option<IpAddr>,
 }
 
 /// Sends a request to a target of `route`. Returns its response, or the error page to show.
@@ -73,6 +78,7 @@ pub(crate) async fn forward(
     let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| {
         request.version() == Version::HTTP_11 && headers::wanted_upgrade(request.headers()).is_some()
     });
+    let connection = ClientLink::of(request.version(), client.forwarded.is_some());
     let Ok(mut outgoing) =
         OutgoingRequest::new(request, path, &client, upgrade.is_some(), &context.limits).await
     else {
@@ -84,6 +90,9 @@ pub(crate) async fn forward(
         }
         whole.request_fields.apply(headers);
     }
+    let has_credentials = outgoing.headers.as_ref().is_some_and(connection_auth::has_credentials);
+    let claim = (has_credentials || connection == ClientLink::Http1 && client.owner.has_connections())
+        .then(|| Claim::new(client.owner, client.forwarded, has_credentials));
     let (key, new_cookie) = match route.balancing {
         Balancing::Cookie => outgoing.cookie.map_or_else(fresh_cookie, |number| (number, None)),
         _ => (hash_address(client.source), None),
@@ -95,16 +104,15 @@ pub(crate) async fn forward(
         let Some(index) = route.choose(&retries.failed_targets, selector) else {
             return Err(page::NO_TARGET.into());
         };
+        let private = claim.as_ref().and_then(|claim| private_target(route, claim, index, &retries));
+        let index = private.unwrap_or(index);
         let pool = &route.targets[index];
-        let protocol = Protocol::of(pool.target.method, outgoing.grpc);
-        if upgrade.is_some() && protocol == Protocol::Http2 {
-            return Err(page::NO_UPGRADE.into());
-        }
+        let protocol = Protocol::of(pool.target.method, outgoing.grpc, upgrade.is_some());
         let next = match acquire(
             context,
             pool,
             protocol,
-            (&mut retries, outgoing.reuse()),
+            (&mut retries, outgoing.reuse(), claim.as_ref()),
             (index, route),
             &active_request,
         )
@@ -113,11 +121,18 @@ pub(crate) async fn forward(
             Err(failure) => failure,
             Ok(lease) => {
                 match exchange(context, lease, &mut outgoing, (protocol, route.changes(index))).await {
-                    Exchange::Answered(response, lease) => {
+                    Exchange::Answered(response, mut lease) => {
+                        let is_challenge = has_credentials && connection_auth::is_challenge(&response);
+                        if has_credentials && !connection.keeps_target_connection(is_challenge) {
+                            lease.close_after_response();
+                        }
                         let progress = Arc::clone(&outgoing.progress);
                         let mut response = finish(context, (response, progress), lease, upgrade, &client)?;
                         if let Some(cookie) = new_cookie {
                             response.headers_mut().append(header::SET_COOKIE, cookie);
+                        }
+                        if is_challenge && connection == ClientLink::Http2 {
+                            response.extensions_mut().insert(Http1Required);
                         }
                         return Ok(response);
                     }
@@ -131,7 +146,9 @@ pub(crate) async fn forward(
                         let failure = PathFailure { target: index, via, reused };
                         let next = retries.path_failed(Instant::now(), failure, context.connector.own_node());
                         let next = if outgoing.can_be_sent() { next } else { RetryAction::GiveUp };
-                        (next, explain_broken(context, pool, via, reason, next).await)
+                        let page =
+                            if protocol.is_fallback(&pool.target) { page::NO_UPGRADE } else { page::BROKEN };
+                        (next, explain_broken(context, pool, via, Problem::new(page, reason), next).await)
                     }
                 }
             }
@@ -145,6 +162,16 @@ pub(crate) async fn forward(
     }
 }
 
+/// Returns the target to which the client has a private connection, unless it is less available than the `chosen` one.
+fn private_target(route: &Route, claim: &Claim, chosen: usize, retries: &RetryState) -> Option<usize> {
+    let condition = |index: usize| route.targets[index].condition().max(TargetCondition::Unknown);
+    (0..route.targets.len()).find(|index| {
+        route.targets[*index].has_private(claim)
+            && !retries.failed_targets.contains(index)
+            && condition(*index) <= condition(chosen)
+    })
+}
+
 /// Returns a random number for a new browser, with the cookie that stores it.
 fn fresh_cookie() -> (u64, Option<HeaderValue>) {
     let number = rand::random();
@@ -156,17 +183,19 @@ async fn acquire(
     context: &EdgeContext,
     pool: &Arc<TargetPool>,
     protocol: Protocol,
-    (retries, reuse): (&mut RetryState, Reuse),
+    (retries, reuse, claim): (&mut RetryState, Reuse, Option<&Claim>),
     (index, route): (usize, &Route),
     active_request: &ActiveRequest,
 ) -> Result<Lease, (RetryAction, Problem)> {
     let reuse = if retries.new_only { Reuse::None } else { reuse };
-    let error =
-        match pool.acquire(&context.connector, protocol, &retries.exclude, reuse, active_request).await {
-            Ok(lease) => return Ok(lease),
-            Err(AcquireError::Busy) => return Err((RetryAction::GiveUp, page::BUSY.into())),
-            Err(AcquireError::Dial(error)) => error,
-        };
+    let error = match pool
+        .acquire(&context.connector, protocol, &retries.exclude, (reuse, claim), active_request)
+        .await
+    {
+        Ok(lease) => return Ok(lease),
+        Err(AcquireError::Busy) => return Err((RetryAction::GiveUp, page::BUSY.into())),
+        Err(AcquireError::Dial(error)) => error,
+    };
     bump(&context.counters.upstream_errors);
     tracing::debug!(target_id = %pool.target.id, resource = %route.resource, via = ?error.via, %error, "no connection");
     let now = Instant::now();
@@ -203,7 +232,7 @@ async fn explain_broken(
     context: &Arc<EdgeContext>,
     pool: &Arc<TargetPool>,
     via: Via,
-    reason: String,
+    problem: Problem,
     next: RetryAction,
 ) -> Problem {
     if next != RetryAction::GiveUp {
@@ -213,14 +242,14 @@ async fn explain_broken(
                 pool.explain_problem(&reason);
             }
         });
-        return Problem::new(page::BROKEN, reason);
+        return problem;
     }
     match context.connector.reason(&pool.target, via).await {
         Some(reason) => {
             pool.explain_problem(&reason);
             Problem::new(page::REFUSED, reason)
         }
-        None => Problem::new(page::BROKEN, reason),
+        None => problem,
     }
 }
 
@@ -287,7 +316,11 @@ async fn exchange(
             }
             let reason = format!("the connection broke before a response: {}", error.error());
             if !reused && !lost.is_cancelled() {
-                lease.pool.note_failure(Some(page::BROKEN.status), &reason);
+                // A target that only supports HTTP/2 still works for other requests.
+                match protocol.is_fallback(&lease.pool.target) {
+                    true => lease.pool.note_problem(Some(page::NO_UPGRADE.status), &reason),
+                    false => lease.pool.note_failure(Some(page::BROKEN.status), &reason),
+                }
             }
             reason
         }

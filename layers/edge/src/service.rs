@@ -32,6 +32,7 @@ use crate::{
     client_address,
     config::Limits,
     connection::{Activity, ClientStream, TimeoutStatus},
+    connection_auth::Http1Required,
     context::EdgeContext,
     counters::bump,
     headers::{self, ClientFields},
@@ -39,6 +40,7 @@ use crate::{
     limits::{self, Permit},
     page::{self, Problem},
     plain,
+    pool::Owner,
     ports::{IncomingConnection, PrefixedStream, proxy_connection},
     proxy,
     request::{Host, host_of},
@@ -67,6 +69,7 @@ struct ClientConnection {
     name: Box<str>,
     activity: Arc<Activity>,
     permit: Arc<Permit>,
+    owner: Arc<Owner>,
 }
 
 /// Serves one connection to an HTTPS address.
@@ -122,12 +125,20 @@ pub(crate) async fn serve_tls(
         name,
         activity: Arc::clone(&activity),
         permit: Arc::new(permit),
+        owner: Arc::default(),
         context: Arc::clone(&context),
     });
     let io = TokioIo::new(ClientStream::new(stream, Arc::clone(&activity)));
     let service = service_fn(move |request| {
         let client = Arc::clone(&client);
-        async move { Ok::<_, std::convert::Infallible>(client.answer(request).await) }
+        async move {
+            let response = client.answer(request).await;
+            match response.extensions().get::<Http1Required>() {
+                // hyper resets the stream with this code, and the client repeats the request (RFC 9113 §7).
+                Some(_) => Err(h2::Error::from(h2::Reason::HTTP_1_1_REQUIRED)),
+                None => Ok(response),
+            }
+        }
     });
     if h2 {
         let mut builder = http2::Builder::new(TrackedExecutor(context.connections.clone()));
@@ -161,7 +172,7 @@ pub(crate) async fn serve_plain(
         let running = RunningRequest::begin(&activity);
         let id = request_id();
         let response = plain::answer(&context, &request, https_port, &id);
-        let response = context.finish_response(response, &id);
+        let response = context.finish_response(response, request.method(), &id);
         std::future::ready(Ok::<_, std::convert::Infallible>(
             response.map(|body| body.while_running(running)),
         ))
@@ -306,20 +317,21 @@ fn request_id() -> HeaderValue {
 impl ClientConnection {
     async fn answer(&self, request: Request<Incoming>) -> Response<EdgeBody> {
         let running = RunningRequest::begin(&self.activity);
-        let id = request_id();
+        let (id, method) = (request_id(), request.method().clone());
+        let finish = |response| {
+            self.context.finish_response(response, &method, &id).map(|body| body.while_running(running))
+        };
         let host = match host_of(&request, self.context.limits.header_count) {
             Ok(host) => host,
             Err(refusal) => {
                 tracing::info!(request = id.to_str().unwrap_or_default(), %refusal, "request rejected");
-                return self
-                    .context
-                    .finish_response(page::refusal(refusal.status(), &refusal.to_string()), &id);
+                return finish(page::refusal(refusal.status(), &refusal.to_string()));
             }
         };
         if self.name.is_empty()
             && let Some(response) = plain::own_page(&self.context, &request, &host, &id)
         {
-            return self.context.finish_response(response, &id).map(|body| body.while_running(running));
+            return finish(response);
         }
         let response = match self.respond(request, &host, &id).await {
             Ok(response) => response,
@@ -333,7 +345,7 @@ impl ClientConnection {
                 page::response(&page, &self.context.node_name, request)
             }
         };
-        self.context.finish_response(response, &id).map(|body| body.while_running(running))
+        finish(response)
     }
 
     async fn respond(
@@ -376,6 +388,8 @@ impl ClientConnection {
             fields: fields.as_ref().unwrap_or(&self.fields),
             host,
             request_id: id,
+            owner: &self.owner,
+            forwarded,
             permit: &self.permit,
             source,
             user: user.as_ref(),

@@ -50,14 +50,19 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
-    /// Returns the version for a request. gRPC needs HTTP/2. Other requests to `https` targets use HTTP/1, because
-    /// WebSockets need it.
-    pub(crate) fn of(method: Method, grpc: bool) -> Self {
+    /// Returns the version for a request. Upgrades, such as WebSockets, need HTTP/1, and gRPC needs HTTP/2.
+    pub(crate) fn of(method: Method, grpc: bool, upgrade: bool) -> Self {
         match method {
+            _ if upgrade => Self::Http1,
             Method::H2c => Self::Http2,
             Method::Https if grpc => Self::Http2,
             _ => Self::Http1,
         }
+    }
+
+    /// Returns whether this is HTTP/1 to an `h2c` target, which might not support it.
+    pub(crate) fn is_fallback(self, target: &RouteTarget) -> bool {
+        self == Self::Http1 && target.method == Method::H2c
     }
 }
 

@@ -3,7 +3,9 @@
 mod abuse;
 mod access;
 mod balancing;
+mod connection_auth;
 mod failover;
+mod http_rules;
 mod lab;
 mod lifecycle;
 mod ports;
