@@ -37,7 +37,9 @@ impl Endpoint {
     /// # Errors
     /// The reason for `from` if the request is rejected.
     pub async fn answer(&self, from: NodeId, body: Bytes) -> Result<Bytes, String> {
-        let inner = self.inner.upgrade().ok_or("Raft has stopped on this node")?;
+        // openraft logs an error for each message that arrives after its shutdown.
+        let is_running = |inner: &Arc<Inner>| inner.raft.metrics().borrow_watched().running_state.is_ok();
+        let inner = self.inner.upgrade().filter(is_running).ok_or("Raft has stopped on this node")?;
         match self.service {
             Service::Propose => {
                 inner.waiting_members.note(from);
