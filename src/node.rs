@@ -417,6 +417,7 @@ async fn start_layers(
         ctx: core.ctx.clone(),
         sources: ReportSources {
             tunnels: tunnel.seen(),
+            dropped_probes: tunnel.dropped_probes(),
             sockets: control.attached(),
             targets: control.target_health(),
             checked: results.health(),

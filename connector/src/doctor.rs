@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use pangolin_core::Timestamp;
+use pangolin_tunnel::probe_rule;
 use tokio::net::lookup_host;
 
 use crate::{
@@ -16,6 +17,8 @@ use crate::{
 
 /// A tunnel without a response over UDP tries TLS for this time before it counts as failed, in milliseconds.
 const TRYING_TIME: u64 = 15_000;
+/// The default name of a node's tunnel interface.
+const NODE_INTERFACE: &str = "pangolin0";
 
 /// Result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +131,7 @@ fn clock_finding(clock: ClockOffset) -> Finding {
 /// Returns a finding if other connectors use the same credentials, or if the cluster gives this one no tunnels.
 fn other_connectors_finding(status: &Status) -> Option<Finding> {
     let connectors: Vec<String> = status
-        .connectors
+        .duplicates()
         .iter()
         .map(|connector| {
             let state = if connector.active { "has the site's tunnels" } else { "waits" };
@@ -169,8 +172,10 @@ pub fn tunnel_finding(tunnel: &TunnelStatus, tcp_answers: bool, now: Timestamp) 
         )),
         // If only UDP were blocked, the tunnel would work over TLS.
         (false, _, true) => Finding::failed(format!(
-            "{node}: TCP to {control} responds, but there is no tunnel over UDP or TCP: see the \
-             connector's log and `pangolinctl status`"
+            "{node}: TCP to {control} responds, but there is no tunnel over UDP or TCP. The firewall of {node} probably \
+             drops the probes inside the tunnel, which `pangolinctl status` confirms: {}. Otherwise, see the \
+             connector's log",
+            probe_rule(NODE_INTERFACE)
         )),
         (false, _, false) if control.is_empty() => Finding::failed(format!(
             "{node}: no response from UDP port {port} of {host}: the node is down, or the port is blocked"
@@ -211,6 +216,7 @@ mod tests {
             ),
             (tunnel(false, false, control), true, 5000, Skipped, "no tunnel yet"),
             (tunnel(false, true, control), true, late, Failed, "there is no tunnel"),
+            (tunnel(false, false, control), true, late, Failed, "ufw allow in on pangolin0 to any port 7421"),
             (tunnel(false, true, control), false, late, Failed, "no response from UDP port 51820"),
             (tunnel(false, false, ""), false, late, Failed, "the node is down, or the port is blocked"),
         ];

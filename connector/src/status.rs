@@ -19,6 +19,8 @@ use crate::{now, over_tls::Transport};
 const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 /// An older file is out of date.
 const AGE_MAX: Duration = Duration::from_secs(30);
+/// A node closes a control socket without messages after 60 to 65 seconds.
+const OLD_SOCKET_LIFETIME: Duration = Duration::from_secs(70);
 /// Smaller differences between clocks don't matter, in seconds.
 const CLOCK_TOLERANCE: u64 = 10;
 /// Maximum length of the file, in bytes. Enough for thousands of nodes.
@@ -54,6 +56,20 @@ pub struct Status {
     /// The connector locks this file while it runs.
     #[serde(default)]
     pub locked: bool,
+}
+
+impl Status {
+    /// Returns the connectors with the site's credentials, if there are several. After this connector has reconnected,
+    /// the cluster also lists its previous control socket for a while. Both have the tunnels, whereas another connector
+    /// would wait.
+    #[must_use]
+    pub fn duplicates(&self) -> &[ConnectorStatus] {
+        let has_reconnected = self.written.since(self.control.since) < OLD_SOCKET_LIFETIME;
+        if has_reconnected && self.connectors.iter().all(|connector| connector.active) {
+            return &[];
+        }
+        &self.connectors
+    }
 }
 
 /// A connector of the site.
@@ -247,7 +263,7 @@ pub fn lines(status: &Status) -> Vec<String> {
     if let Some(reason) = &status.refused {
         lines.push(format!("waiting: {reason}"));
     }
-    for connector in &status.connectors {
+    for connector in status.duplicates() {
         let state = if connector.active { "has the site's tunnels" } else { "waits" };
         lines.push(format!("connector with these credentials: {} {state}", connector.address));
     }
@@ -318,6 +334,18 @@ mod tests {
                 "tunnel: n2 at 192.0.2.1:51820 over TLS: no answer for 3 s",
             ]
         );
+    }
+
+    #[test]
+    fn a_connector_with_a_new_address_is_not_its_own_duplicate() {
+        for (other_is_active, written, expected) in
+            [(true, 10_000, 0), (true, 100_000, 2), (false, 10_000, 2)]
+        {
+            let connectors =
+                [true, other_is_active].map(|active| ConnectorStatus { address: String::new(), active });
+            let status = Status { connectors: connectors.into(), written: Timestamp(written), ..status() };
+            assert_eq!(status.duplicates().len(), expected, "{other_is_active} {written}");
+        }
     }
 
     #[test]

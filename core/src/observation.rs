@@ -124,6 +124,8 @@ pub struct Report {
     pub disk: Option<DiskWarning>,
     /// Connectors with a control socket at this node, by site.
     pub connectors: BTreeMap<SiteId, Vec<ConnectorSeen>>,
+    /// Name of the tunnel interface, if the host drops the probes that sites send through it.
+    pub dropped_probes: Option<String>,
 }
 
 impl Report {
@@ -147,6 +149,7 @@ impl Report {
             stopped_connectors: BTreeSet::new(),
             serving: None,
             connectors: BTreeMap::new(),
+            dropped_probes: None,
             ..self
         }
     }

@@ -22,7 +22,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    status::{closed_ports, cluster_status, cut_off_nodes, full_disks, unused_ports},
+    status::{closed_ports, cluster_status, cut_off_nodes, dropped_probes, full_disks, unused_ports},
     zones::Zones,
 };
 use crate::{
@@ -89,6 +89,7 @@ impl ApiBackend {
         };
         let (seen, now) = (self.ctx.reports.snapshot(), clock::steady());
         remarks.extend(closed_ports(&state, &seen, now));
+        remarks.extend(dropped_probes(&state, &seen, now));
         remarks.extend(unused_ports(&state));
         remarks.extend(full_disks(&state, &seen, now));
         remarks.extend(untrusted(&state, state.time()));

@@ -10,6 +10,7 @@ use pangolin_core::{
     traffic::PortKind,
 };
 use pangolin_raft::RaftStatus;
+use pangolin_tunnel::probe_rule;
 use pangolin_wire::{
     ClusterStatus, LeaderStatus, Moment, NodeStatus, QuorumStatus, RaftPart, SiteStatus, UpgradeNodeStatus,
     UpgradeStatus,
@@ -37,6 +38,21 @@ fn upgrade_status(upgrade: &Upgrade) -> UpgradeStatus {
     }
 }
 
+fn node_name(state: &ClusterState, node: NodeId) -> String {
+    state.nodes().get(&node).map_or_else(|| node.to_string(), |node| node.spec.name.to_string())
+}
+
+/// Remarks about hosts whose firewall drops the probes of sites.
+pub(super) fn dropped_probes(state: &ClusterState, seen: &Observations, now: Timestamp) -> Vec<String> {
+    let remark = |(node, report): (NodeId, &Report)| {
+        let (name, rule) = (node_name(state, node), probe_rule(report.dropped_probes.as_ref()?));
+        Some(format!(
+            "the firewall of {name} drops the probes of sites, so their tunnels to it don't work: {rule}"
+        ))
+    };
+    seen.fresh(now).filter_map(remark).collect()
+}
+
 /// Remarks about ports that nodes can't open.
 pub(super) fn closed_ports(state: &ClusterState, seen: &Observations, now: Timestamp) -> Vec<String> {
     let host = |kind: &PortKind| {
@@ -47,8 +63,7 @@ pub(super) fn closed_ports(state: &ClusterState, seen: &Observations, now: Times
         seen.fresh(now).flat_map(|(node, report)| report.closed_ports.iter().map(move |port| (node, port)));
     closed
         .map(|(node, (kind, reason))| {
-            let name =
-                state.nodes().get(&node).map_or_else(|| node.to_string(), |node| node.spec.name.to_string());
+            let name = node_name(state, node);
             format!("{name} does not open {kind}{}: {reason}", host(kind).unwrap_or_default())
         })
         .collect()
@@ -59,8 +74,7 @@ pub(super) fn full_disks(state: &ClusterState, seen: &Observations, now: Timesta
     let warned = seen.fresh(now).filter_map(|(node, report)| Some((node, report.disk?)));
     warned
         .map(|(node, warning)| {
-            let name =
-                state.nodes().get(&node).map_or_else(|| node.to_string(), |node| node.spec.name.to_string());
+            let name = node_name(state, node);
             match warning {
                 DiskWarning::Low(left) => format!(
                     "{name} has only {left} MiB left on the disk with its state: free some space, or it will \
@@ -266,6 +280,16 @@ mod tests {
                 assert!(text.contains(part), "{text}");
             }
         }
+    }
+
+    #[test]
+    fn dropped_probes_are_reported_with_the_rule() {
+        let (mut seen, now) = (Observations::default(), Timestamp(1));
+        seen.insert(NodeId(1), now, Report::default());
+        seen.insert(NodeId(2), now, Report { dropped_probes: Some("wg7".into()), ..Report::default() });
+        let found = dropped_probes(&ClusterState::default(), &seen, now);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].contains("`ufw allow in on wg7 to any port 7421 proto udp`"), "{found:?}");
     }
 
     #[test]

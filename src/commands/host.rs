@@ -33,6 +33,9 @@ pub(crate) struct HostArgs {
     /// Region of this host: sites of the same region use this node first
     #[arg(long, value_parser = short_name)]
     region: Option<Slug>,
+    /// Select how this node runs WireGuard; kernel needs the program nft [default: auto, which uses tun]
+    #[arg(long, value_name = "BACKEND", value_parser = ["auto", "kernel", "tun", "in-process"])]
+    tunnel_backend: Option<String>,
 }
 
 /// Parses an address. Accepts surrounding spaces and brackets.
@@ -88,7 +91,8 @@ impl Host {
             [] => vec![public_address(&interfaces, seen, taken.is_empty())?],
             given => given.to_vec(),
         };
-        let text = file(&name, &addresses, args.region.as_ref(), interfaces.main_address(true));
+        let text = file(&name, &addresses, args.region.as_ref(), interfaces.main_address(true))
+            + &tunnel_section(args);
         let config = Config::of_host(&text, path)?;
         Ok(Self { config, is_new: true, text: Some(text) })
     }
@@ -230,10 +234,23 @@ format = \"text\"
     )
 }
 
+/// Returns the section of a new configuration file that selects the tunnel backend. It is empty without that option.
+fn tunnel_section(args: &HostArgs) -> String {
+    let section =
+        |backend| format!("\n[tunnel]\n# auto, kernel, tun or in-process\nbackend = \"{backend}\"\n");
+    args.tunnel_backend.as_ref().map(section).unwrap_or_default()
+}
+
 /// The settings for which there are also options, with their positions in the text.
 #[derive(Debug, Deserialize)]
 struct SpannedConfig {
     node: SpannedNode,
+    tunnel: Option<SpannedTunnel>,
+}
+
+#[derive(Debug, Deserialize)]
+struct SpannedTunnel {
+    backend: Option<Spanned<String>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -245,7 +262,7 @@ struct SpannedNode {
 
 /// Returns the first line of a valid configuration that contradicts the options, with advice.
 fn difference(text: &str, args: &HostArgs) -> Option<String> {
-    let SpannedConfig { node } = toml::from_str(text).ok()?;
+    let SpannedConfig { node, tunnel } = toml::from_str(text).ok()?;
     let change = |at: usize, option: &str, wanted: &dyn std::fmt::Display| {
         let before = text[..at].matches('\n').count();
         let line = text.lines().nth(before).unwrap_or_default().trim();
@@ -257,6 +274,15 @@ fn difference(text: &str, args: &HostArgs) -> Option<String> {
     let addresses = node.public_addresses.get_ref();
     if let Some(address) = args.addresses.iter().find(|address| !addresses.contains(address)) {
         return change(node.public_addresses.span().start, "--address", address);
+    }
+    match (&args.tunnel_backend, tunnel.and_then(|tunnel| tunnel.backend)) {
+        (Some(wanted), Some(backend)) if wanted != backend.get_ref() => {
+            return change(backend.span().start, "--tunnel-backend", wanted);
+        }
+        (Some(wanted), None) if wanted != "auto" => {
+            return Some(format!(" names no backend: add backend = \"{wanted}\" below [tunnel]"));
+        }
+        _ => {}
     }
     match (&args.region, &node.region) {
         (Some(wanted), Some(region)) if wanted.as_str() != region.get_ref() => {
@@ -323,6 +349,23 @@ mod tests {
         let text = file(&slug("n1"), &[one, two], Some(&slug("eu")), Some(two));
         let config = Config::parse(&text, path).expect("valid");
         assert_eq!((config.public_addresses, config.region), (vec![one, two], Some(slug("eu"))));
+    }
+
+    #[test]
+    fn an_option_selects_the_tunnel_backend() {
+        use pangolin_tunnel::BackendChoice::{Auto, InProcess, Kernel, Tun};
+        let args = |backend: &str| HostArgs { tunnel_backend: Some(backend.into()), ..HostArgs::default() };
+        let without = file(&slug("n1"), &[ip("203.0.113.7")], None, None);
+        for (name, backend) in [("auto", Auto), ("kernel", Kernel), ("tun", Tun), ("in-process", InProcess)] {
+            let text = without.clone() + &tunnel_section(&args(name));
+            assert_eq!(
+                Config::parse(&text, Path::new("pangolin.toml")).expect("valid").tunnel_backend,
+                backend
+            );
+            assert_eq!(difference(&text, &args(name)), None);
+            assert_eq!(difference(&text, &args("tun")).is_none(), backend == Tun, "{name}");
+            assert_eq!(difference(&without, &args(name)).is_none(), backend == Auto, "{name}");
+        }
     }
 
     #[test]

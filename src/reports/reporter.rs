@@ -51,6 +51,7 @@ impl Reporter {
 
         let ReportSources {
             mut tunnels,
+            dropped_probes,
             mut sockets,
             mut targets,
             mut checked,
@@ -76,6 +77,7 @@ impl Reporter {
                 version: crate::VERSION.to_owned(),
                 peers: peers_seen.borrow_and_update().clone(),
                 tunnels: tunnels.borrow_and_update().clone(),
+                dropped_probes: dropped_probes.borrow().clone(),
                 sockets: sockets.borrow_and_update().clone(),
                 targets: known,
                 stopping: self.stopping.is_cancelled(),
@@ -136,6 +138,8 @@ impl Reporter {
 pub struct ReportSources {
     /// State of the tunnels.
     pub tunnels: watch::Receiver<BTreeMap<SiteId, Reachability>>,
+    /// Name of the tunnel interface, if the host drops the probes of sites.
+    pub dropped_probes: watch::Receiver<Option<String>>,
     /// Sites whose control sockets are here.
     pub sockets: watch::Receiver<BTreeSet<SiteId>>,
     /// Health of targets, from these connectors.
@@ -161,6 +165,7 @@ impl ReportSources {
         // Receivers without a sender never change.
         Self {
             tunnels: watch::channel(BTreeMap::new()).1,
+            dropped_probes: watch::channel(None).1,
             sockets: watch::channel(BTreeSet::new()).1,
             targets: watch::channel(BTreeMap::new()).1,
             checked: watch::channel(BTreeMap::new()).1,

@@ -77,7 +77,7 @@ pub(super) fn plan(sites: impl IntoIterator<Item = (SiteId, Ipv4Addr, TunnelKey)
             site,
             address,
             key: Some(key),
-            multi_homed: true,
+            multi_homed: false,
             offers: Vec::new(),
             epoch: Epoch(1),
             config_version: 1,

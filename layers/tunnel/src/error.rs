@@ -24,7 +24,7 @@ pub enum TunnelError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// The kernel does not support WireGuard, or denies access to it.
+    /// The kernel does not support WireGuard or denies access to it, or packets from sites can't be filtered.
     #[error(
         "cannot use the kernel's WireGuard for the interface {name:?}: {reason}; use the backend tun or auto"
     )]
@@ -39,6 +39,17 @@ pub enum TunnelError {
     InterfaceGone {
         /// Name of the interface.
         name: String,
+    },
+    /// The firewall rules of the kernel's WireGuard were deleted, and could not be installed again.
+    #[error(
+        "cannot restore the filter for packets from sites: {source}; the interface {name:?} was removed; repair nftables, \
+         or use the backend tun"
+    )]
+    FilterGone {
+        /// Name of the interface.
+        name: String,
+        /// The reason.
+        source: io::Error,
     },
     /// The network namespace could not be created.
     #[error(

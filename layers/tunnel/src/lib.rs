@@ -29,7 +29,7 @@ pub use carry::carry;
 pub use error::{DialError, TunnelError};
 pub use key::SecretKey;
 pub use node::{Backend, BackendChoice, SiteEndpoints, SiteStats, TunnelConfig, TunnelLayer, TunnelTask};
-pub use probe::{PROBE_INTERVAL, PROBE_LIFETIME, PROBE_PORT};
+pub use probe::{PROBE_INTERVAL, PROBE_LIFETIME, PROBE_PORT, probe_rule};
 pub use stream::{TunnelDatagrams, TunnelStream};
 
 /// MTU inside the tunnels. It leaves room for IPv6 and PPPoE, and is Newt's default.

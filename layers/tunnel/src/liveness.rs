@@ -180,9 +180,14 @@ impl<K: Ord + Copy> Liveness<K> {
         true
     }
 
-    /// Whether any peer does not probe, so that its counters are needed.
+    /// Whether any peer has no recent probe, so that its counters are needed.
     pub(crate) fn needs_counters(&self) -> bool {
-        self.0.values().any(|entry| entry.last_probe.is_none())
+        self.0.values().any(|entry| entry.last_probe.is_none() || !entry.seen.alive)
+    }
+
+    /// Whether any probe has arrived from this peer.
+    pub(crate) fn has_probed(&self, id: K) -> bool {
+        self.0.get(&id).is_some_and(|entry| entry.last_probe.is_some())
     }
 
     /// Updates the state to the time `now`. Returns whether [`Liveness::seen`] has changed.

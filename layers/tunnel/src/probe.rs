@@ -15,11 +15,21 @@ pub const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Minimum time for which a probe shows that a tunnel is alive. It is longer if probes arrive slowly.
 pub const PROBE_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Payload that keeps a tunnel open or triggers a handshake. It is not a probe and gets no response.
+/// Payload that keeps a tunnel open, triggers a handshake, or opens the flow of probes in a firewall. It is not a probe
+/// and gets no response.
 pub(crate) const KEEPALIVE: &[u8] = b"PGK";
 
 const LEN: usize = 12;
 const MAGIC: [u8; 4] = *b"PGP\x01";
+
+/// Returns advice with the firewall rule that accepts probes on the tunnel interface of a node.
+#[must_use]
+pub fn probe_rule(interface: &str) -> String {
+    format!(
+        "accept UDP port {PROBE_PORT} on the interface {interface} there, for example with `ufw allow in on {interface} to \
+         any port {PROBE_PORT} proto udp`"
+    )
+}
 
 /// A datagram on [`PROBE_PORT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use crate::{
 /// The configured backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BackendChoice {
-    /// The best one that works: kernel, then TUN, then in-process.
+    /// The first one that works: kernel if the node listens on all addresses, then TUN, then in-process.
     #[default]
     Auto,
     /// The kernel's WireGuard. It listens on all addresses of the host, whatever the configuration says.
@@ -64,12 +64,13 @@ pub(super) async fn open(
     address: Ipv4Addr,
     network: Ipv4Net,
 ) -> Result<Opened, TunnelError> {
-    match config.backend {
+    let opened = match config.backend {
         BackendChoice::Kernel => open_kernel(config, address, network).await,
         BackendChoice::Tun => open_tun(config, address, network).await,
         BackendChoice::InProcess => open_in_process(config, address).await,
-        BackendChoice::Auto => open_best(config, address, network).await,
-    }
+        BackendChoice::Auto => return open_best(config, address, network).await,
+    };
+    opened.inspect(|opened| log_backend(opened, ""))
 }
 
 async fn open_best(
@@ -121,10 +122,10 @@ async fn open_kernel(
     check_name(&config.interface)?;
     // The kernel binds the port itself. This test gives a better error message.
     let (socket, listen) = bind(config)?;
-    let device = KernelDevice::create(&config.interface).await?;
+    let mut device = KernelDevice::create(&config.interface).await?;
     drop(socket);
+    device.filter(address).await?;
     device.configure(&config.key, listen.port(), address, network, config.mtu).await?;
-    device.firewall(address).await;
     let probes = match ProbePort::interface(&config.interface, address) {
         Ok(probes) => probes,
         Err(error) => {

@@ -4,6 +4,7 @@ mod backend;
 mod dial;
 mod endpoints;
 mod handshakes;
+mod missing_probes;
 mod peers;
 mod run;
 
@@ -29,8 +30,14 @@ pub use self::{
     endpoints::SiteEndpoints,
     run::TunnelTask,
 };
-use self::{dial::NodeNetwork, endpoints::Endpoints, peers::SitePeer};
-use crate::{error::TunnelError, key::SecretKey, liveness::Liveness, wall_clock, wireguard::Device};
+use self::{dial::NodeNetwork, endpoints::Endpoints, missing_probes::MissingProbes, peers::SitePeer};
+use crate::{
+    error::TunnelError,
+    key::SecretKey,
+    liveness::Liveness,
+    wall_clock,
+    wireguard::{Device, KernelDevice},
+};
 
 /// Smallest and largest MTU: the minimum for all IPv4 hosts, and the maximum for Ethernet with WireGuard's 80 bytes.
 pub(crate) const MTU_RANGE: std::ops::RangeInclusive<u16> = 576..=1420;
@@ -73,12 +80,16 @@ struct Inner {
     mtu: u16,
     backend: Backend,
     device: Device,
+    /// Endpoints of the sites at the interface that a killed process has left. The kernel continues to respond to them
+    /// without a process, so they are newer than the stored ones.
+    previous_endpoints: SiteEndpoints,
     node_network: NodeNetwork,
     /// Ensures that only one plan is applied at a time.
     applying: tokio::sync::Mutex<()>,
     state: Mutex<State>,
     seen: watch::Sender<BTreeMap<SiteId, Reachability>>,
     endpoints: watch::Sender<SiteEndpoints>,
+    dropped_probes: watch::Sender<Option<String>>,
     /// Notified when sites were added to [`State::handshake_queue`].
     handshakes_queued: Notify,
 }
@@ -88,6 +99,7 @@ struct State {
     sites: BTreeMap<SiteId, SitePeer>,
     by_address: HashMap<Ipv4Addr, SiteId>,
     liveness: Liveness<SiteId>,
+    missing_probes: MissingProbes,
     endpoints: Endpoints,
     /// Tunnel addresses of the sites with which this node starts a handshake.
     handshake_queue: VecDeque<Ipv4Addr>,
@@ -109,6 +121,7 @@ impl TunnelLayer {
         if !MTU_RANGE.contains(&config.mtu) {
             return Err(TunnelError::Mtu(config.mtu));
         }
+        let previous_endpoints = KernelDevice::remove_previous(&config.interface, config.key.public()).await;
         let opened = backend::open(&config, address, network).await?;
         let inner = Arc::new(Inner {
             address,
@@ -117,6 +130,7 @@ impl TunnelLayer {
             mtu: config.mtu,
             backend: opened.backend,
             device: opened.device,
+            previous_endpoints,
             node_network: opened.node_network,
             applying: tokio::sync::Mutex::new(()),
             state: Mutex::new(State {
@@ -124,11 +138,13 @@ impl TunnelLayer {
                 sites: BTreeMap::new(),
                 by_address: HashMap::new(),
                 liveness: Liveness::new(),
+                missing_probes: MissingProbes::default(),
                 endpoints: Endpoints::default(),
                 handshake_queue: VecDeque::new(),
             }),
             seen: watch::Sender::new(BTreeMap::new()),
             endpoints: watch::Sender::new(SiteEndpoints::new()),
+            dropped_probes: watch::Sender::new(None),
             handshakes_queued: Notify::new(),
         });
         let layer = Self(inner);
@@ -152,10 +168,8 @@ impl TunnelLayer {
     /// The node then starts handshakes with the sites of the plan at these endpoints. A wrong endpoint costs only some
     /// handshakes without a response.
     pub fn restore_endpoints(&self, mut sites: SiteEndpoints) {
-        if let Device::Kernel(device) = &self.0.device {
-            for (key, endpoint) in &mut sites {
-                *endpoint = device.previous_endpoints().get(key).copied().unwrap_or(*endpoint);
-            }
+        for (key, endpoint) in &mut sites {
+            *endpoint = self.0.previous_endpoints.get(key).copied().unwrap_or(*endpoint);
         }
         self.0.state.lock().endpoints.restore(sites, Instant::now());
     }
@@ -212,6 +226,12 @@ impl TunnelLayer {
     #[must_use]
     pub fn seen(&self) -> watch::Receiver<BTreeMap<SiteId, Reachability>> {
         self.0.seen.subscribe()
+    }
+
+    /// The name of the interface, while the firewall of the host drops the probes that sites send through it.
+    #[must_use]
+    pub fn dropped_probes(&self) -> watch::Receiver<Option<String>> {
+        self.0.dropped_probes.subscribe()
     }
 
     /// Call this when the connector of a site was reported to have shut down or moved its tunnel to another node.

@@ -15,6 +15,8 @@ pub(super) struct SitePeer {
     pub address: Ipv4Addr,
     /// None if its connector has not registered yet.
     pub key: Option<TunnelKey>,
+    /// Whether its connector is known to send probes. All connectors with several tunnels do.
+    pub sends_probes: bool,
 }
 
 /// Returns the sites of a plan. Each key can belong to only one peer. If several sites have the same key, the first one
@@ -38,7 +40,7 @@ pub(super) fn wanted(plan: &TunnelPlan, own: TunnelKey) -> BTreeMap<SiteId, Site
                 }
                 is_free
             });
-            (*site, SitePeer { address: tunnel.address, key })
+            (*site, SitePeer { address: tunnel.address, key, sends_probes: tunnel.multi_homed })
         })
         .collect()
 }

@@ -3,10 +3,12 @@
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use pangolin_core::id::SiteId;
 use tokio::{
     net::UdpSocket,
     sync::mpsc,
@@ -17,11 +19,12 @@ use tokio_util::sync::CancellationToken;
 use super::{
     State, TunnelLayer,
     dial::{NodeNetwork, udp_socket},
+    missing_probes::Reading,
 };
 use crate::{
     error::TunnelError,
     liveness::COUNTER_INTERVAL,
-    probe::{PROBE_PORT, Probe},
+    probe::{KEEPALIVE, PROBE_PORT, Probe, probe_rule},
     stack::Stack,
     wall_clock,
     wireguard::PeerState,
@@ -40,7 +43,7 @@ const PROBE_MAX: usize = 1500;
 
 /// Receives probes and sends responses.
 pub(super) enum ProbePort {
-    Socket(UdpSocket),
+    Socket(Arc<UdpSocket>),
     Stack(Stack, mpsc::Receiver<(SocketAddrV4, Bytes)>),
 }
 
@@ -51,7 +54,10 @@ impl ProbePort {
             UdpSocket::from_std(socket.into())
         });
         let listen = SocketAddr::from((address, PROBE_PORT));
-        bound.map(Self::Socket).map_err(|source| TunnelError::Listen { address: listen, source })
+        bound
+            .map(Arc::new)
+            .map(Self::Socket)
+            .map_err(|source| TunnelError::Listen { address: listen, source })
     }
 
     /// Returns the next probe and its length.
@@ -91,7 +97,7 @@ impl TunnelTask {
     /// Runs until shutdown. Then it ends all connections and closes the socket and the interface.
     ///
     /// # Errors
-    /// Another program deleted the interface.
+    /// Another program deleted the interface, or its firewall rules can't be restored.
     pub async fn run(mut self, shutdown: CancellationToken) -> Result<(), TunnelError> {
         let layer = self.layer.clone();
         let sessions = async {
@@ -100,9 +106,14 @@ impl TunnelTask {
                 NodeNetwork::Interface { .. } => shutdown.cancelled().await,
             }
         };
+        let socket = match &self.probes {
+            ProbePort::Socket(socket) => Some(Arc::clone(socket)),
+            ProbePort::Stack(..) => None,
+        };
         let ended = tokio::select! {
             () = sessions => Ok(()),
-            ended = layer.watch_tunnels() => ended,
+            ended = layer.watch_tunnels(socket.as_deref()) => ended,
+            error = layer.0.device.keep_filter() => Err(error),
             () = layer.respond_to_probes(&mut self.probes) => Ok(()),
             () = layer.start_handshakes() => Ok(()),
         };
@@ -143,7 +154,8 @@ impl TunnelLayer {
         true
     }
 
-    async fn watch_tunnels(&self) -> Result<(), TunnelError> {
+    /// `socket` is the probe socket, if probes pass the firewall of the host.
+    async fn watch_tunnels(&self, socket: Option<&UdpSocket>) -> Result<(), TunnelError> {
         let mut check = interval(INTERFACE_INTERVAL);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut next_reading = Instant::now();
@@ -153,7 +165,7 @@ impl TunnelLayer {
                 () = tokio::time::sleep_until(next_expiry.into()) => self.update_liveness(),
                 () = tokio::time::sleep_until(next_reading.into()) => {
                     let started = Instant::now();
-                    let needed = self.read_counters().await?;
+                    let needed = self.read_counters(socket).await?;
                     next_reading = Instant::now() + counter_pause(needed.then(|| started.elapsed()));
                     self.update_liveness();
                 }
@@ -172,22 +184,29 @@ impl TunnelLayer {
         }
     }
 
-    /// Reads WireGuard's counters and endpoints for sites without probes. Returns whether there are any.
-    async fn read_counters(&self) -> Result<bool, TunnelError> {
+    /// Reads WireGuard's counters and endpoints for sites without recent probes. Returns whether there are any.
+    async fn read_counters(&self, socket: Option<&UdpSocket>) -> Result<bool, TunnelError> {
         let needed = self.0.state.lock().liveness.needs_counters();
         let readings = if needed { self.0.device.read().await? } else { Vec::new() };
         let now = Instant::now();
         let mut state = self.0.state.lock();
-        if needed {
-            state.record_counters(&readings, now);
-        }
+        let unprobed = if needed { state.record_counters(&readings, now) } else { Vec::new() };
+        let to_open = state.missing_probes.record(unprobed, now);
+        let (to_open, are_dropped) = (state.addresses(&to_open), state.missing_probes.are_dropped());
         let silent = state.liveness.silent_peers(now);
-        let silent: Vec<Ipv4Addr> =
-            silent.iter().filter_map(|site| state.sites.get(site)).map(|peer| peer.address).collect();
+        let silent = state.addresses(&silent);
         if let Some(endpoints) = state.endpoints.take_changes(now) {
             self.0.endpoints.send_replace(endpoints);
         }
         drop(state);
+        if let (Some(socket), NodeNetwork::Interface { name, .. }) = (socket, &self.0.node_network) {
+            for address in to_open {
+                if let Err(error) = socket.try_send_to(KEEPALIVE, (address, PROBE_PORT).into()) {
+                    tracing::debug!(%address, %error, "failed to open the flow for the probes of a site");
+                }
+            }
+            self.report_dropped_probes(name, are_dropped);
+        }
         for address in silent {
             // Newt does not listen on this port, and its error response shows that it is alive.
             if let Err(error) = self.send_keepalive(address) {
@@ -195,6 +214,19 @@ impl TunnelLayer {
             }
         }
         Ok(needed)
+    }
+
+    fn report_dropped_probes(&self, interface: &str, are_dropped: bool) {
+        if are_dropped == self.0.dropped_probes.borrow().is_some() {
+            return;
+        }
+        if are_dropped {
+            let rule = probe_rule(interface);
+            tracing::warn!(
+                "the firewall of this host drops the probes of sites, so their tunnels don't work: {rule}"
+            );
+        }
+        self.0.dropped_probes.send_replace(are_dropped.then(|| interface.to_owned()));
     }
 
     fn check_interface(&self) -> Result<(), TunnelError> {
@@ -208,15 +240,30 @@ impl TunnelLayer {
 }
 
 impl State {
-    fn record_counters(&mut self, readings: &[PeerState], now: Instant) {
-        let by_key = self.sites_by_key();
+    /// Records WireGuard's counters. Returns those of the sites without a recent probe.
+    fn record_counters(&mut self, readings: &[PeerState], now: Instant) -> Vec<Reading> {
+        let (by_key, mut unprobed) = (self.sites_by_key(), Vec::new());
         for reading in readings {
-            let Some(site) = by_key.get(&reading.key) else { continue };
-            self.liveness.record_data(*site, reading.received, now);
-            if let Some((endpoint, at)) = reading.endpoint.zip(self.liveness.last_data(*site)) {
+            let Some(&site) = by_key.get(&reading.key) else { continue };
+            let sends_probes =
+                self.liveness.has_probed(site) || self.sites.get(&site).is_some_and(|peer| peer.sends_probes);
+            if !sends_probes || !self.liveness.is_alive(site) {
+                unprobed.push(Reading { site, received: reading.received, sends_probes });
+            }
+            // Without responses to its probes, such a connector does not use the tunnel. So data proves nothing.
+            if sends_probes {
+                continue;
+            }
+            self.liveness.record_data(site, reading.received, now);
+            if let Some((endpoint, at)) = reading.endpoint.zip(self.liveness.last_data(site)) {
                 self.endpoints.record(reading.key, endpoint, at);
             }
         }
+        unprobed
+    }
+
+    fn addresses(&self, sites: &[SiteId]) -> Vec<Ipv4Addr> {
+        sites.iter().filter_map(|site| self.sites.get(site)).map(|peer| peer.address).collect()
     }
 }
 

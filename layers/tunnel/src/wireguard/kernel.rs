@@ -6,8 +6,8 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    process::Command,
     sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
     thread,
     time::{Duration, SystemTime},
@@ -15,15 +15,15 @@ use std::{
 
 use base64::Engine;
 use defguard_wireguard_rs::{
-    InterfaceConfiguration, Kernel, WGApi, WireguardInterfaceApi, error::WireguardInterfaceError, host::Host,
-    key::Key, net::IpAddrMask, peer::Peer as KernelPeer,
+    InterfaceConfiguration, Kernel, WGApi, WireguardInterfaceApi, error::WireguardInterfaceError, key::Key,
+    net::IpAddrMask, peer::Peer as KernelPeer,
 };
 use ipnet::Ipv4Net;
 use nix::net::if_::if_nametoindex;
 use pangolin_core::record::TunnelKey;
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{Peer, PeerChange, PeerState, firewall::Firewall, tun::configure_interface};
+use super::{Peer, PeerChange, PeerState, firewall::Firewall, link};
 use crate::{error::TunnelError, key::SecretKey};
 
 /// Timeout of a call. Five thousand peers need one or two seconds, and more on a busy host.
@@ -33,23 +33,25 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const QUEUE: usize = 16;
 
 /// An interface of the kernel's WireGuard. Unlike a TUN interface, it continues to exist after the process was killed.
-/// The next start takes it over and replaces its configuration.
+/// The next start removes it ([`KernelDevice::remove_previous`]).
 pub(crate) struct KernelDevice {
     name: String,
-    /// Endpoints of the peers when the interface was taken over.
-    previous_endpoints: BTreeMap<TunnelKey, SocketAddr>,
+    /// The state of the interface, if it existed already.
+    previous: Option<Previous>,
+    firewall: Option<Firewall>,
     deadline: Duration,
     jobs: SyncSender<Job>,
 }
 
-/// State of the thread.
-struct ThreadState {
-    api: Box<dyn WireguardInterfaceApi>,
-    firewall: Option<Firewall>,
+/// The state of an existing interface.
+struct Previous {
+    /// Its public key; none if it was never configured.
+    key: Option<TunnelKey>,
+    endpoints: BTreeMap<TunnelKey, SocketAddr>,
 }
 
 enum Job {
-    Call(Box<dyn FnOnce(&mut ThreadState) + Send>),
+    Call(Box<dyn FnOnce(&dyn WireguardInterfaceApi) + Send>),
     /// Removes the interface and ends the thread.
     End(oneshot::Sender<()>),
 }
@@ -59,6 +61,8 @@ enum Job {
 enum CallError {
     #[error("{0}")]
     Library(#[from] WireguardInterfaceError),
+    #[error("cannot bring it up: {0}")]
+    Link(io::Error),
     #[error("another interface has this name, but it is not a WireGuard interface")]
     NameInUse,
     #[error("no answer in time")]
@@ -83,27 +87,25 @@ impl KernelDevice {
     ) -> Result<Self, TunnelError> {
         let (jobs, queue) = sync_channel(QUEUE);
         let (created, result) = oneshot::channel();
-        let mut device = Self { name: name.to_owned(), previous_endpoints: BTreeMap::new(), deadline, jobs };
+        let mut device = Self { name: name.to_owned(), previous: None, firewall: None, deadline, jobs };
         let name = name.to_owned();
         let call = move || match new_api(&name)
             .map_err(CallError::from)
             .and_then(|api| create_interface(&name, api))
         {
             Err(error) => drop(created.send(Err(error))),
-            Ok((api, previous_endpoints)) => {
-                let state = ThreadState { api: Box::new(api), firewall: None };
-                match created.send(Ok(previous_endpoints)) {
-                    Ok(()) => run_jobs(&name, state, &queue),
-                    // The caller has stopped waiting, so the interface will not be used.
-                    Err(_) => remove(&name, state),
-                }
-            }
+            Ok((api, previous)) => match created.send(Ok(previous)) {
+                Ok(()) => run_jobs(&name, &api, &queue),
+                // The caller has stopped waiting, so the new interface will not be used.
+                Err(Ok(None)) => remove(&name),
+                Err(_) => {}
+            },
         };
         let started = thread::Builder::new().name("wireguard".to_owned()).spawn(call);
         started.map_err(|error| device.unusable(&error))?;
         match timeout(deadline, result).await {
-            Ok(Ok(Ok(previous_endpoints))) => {
-                device.previous_endpoints = previous_endpoints;
+            Ok(Ok(Ok(previous))) => {
+                device.previous = previous;
                 Ok(device)
             }
             Ok(Ok(Err(error))) => Err(device.unusable(&error)),
@@ -112,10 +114,26 @@ impl KernelDevice {
         }
     }
 
-    /// Endpoints of the peers that the interface had before this process. The kernel continues to respond to them
-    /// without a process, so they are newer than those stored by the last process.
-    pub(crate) fn previous_endpoints(&self) -> &BTreeMap<TunnelKey, SocketAddr> {
-        &self.previous_endpoints
+    /// Removes the interface that a killed process with this key has left, so that any backend can use its name and its
+    /// port. Returns the endpoints of its peers. Other interfaces are not changed.
+    pub(crate) async fn remove_previous(name: &str, own: TunnelKey) -> BTreeMap<TunnelKey, SocketAddr> {
+        if if_nametoindex(name).is_err() {
+            return BTreeMap::new();
+        }
+        match Self::create(name).await {
+            Ok(device) => device.remove_if_own(own).await,
+            // The backend reports the conflict, if it needs this name.
+            Err(_) => BTreeMap::new(),
+        }
+    }
+
+    async fn remove_if_own(self, own: TunnelKey) -> BTreeMap<TunnelKey, SocketAddr> {
+        if self.previous.as_ref().and_then(|previous| previous.key).is_some_and(|key| key != own) {
+            return BTreeMap::new();
+        }
+        tracing::info!(interface = self.name, "removing the WireGuard interface of an earlier process");
+        self.close().await;
+        self.previous.map(|previous| previous.endpoints).unwrap_or_default()
     }
 
     /// Sets the key, port, address and the route to the tunnel network. The kernel's WireGuard always listens on all
@@ -137,50 +155,57 @@ impl KernelDevice {
             mtu: Some(u32::from(mtu)),
             fwmark: None,
         };
-        let configured = self.call(move |state| state.api.configure_interface(&config)).await;
+        let configured = self.call(move |api| {
+            api.configure_interface(&config)?;
+            link::configure(&config.name).map_err(CallError::Link)
+        });
+        let configured = configured.await;
         if let Err(error) = configured {
             self.close().await;
             return Err(self.unusable(&error));
         }
-        configure_interface(&self.name);
         Ok(())
     }
 
-    /// Installs firewall rules that accept only packets requested by the node with this address. If this fails, it logs
-    /// a warning, and the tunnels work without the rules.
-    pub(crate) async fn firewall(&self, own: Ipv4Addr) {
-        let name = self.name.clone();
-        let installed = self.call(move |state| {
-            let installed = Firewall::install(&name, own);
-            Ok(installed.map(|firewall| state.firewall = Some(firewall)))
-        });
-        let why = match installed.await {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => error.to_string(),
-            Err(error) => error.to_string(),
-        };
-        tracing::warn!(
-            interface = self.name,
-            why,
-            "can't filter packets from sites: they might reach services on this host and networks behind it; install \
-             nftables, or use the backend tun"
-        );
+    /// Installs firewall rules that accept only packets requested by the node with this address. If this fails, the
+    /// interface is removed, because sites could reach services of the host through it.
+    pub(crate) async fn filter(&mut self, own: Ipv4Addr) -> Result<(), TunnelError> {
+        match Firewall::install(&self.name, own).await {
+            Ok(firewall) => {
+                self.firewall = Some(firewall);
+                Ok(())
+            }
+            Err(error) => {
+                self.close().await;
+                Err(self.unusable(&format!("cannot filter packets from sites: {error}")))
+            }
+        }
+    }
+
+    /// Restores the firewall rules whenever another program deletes them. If this fails, it removes the interface and
+    /// returns.
+    pub(crate) async fn keep_filter(&self) -> TunnelError {
+        let Some(firewall) = &self.firewall else { return std::future::pending().await };
+        let source = firewall.keep().await;
+        // Not on the thread of the device, which might be busy.
+        remove(&self.name);
+        TunnelError::FilterGone { name: self.name.clone(), source }
     }
 
     pub(crate) async fn change(&self, change: PeerChange) -> Result<(), TunnelError> {
-        let changed = self.call(move |state| {
+        let changed = self.call(move |api| {
             for key in &change.remove {
-                if let Err(error) = state.api.remove_peer(&Key::new(key.0)) {
+                if let Err(error) = api.remove_peer(&Key::new(key.0)) {
                     tracing::debug!(%error, "the WireGuard peer was already removed");
                 }
             }
-            change.add.iter().try_for_each(|peer| state.api.configure_peer(&kernel_peer(peer)))
+            Ok(change.add.iter().try_for_each(|peer| api.configure_peer(&kernel_peer(peer)))?)
         });
         changed.await.map_err(TunnelError::from)
     }
 
     pub(crate) async fn read(&self) -> Result<Vec<PeerState>, TunnelError> {
-        let host = self.call(|state| state.api.read_interface_data()).await?;
+        let host = self.call(|api| Ok(api.read_interface_data()?)).await?;
         let now = SystemTime::now();
         Ok(host
             .peers
@@ -209,17 +234,22 @@ impl KernelDevice {
                 CallError::Timeout
             );
         }
+        // An interface that still exists needs its rules.
+        if (self.firewall.is_some() || self.previous.is_some()) && if_nametoindex(self.name.as_str()).is_err()
+        {
+            Firewall::remove(&self.name).await;
+        }
     }
 
     async fn call<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&mut ThreadState) -> Result<T, WireguardInterfaceError> + Send + 'static,
+        call: impl FnOnce(&dyn WireguardInterfaceApi) -> Result<T, CallError> + Send + 'static,
     ) -> Result<T, CallError> {
         let (done, answer) = oneshot::channel();
-        let job = move |state: &mut ThreadState| {
+        let job = move |api: &dyn WireguardInterfaceApi| {
             // If the caller has stopped waiting, it will try again.
             if !done.is_closed() {
-                drop(done.send(call(state)));
+                drop(done.send(call(api)));
             }
         };
         match self.jobs.try_send(Job::Call(Box::new(job))) {
@@ -228,7 +258,7 @@ impl KernelDevice {
             Err(TrySendError::Disconnected(_)) => return Err(CallError::Ended),
         }
         match timeout(self.deadline, answer).await {
-            Ok(Ok(result)) => Ok(result?),
+            Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(CallError::Ended),
             Err(_) => Err(CallError::Timeout),
         }
@@ -248,31 +278,32 @@ impl From<CallError> for TunnelError {
     }
 }
 
-/// Creates the interface. If it existed already, returns the endpoints of its peers. The library would take over an
-/// interface of any type and remove its addresses.
+/// Creates the interface. If it existed already, returns its state. The library would take over an interface of any type
+/// and remove its addresses.
 fn create_interface<Api: WireguardInterfaceApi>(
     name: &str,
     mut api: Api,
-) -> Result<(Api, BTreeMap<TunnelKey, SocketAddr>), CallError> {
+) -> Result<(Api, Option<Previous>), CallError> {
     let existed = if_nametoindex(name).is_ok();
     api.create_interface()?;
-    let host = match existed {
-        true => api.read_interface_data().map_err(|_| CallError::NameInUse)?,
-        false => Host::default(),
-    };
-    let previous_endpoints = host.peers.into_values().filter_map(|peer| {
+    if !existed {
+        return Ok((api, None));
+    }
+    let host = api.read_interface_data().map_err(|_| CallError::NameInUse)?;
+    let endpoints = host.peers.into_values().filter_map(|peer| {
         let key = TunnelKey(peer.public_key.as_array());
         peer.endpoint.map(|endpoint| (key, endpoint))
     });
-    Ok((api, previous_endpoints.collect()))
+    let key = host.private_key.map(|key| SecretKey::from_bytes(key.as_array()).public());
+    Ok((api, Some(Previous { key, endpoints: endpoints.collect() })))
 }
 
-fn run_jobs(name: &str, mut state: ThreadState, queue: &Receiver<Job>) {
+fn run_jobs(name: &str, api: &dyn WireguardInterfaceApi, queue: &Receiver<Job>) {
     while let Ok(job) = queue.recv() {
         match job {
-            Job::Call(call) => call(&mut state),
+            Job::Call(call) => call(api),
             Job::End(ended) => {
-                remove(name, state);
+                remove(name);
                 // The caller might have stopped waiting.
                 let _ = ended.send(());
                 return;
@@ -281,20 +312,12 @@ fn run_jobs(name: &str, mut state: ThreadState, queue: &Receiver<Job>) {
     }
 }
 
-/// Removes the interface. The library also restores the host's DNS settings. If it finds no tool for that, it fails
-/// before it removes the interface. `ip` removes only the interface.
-fn remove(name: &str, state: ThreadState) {
-    if let Some(Err(error)) = state.firewall.map(Firewall::remove) {
-        tracing::debug!(interface = name, %error, "failed to delete the firewall rules of the interface");
-    }
-    if state.api.remove_interface().is_err() {
-        let status = Command::new("ip").args(["link", "delete", "dev", name]).status();
-        if !status.is_ok_and(|status| status.success()) {
-            tracing::warn!(
-                interface = name,
-                "failed to delete the WireGuard interface; delete it with ip link delete"
-            );
-        }
+/// Removes the interface. The library would first restore the host's DNS settings, and fail if it finds no tool for that.
+fn remove(name: &str) {
+    if let Err(error) = link::delete(name)
+        && if_nametoindex(name).is_ok()
+    {
+        tracing::warn!(interface = name, %error, "failed to delete the WireGuard interface; delete it with ip link delete");
     }
 }
 

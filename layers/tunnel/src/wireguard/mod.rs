@@ -3,6 +3,7 @@
 mod firewall;
 mod handshakes;
 mod kernel;
+mod link;
 #[cfg(test)]
 mod namespace;
 mod packet_filter;
@@ -97,6 +98,14 @@ impl Device {
             Self::Kernel(device) => device.read().await,
             Self::Tun(device) => device.read().await,
             Self::InProcess(device) => device.read().await,
+        }
+    }
+
+    /// Keeps the filter for packets from sites in place. Returns only if this fails.
+    pub(crate) async fn keep_filter(&self) -> TunnelError {
+        match self {
+            Self::Kernel(device) => device.keep_filter().await,
+            Self::Tun(_) | Self::InProcess(_) => std::future::pending().await,
         }
     }
 

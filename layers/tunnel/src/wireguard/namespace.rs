@@ -43,3 +43,13 @@ pub(super) fn inside_namespace(test: &str) -> bool {
     assert!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
     false
 }
+
+/// Whether `nft` works. Call it inside the namespace.
+#[expect(clippy::print_stdout, reason = "prints that the test is skipped")]
+pub(super) fn has_nftables() -> bool {
+    let works = Command::new("nft").args(["list", "tables"]).status().is_ok_and(|status| status.success());
+    if !works {
+        println!("skipped: nftables is not available");
+    }
+    works
+}

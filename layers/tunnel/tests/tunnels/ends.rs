@@ -108,7 +108,8 @@ impl Node {
     }
 
     pub(crate) async fn admit(&self, index: u64, site: &Site) {
-        let plan = plan(self.address, &[(SITE, SITE_ADDRESS, site.key)]);
+        let mut plan = plan(self.address, &[(SITE, SITE_ADDRESS, site.key)]);
+        plan.sites.values_mut().for_each(|tunnel| tunnel.multi_homed = site.multi_homed);
         self.layer.apply(revision(index), &plan).await.unwrap();
     }
 
@@ -141,6 +142,7 @@ impl Node {
 pub(crate) struct Site {
     pub(crate) key: TunnelKey,
     pub(crate) tunnels: SiteTunnels,
+    pub(crate) multi_homed: bool,
     /// Source addresses of its flows.
     pub(crate) origins: Arc<Mutex<BTreeSet<IpAddr>>>,
     shutdown: CancellationToken,
@@ -159,7 +161,7 @@ impl Site {
 
     /// Starts a site that sends no probes.
     pub(crate) async fn start_without_probes() -> Self {
-        Self::start_as(SecretKey::generate(), SiteTask::without_probes).await
+        Self { multi_homed: false, ..Self::start_as(SecretKey::generate(), SiteTask::without_probes).await }
     }
 
     async fn start_as(secret: SecretKey, change: impl FnOnce(SiteTask) -> SiteTask) -> Self {
@@ -180,7 +182,7 @@ impl Site {
                 tokio::spawn(echo(flow.kind));
             }
         });
-        Self { key, tunnels, origins, shutdown, task, echo }
+        Self { key, tunnels, multi_homed: true, origins, shutdown, task, echo }
     }
 
     pub(crate) fn connect_to(&self, nodes: &[&Node]) {

@@ -1,5 +1,7 @@
 //! Nodes with a network interface in a separate network namespace. Needs root.
 
+mod host_firewall;
+
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, SocketAddrV4},

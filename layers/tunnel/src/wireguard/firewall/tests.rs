@@ -20,7 +20,7 @@ use super::*;
 use crate::{
     packet::udp,
     wireguard::{
-        namespace::inside_namespace,
+        namespace::{has_nftables, inside_namespace},
         tun::{FromTun, ToTun, create_interface, open_interface},
     },
 };
@@ -30,14 +30,14 @@ const SITE: Ipv4Addr = Ipv4Addr::new(100, 90, 1, 9);
 const NAME: &str = "pgf-1";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-#[test]
-fn interface_names_with_special_characters_are_rejected() {
+#[tokio::test]
+async fn interface_names_with_special_characters_are_rejected() {
     for name in ["pangolin0", "wg-pangolin.1", "pg_1"] {
         assert!(is_valid_name(name), "{name}");
     }
     for name in ["", "a b", "a\"b", "a;b", "a{b", "tün", "a\nb"] {
         assert!(!is_valid_name(name), "{name}");
-        assert!(Firewall::install(name, OWN).is_err(), "{name}");
+        assert!(Firewall::install(name, OWN).await.is_err(), "{name}");
     }
 }
 
@@ -49,6 +49,12 @@ struct Site {
 }
 
 impl Site {
+    fn new() -> Self {
+        let device = create_interface(NAME, OWN, Ipv4Addr::new(255, 255, 0, 0), 1280).unwrap();
+        let (to, from) = open_interface(device, 1280).unwrap();
+        Self { to, from, pool: PacketBufPool::new(16) }
+    }
+
     async fn send(&mut self, packet: BytesMut) {
         self.to.send(Packet::from_bytes(packet).try_into_ip().unwrap()).await.unwrap();
     }
@@ -56,10 +62,7 @@ impl Site {
     /// Sends a ping and returns all packets that arrive before the response. By then, all earlier packets have been
     /// handled.
     async fn packets_before_pong(&mut self, seq_no: u16) -> Vec<Vec<u8>> {
-        let repr = Icmpv4Repr::EchoRequest { ident: 7, seq_no, data: b"settled?" };
-        let mut ping = with_ip_header(OWN, IpProtocol::Icmp, repr.buffer_len());
-        repr.emit(&mut Icmpv4Packet::new_unchecked(&mut ping[20..]), &ChecksumCapabilities::default());
-        self.send(ping).await;
+        self.send(ping(seq_no)).await;
         let mut before = Vec::new();
         loop {
             let arrived =
@@ -86,6 +89,27 @@ fn with_ip_header(to: Ipv4Addr, next_header: IpProtocol, payload_len: usize) -> 
     let mut bytes = BytesMut::zeroed(20 + payload_len);
     let header = Ipv4Repr { src_addr: SITE, dst_addr: to, next_header, payload_len, hop_limit: 64 };
     header.emit(&mut Ipv4Packet::new_unchecked(&mut bytes[..]), &ChecksumCapabilities::default());
+    bytes
+}
+
+fn ping(seq_no: u16) -> BytesMut {
+    let repr = Icmpv4Repr::EchoRequest { ident: 7, seq_no, data: b"settled?" };
+    let mut ping = with_ip_header(OWN, IpProtocol::Icmp, repr.buffer_len());
+    repr.emit(&mut Icmpv4Packet::new_unchecked(&mut ping[20..]), &ChecksumCapabilities::default());
+    ping
+}
+
+/// Returns a packet with the header of another one, these options, and this part of its payload.
+fn part_of(packet: &[u8], options: &[u8], part: std::ops::Range<usize>) -> BytesMut {
+    let mut bytes = BytesMut::from(&[&packet[..20], options, &packet[20..][part.clone()]].concat()[..]);
+    let length = u16::try_from(bytes.len()).unwrap();
+    let mut header = Ipv4Packet::new_unchecked(&mut bytes[..]);
+    header.set_header_len(20 + u8::try_from(options.len()).unwrap());
+    header.set_total_len(length);
+    header.set_dont_frag(false);
+    header.set_more_frags(20 + part.end < packet.len());
+    header.set_frag_offset(u16::try_from(part.start).unwrap());
+    header.fill_checksum();
     bytes
 }
 
@@ -118,17 +142,14 @@ fn syn(to: SocketAddrV4) -> BytesMut {
 /// WireGuard.
 #[tokio::test]
 async fn the_firewall_accepts_only_requested_packets() {
-    if !inside_namespace("wireguard::firewall::tests::the_firewall_accepts_only_requested_packets") {
+    if !inside_namespace("wireguard::firewall::tests::the_firewall_accepts_only_requested_packets")
+        || !has_nftables()
+    {
         return;
     }
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
-    let device = create_interface(NAME, OWN, Ipv4Addr::new(255, 255, 0, 0), 1280).unwrap();
-    let (to, from) = open_interface(device, 1280).unwrap();
-    let mut site = Site { to, from, pool: PacketBufPool::new(16) };
-    let firewall = match Firewall::install(NAME, OWN) {
-        Ok(firewall) => firewall,
-        Err(error) => return skipped(&error),
-    };
+    let mut site = Site::new();
+    Firewall::install(NAME, OWN).await.unwrap();
 
     let listener = TcpListener::bind("0.0.0.0:0").unwrap();
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
@@ -166,13 +187,94 @@ async fn the_firewall_accepts_only_requested_packets() {
     assert_eq!(socket.recv(&mut [0; 64]).unwrap(), 6);
 
     // Install the rules again, as after a killed node, and remove them. Then the host accepts everything again.
-    drop(Firewall::install(NAME, OWN).unwrap());
-    firewall.remove().unwrap();
+    Firewall::install(NAME, OWN).await.unwrap();
+    Firewall::remove(NAME).await;
     site.send(syn(tcp)).await;
     assert_eq!(site.packets_before_pong(5).await.len(), 1, "the listener responds");
 }
 
-#[expect(clippy::print_stdout, reason = "prints that the test is skipped")]
-fn skipped(error: &io::Error) {
-    println!("skipped: nftables is not available ({error})");
+#[tokio::test]
+async fn only_udp_can_have_fragments_and_no_packet_can_have_options() {
+    if !inside_namespace(
+        "wireguard::firewall::tests::only_udp_can_have_fragments_and_no_packet_can_have_options",
+    ) || !has_nftables()
+    {
+        return;
+    }
+    let mut site = Site::new();
+    let (probes, other) =
+        (UdpSocket::bind((OWN, PROBE_PORT)).unwrap(), UdpSocket::bind((OWN, 5353)).unwrap());
+    let to = |port| udp(SocketAddrV4::new(SITE, 5000), SocketAddrV4::new(OWN, port), b"8 bytes.");
+    // Four times "no operation".
+    let options = [1; 4];
+    // Without rules, everything arrives. This shows that the packets are valid.
+    for (round, expected) in [(1, (2, 2, 1)), (2, (0, 1, 0))] {
+        for packet in [ping(100), to(PROBE_PORT), to(5353)] {
+            site.send(part_of(&packet, &[], 0..8)).await;
+            site.send(part_of(&packet, &[], 8..16)).await;
+        }
+        for packet in [ping(101), to(PROBE_PORT)] {
+            site.send(part_of(&packet, &options, 0..16)).await;
+        }
+        let pongs = site.packets_before_pong(round).await.len();
+        let count = |socket: &UdpSocket| {
+            socket.set_nonblocking(true).unwrap();
+            std::iter::from_fn(|| socket.recv(&mut [0; 64]).ok()).count()
+        };
+        assert_eq!((pongs, count(&probes), count(&other)), expected, "round {round}");
+        Firewall::install(NAME, OWN).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_rules_return_after_the_host_has_changed_them() {
+    if !inside_namespace("wireguard::firewall::tests::the_rules_return_after_the_host_has_changed_them")
+        || !has_nftables()
+    {
+        return;
+    }
+    let mut site = Site::new();
+    let service = UdpSocket::bind((OWN, 5353)).unwrap();
+    service.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let here = SocketAddrV4::new(SITE, 5000);
+    let request = || udp(here, SocketAddrV4::new(OWN, 5353), b"request");
+    let firewall = Firewall::install(NAME, OWN).await.unwrap();
+
+    // A site opens a flow while the rules are missing. The firewall of the host tracks it.
+    nft("flush ruleset; table inet host { chain input { type filter hook input priority 0; ct state new accept; }; }")
+        .await
+        .unwrap();
+    site.send(request()).await;
+    site.packets_before_pong(1).await;
+    service.recv(&mut [0; 64]).unwrap();
+    service.send_to(b"response", here).unwrap();
+
+    let table = table(NAME);
+    let changes = async {
+        // More notifications than the socket can store.
+        let rules = format!("add rule inet host input {}accept\n", "counter ".repeat(8)).repeat(1000);
+        for change in [
+            "list tables".to_owned(),
+            format!("flush table inet {table}"),
+            format!("insert rule inet {table} input accept"),
+            format!("{rules}delete table inet {table}"),
+        ] {
+            nft(&change).await.unwrap();
+            while !list(&table).await.is_ok_and(|listing| listing == firewall.listing) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        }
+    };
+    tokio::select! {
+        error = firewall.keep() => panic!("{error}"),
+        restored = tokio::time::timeout(3 * TIMEOUT, changes) => restored.expect("the rules were not restored"),
+    }
+    site.send(request()).await;
+    site.packets_before_pong(2).await;
+    service.set_nonblocking(true).unwrap();
+    assert_eq!(
+        service.recv(&mut [0; 64]).unwrap_err().kind(),
+        io::ErrorKind::WouldBlock,
+        "the flow continues"
+    );
 }

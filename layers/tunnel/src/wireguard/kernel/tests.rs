@@ -6,7 +6,7 @@ use std::{
     },
 };
 
-use defguard_wireguard_rs::{Userspace, dns::DnsConfig};
+use defguard_wireguard_rs::{Userspace, dns::DnsConfig, host::Host};
 use pangolin_core::id::NodeId;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -19,7 +19,10 @@ use crate::{
     DEFAULT_MTU,
     probe::{PROBE_PORT, Probe},
     site::{FlowKind, SiteBackend, SiteNode, SiteTunnels},
-    wireguard::namespace::inside_namespace,
+    wireguard::{
+        namespace::{has_nftables, inside_namespace},
+        tun,
+    },
 };
 
 const OWN: Ipv4Addr = Ipv4Addr::new(100, 90, 0, 1);
@@ -41,6 +44,13 @@ type ApiResult<T> = Result<T, WireguardInterfaceError>;
 /// Replaces the kernel with the userspace WireGuard of the library. That one fails if a peer is added twice, so a peer
 /// is removed before it is added again.
 struct UserspaceApi(WGApi<Userspace>);
+
+/// Deletes the control socket of the userspace WireGuard.
+impl Drop for UserspaceApi {
+    fn drop(&mut self) {
+        let _ = self.0.remove_interface();
+    }
+}
 
 impl WireguardInterfaceApi for UserspaceApi {
     fn create_interface(&mut self) -> ApiResult<()> {
@@ -146,7 +156,6 @@ async fn kernel_devices_add_change_and_remove_tunnels() {
         KernelDevice::with_api(&name, DEADLINE, |name| WGApi::new(name).map(UserspaceApi)).await.unwrap();
     let key = SecretKey::generate();
     device.configure(&key, PORT, OWN, network(), DEFAULT_MTU).await.unwrap();
-    device.firewall(OWN).await;
     assert!(device.read().await.unwrap().is_empty());
 
     let secret = SecretKey::generate();
@@ -236,11 +245,13 @@ struct BlockingApi {
     blocked: Arc<AtomicBool>,
     /// Whether it accepts the interface as WireGuard.
     known: bool,
+    /// The private key of the interface.
+    key: Option<[u8; 32]>,
 }
 
 impl Default for BlockingApi {
     fn default() -> Self {
-        Self { calls: Calls::default(), blocked: Arc::default(), known: true }
+        Self { calls: Calls::default(), blocked: Arc::default(), known: true, key: None }
     }
 }
 
@@ -264,7 +275,6 @@ impl WireguardInterfaceApi for BlockingApi {
     }
 
     fn remove_interface(&self) -> ApiResult<()> {
-        self.calls.record("remove");
         Ok(())
     }
 
@@ -289,7 +299,7 @@ impl WireguardInterfaceApi for BlockingApi {
             let peer = Peer { key: TunnelKey([key; 32]), address: SITE, endpoint };
             (Key::new(peer.key.0), kernel_peer(&peer))
         });
-        Ok(Host { peers: peers.into(), ..Host::default() })
+        Ok(Host { peers: peers.into(), private_key: self.key.map(Key::new), ..Host::default() })
     }
 
     fn set_dns(&self, _: &DnsConfig<'_>) -> ApiResult<()> {
@@ -310,7 +320,8 @@ async fn an_interface_is_removed_if_its_configuration_fails() {
     let error = device.configure(&key, PORT, OWN, network(), DEFAULT_MTU).await.unwrap_err();
     // With this kind of error, another backend is tried.
     assert!(matches!(error, TunnelError::Kernel { .. }), "{error}");
-    assert_eq!(calls.recorded(), ["create", "configure", "remove"]);
+    assert_eq!(calls.recorded(), ["create", "configure"]);
+    assert!(matches!(device.read().await, Err(TunnelError::Closed)));
 }
 
 #[tokio::test]
@@ -323,12 +334,52 @@ async fn interfaces_of_other_types_are_not_changed() {
     assert_eq!(calls.recorded(), ["create", "read"]);
 }
 
+/// Creates a TUN interface that takes the place of a WireGuard interface with this private key.
+async fn existing_device(key: Option<[u8; 32]>) -> (KernelDevice, std::os::fd::OwnedFd) {
+    let interface = tun::create_interface("pgk1", OWN, network().netmask(), DEFAULT_MTU).unwrap();
+    let api = BlockingApi { key, ..BlockingApi::default() };
+    (KernelDevice::with_api("pgk1", DEADLINE, |_| Ok(api)).await.unwrap(), interface)
+}
+
 #[tokio::test]
-async fn an_existing_interface_returns_the_endpoints_of_its_peers() {
-    let (existing, ..) = blocking_device("lo", DEADLINE).await;
-    assert_eq!(*existing.previous_endpoints(), [(TunnelKey([1; 32]), ENDPOINT)].into());
-    let (new, ..) = blocking_device("pg-none", DEADLINE).await;
-    assert!(new.previous_endpoints().is_empty());
+async fn only_the_interface_of_this_node_is_removed_at_the_start() {
+    if !inside_namespace("wireguard::kernel::tests::only_the_interface_of_this_node_is_removed_at_the_start")
+    {
+        return;
+    }
+    let own = SecretKey::from_bytes([7; 32]).public();
+    for (key, is_removed) in [(Some([7; 32]), true), (None, true), (Some([9; 32]), false)] {
+        let (device, _interface) = existing_device(key).await;
+        let endpoints = device.remove_if_own(own).await;
+        assert_eq!(if_nametoindex("pgk1").is_err(), is_removed, "{key:?}");
+        assert_eq!(endpoints, is_removed.then_some((TunnelKey([1; 32]), ENDPOINT)).into_iter().collect());
+    }
+}
+
+#[tokio::test]
+async fn an_interface_without_a_filter_is_removed() {
+    if !inside_namespace("wireguard::kernel::tests::an_interface_without_a_filter_is_removed") {
+        return;
+    }
+    let (mut device, _interface) = existing_device(None).await;
+    if !has_nftables() {
+        return;
+    }
+    device.filter(OWN).await.unwrap();
+    // No other program can change a table that belongs to a running one.
+    let mut owner = tokio::process::Command::new("nft");
+    let mut owner = owner.arg("-i").stdin(std::process::Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let commands = b"flush ruleset; add table inet pangolin-pgk1 { flags owner; }\n";
+    owner.stdin.as_mut().unwrap().write_all(commands).await.unwrap();
+    let error = tokio::time::timeout(TIMEOUT, device.keep_filter()).await.unwrap();
+    assert!(matches!(error, TunnelError::FilterGone { .. }), "{error}");
+    assert!(if_nametoindex("pgk1").is_err());
+
+    let (mut device, _interface) = existing_device(None).await;
+    let error = device.filter(OWN).await.unwrap_err();
+    // With this kind of error, another backend is tried.
+    assert!(matches!(error, TunnelError::Kernel { .. }), "{error}");
+    assert!(if_nametoindex("pgk1").is_err());
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ pub(crate) fn take_ownership(descriptor: RawFd) -> OwnedFd {
 }
 
 /// Registers the device with the Tokio runtime.
-pub(super) fn register(device: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+pub(crate) fn register(device: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an owned descriptor stays open and unchanged until it is dropped together with the returned value.
     Ok(unsafe { AsyncFd::register(device) }?)
 }

@@ -13,7 +13,6 @@ use std::{
     io,
     net::Ipv4Addr,
     os::fd::{AsFd, OwnedFd},
-    path::Path,
     sync::Arc,
 };
 
@@ -28,12 +27,11 @@ use tokio::{
     sync::mpsc,
 };
 
-use self::device::register;
-pub(crate) use self::device::{create_interface, take_ownership};
+pub(crate) use self::device::{create_interface, register, take_ownership};
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::merge::merge_bytes;
 use self::{frame::FRAME_HEADER, merge::merge, split::split};
-use super::PacketFilter;
+use super::{PacketFilter, link};
 use crate::error::TunnelError;
 
 /// Maximum length of a frame from the kernel: its header and the longest IP packet.
@@ -69,19 +67,10 @@ pub(crate) fn open_interface(device: OwnedFd, mtu: u16) -> io::Result<(ToTun, Fr
     Ok((ToTun { to_kernel, filter: None }, from))
 }
 
-/// Sets other options of the interface.
-///
-/// If several nodes run on one host, all their interfaces lead to the same network, and the route back to a site uses
-/// any of them. Strict reverse path filtering would drop such packets. Loose mode (2) accepts them and, unlike 0, also
-/// overrides a strict `all`. IPv6 is not used inside the tunnels.
+/// Sets the other options of an interface from [`create_interface`].
 pub(crate) fn configure_interface(name: &str) {
-    let settings = [("ipv4", "rp_filter", "2"), ("ipv6", "disable_ipv6", "1")];
-    for (family, setting, value) in settings {
-        let path = Path::new("/proc/sys/net").join(family).join("conf").join(name).join(setting);
-        if let Err(error) = std::fs::write(&path, value) {
-            // A host without IPv6 does not have this file, and containers often have a read-only /proc.
-            tracing::debug!(path = %path.display(), %error, "failed to change an interface setting");
-        }
+    if let Err(error) = link::configure(name) {
+        tracing::debug!(interface = name, %error, "failed to change the settings of the interface");
     }
 }
 
