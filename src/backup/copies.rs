@@ -56,6 +56,8 @@ impl Copier {
 impl Backups {
     /// Copies files until shutdown.
     pub(super) async fn copy(&self, shutdown: &CancellationToken) {
+        // A new place needs the existing backup, because the next segments are useless without it.
+        self.inner.copier.all();
         let copies = async {
             let mut failing = false;
             loop {
@@ -80,7 +82,7 @@ impl Backups {
 
     /// Copies files that were written during the shutdown, if there is time.
     pub(super) async fn copy_at_the_end(&self) {
-        // The next start copies the remaining files with the next backup.
+        // The next start copies the remaining files.
         let _ = timeout(AT_THE_END, self.copy_due()).await;
     }
 
