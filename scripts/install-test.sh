@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the commands exactly as in README.md on empty Debian hosts with systemd, and prints how long each takes.
-# Three nodes, one of them behind NAT, a site behind a router that accepts no connections, and a visitor run in network
-# namespaces that have no route to the outside. Needs root.
+# Three nodes, one behind ufw and one behind NAT, a site behind a router that accepts no connections, and a visitor run in
+# network namespaces that have no route to the outside. Needs root.
 #
 #     install-test.sh [--release | --packages DIR] [--verbose]
 #
@@ -42,6 +42,7 @@ for tool in "${tools[@]}"; do
 done
 
 BASE="$(./scripts/install-test/base-root.sh)"
+BASE_WITH_UFW="$(./scripts/install-test/base-root.sh ufw,procps)"
 if [[ -z $packages ]]; then
     packages="${CARGO_TARGET_DIR:-target}/install-test"
     rm -rf "$packages"
@@ -50,7 +51,7 @@ fi
 PACKAGES="$(realpath "$packages")"
 WORK="$(mktemp -d)"
 CGROUP="pangolin-install-test.$$"
-export BASE PACKAGES WORK CGROUP
+export BASE BASE_WITH_UFW PACKAGES WORK CGROUP
 
 # remove_cgroups: cgroups remain after the namespaces are gone. They can be removed after the last process has ended.
 remove_cgroups() {

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Creates the root directory of an empty Debian host, if it is missing, and prints its path. All hosts of the installation
 # test share it. It has no more packages than the commands of README.md need, so that a missing dependency is found.
+#
+#     base-root.sh [PACKAGE,...]     a root directory that also has these packages
 set -euo pipefail
 
-PACKAGES=systemd-sysv,dbus,ca-certificates,sudo
+PACKAGES=systemd-sysv,dbus,ca-certificates,sudo${1:+,$1}
 
 # The programs that the test installs are built on this host, and need its C library or a newer one.
 suite="$(. /etc/os-release && [[ $ID == debian ]] && echo "${VERSION_CODENAME:-}")" || true

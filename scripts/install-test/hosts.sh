@@ -6,7 +6,7 @@ declare -A SYSTEMD
 # Time limit of a command. The longest one, `publish`, waits for at most 10 minutes.
 COMMAND_SECONDS=660
 
-# boot HOST: starts it in its network namespace, with the packages in root's home directory.
+# boot HOST [ROOT]: starts it in its network namespace, with the packages in root's home directory.
 boot() {
     local host="$1" dir="$WORK/$1" starter
     local files="$dir/upper" cgroup="$WORK/cgroup/$CGROUP/$1"
@@ -21,7 +21,7 @@ boot() {
     # Only the host's first process enters the cgroup, before the namespace of the cgroup is created.
     ip netns exec "$host" unshare --mount --uts --ipc --pid --fork --kill-child \
         bash -c 'echo 0 > "$1/cgroup.procs"; exec unshare --cgroup "${@:2}"' enter "$cgroup" \
-        ./scripts/install-test/boot.sh "$BASE" "$dir" > "$dir/console" 2>&1 &
+        ./scripts/install-test/boot.sh "${2:-$BASE}" "$dir" > "$dir/console" 2>&1 &
     starter=$!
     for ((i = 0; i < 300; i++)); do
         SYSTEMD[$host]="$(pgrep -P "$starter" || true)"

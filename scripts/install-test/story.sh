@@ -34,12 +34,12 @@ fail() {
     exit 1
 }
 
-# commands PLACE: the lines of the code blocks of README.md that are marked with this place.
+# commands PLACE [PAGE]: the lines of the code blocks of README.md, or of this page, that are marked with this place.
 commands() {
     awk -v marker="^<!-- run (on|at): $1 -->$" '
         $0 ~ marker { wanted = 1; next }
         /^```/ { inside = wanted && !inside; wanted = inside; next }
-        inside && NF && !/^#/' README.md
+        inside && NF && !/^#/' "${2:-README.md}"
 }
 
 # printed COMMAND: finds this command in the output of earlier commands, and prints its arguments, one per line.
@@ -120,7 +120,10 @@ start_parent_zone
 start_resolver
 start_certificate_authority
 start_application
-for host in n1 n2 n3 site; do boot "$host"; done
+boot n1 "$BASE_WITH_UFW"
+for host in n2 n3 site; do boot "$host"; done
+on n1 "set -e; $(commands "a host with ufw" docs/installation.md)
+    ufw --force enable; ufw status verbose | grep 'deny (incoming)'" > "$WORK/ufw.log" 2>&1 || fail "ufw does not start" "$WORK/ufw.log"
 echo "hosts started after $SECONDS s"
 
 BEGAN="$EPOCHREALTIME"
@@ -141,6 +144,9 @@ wait_for_page
 first_page="$(seconds_since "$BEGAN")"
 echo "The visitor gets the first page $first_page s after the first command."
 
+# Behind ufw, the tunnel must be stable with only the documented ports.
+wait_on site 'pangolin-connector status | grep -Eq "tunnel: n1 .* over UDP: alive for ([3-9]|[0-9]{2,}) s"'
+
 mapfile -t tokens < <(printed "pangolinctl join")
 [[ ${#tokens[@]} -eq 2 ]] || fail "init printed ${#tokens[@]} join tokens"
 run_all "each further host" n2 "${tokens[0]}"
@@ -149,6 +155,19 @@ delegate n1 n2 n3
 for address in "${ADDRESSES[@]}"; do wait_for_page "$address"; done
 every_node="$(seconds_since "$BEGAN")"
 echo "The visitor gets the page through every node $every_node s after the first command."
+
+# Now n1 can't open the flow of the probes, and forgets the existing one while the connector is stopped.
+on n1 'ufw deny out on pangolin0 to any port 7421 proto udp; echo 1 > /proc/sys/net/netfilter/nf_conntrack_udp_timeout_stream' > /dev/null
+on site 'sleep 1; systemctl stop pangolin-connector; sleep 3; systemctl start pangolin-connector'
+on n1 'echo 120 > /proc/sys/net/netfilter/nf_conntrack_udp_timeout_stream'
+rule="ufw allow in on pangolin0 to any port 7421 proto udp"
+wait_on n2 "pangolinctl status | grep -q 'firewall of n1 .*$rule'"
+wait_on site "pangolin-connector doctor 2>&1 | grep -q 'firewall of n1 .*$rule'"
+wait_for_page "${ADDRESSES[n1]}"
+on n1 "$rule" > /dev/null
+wait_on site 'pangolin-connector status | grep -q "tunnel: n1 .* alive"'
+wait_on n2 '! pangolinctl status | grep -q firewall'
+echo "The firewall of n1 drops the probes: status and doctor name the rule, which repairs the tunnel."
 
 # Both depend on settings of the systemd unit.
 on n3 'mkdir -p /mnt/backups /run/systemd/system/pangolin.service.d
