@@ -148,6 +148,8 @@ pub struct Report {
     pub dropped_datagrams: BTreeMap<TargetId, DroppedDatagrams>,
     /// Its databases with the locations of addresses. `None` on a witness, or if its version does not report them.
     pub locations: Option<LocationDatabases>,
+    /// Name of the tunnel interface, if the host drops the probes that sites send through it.
+    pub dropped_probes: Option<String>,
 }
 
 impl Report {
@@ -173,6 +175,7 @@ impl Report {
             connectors: BTreeMap::new(),
             dropped_datagrams: BTreeMap::new(),
             locations: None,
+            dropped_probes: None,
             ..self
         }
     }

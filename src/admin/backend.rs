@@ -26,7 +26,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    status::{closed_ports, cluster_status, cut_off_nodes, full_disks, unused_ports},
+    status::{closed_ports, cluster_status, cut_off_nodes, dropped_probes, full_disks, unused_ports},
     zones::Zones,
 };
 use crate::{
@@ -97,6 +97,7 @@ impl ApiBackend {
         };
         let (seen, now) = (self.ctx.reports.snapshot(), clock::steady());
         remarks.extend(closed_ports(&state, &seen, now));
+        remarks.extend(dropped_probes(&state, &seen, now));
         remarks.extend(unused_ports(&state));
         remarks.extend(pangolin_core::access::rules_to_review(&state));
         remarks.extend(dropped::warnings(&state, &seen, now).into_values());
