@@ -10,7 +10,7 @@ use pangolin_core::{
     record,
     state::BASIC_USERS_MAX,
 };
-use pangolin_identity::password;
+use pangolin_identity::password::{self, Caller, HashError};
 use pangolin_wire::{AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess};
 
 use super::access_rules;
@@ -137,22 +137,23 @@ fn sign_in(call: &Call, wanted: &SetAccess) -> Result<Option<Option<SignIn>>, Ap
 
 /// Reads the request, and replaces its secrets with hashes, and its rules with the texts to store.
 async fn read(call: &Call, keeps_other_rules: bool) -> Result<SetAccess, ApiFailure> {
-    let stored = settings_of(&call.state, call.view().resource(call.parameter("resourceId")?)?.id).rules;
+    let resource = call.view().resource(call.parameter("resourceId")?)?;
+    let stored = settings_of(&call.state, resource.id).rules;
     let mut wanted: SetAccess = call.body()?;
     wanted.guests =
         wanted.guests.map(|guests| guests.iter().map(|guest| guest.trim().to_lowercase()).collect());
     check(&wanted).map_err(ApiFailure::invalid)?;
     access_rules::prepare(&mut wanted.rules, (&stored, keeps_other_rules), call.state.feature_level())?;
-    let hashed = tokio::task::spawn_blocking(move || {
-        let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
-        for secret in shared.chain(wanted.basic.values_mut().flatten()) {
-            *secret = password::hash(secret)?;
-        }
-        Ok::<_, String>(wanted)
-    });
-    let hashed =
-        hashed.await.map_err(|error| ApiFailure::internal(format!("can't hash the secrets: {error}")))?;
-    hashed.map_err(ApiFailure::invalid)
+    let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
+    let secrets: Vec<&mut String> = shared.chain(wanted.basic.values_mut().flatten()).collect();
+    for secret in secrets {
+        let caller = Caller::Organisation(resource.org.to_string());
+        *secret = password::create(caller, secret).await.map_err(|error| match error {
+            HashError::Invalid(reason) => ApiFailure::invalid(reason),
+            HashError::Busy => ApiFailure::not_appended(error),
+        })?;
+    }
+    Ok(wanted)
 }
 
 /// Checks the request before its secrets are hashed.

@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// Maximum body size of requests to the edge's own paths, in bytes: a form with a password and a path.
-const FORM_MAX: usize = 16 * 1024;
+const FORM_MAX: usize = 64 * 1024;
 /// How long a client can take to send this body.
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 

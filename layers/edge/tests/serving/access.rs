@@ -400,7 +400,7 @@ async fn own_paths_are_only_forwarded_to_services_without_access_settings() {
         let answer = ask(&mut client, "GET", path, &[cookie]).await;
         assert_eq!(answer.text(), format!("own GET {path} 0 Some(Pin(4))"));
     }
-    let request = client.request("POST", "/.pangolin/sign-in", full(vec![b'a'; 20_000]));
+    let request = client.request("POST", "/.pangolin/sign-in", full(vec![b'a'; 70_000]));
     assert_eq!(client.ask(request).await.status, 413);
     assert_eq!(target.hits(), 0);
     lab.plan.routes.get_mut(&name(HOST)).expect("a route").access = None;
