@@ -38,7 +38,7 @@ if [[ ! -d $kernel ]]; then
 fi
 
 # The guest runs in its initial file system, which contains only these programs, their libraries, and the modules.
-mkdir -p "$root"/{bin,sbin,dev,proc,run,tmp,modules}
+mkdir -p "$root"/{bin,sbin,dev,proc,sys,run,tmp,modules}
 for program in "$programs"/{pangolind,pangolinctl,pangolin-connector} "$(command -v curl)" "$(command -v nft)" "$(command -v busybox)"; do
     strip -o "$root/bin/${program##*/}" "$program"
     { ldd "$program" 2> /dev/null || true; } | awk '{ for (i = 1; i <= NF; i++) if ($i ~ /^\//) print $i }' |

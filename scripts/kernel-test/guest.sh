@@ -5,6 +5,7 @@ set -eu
 /bin/busybox --install -s /bin
 export PATH=/bin:/sbin NO_COLOR=1
 mount -t proc proc /proc
+mount -t sysfs sysfs /sys
 mount -t devtmpfs dev /dev
 # Some modules are for other processors, and some are in the list twice.
 for module in /modules/*; do insmod "$module" 2> /dev/null || true; done
@@ -43,10 +44,10 @@ stop() {
     wait "$node" 2> /dev/null || true
 }
 
-# configure LINE...: replaces the settings below [tunnel], the last section.
+# configure LINE...: replaces [tunnel], the last section.
 configure() {
-    sed -i '/^\[tunnel\]/q' "$CONFIG"
-    printf '%s\n' "$@" >> "$CONFIG"
+    sed -i '/^\[tunnel\]/,$d' "$CONFIG"
+    printf '%s\n' '[tunnel]' "$@" >> "$CONFIG"
 }
 
 step() { echo "at $(cut -d . -f 1 /proc/uptime) s: $1"; }
@@ -64,7 +65,8 @@ httpd -p 127.0.0.1:8080
 eventually pangolinctl status
 pangolinctl publish app.lab.test --site home --to http://127.0.0.1:8080 --public > publish.log 2>&1 &
 eventually grep -o 'pangolin-connector install [^ ]*' publish.log
-PANGOLIN_BACKEND=in-process pangolin-connector run "$(awk '{ print $3; exit }' last.log)" > connector.log 2>&1 &
+invitation="$(awk '{ print $3; exit }' last.log)"
+PANGOLIN_BACKEND=in-process pangolin-connector run "$invitation" > connector.log 2>&1 &
 eventually page
 has_filter > /dev/null
 
