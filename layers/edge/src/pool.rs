@@ -586,7 +586,7 @@ enum Sender {
 enum AfterResponse {
     Share,
     /// Keep it for this client only.
-    Keep(Claim),
+    Keep(Box<Claim>),
     Close,
 }
 
@@ -639,7 +639,7 @@ impl Lease {
             (AfterResponse::Share, Sender::Http1(sender)) => {
                 self.pool.put_idle(sender, self.upstream, self.reused);
             }
-            (AfterResponse::Keep(claim), sender) => self.pool.put_private(claim, sender, self.upstream),
+            (AfterResponse::Keep(claim), sender) => self.pool.put_private(*claim, sender, self.upstream),
             (AfterResponse::Share | AfterResponse::Close, _) => {}
         }
     }

@@ -155,7 +155,7 @@ impl TargetPool {
         } else {
             return Ok(None);
         };
-        lease.after = AfterResponse::Keep(claim.clone());
+        lease.after = AfterResponse::Keep(Box::new(claim.clone()));
         Ok(Some(lease))
     }
 
