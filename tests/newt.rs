@@ -1,5 +1,6 @@
-//! An unmodified Newt, at `$NEWT_BIN`, with three nodes. These tests are skipped without `$NEWT_BIN`, because Newt is not
-//! part of this project. `layers/tunnel/tests/control` tests the control protocol without a Newt.
+//! An unmodified Newt, at `$NEWT_BIN`, with three nodes. Tests that need it are skipped without this variable, because
+//! Newt is not part of this project. `.ci/run` builds one. `layers/tunnel/tests/control` tests the control protocol
+//! without a Newt.
 
 #![expect(clippy::print_stdout, reason = "tests print why they are skipped")]
 
@@ -13,9 +14,12 @@ use std::{
 
 use pangolin_chaos::{
     cluster::{Cluster, Options},
+    connector::Connector,
+    host::{Host, Network},
     https::Https,
-    process::Process,
+    process::{Process, run},
     site::{ORG, Site},
+    testbed::network::{missing, tool},
 };
 use pangolin_wire as wire;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
@@ -31,6 +35,12 @@ use crate::hosts::wait_for;
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Time limit for one page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time within which a site is available again after a firewall has begun to drop UDP to its node.
+const MOVE_TIME: Duration = Duration::from_secs(8);
+/// The same on a busy machine. It is shorter than the 20 s after which any silent tunnel is dead.
+const MOVE_TIME_BUSY: Duration = Duration::from_secs(15);
+/// Time without visitors after which a node would have moved a tunnel that it wrongly considers dead.
+const IDLE_TIME: Duration = Duration::from_secs(9);
 /// Maximum size of the head of a request.
 const HEAD_MAX: usize = 16 << 10;
 
@@ -144,32 +154,143 @@ async fn wait_until_served(https: &Https, at: SocketAddr, site: &Site, newt: &Pr
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_newt_serves_a_page_through_every_node_and_reconnects_when_its_node_fails() {
-    let Some(program) = program() else { return };
-    let (mut cluster, site) = start_cluster().await;
+/// Starts a Newt with the credentials of the site.
+async fn start_for(program: &Path, cluster: &Cluster, site: &Site) -> Process {
     let client = cluster.nodes[0].client();
     let known: wire::Site = client.get(&format!("/site/{}", site.id)).await.expect("the site");
     let secret = std::fs::read_to_string(cluster.dir().join(format!("secret-{}", known.nice_id)));
     let secret = secret.expect("the secret");
-    let control = ControlHost::start(&cluster).await;
-    let settings = [("NEWT_ID", known.newt_id.as_str()), ("NEWT_SECRET", secret.trim())];
-    let newt = start(&program, &cluster, control, &settings);
+    let control = ControlHost::start(cluster).await;
+    start(program, cluster, control, &[("NEWT_ID", known.newt_id.as_str()), ("NEWT_SECRET", secret.trim())])
+}
+
+/// Waits until tunnel and control socket are at different nodes. Returns the position of the node with the tunnel.
+async fn wait_until_placed(cluster: &Cluster, site: &Site) -> usize {
+    wait_for("tunnel and control socket are at different nodes", || async {
+        let status = cluster.status().await.ok()?;
+        let placed = status.sites.iter().find(|known| known.site_id == site.id)?;
+        let [end] = placed.tunnels[..] else { return None };
+        let is_apart = placed.socket.is_some_and(|socket| socket != end);
+        is_apart.then(|| cluster.position(&status, end).expect("a position"))
+    })
+    .await
+}
+
+/// Runs a test with all its programs in a new network namespace, so that it can use a firewall.
+fn in_own_network(test: impl AsyncFnOnce(&Network) + Send + 'static) {
+    if let Some(reason) = missing() {
+        println!("skipped: {reason}");
+        return;
+    }
+    let network = Network::new().expect("a network");
+    configure(&network, &["ip", "-batch", "-"], "link set lo up\n");
+    let own = network.clone();
+    let ended = network.within(move || {
+        tokio::runtime::Runtime::new()?.block_on(test(&own));
+        Ok(())
+    });
+    ended.expect("the test passes");
+}
+
+fn configure(network: &Network, words: &[&str], input: &str) {
+    let mut command = tool(words[0]);
+    command.args(&words[1..]);
+    network.enter(&mut command);
+    run(command, input, TIMEOUT).expect("it runs").ok(words[0]).expect("configured");
+}
+
+/// Drops UDP to the node with the tunnel while visitors keep the tunnel busy. Returns how long the site was away.
+async fn block_udp(network: &Network, cluster: &Cluster, site: &Site, https: &Https) -> Duration {
+    let is_served = async |position: usize| {
+        let page = https.get(cluster.nodes[position].https(), &site.host, "/", PAGE_TIMEOUT).await;
+        page.is_ok_and(|page| page.status == 200)
+    };
+    let visitors = async {
+        loop {
+            is_served(0).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let outage = async {
+        let carrier = wait_until_placed(cluster, site).await;
+        wait_for("the page is served", async || is_served(carrier).await.then_some(())).await;
+        // The node tests a new tunnel with the next reading of its counters.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let at = cluster.nodes[carrier].tunnel();
+        let rule = format!("ip daddr {} udp dport {} drop", at.ip(), at.port());
+        let table =
+            format!("table ip test {{\nchain in {{\ntype filter hook input priority 0\n{rule}\n}}\n}}\n");
+        configure(network, &["nft", "-f", "-"], &table);
+        let blocked = Instant::now();
+        for position in 0..cluster.nodes.len() {
+            wait_for("the page is served again", async || is_served(position).await.then_some(())).await;
+        }
+        let away = blocked.elapsed();
+        configure(network, &["nft", "-f", "-"], "delete table ip test\n");
+        away
+    };
+    tokio::select! {
+        away = outage => away,
+        () = visitors => unreachable!("visitors never stop"),
+    }
+}
+
+/// Checks that a tunnel moves when its UDP is dropped, and that it does not move when it is only idle.
+async fn check_moves(network: &Network, cluster: &Cluster, site: &Site) {
+    let https = cluster.https_client().await.expect("the authority");
+    // A busy machine can delay one move.
+    for attempt in 1.. {
+        let away = Box::pin(block_udp(network, cluster, site, &https)).await;
+        println!("the site was away for {away:.1?}");
+        assert!(away <= if attempt < 3 { MOVE_TIME_BUSY } else { MOVE_TIME }, "away for {away:?}");
+        if away <= MOVE_TIME {
+            break;
+        }
+    }
+    let moves = || -> usize {
+        let logs = cluster.nodes.iter().map(|node| std::fs::read_to_string(node.log()).expect("a log"));
+        logs.map(|log| log.matches("moving a tunnel ahead of the plan").count()).sum()
+    };
+    let before = moves();
+    assert!(before > 0, "moves are logged");
+    tokio::time::sleep(IDLE_TIME).await;
+    assert_eq!(moves(), before, "an idle tunnel has moved");
+}
+
+#[test]
+fn a_newt_is_moved_when_udp_to_its_node_is_dropped_but_not_when_it_is_idle() {
+    let Some(program) = program() else { return };
+    in_own_network(async move |network| {
+        let (cluster, site) = start_cluster().await;
+        let _newt = start_for(&program, &cluster, &site).await;
+        check_moves(network, &cluster, &site).await;
+    });
+}
+
+/// Unlike a Newt, this connector does not respond to the datagrams that nodes send through a silent tunnel.
+#[test]
+fn a_plain_connector_is_moved_when_udp_to_its_node_is_dropped_but_not_when_it_is_idle() {
+    in_own_network(async |network| {
+        let options = Options::for_test().expect("addresses and ports");
+        let cluster = Cluster::start(options).await.expect("a cluster of three nodes");
+        Site::create_org(&cluster).await.expect("an organisation and a domain");
+        let site = Site::publish_on(&cluster, "lab", "hello", &Connector::Plain, Host::default()).await;
+        check_moves(network, &cluster, &site.expect("a site")).await;
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newt_serves_a_page_through_every_node_and_reconnects_when_its_node_fails() {
+    let Some(program) = program() else { return };
+    let (mut cluster, site) = start_cluster().await;
+    let newt = start_for(&program, &cluster, &site).await;
 
     let https = cluster.https_client().await.expect("the authority");
     for node in &cluster.nodes {
         wait_until_served(&https, node.https(), &site, &newt).await;
     }
     // One failure must not interrupt both the tunnel and the control socket.
-    let (status, end) = wait_for("tunnel and control socket are at different nodes", || async {
-        let status = cluster.status().await.ok()?;
-        let placed = status.sites.iter().find(|known| known.site_id == site.id)?;
-        let [end] = placed.tunnels[..] else { return None };
-        let is_apart = placed.socket.is_some_and(|socket| socket != end);
-        is_apart.then_some((status, end))
-    })
-    .await;
-    let carrier = cluster.position(&status, end).expect("a position");
+    let carrier = wait_until_placed(&cluster, &site).await;
     cluster.nodes[carrier].kill();
     // Requests wait for the next tunnel instead of failing.
     let killed = Instant::now();
