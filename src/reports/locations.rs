@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn warnings_name_the_nodes_that_lack_what_the_rules_use() {
         // The databases of n1, n2 and so on; what the rules of r1, r2 and so on use; the start of each warning.
-        let cases: [(&[Option<(bool, bool)>], &[(bool, bool)], &[&str]); 7] = [
+        type Case = (&'static [Option<(bool, bool)>], &'static [(bool, bool)], &'static [&'static str]);
+        let cases: [Case; 7] = [
             (&[Some(NOTHING), None], &[NOTHING], &[]),
             (&[Some(BOTH), Some(COUNTRY)], &[COUNTRY], &[]),
             (

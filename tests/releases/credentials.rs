@@ -63,7 +63,7 @@ pub(super) async fn check(node: &Node, release: &Path) {
     for fields in [format!("pin={}", secret("pin")), format!("password={}", secret("sharedPassword"))] {
         let browser = Curl::new(node);
         let protected = async || Some(browser.open("shared", "/", &[])).filter(|page| page.status == 401);
-        let page = wait_for("the page for the PIN", || protected()).await;
+        let page = wait_for("the page for the PIN", protected).await;
         assert_admitted(browser.submit(&page, "shared", "/.pangolin/sign-in", &fields));
     }
     for options in [["-u", secret("basic")], ["-H", &format!("Pangolin-Access-Token: {}", secret("token"))]] {
