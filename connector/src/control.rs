@@ -183,6 +183,9 @@ impl Control {
             let same = before.server == server && before.since != Timestamp(0);
             let since = if same { before.since } else { now() };
             status.control = ControlStatus { server, since, problem };
+            if !same {
+                status.connectors.clear();
+            }
         });
     }
 

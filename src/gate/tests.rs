@@ -228,10 +228,15 @@ async fn a_request_right_after_the_sign_in_waits_for_the_session() {
         device: "a browser".to_owned(),
     };
     let opened = AccountChange::SessionOpened { user, id, session, second_factor: None };
-    let (access, visit) = (lab.access(), UserVisit { user, session: id, revision });
-    let visitor = lab.visitor(&access, &Method::GET, "/");
-    let (seen, _) =
-        tokio::join!(lab.gate.session(&visitor, &visit), lab.change(Body::Account(Box::new(opened))));
+    let (visit, resource) =
+        (UserVisit { user, session: id, revision }, lab.visitor(&lab.access(), &Method::GET, "/").resource);
+    assert_eq!(lab.gate.session(resource, &visit), SessionState::NotHereYet);
+    let cookie = pangolin_edge::Visit::User(visit);
+    let seen = async {
+        lab.gate.catch_up(&cookie).await;
+        lab.gate.session(resource, &visit)
+    };
+    let (seen, _) = tokio::join!(seen, lab.change(Body::Account(Box::new(opened))));
     assert!(matches!(&seen, SessionState::Open(user) if user.email == "ada@example.com"), "{seen:?}");
 }
 

@@ -31,7 +31,7 @@ pub(super) fn check_free(config: &Config) -> anyhow::Result<()> {
         }
     }
     let address = config.tunnel_listen;
-    // After a node was killed, its kernel interface still uses the port. The tunnels then reuse the interface.
+    // After a node was killed, its kernel interface still uses the port. The tunnel layer removes that interface.
     let interface = std::path::Path::new("/sys/class/net").join(&config.tunnel_interface);
     if !interface.exists()
         && let Err(error) = udp(&address)
