@@ -6,8 +6,8 @@
 //!
 //! A stock Newt sends no probes. Its tunnel is alive until [`DATA_LIFETIME`] after WireGuard received data or a
 //! handshake, because Newt pings its node inside the tunnel every 15 seconds. When nothing arrives, the node sends a
-//! request ([`Liveness::silent_peers`]). If the Newt has always responded to those, its tunnel is dead
-//! [`RESPONDING_LIFETIME`] after the last data.
+//! request ([`Liveness::silent_peers`]), and then tries to connect ([`Liveness::peers_to_test`]). If the Newt is known to
+//! respond to such a test, its tunnel is dead [`RESPONDING_LIFETIME`] after the last data.
 
 use std::{
     collections::BTreeMap,
@@ -27,8 +27,6 @@ const REQUEST_AFTER: Duration = Duration::from_secs(2);
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The same as [`DATA_LIFETIME`] for a peer that responds to requests.
 const RESPONDING_LIFETIME: Duration = Duration::from_secs(5);
-/// After this number of consecutive responses, a peer is expected to respond always.
-const RESPONSES_NEEDED: u32 = 3;
 
 /// Number of consecutive probes that can be lost before the tunnel is dead.
 const LOST_PROBES_MAX: u32 = 3;
@@ -55,8 +53,10 @@ struct Entry {
     moved_away: Option<Instant>,
     /// When the last request was sent; none if data has arrived since then.
     last_request: Option<Instant>,
-    /// Number of consecutive responses, up to [`RESPONSES_NEEDED`].
-    responses: u32,
+    /// When the last connection test began.
+    last_test: Option<Instant>,
+    /// Whether the peer has responded to a connection test since its tunnel became alive.
+    responds: bool,
     seen: Reachability,
 }
 
@@ -78,8 +78,7 @@ impl Entry {
         match self.last_probe {
             Some(at) => within(at, self.lifetime()),
             None => {
-                let lifetime =
-                    if self.responses == RESPONSES_NEEDED { RESPONDING_LIFETIME } else { DATA_LIFETIME };
+                let lifetime = if self.responds { RESPONDING_LIFETIME } else { DATA_LIFETIME };
                 self.last_data.is_some_and(|at| within(at, lifetime))
             }
         }
@@ -104,7 +103,8 @@ impl<K: Ord + Copy> Liveness<K> {
             last_data: None,
             moved_away: None,
             last_request: None,
-            responses: 0,
+            last_test: None,
+            responds: false,
             seen,
         };
         self.0.insert(id, entry);
@@ -132,9 +132,8 @@ impl<K: Ord + Copy> Liveness<K> {
             && entry.received_bytes != received_bytes
         {
             entry.received_bytes = received_bytes;
-            if entry.last_request.take().is_some() {
-                entry.responses = (entry.responses + 1).min(RESPONSES_NEEDED);
-            }
+            entry.last_request = None;
+            entry.responds &= entry.seen.alive;
             if entry
                 .moved_away
                 .is_none_or(|moved_away| now.saturating_duration_since(moved_away) > TRANSIT_TIME)
@@ -154,13 +153,34 @@ impl<K: Ord + Copy> Liveness<K> {
                 && entry.last_request.is_none_or(|at| since(at) >= REQUEST_INTERVAL)
         });
         let ids = silent.map(|(id, entry)| {
-            // There was no response to the last request.
-            if entry.last_request.replace(now).is_some() && entry.responses < RESPONSES_NEEDED {
-                entry.responses = 0;
-            }
+            entry.last_request = Some(now);
             *id
         });
         ids.collect()
+    }
+
+    /// Returns at most `limit` peers without probes to which the caller must try to connect: those that have never
+    /// responded to this test, and those that have ignored a request. Call it before [`Liveness::silent_peers`].
+    pub(crate) fn peers_to_test(&mut self, now: Instant, limit: usize) -> Vec<K> {
+        let is_old = |at: Instant| now.saturating_duration_since(at) >= REQUEST_INTERVAL;
+        let due = self.0.iter_mut().filter(|(_, entry)| {
+            entry.last_probe.is_none()
+                && entry.seen.alive
+                && (!entry.responds || entry.last_request.is_some_and(is_old))
+                && entry.last_test.is_none_or(is_old)
+        });
+        let ids = due.take(limit).map(|(id, entry)| {
+            entry.last_test = Some(now);
+            *id
+        });
+        ids.collect()
+    }
+
+    /// Records that a peer has responded to a connection test.
+    pub(crate) fn record_response(&mut self, id: K, now: Instant) {
+        if let Some(entry) = self.0.get_mut(&id).filter(|entry| entry.seen.alive) {
+            (entry.responds, entry.last_data) = (true, Some(now));
+        }
     }
 
     /// When data last arrived from a peer without probes; none if it has moved to another node.
@@ -240,9 +260,11 @@ mod tests {
         Leave(u64),
         Count(u64, u64),
         Ask(u64),
+        Test(u64, bool),
+        Respond(u64),
         Tick(u64),
     }
-    use Step::{Ask, Count, Leave, Probe, Tick};
+    use Step::{Ask, Count, Leave, Probe, Respond, Test, Tick};
 
     fn after(steps: &[Step]) -> bool {
         let start = Instant::now();
@@ -259,6 +281,8 @@ mod tests {
                 }
                 Count(ms, bytes) => liveness.record_data(1, bytes, at(ms).0),
                 Ask(ms) => assert_eq!(liveness.silent_peers(at(ms).0), [1]),
+                Test(ms, due) => assert_eq!(liveness.peers_to_test(at(ms).0, 1) == [1], due, "at {ms}"),
+                Respond(ms) => liveness.record_response(1, at(ms).0),
                 Tick(ms) => {
                     liveness.tick(at(ms).0, at(ms).1);
                 }
@@ -307,23 +331,29 @@ mod tests {
 
     #[test]
     fn a_responding_peer_is_dead_soon_after_it_stops() {
-        let responses = [
+        // The tunnel is never silent before it fails.
+        let busy = [
             Count(0, 1),
             Tick(0),
-            Ask(2000),
-            Count(2100, 2),
-            Ask(4100),
-            Count(4200, 3),
-            Ask(6200),
-            Count(6300, 4),
-            Ask(8300),
-            Ask(9300),
+            Test(200, true),
+            Respond(210),
+            Count(1300, 2),
+            Test(1300, false),
+            Test(3300, false),
+            Ask(3300),
+            Test(4300, true),
+            Ask(4300),
+            Test(4500, false),
         ];
-        let never = [Count(0, 1), Tick(0), Ask(2000), Ask(3000), Count(3100, 2), Ask(5100), Ask(6100)];
-        let with = |steps: &[Step], last| after(&[steps, &[last]].concat());
-        assert!(with(&responses, Tick(11_300)));
-        assert!(!with(&responses, Tick(11_301)));
-        assert!(with(&never, Tick(23_100)), "it sends data, but does not respond");
+        let never = [Count(0, 1), Tick(0), Test(200, true), Ask(2000), Count(2100, 2), Test(2100, true)];
+        let with = |steps: &[Step], more: &[Step]| after(&[steps, more].concat());
+        assert!(with(&busy, &[Tick(6300)]));
+        assert!(!with(&busy, &[Tick(6301)]));
+        assert!(!with(&busy, &[Tick(6301), Tick(7000), Test(7000, false)]), "it stays dead");
+        assert!(with(&busy, &[Respond(4600), Tick(9600)]), "it only responds to connection tests");
+        assert!(with(&never, &[Tick(22_100)]), "it sends data, but does not respond");
+        let returns = [Tick(6301), Count(9000, 3), Tick(9000), Test(9200, true), Tick(29_000)];
+        assert!(with(&busy, &returns), "it is tested again after it was dead");
         let mut liveness = Liveness::new();
         let start = Instant::now();
         liveness.add(1, Timestamp(0));

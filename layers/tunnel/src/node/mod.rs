@@ -1,6 +1,7 @@
 //! The node's side of the tunnels.
 
 mod backend;
+mod connection_tests;
 mod dial;
 mod endpoints;
 mod handshakes;

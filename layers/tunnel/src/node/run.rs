@@ -12,6 +12,7 @@ use pangolin_core::id::SiteId;
 use tokio::{
     net::UdpSocket,
     sync::mpsc,
+    task::JoinSet,
     time::{MissedTickBehavior, interval},
 };
 use tokio_util::sync::CancellationToken;
@@ -159,13 +160,14 @@ impl TunnelLayer {
         let mut check = interval(INTERFACE_INTERVAL);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut next_reading = Instant::now();
+        let mut tests = JoinSet::new();
         loop {
             let next_expiry = self.0.state.lock().liveness.next_expiry(Instant::now());
             tokio::select! {
                 () = tokio::time::sleep_until(next_expiry.into()) => self.update_liveness(),
                 () = tokio::time::sleep_until(next_reading.into()) => {
                     let started = Instant::now();
-                    let needed = self.read_counters(socket).await?;
+                    let needed = self.read_counters(socket, &mut tests).await?;
                     next_reading = Instant::now() + counter_pause(needed.then(|| started.elapsed()));
                     self.update_liveness();
                 }
@@ -185,7 +187,11 @@ impl TunnelLayer {
     }
 
     /// Reads WireGuard's counters and endpoints for sites without recent probes. Returns whether there are any.
-    async fn read_counters(&self, socket: Option<&UdpSocket>) -> Result<bool, TunnelError> {
+    async fn read_counters(
+        &self,
+        socket: Option<&UdpSocket>,
+        tests: &mut JoinSet<()>,
+    ) -> Result<bool, TunnelError> {
         let needed = self.0.state.lock().liveness.needs_counters();
         let readings = if needed { self.0.device.read().await? } else { Vec::new() };
         let now = Instant::now();
@@ -193,6 +199,7 @@ impl TunnelLayer {
         let unprobed = if needed { state.record_counters(&readings, now) } else { Vec::new() };
         let to_open = state.missing_probes.record(unprobed, now);
         let (to_open, are_dropped) = (state.addresses(&to_open), state.missing_probes.are_dropped());
+        self.start_connection_tests(&mut state, tests, now);
         let silent = state.liveness.silent_peers(now);
         let silent = state.addresses(&silent);
         if let Some(endpoints) = state.endpoints.take_changes(now) {
