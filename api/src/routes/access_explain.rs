@@ -8,12 +8,13 @@ use pangolin_core::{
         Access, AccessKeyKind, AccessPolicy, Basic, Pass, Place, Reason, RequestFacts, RequestKind, Rule,
         Session, check_access,
     },
-    account::{PlannedSignIn, roles_in},
+    account::{PlannedSignIn, needs_second_factor, roles_in},
+    traffic::PortKind,
 };
 use pangolin_wire::{AccessDecision, AccessExplanation, Moment};
 
 use super::access::{now, settings_of, user_of};
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable, widening};
 
 pub(super) fn routes(routes: &mut RouteTable) {
     routes.get("/resource/{resourceId}/access/explain", explain);
@@ -38,7 +39,8 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
     let sign_in = PlannedSignIn::of(&call.state, resource);
     let guests = call.state.identity().guests.get(&resource.id).into_iter().flatten().cloned().collect();
     let policy = settings.policy(sign_in.as_ref()).map_err(ApiFailure::internal)?;
-    let policy = AccessPolicy { mail: guests, ..policy };
+    let policy =
+        AccessPolicy { mail: guests, second_factor: needs_second_factor(&call.state, resource), ..policy };
     let user = user.map(|email| user_of(&call, &resource.org, &email)).transpose()?;
     let roles = user.map(|user| roles_in(&call.state, user, &resource.org)).unwrap_or_default();
     let now = at.map_or_else(now, |at| at.0);
@@ -79,7 +81,10 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
         isolated: Duration::ZERO,
     };
     let explanation = explanation(&policy, &request);
-    ApiResponse::ok(call.state.revision(), format!("access to {}", resource.host), &explanation)
+    let response =
+        ApiResponse::ok(call.state.revision(), format!("access to {}", resource.host), &explanation)?;
+    Ok(response
+        .with_warnings(widening::unprotected_ports(&call.state, resource, |kind| kind == PortKind::Tls)))
 }
 
 fn flag(name: &str, value: Option<String>) -> Result<bool, ApiFailure> {

@@ -245,3 +245,14 @@ async fn roles_give_no_access_through_their_name_or_their_deletion() {
         json!({ "members": false, "users": [], "roleIds": [], "secondFactor": true })
     );
 }
+
+#[tokio::test]
+async fn explanations_include_the_organisation_and_the_port_tls() {
+    let (server, resource) = start().await;
+    send(&server, ("POST", &format!("{resource}/access")), json!({ "pin": "123456" }), &[]).await;
+    send(&server, ("POST", "/org/lab/sign-in"), json!({ "secondFactor": true }), &["the PIN"]).await;
+    send(&server, ("PUT", &format!("{resource}/port")), json!({ "port": "tls" }), &["not protected"]).await;
+    let explain = format!("{resource}/access/explain?from=192.0.2.1&pin=true");
+    let found = send(&server, ("GET", &explain), Value::Null, &["not protected"]).await;
+    assert_eq!((&found["result"], &found["reason"]), (&json!("deny"), &json!("second factor required")));
+}
