@@ -968,7 +968,16 @@ fn lines() -> Vec<String> {
     indexed
         .map(|(command, index)| {
             let bytes = codec::encode(command).expect("encoded");
-            let outcome = state.apply(index, command);
+            // Version 0.2 has recorded the later lines. Level 3 had no effects then, so they are those of level 2.
+            let outcome = match command.body {
+                Body::FeatureLevelRaised(FeatureLevel(3)) => {
+                    let outcome = state.clone().apply(index, command);
+                    let body = Body::FeatureLevelRaised(FeatureLevel(2));
+                    state.apply(index, &Command { body, ..command.clone() });
+                    outcome
+                }
+                _ => state.apply(index, command),
+            };
             format!("{} {} {outcome:?}", variant(&command.body), hex::encode(bytes))
         })
         .collect()
