@@ -58,9 +58,14 @@ fn objects(release: &Path) -> Map<String, Value> {
 
 /// Asserts that every object has all fields that the earlier release returned.
 async fn check_objects(client: &Client, release: &Path) {
+    let status: pangolin_wire::ClusterStatus = client.get("/cluster/status").await.expect("a status");
     for (path, old) in &objects(release) {
         let new: Value = client.get(path).await.unwrap_or_else(|error| panic!("{path}: {error}"));
-        let differences = differences(old, &new);
+        let mut differences = differences(old, &new);
+        // From this level on, accounts at identity providers count as objects.
+        if status.feature_level >= pangolin_core::feature::THIRD {
+            differences.retain(|difference| !difference.starts_with(".used.objects"));
+        }
         assert!(differences.is_empty(), "{path}: {differences:#?}\n{new:#}");
     }
 }

@@ -40,4 +40,5 @@ pub use identity::IdentityPort;
 pub use keyring::KeyringPort;
 pub use node_port::{NewToken, NodePort};
 pub use service::{Api, ResponseBody};
+pub use widening::blocked_methods;
 pub use zones::{DnsPort, NewKey, ZoneRecords};

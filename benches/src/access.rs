@@ -175,6 +175,7 @@ fn facts(host: &HostName, request: usize) -> RequestFacts<'_> {
         mail: None,
         link: None,
         token: None,
+        token_in_basic: false,
         basic: None,
         failures: 0,
         isolated: Duration::ZERO,

@@ -113,8 +113,8 @@ impl PathRule {
         let rest = self.rest(path)?;
         Some(match with.trim_end_matches('/') {
             _ if self.kind == PathMatch::Exact => with.to_owned(),
-            // If the target used the path in a redirect, two slashes at its start would point to another host.
-            "" => format!("/{}", rest.trim_start_matches('/')),
+            // After two separators at the start, parsers of URLs read the first segment as a host name.
+            "" => format!("/{}", without_separators(rest)),
             _ if rest.is_empty() => with.to_owned(),
             with => format!("{with}{rest}"),
         })
@@ -172,6 +172,15 @@ fn typed_path(text: &str) -> Result<String, Refusal> {
         return Err(Refusal::Limit { what: "bytes of a path".to_owned(), limit: PATH_MAX as u64 });
     }
     Ok(path)
+}
+
+/// Removes slashes and backslashes from the start of a normal path, also encoded ones.
+fn without_separators(mut path: &str) -> &str {
+    while let Some(rest) = ["/", "\\", "%2F", "%5C"].iter().find_map(|separator| path.strip_prefix(separator))
+    {
+        path = rest;
+    }
+    path
 }
 
 fn push_encoded(path: &mut String, byte: u8) {
@@ -498,6 +507,7 @@ mod tests {
             (Prefix, "/api", "/", "/api/x", "/x"),
             (Prefix, "/api", "/", "/api", "/"),
             (Prefix, "/api", "/", "/api//evil.example", "/evil.example"),
+            (Prefix, "/api", "/", "/api/\\%5C%2Fevil.example/a%2Fb", "/evil.example/a%2Fb"),
             (Prefix, "/api", "/v2", "/api/x", "/v2/x"),
             (Prefix, "/api", "/v2", "/api", "/v2"),
             (Prefix, "/api", "/v2/", "/api/x", "/v2/x"),

@@ -83,6 +83,7 @@ pub fn request<'a>(host: &'a HostName, path: &'a str, now: Timestamp) -> Request
         mail: None,
         link: None,
         token: None,
+        token_in_basic: false,
         basic: None,
         failures: 0,
         isolated: Duration::ZERO,

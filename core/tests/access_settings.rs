@@ -170,8 +170,10 @@ fn the_edge_plan_contains_access_settings_until_the_resource_is_removed() {
     let mut state = cluster();
     let access =
         |state: &ClusterState| plan(state, NodeId(1)).edge.routes[&host("hello.demo.test")].access.clone();
-    create(&mut state, NOW, 1, key(AccessKeyKind::Token, None, None));
     assert_eq!(access(&state), None, "public");
+    create(&mut state, NOW, 1, key(AccessKeyKind::Token, None, None));
+    // The edge needs the token to remove it from requests.
+    assert!(access(&state).is_some_and(|planned| planned.settings.public && planned.keys.len() == 1));
     set(&mut state, Some(AccessSettings { pin: secret("a"), ..AccessSettings::default() }));
     let planned = access(&state).expect("protected");
     assert!(planned.settings.pin.is_some() && planned.keys.contains_key("000000000000001"));

@@ -17,10 +17,9 @@ fn rules_are_printed_as_they_are_understood() {
     // The level is the first one at which all nodes understand the rule in this way.
     for (typed, printed, level) in [
         ("10  DENY country NOT de, at", "deny country not DE,AT", SECOND),
-        ("10 allow net 10.1.2.3/8 192.0.2.7", "allow net 10.0.0.0/8,192.0.2.7/32", SECOND),
+        ("10 allow net 10.0.0.0/8 192.0.2.7", "allow net 10.0.0.0/8,192.0.2.7/32", SECOND),
         ("10 pass asn AS64496 AND method post", "pass asn 64496 and method POST", SECOND),
         ("10 off path /my docs/*", "off path /my%20docs/*", SECOND),
-        ("10 deny path /a,b/*", "deny path /a,b/*", SECOND),
         (
             "10 deny time Fri-Mon,wed 8:00-18:30 europe/berlin",
             "deny time mon,wed,fri-sun 08:00-18:30 Europe/Berlin",
@@ -55,6 +54,7 @@ fn words_that_would_be_ignored_are_rejected() {
         ("10 deny method GET/POST", "separate methods with commas"),
         ("10 deny country DE or AT", "unexpected word \"or\""),
         ("10 deny country UK", "use GB"),
+        ("10 deny country no DE", "NO for Norway"),
         ("10 deny country EU", "ISO 3166-1"),
         ("10 deny net ,", "write a kind and a value"),
         ("10 deny path /a and", "write a kind and a value"),
@@ -62,6 +62,10 @@ fn words_that_would_be_ignored_are_rejected() {
         ("10 deny path /#/admin", "only the part before it"),
         ("10 deny path /a/*,b/*", "begin each path with a slash"),
         ("10 deny path /a/*|/b/*", "separate them with commas"),
+        ("10 allow path /docs/*.html without /docs/secret.html", "write a space as %20"),
+        ("10 deny path /a.php && /b.php", "write a space as %20"),
+        ("10 deny path /setup.php POST", "write a space as %20"),
+        ("10 deny path /c.php;/d.php", "separate them with commas"),
         ("10 deny path /a/**", "use one *"),
         ("10 deny path /a/../b", "without . and .."),
         ("10 deny path /%00", "control characters"),
@@ -82,13 +86,15 @@ fn stored_rules_that_match_less_than_they_seem_to_have_a_warning() {
         ("10 deny path /wp-admin*", "write /wp-admin*/*"),
         ("10 deny path /", "write /*"),
         ("10 deny path /users/{id}/*", "only * stands for other text"),
+        ("10 deny path /wp-login.php,xmlrpc.php", "one path with a comma"),
+        ("10 allow net 192.0.2.7/2", "means all of 192.0.0.0/2"),
         ("10 deny method PSOT", "PSOT is not a usual method"),
         ("10 deny path /a/* and path /b/*", "list the values with commas"),
         // Only version 0.2.0 has stored these.
         ("10 deny net not 192.0.2.0/24", "`not` is no longer ignored"),
         ("10 deny path /a/*,/b/*", "each path of the list now matches"),
         ("10 deny time sat 00:00-00:00 UTC", "24 hours"),
-        ("10 deny country UK", "does not work as written"),
+        ("10 deny country UK", "has a mistake"),
         ("10 deny path /xmlrpc.php", ""),
         ("10 allow path /health", ""),
         ("10 off country UK", ""),
@@ -105,6 +111,20 @@ fn check(rules: &[String], public: bool, path: &str) -> Access {
         AccessPolicy { rules, public, isolated_grace: Some(Duration::ZERO), ..AccessPolicy::default() };
     let host: HostName = "wiki.example".parse().expect("a host");
     check_access(&policy, &samples::request(&host, path, Timestamp(0))).access
+}
+
+#[test]
+fn a_stored_rule_with_a_mistake_opens_nothing_new() {
+    for (rule, public, path, expected) in [
+        ("1 allow path /* except /admin/*", false, "/admin/users", Access::Deny),
+        ("1 allow method not POST;GET", false, "/", Access::Deny),
+        ("1 deny path /admin/* or path /api/*", true, "/api/x", Access::Deny),
+        // These work as in version 0.2.0.
+        ("1 allow path /my file.pdf", false, "/my%20file.pdf", Access::Allow(None)),
+        ("1 deny path /my time sheets/*", true, "/my%20time%20sheets/1", Access::Deny),
+    ] {
+        assert_eq!(check(&[rule.to_owned()], public, path), expected, "{rule}");
+    }
 }
 
 #[test]

@@ -11,9 +11,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_api::{
     ApiFailure, BackupPort, CertificatePort, DnsPort, IdentityPort, KeyringPort, NewToken, NodePort,
+    blocked_methods,
 };
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug,
+    access::rules_to_review,
     decide::remarks,
     issuance::untrusted,
     observation::ConnectorSeen,
@@ -99,7 +101,8 @@ impl ApiBackend {
         remarks.extend(closed_ports(&state, &seen, now));
         remarks.extend(dropped_probes(&state, &seen, now));
         remarks.extend(unused_ports(&state));
-        remarks.extend(pangolin_core::access::rules_to_review(&state));
+        remarks.extend(rules_to_review(&state));
+        remarks.extend(blocked_methods(&state));
         remarks.extend(dropped::warnings(&state, &seen, now).into_values());
         remarks.extend(full_disks(&state, &seen, now));
         remarks.extend(location_remarks(&state, &seen, now));

@@ -28,8 +28,8 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use pangolin_core::{ResourceId, Timestamp, access::Pass};
 use pangolin_dns::DnsServer;
 use pangolin_edge::{
-    ClientPlace, EdgeBody, Gate, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionState,
-    SignedInUser, UserVisit, Visit, Visitor,
+    ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH,
+    SessionState, SignedInUser, UserVisit, Visit, Visitor,
 };
 use pangolin_pages::visitor::Message;
 use pangolin_raft::Cluster;
@@ -117,6 +117,11 @@ impl Gate for NodeGate {
         links::opened(&self.cluster.state(), resource, id)
     }
 
+    fn version(&self) -> GateVersion {
+        let oldest_key = self.keys.now().numbers().min().unwrap_or_default();
+        GateVersion { revision: self.cluster.state().revision(), oldest_key }
+    }
+
     fn catch_up<'a>(&'a self, visit: &'a Visit) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             match visit {
@@ -162,7 +167,9 @@ impl Gate for NodeGate {
     ) -> BoxFuture<'a, PasswordCheck> {
         let hash = visitor.access.settings.basic.get(user).map(String::as_str);
         let protected = Protected::Basic(visitor.resource, digest_of(user));
-        let attempt = Attempt { protected, ..self.attempt(visitor, Some(user), "wrong Basic credentials") };
+        // An unknown user name is not recorded, because programs send tokens and API keys in its place.
+        let attempt =
+            Attempt { protected, ..self.attempt(visitor, hash.map(|_| user), "wrong Basic credentials") };
         Box::pin(self.passwords.check(attempt, hash, password))
     }
 

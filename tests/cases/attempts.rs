@@ -1,13 +1,15 @@
 //! What a client without an account can cause: wrong secrets, mails, records and warnings all have limits.
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use pangolin_wire::{CreatedAccountLink, Health, MailServerInfo, User};
 use serde_json::json;
 
 use super::{
+    access::ask,
     accounts::Lab,
     destinations::{PASSWORD, PIN, add_pin, add_provider, start},
 };
-use crate::hosts::{TIMEOUT, external_services::MailServer, pangolinctl};
+use crate::hosts::{TIMEOUT, external_services::MailServer, pangolinctl, wait_for};
 
 #[tokio::test]
 async fn wrong_secrets_are_limited_and_recorded_with_their_number() {
@@ -95,4 +97,22 @@ async fn requests_in_the_name_of_a_provider_fill_no_log() {
         let lines: Vec<&str> = log.lines().filter(|line| line.contains(warning)).collect();
         assert!((1..=2).contains(&lines.len()) && lines[0].len() < 1000, "{warning}: {lines:?}");
     }
+}
+
+#[tokio::test]
+async fn a_token_in_place_of_a_user_name_is_not_recorded() {
+    let (cluster, lab, _) = start().await;
+    let (host, https) =
+        (lab.resource.full_domain.as_str(), cluster.https_client().await.expect("the authority"));
+    let basic = json!({ "basic": { "ci": PASSWORD } });
+    let path = format!("/resource/{}/access", lab.resource.resource_id);
+    let _: serde_json::Value = lab.client.post(&path, &basic).await.expect("a user");
+    let field = format!("authorization: Basic {}\r\n", BASE64_STANDARD.encode("secret-token:"));
+    let journal = wait_for("the attempt is recorded", || async {
+        ask(&https, cluster.nodes[0].https(), (host, "GET /"), &field, "").await;
+        let journal = pangolinctl(&cluster, 0, &["journal"]).stdout;
+        journal.contains("wrong Basic credentials").then_some(journal)
+    })
+    .await;
+    assert!(!journal.contains("secret-token"), "{journal}");
 }

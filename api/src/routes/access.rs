@@ -261,7 +261,14 @@ fn render_sign_in(state: &ClusterState, sign_in: &SignIn) -> SignInAccess {
 fn warnings(state: &ClusterState, resource: &record::Resource, settings: &AccessSettings) -> Vec<String> {
     let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
     warnings.extend(unprotected_ports(state, resource, |_| true));
+    let rules = || settings.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
     if settings.public {
+        warnings.extend(rules().filter(|rule| rule.action == Some(Action::Pass)).map(|rule| {
+            format!(
+                "rule {} gives access without signing in, because {} is public",
+                rule.priority, resource.host
+            )
+        }));
         return warnings;
     }
     let has_guests = state.identity().guests.contains_key(&resource.id);
@@ -285,8 +292,7 @@ fn warnings(state: &ClusterState, resource: &record::Resource, settings: &Access
             resource.host
         ));
     }
-    let rules = settings.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
-    let allowed = rules.filter(|rule| rule.action == Some(Action::Allow));
+    let allowed = rules().filter(|rule| rule.action == Some(Action::Allow));
     warnings.extend(allowed.filter(|_| has_method).map(|rule| {
         format!(
             "rule {} gives access without signing in. To only exclude the others, use deny, for example \

@@ -76,6 +76,7 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
         mail: guest.as_deref(),
         link: pass(false),
         token: pass(true),
+        token_in_basic: false,
         basic: basic.then_some(Basic::Correct),
         failures: 0,
         isolated: Duration::ZERO,

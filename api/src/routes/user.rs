@@ -91,8 +91,9 @@ async fn unassign(call: Call) -> Result<ApiResponse, ApiFailure> {
     call.require_administrator()?;
     let (org, user): (Slug, UserId) = (call.parameter("orgId")?, call.parameter("userId")?);
     let message = format!("user {user} removed from org {org}");
-    let changed = call.change(CatalogChange::MembershipSet { user, org, roles: None }).await?;
-    Ok(ApiResponse::without_data(changed.revision, message))
+    let changed = call.change(CatalogChange::MembershipSet { user, org: org.clone(), roles: None }).await?;
+    let warning = crate::widening::of_former_member(&changed.state, &org, user);
+    Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
 }
 
 fn respond(call: &Call, changed: &AppliedChange, id: UserId, done: &str) -> Result<ApiResponse, ApiFailure> {

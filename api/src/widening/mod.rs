@@ -6,8 +6,8 @@ mod grants;
 mod ports;
 
 use pangolin_core::{
-    ClusterState, HostName, ResourceId, Slug,
-    access::{AccessSettings, Action, ParsedRule, Rule},
+    ClusterState, HostName, ResourceId, Slug, UserId,
+    access::{AccessSettings, Action, ParsedRule, Rule, split_rule},
     account::needs_second_factor,
     identity::{ANY_DOMAIN, IdentityProvider},
     plan::{is_restricted, serving_resource},
@@ -38,16 +38,19 @@ impl Change<'_> {
             warnings.push(format!("{host} was protected, and is now public"));
         }
         warnings.extend(self.new_grants(resource, named));
-        let names_factor = matches!(&named.sign_in, Some(Some(users)) if users.second_factor.is_some());
-        if needs_second_factor(self.before, resource)
-            && !needs_second_factor(self.after, resource)
-            && self.after.accounts().resources.contains_key(&resource.id)
-            && !names_factor
-        {
-            warnings.push(format!("{host} no longer requires a second factor"));
+        // Clients of version 0.2 name `false` without being asked, so this is reported in any case.
+        let own_factor = |state: &ClusterState| {
+            state.accounts().resources.get(&resource.id).is_some_and(|users| users.second_factor)
+        };
+        if own_factor(self.before) && !own_factor(self.after) && !needs_second_factor(self.after, resource) {
+            warnings.push(format!(
+                "{host} no longer requires a second factor, also not of users whom you add later"
+            ));
         }
-        warnings
-            .extend(lost_rules(was, is, named).map(|rule| format!("{host} no longer has the rule {rule:?}")));
+        warnings.extend(
+            lost_rules(was, is, named).map(|rule| format!("{host} no longer has the rule \"{rule}\"")),
+        );
+        warnings.extend(removes_nothing(was, named));
         if named.requests_per_minute.is_none()
             && let Some(rate) = raised(was.requests_per_minute, is.requests_per_minute)
         {
@@ -168,6 +171,13 @@ pub(crate) fn of_untrusted_proxy(state: &ClusterState) -> Option<String> {
     ))
 }
 
+/// Names the access methods that don't work because an organisation or a resource requires a second factor.
+#[must_use]
+pub fn blocked_methods(state: &ClusterState) -> Vec<String> {
+    let with_settings = state.accesses().settings.keys().filter_map(|id| state.resources().get(id));
+    shortened(with_settings.filter_map(|resource| blocked_by_second_factor(state, resource)).collect())
+}
+
 /// Shortens a long list of texts, and counts the rest.
 pub(crate) fn shortened(mut texts: Vec<String>) -> Vec<String> {
     if texts.len() > LISTED_MAX {
@@ -192,10 +202,37 @@ fn raised<T: Ord + Copy>(was: Option<T>, is: Option<T>) -> Option<T> {
     was.filter(|was| is.is_none_or(|is| is > *was))
 }
 
-/// Returns the rules that are used, with their texts.
-fn enabled_rules(settings: &AccessSettings) -> impl Iterator<Item = (Rule, &String)> {
-    let parsed = settings.rules.iter().filter_map(|text| Some((ParsedRule::stored(text).ok()?.rule, text)));
-    parsed.filter(|(rule, _)| rule.action.is_some())
+/// Warns about users and rules that a request removes, but that did not exist: the intended ones might still give access.
+fn removes_nothing(was: &AccessSettings, named: &SetAccess) -> Vec<String> {
+    let users = named.basic.iter().filter(|(user, hash)| hash.is_none() && !was.basic.contains_key(*user));
+    let known = listed(was.basic.keys()).unwrap_or_else(|| "none".to_owned());
+    let users = users
+        .map(|(user, _)| format!("nothing was removed for the Basic user {user:?}; the users are: {known}"));
+    let exists =
+        |number: u32| was.rules.iter().any(|rule| split_rule(rule).is_ok_and(|(known, ..)| known == number));
+    let rules = named.rules.iter().filter(|(number, rule)| rule.is_none() && !exists(**number));
+    users
+        .chain(
+            rules.map(|(number, _)| format!("nothing was removed for rule {number}, which does not exist")),
+        )
+        .collect()
+}
+
+/// Warns about the applications that a user can still use after leaving their organisation.
+pub(crate) fn of_former_member(state: &ClusterState, org: &Slug, user: UserId) -> Option<String> {
+    let naming = state.accounts().resources.iter().filter(|(_, sign_in)| sign_in.users.contains(&user));
+    let own = naming.filter_map(|(id, _)| state.resources().get(id)).filter(|resource| resource.org == *org);
+    let (hosts, email) = (listed(own.map(|resource| &resource.host))?, &state.users().get(&user)?.email);
+    Some(format!(
+        "{email} still has access to these applications, which name the user: {hosts}. To end it, replace their users with \
+         `pangolinctl access set`, or run `pangolinctl user delete`"
+    ))
+}
+
+/// Returns the rules that are used.
+fn enabled_rules(settings: &AccessSettings) -> impl Iterator<Item = Rule> {
+    let parsed = settings.rules.iter().filter_map(|text| Some(ParsedRule::stored(text).ok()?.rule));
+    parsed.filter(|rule| rule.action.is_some())
 }
 
 /// Returns the rules that kept visitors out, and were replaced or removed without being named.
@@ -203,8 +240,8 @@ fn lost_rules<'a>(
     was: &'a AccessSettings,
     is: &AccessSettings,
     named: &'a SetAccess,
-) -> impl Iterator<Item = &'a String> {
-    let kept: Vec<Rule> = enabled_rules(is).map(|(rule, _)| rule).collect();
+) -> impl Iterator<Item = Rule> + use<'a> {
+    let kept: Vec<Rule> = enabled_rules(is).collect();
     let is_lost = move |rule: &Rule| {
         let restricts = match rule.action {
             Some(Action::Deny) => true,
@@ -215,7 +252,7 @@ fn lost_rules<'a>(
         };
         restricts && !kept.contains(rule) && !matches!(named.rules.get(&rule.priority), Some(None))
     };
-    enabled_rules(was).filter(move |(rule, _)| is_lost(rule)).map(|(_, text)| text)
+    enabled_rules(was).filter(is_lost)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub(crate) fn unprotected_ports(
     is_meant: impl Fn(PortKind) -> bool,
 ) -> Vec<String> {
     let Some(settings) = state.accesses().settings.get(&resource.id) else { return Vec::new() };
-    if settings.public && !enabled_rules(settings).any(|(rule, _)| rule.action == Some(Action::Deny)) {
+    if settings.public && !enabled_rules(settings).any(|rule| rule.action == Some(Action::Deny)) {
         return Vec::new();
     }
     let ports = state.traffic().ports_of(resource.id).map(|(kind, _)| kind).filter(|kind| is_meant(*kind));

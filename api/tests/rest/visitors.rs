@@ -144,7 +144,7 @@ async fn the_explanation_names_the_rule_or_method_that_decides() {
         (&format!("from=192.168.0.1&client=program&key={id}"), AccessDecision::Allow, "access token"),
         ("from=192.168.0.1&key=unknown", AccessDecision::Login, "unknown access token"),
         // This node has no location database.
-        ("from=203.0.113.7&pin=true", AccessDecision::Deny, "does not know the location"),
+        ("from=203.0.113.7&pin=true", AccessDecision::Deny, "no database of this node has the country"),
     ] {
         let found: AccessExplanation = client.get(&format!("{explain}?{query}")).await.expect(query);
         assert_eq!(found.result, result, "{query}: {found:?}");

@@ -87,7 +87,12 @@ async fn new_users_keep_the_second_factor() {
     let strict = json!({ "signIn": { "secondFactor": true } });
     for (method, body, is_required, warnings) in [
         ("POST", json!({ "signIn": { "members": true } }), true, &[][..]),
-        ("POST", json!({ "signIn": { "members": true, "secondFactor": false } }), false, &[]),
+        (
+            "POST",
+            json!({ "signIn": { "members": true, "secondFactor": false } }),
+            false,
+            &["no longer requires"],
+        ),
         ("PUT", json!({ "signIn": { "members": true } }), false, &["no longer requires a second factor"]),
     ] {
         send(&server, ("PUT", &access), strict.clone(), &[]).await;
@@ -96,7 +101,22 @@ async fn new_users_keep_the_second_factor() {
     }
     send(&server, ("PUT", &access), json!({ "signIn": { "secondFactor": true }, "pin": "123456" }), &[])
         .await;
-    send(&server, ("POST", &access), json!({ "signIn": null }), &["again: the PIN."]).await;
+    send(&server, ("POST", &access), json!({ "signIn": null }), &["again: the PIN.", "no longer requires"])
+        .await;
+}
+
+#[tokio::test]
+async fn a_removal_that_leaves_access_says_so() {
+    let (server, resource) = start().await;
+    let access = format!("{resource}/access");
+    let user = send(&server, ("PUT", "/user"), json!({ "email": "ada@example.com" }), &[]).await;
+    let member = format!("/org/lab/user/{}", user["userId"]);
+    send(&server, ("POST", &member), json!({ "roleIds": [] }), &[]).await;
+    let grants = json!({ "signIn": { "users": ["ada@example.com"] }, "basic": { "ci": "correct horse" } });
+    send(&server, ("POST", &access), grants, &[]).await;
+    let mistyped = json!({ "basic": { "CI": null }, "rules": { "77": null } });
+    send(&server, ("POST", &access), mistyped, &["the users are: ci", "rule 77"]).await;
+    send(&server, ("DELETE", &member), json!({}), &["ada@example.com still has access"]).await;
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ enum Problem {
     Unsure(&'static str),
 }
 
-/// The only method whose credentials a browser does not add automatically.
+/// The only method whose credentials a browser does not add automatically, unless they are Basic credentials.
 const ACCESS_TOKEN: &str = "access token";
 
 /// Checks all credentials of a request.
@@ -115,7 +115,8 @@ fn still_valid(policy: &AccessPolicy, request: &RequestFacts<'_>, method: &str) 
     }
     // Browsers add cookies and stored Basic credentials. `SameSite` does not separate hosts of the same domain.
     let is_safe = matches!(request.method, "GET" | "HEAD" | "OPTIONS" | "TRACE");
-    let needs_origin = request.kind == RequestKind::WebSocket || (!is_safe && method != ACCESS_TOKEN);
+    let needs_origin = request.kind == RequestKind::WebSocket
+        || (!is_safe && (method != ACCESS_TOKEN || request.token_in_basic));
     match needs_origin && !has_allowed_origin(policy, request) {
         true => Err(Problem::Forbidden("origin not allowed")),
         false => Ok(()),

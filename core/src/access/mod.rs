@@ -222,6 +222,8 @@ pub struct RequestFacts<'a> {
     pub link: Option<Pass>,
     /// An access token.
     pub token: Option<Pass>,
+    /// Whether the token is in Basic credentials, which browsers store and send automatically.
+    pub token_in_basic: bool,
     /// Basic credentials.
     pub basic: Option<Basic>,
     /// Number of failed attempts of this client and account.

@@ -125,7 +125,7 @@ impl ParsedRule {
             "off" => None,
             _ => return Err(RuleError::Action(priority, action.to_owned())),
         };
-        let rule = Rule { priority, action, conditions: Vec::new() };
+        let rule = Rule { priority, action, conditions: Vec::new(), is_unclear: false };
         let mut parsed = Self { rule, mistake: None, difference: None, is_marked };
         let words: Vec<&str> = words.collect();
         for words in words.split(|word| word.eq_ignore_ascii_case("and")).filter(|_| !words.is_empty()) {
@@ -137,6 +137,7 @@ impl ParsedRule {
         {
             parsed.note(ConditionError::TooManyPaths);
         }
+        parsed.rule.is_unclear = parsed.mistake.is_some() && parsed.difference.is_some() && !is_marked;
         Ok(parsed)
     }
 
@@ -172,6 +173,9 @@ impl ParsedRule {
         if let Some(mistake) = unexpected.clone().or_else(|| items.is_empty().then(no_value)) {
             self.note(mistake);
         }
+        if kind == "country" && matches!(values, ["no", _, ..]) {
+            self.note(invalid("country", "no", "write `not`, or NO for Norway"));
+        }
         if not && (kind == "net" || kind == "method") {
             self.difference = Some("`not` is no longer ignored");
         }
@@ -204,7 +208,7 @@ impl ParsedRule {
     fn network(&mut self, text: &str) -> Result<IpNet, ConditionError> {
         let network = text.parse().ok().or_else(|| text.parse::<IpAddr>().map(IpNet::from).ok());
         let remedy = "use an address or a network, for example 10.0.0.0/8";
-        let network = network.ok_or_else(|| invalid("network", text, remedy))?.trunc();
+        let network = network.ok_or_else(|| invalid("network", text, remedy))?;
         // The edge sees such clients with their IPv4 address.
         if let IpNet::V6(v6) = network
             && let Some((address, length)) = v6.addr().to_ipv4_mapped().zip(v6.prefix_len().checked_sub(96))
@@ -241,22 +245,28 @@ impl ParsedRule {
         let mut start = 0;
         for (at, _) in text.match_indices('/').filter(|(at, _)| text[..*at].ends_with([',', ' '])) {
             self.difference = Some("each path of the list now matches");
-            patterns.push(self.path(text[start..at].trim_end_matches([',', ' '])));
+            patterns.push(self.path(text[start..at].trim_end_matches([',', ' ']), true));
             start = at;
         }
-        patterns.push(self.path(&text[start..]));
+        patterns.push(self.path(&text[start..], start > 0));
         patterns
     }
 
-    fn path(&mut self, text: &str) -> PathPattern {
+    fn path(&mut self, text: &str, is_in_list: bool) -> PathPattern {
         let pattern = PathPattern::new(text);
+        // Only in the name of a folder, such as `/my docs/*`, is it clear that a space does not begin another word.
+        let has_word = text.rsplit_once(' ').is_some_and(|(_, last)| is_in_list || !last.contains('/'));
         let remedy = if text.contains(['?', '#']) {
             Some("rules don't check what follows ? or #, so write only the part before it")
         } else if text.ends_with(',')
             || text.contains('|')
-            || ["*,", "*;", "* "].iter().any(|end| text.contains(end))
+            || ["*,", "*;", "* ", ";/"].iter().any(|end| text.contains(end))
         {
             Some("begin each path with a slash, and separate them with commas, for example /admin/*,/api/*")
+        } else if has_word {
+            Some(
+                "separate paths with commas, and join conditions with `and`. In a path, write a space as %20",
+            )
         } else if text.contains("**") {
             Some("use one *, for example /admin/* for everything below /admin")
         } else if !pattern.is_valid() {

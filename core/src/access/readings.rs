@@ -77,7 +77,10 @@ impl Readings {
             whole.split(['/', '\\', ';']).any(|part| matches!(part.trim_end_matches(' '), "." | ".."));
         // Parsers of URLs read the segment after two separators as a host name.
         let has_host = whole.starts_with("//") || whole.starts_with("/\\");
-        let certain = match has_dots || has_host {
+        // Old services decode `%u0061`, and overlong UTF-8 such as `%C0%AF`, to any character.
+        let has_old_escapes = escapes(path).any(|byte| matches!(byte, 0xc0 | 0xc1))
+            || whole.as_bytes().windows(4).any(|part| part.eq_ignore_ascii_case(b"%u00"));
+        let certain = match has_dots || has_host || has_old_escapes {
             true => Some(0),
             false => (steps > 1).then(|| {
                 let same = strict.iter().zip(&loose).take_while(|(strict, loose)| strict == loose);

@@ -76,8 +76,12 @@ pub fn rules_to_review(state: &ClusterState) -> Vec<String> {
 
 fn problem(parsed: &ParsedRule) -> Option<String> {
     if let Some(mistake) = &parsed.mistake {
+        let effect = match parsed.rule.is_unclear {
+            true => "It gives nobody access, and can deny more than in version 0.2.0",
+            false => "It might not match what you intended",
+        };
         return Some(format!(
-            "does not work as written: {mistake}. Replace it with `pangolinctl access set --rule`"
+            "has a mistake: {mistake}. {effect}. Replace it with `pangolinctl access set --rule`"
         ));
     }
     let difference = parsed.difference.filter(|_| !parsed.is_marked)?;
@@ -88,9 +92,17 @@ fn problem(parsed: &ParsedRule) -> Option<String> {
     ))
 }
 
-/// Returns why a condition matches less than it seems to.
+/// Returns why a condition matches something else than it seems to.
 fn doubts(condition: &Condition, action: Action) -> Vec<String> {
     match &condition.values {
+        Values::Networks(networks) => {
+            let wider = networks.iter().filter(|network| network.trunc() != **network);
+            wider
+                .map(|network| {
+                    format!("{network} means all of {}; for one address, omit the length", network.trunc())
+                })
+                .collect()
+        }
         Values::Methods(methods) => {
             let unknown = methods.iter().filter(|method| !METHODS.split(' ').any(|known| known == *method));
             unknown.map(|method| format!("{method} is not a usual method; check the spelling")).collect()
@@ -109,6 +121,9 @@ fn path_doubt(path: &str, protects: bool) -> Option<String> {
         return Some(format!(
             "in {path}, only * stands for other text; all other characters match themselves"
         ));
+    }
+    if path.contains(',') {
+        return Some(format!("{path} is one path with a comma; in a list, begin each path with a slash"));
     }
     let last = path.rsplit('/').next().unwrap_or_default();
     let seems_a_folder = last.is_empty() || last.ends_with('*') || (protects && !last.contains('.'));

@@ -25,6 +25,8 @@ pub struct Rule {
     /// Action if all conditions match. `None`: the rule is not used.
     pub action: Option<Action>,
     pub(super) conditions: Vec<Condition>,
+    /// Its stored text has a mistake, and version 0.2.0 read it differently. So it is unknown what it should match.
+    pub(super) is_unclear: bool,
 }
 
 /// A condition of a rule.
@@ -111,7 +113,7 @@ impl fmt::Display for Rule {
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let values = match &self.values {
-            Values::Networks(networks) => join(networks, ","),
+            Values::Networks(networks) => join(&networks.iter().map(IpNet::trunc).collect::<Vec<_>>(), ","),
             Values::Countries(words) | Values::Methods(words) => words.join(","),
             Values::AsNumbers(numbers) => join(numbers, ","),
             Values::Paths(patterns) => join(patterns, ","),

@@ -56,7 +56,7 @@ pub(super) fn find(rules: &[Rule], request: &RequestFacts<'_>) -> Result<Option<
     rules.sort_by_key(|(rule, _)| rule.priority);
     let mut strictest = None::<Match>;
     for (rule, action) in rules {
-        let mut result = MatchResult::Yes;
+        let mut result = if rule.is_unclear { MatchResult::Maybe } else { MatchResult::Yes };
         for condition in &rule.conditions {
             if result != MatchResult::No {
                 result = result.min(matches(condition, action, request, path.as_mut())?);

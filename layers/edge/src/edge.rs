@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -342,16 +343,23 @@ impl EdgeTask {
         let _stop = context.stop.clone().drop_guard();
         let _close = context.close.clone().drop_guard();
         let mut listeners = spawn_listeners(context, https, http);
+        let mut watching = pin!(open::watch(context));
         let ended = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
             () = sweep(&control) => Ok(()),
-            () = open::watch(context) => Ok(()),
+            () = &mut watching => Ok(()),
             ended = first_end(&mut listeners) => Err(ended),
         };
         context.stop.cancel();
         while listeners.join_next().await.is_some() {}
         context.connections.close();
-        if timeout(context.limits.shutdown_grace, context.connections.wait()).await.is_err() {
+        let finished = async {
+            tokio::select! {
+                () = context.connections.wait() => {}
+                () = watching => {}
+            }
+        };
+        if timeout(context.limits.shutdown_grace, finished).await.is_err() {
             tracing::warn!(
                 connections = context.connections.len(),
                 "requests did not end within the grace; their connections are closed"

@@ -160,6 +160,15 @@ pub struct ClientPlace {
     pub asn: Option<u32>,
 }
 
+/// While this is the same, so are the gate's answers about cookies, sessions and share links, apart from their expiry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GateVersion {
+    /// The revision of the node's state.
+    pub revision: Revision,
+    /// The number of the oldest key with which cookies are accepted.
+    pub oldest_key: u32,
+}
+
 /// Verifies credentials that the edge can't verify, and shows pages to visitors without access.
 pub trait Gate: Send + Sync + 'static {
     /// Reads a visit cookie that [`Gate::answer`] has set. None if it is forged, has expired, or belongs to another
@@ -171,6 +180,9 @@ pub trait Gate: Send + Sync + 'static {
 
     /// Checks a share link that the visitor has opened. Access ends when the link expires or is revoked.
     fn link(&self, resource: ResourceId, id: &str) -> Pass;
+
+    /// Returns the version of the data behind the answers above.
+    fn version(&self) -> GateVersion;
 
     /// Waits briefly for a session or share link that might be so new that this node does not know it yet.
     fn catch_up<'a>(&'a self, visit: &'a Visit) -> BoxFuture<'a, ()>;

@@ -68,8 +68,8 @@ pub use dial::{BoxedDatagrams, BoxedIo, Cause, Datagrams, DialError, Dialed, Dia
 pub use edge::{BoundEdge, Edge, EdgeTask, LocalAddresses, TargetState};
 pub use error::{EdgeError, EdgeProblem};
 pub use gate::{
-    ClientPlace, Gate, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionState, SignedInUser,
-    UserVisit, Visit, Visitor,
+    ClientPlace, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionState,
+    SignedInUser, UserVisit, Visit, Visitor,
 };
 pub use limits::client_network;
 pub use local_service::LocalService;

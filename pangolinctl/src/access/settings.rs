@@ -28,8 +28,8 @@ use crate::{
   pangolinctl access set wiki --public
 
 A rule consists of a number, an action and conditions. The rule with the lowest number is checked first. `deny` refuses the \
-request, `allow` gives access without signing in, and `pass` continues with the access methods. Conditions are net, \
-country, asn, method, path and time, joined with `and`.")]
+request, `allow` gives access without signing in, `pass` continues with the access methods, and `off` does nothing. \
+Conditions are net, country, asn, method, path and time, joined with `and`. `not` after the kind negates a condition.")]
 pub(crate) struct Set {
     /// Resource: id, host or short name
     resource: String,
@@ -124,6 +124,14 @@ impl Set {
         session: &Session,
         path: &str,
     ) -> Result<(SetAccess, Option<ChosenPin>), Failure> {
+        let numbers: Vec<u32> = self.rule.iter().map(|(number, _)| *number).collect();
+        if let Some((_, number)) =
+            numbers.iter().enumerate().find(|(at, number)| numbers[..*at].contains(number))
+        {
+            return Err(Failure::usage(format!(
+                "two rules have the number {number}: give each rule its own number"
+            )));
+        }
         let sign_in = self.users(session, path).await?;
         let pin = self.pin.choose()?;
         let password = match self.password || self.password_file.is_some() {
@@ -164,17 +172,19 @@ impl Set {
     /// The users with access; none if they do not change.
     async fn users(&self, session: &Session, path: &str) -> Result<Option<SetSignIn>, Failure> {
         let second_factor = (self.second_factor || self.no_second_factor).then_some(self.second_factor);
-        if !self.sign_in && self.user.is_empty() && self.role.is_empty() {
+        let names_users = self.sign_in || !self.user.is_empty() || !self.role.is_empty();
+        if !names_users && second_factor.is_none() {
+            return Ok(None);
+        }
+        let current: ResourceAccess = session.parse(&session.get(path).await?)?;
+        if !names_users {
             let option = if self.second_factor { "--second-factor" } else { "--no-second-factor" };
-            return match second_factor {
-                Some(_) => {
-                    Err(Failure::usage(format!("{option} needs users: add --sign-in, --user or --role")))
-                }
-                None => Ok(None),
-            };
+            let no_users =
+                || Failure::usage(format!("{option} needs users: add --sign-in, --user or --role"));
+            let SignInAccess { members, users, role_ids, .. } = current.sign_in.ok_or_else(no_users)?;
+            return Ok(Some(SetSignIn { members, users, role_ids, second_factor }));
         }
         // A node of version 0.2 removes the requirement if the request does not repeat it.
-        let current: ResourceAccess = session.parse(&session.get(path).await?)?;
         let second_factor =
             second_factor.or(current.sign_in.filter(|users| users.second_factor).map(|_| true));
         let mut sign_in = SetSignIn { members: self.sign_in, second_factor, ..SetSignIn::default() };
@@ -203,7 +213,7 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
         return Err(Failure::usage("nothing to change").hint("See `pangolinctl access set --help`."));
     }
     let mut answer = session.post(&path, &request).await?;
-    let warnings = session.parse::<ResourceAccess>(&answer)?.warnings;
+    let ResourceAccess { warnings, rules, .. } = session.parse(&answer)?;
     match pin.filter(|chosen| chosen.is_new) {
         Some(ChosenPin { pin, .. }) if session.is_json() => {
             answer.data["newPin"] = Value::String(pin);
@@ -215,6 +225,11 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
             print::remark(&format!("{} with this PIN. It is shown only once.", answer.message));
         }
         None => session.done(&answer)?,
+    }
+    for (number, typed) in set.rule.iter().filter(|_| !session.is_json()) {
+        if let Some(stored) = rules.get(number).filter(|stored| *stored != typed) {
+            print::remark(&format!("rule {number} is read as: {stored}"));
+        }
     }
     session.warn(&warnings);
     Ok(())

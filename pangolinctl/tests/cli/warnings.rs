@@ -36,10 +36,10 @@ async fn commands_print_what_else_they_open() {
         assert!(is_expected, "{line}: {printed}");
     }
     assert!(ok(&server, &["access", "show", "wiki"]).await.contains("with a second factor"));
-    assert!(
-        fails(&server, 2, &["access", "set", "wiki", "--no-second-factor"]).await.contains("needs users")
-    );
-    remarks(&server, "access set wiki --sign-in --no-second-factor").await;
+    remarks(&server, "access set wiki --no-second-factor").await;
+    assert!(ok(&server, &["access", "show", "wiki"]).await.contains("role "));
+    let twice = ["access", "set", "wiki", "--rule", "1 deny path /a/*", "--rule", "1 deny path /b/*"];
+    assert!(fails(&server, 2, &twice).await.contains("two rules have the number 1"));
     assert!(!ok(&server, &["access", "show", "wiki"]).await.contains("second factor"));
 
     remarks(&server, "access set wiki --no-sign-in --guest joe@example.org").await;

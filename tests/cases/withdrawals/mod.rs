@@ -22,6 +22,8 @@ use crate::hosts::{TIMEOUT, browser::origin, stable_leader_options, wait_for};
 const STEPS: usize = 100;
 const REQUESTS_PER_STEP: usize = 8;
 const OPEN_MAX: usize = 40;
+/// The promise is one second. This leaves room for a busy host.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const MARKER: &str = "marker.demo.test";
 const PASSWORD: &str = "correct-horse";
 
@@ -217,7 +219,6 @@ impl Trial {
                 self.grant(dice.pick(&kinds), step).await;
             }
         }
-        self.wait_for_edge(&format!("after-{step}")).await;
     }
 
     /// Sends a random request, and compares the result with the model. Returns its connection if it has access.
@@ -268,7 +269,10 @@ async fn the_edge_admits_what_the_model_admits() {
         lines: BTreeMap::from([((Kind::Nothing, 0), String::new())]),
         keys: Vec::new(),
     };
-    trial.post(&format!("/target/{}", target["targetId"]), json!({ "port": port })).await;
+    let own = json!({ "siteId": target["siteId"], "ip": target["ip"], "port": port });
+    let path = format!("/resource/{}/target", trial.lab.resource.resource_id);
+    let _: Value = trial.lab.client.put(&path, &own).await.expect("a target");
+    trial.delete(&format!("/target/{}", target["targetId"])).await;
     // With this rule, the resource always has access settings, and so the pages for signing in.
     trial.set_access(json!({ "access": "public", "rules": { "9": "off" } })).await;
     let host = trial.lab.resource.full_domain.clone();
@@ -284,11 +288,12 @@ async fn the_edge_admits_what_the_model_admits() {
         trial.change(&mut dice, step).await;
         for (request, connection) in open.extract_if(.., |(request, _)| !trial.model.admits(request)) {
             assert!(
-                timeout(TIMEOUT, connection).await.is_ok(),
+                timeout(CLOSE_TIMEOUT, connection).await.is_ok(),
                 "seed {seed}, step {step}: {request:?} is still open"
             );
             closed += 1;
         }
+        trial.wait_for_edge(&format!("after-{step}")).await;
         if step == STEPS {
             sleep(Duration::from_secs(1)).await;
         }

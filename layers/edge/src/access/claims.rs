@@ -45,6 +45,7 @@ pub(crate) struct Claims {
     /// Values of the visit cookies.
     visits: Vec<String>,
     pub(super) token: Option<Token>,
+    pub(super) token_in_basic: bool,
     /// The user of correct Basic credentials, and the hash that the password has matched.
     pub(super) basic: Option<(String, String)>,
 }
@@ -99,6 +100,7 @@ impl Claims {
             ),
             visits: client::visits(&head.headers).map(str::to_owned).collect(),
             token: None,
+            token_in_basic: false,
             basic: None,
         }
     }
@@ -166,6 +168,7 @@ impl Claims {
                 .basic
                 .as_ref()
                 .map(|basic| if is_unchanged(basic) { Basic::Correct } else { Basic::Wrong }),
+            token_in_basic: self.token_in_basic,
             failures: 0,
             isolated: gate.isolated(),
         };

@@ -165,6 +165,7 @@ fn read_claims(
     }
     let basic = basic.filter(|_| in_basic.is_none());
     let mut claims = Claims::of(head, info);
+    claims.token_in_basic = in_basic.is_some();
     claims.token = in_basic.or(in_field).or(in_address);
     (claims, basic)
 }

@@ -12,7 +12,7 @@ use std::{
 use futures_util::task::AtomicWaker;
 use http::Version;
 use pangolin_core::{
-    HostName, Revision, Timestamp,
+    HostName, Timestamp,
     access::{Access, Pass, Reason, check_access},
 };
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ use super::{
 use crate::{
     connection::Activity,
     context::EdgeContext,
-    gate::{Gate, PlaceQuery},
+    gate::{Gate, GateVersion, PlaceQuery},
     snapshot::Snapshot,
 };
 
@@ -116,8 +116,9 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
         let round = spawn_blocking(move || {
             watched.extend(new.into_iter().map(|request| (request, None)));
             let (snapshot, now) = (context.snapshot.load_full(), now());
+            let gate = &*context.gate;
             let round =
-                Round { gate: &*context.gate, snapshot: &snapshot, now, isolated: context.gate.isolated() };
+                Round { gate, version: gate.version(), snapshot: &snapshot, now, isolated: gate.isolated() };
             watched.retain_mut(|(request, last)| {
                 request.upgrade().inspect(|open| round.check(open, last)).is_some()
             });
@@ -126,7 +127,8 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
         match round.await {
             Ok(still_open) => watched = still_open,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => return,
+            // The runtime shuts down.
+            Err(_) => return std::future::pending().await,
         }
     }
 }
@@ -135,8 +137,8 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
 struct LastCheck {
     control: Arc<AccessControl>,
     proof: Proof,
-    /// The revision at which the proof was last looked up.
-    revision: Revision,
+    /// The version of the gate at which the proof was last looked up.
+    version: GateVersion,
     is_beyond_grace: bool,
     /// The next time at which a credential expires, or a rule can have another result.
     until: Timestamp,
@@ -145,6 +147,7 @@ struct LastCheck {
 /// One round of checks.
 struct Round<'a> {
     gate: &'a dyn Gate,
+    version: GateVersion,
     snapshot: &'a Snapshot,
     now: Timestamp,
     isolated: Duration,
@@ -192,21 +195,25 @@ impl Round<'_> {
         let next_minute = (policy.uses_time() || control.place != PlaceQuery::default())
             .then(|| Timestamp((self.now.0 / MINUTE_MS + 1) * MINUTE_MS));
         let session_end = proof.session.as_ref().and_then(|session| Some(session.user()?.until));
-        let times = [expiry(facts.link), expiry(facts.token), session_end, next_minute];
+        // Only the gate knows when a cookie expires.
+        let cookie_check = proof.visit.as_ref().map(|_| Timestamp(self.now.0 + MINUTE_MS));
+        let times = [expiry(facts.link), expiry(facts.token), session_end, next_minute, cookie_check];
         let until = times.into_iter().flatten().filter(|time| *time > self.now).min();
         *last = Some(LastCheck {
             control: Arc::clone(control),
             proof,
-            revision: self.snapshot.revision,
+            version: self.version,
             is_beyond_grace,
             until: until.unwrap_or(Timestamp(u64::MAX)),
         });
         Ok(())
     }
 
-    /// Sessions, roles and limits of organisations are not part of the plan, but each change of them has a new revision.
+    /// Keys of cookies, sessions, roles and limits of organisations are not part of the plan.
     fn has_same_proof(&self, claims: &Claims, last: &mut LastCheck) -> bool {
-        std::mem::replace(&mut last.revision, self.snapshot.revision) == self.snapshot.revision
-            || Proof::current(self.gate, claims.resource, last.proof.visit.clone()) == last.proof
+        let before = std::mem::replace(&mut last.version, self.version);
+        before.oldest_key == self.version.oldest_key
+            && (before.revision == self.version.revision
+                || Proof::current(self.gate, claims.resource, last.proof.visit.clone()) == last.proof)
     }
 }

@@ -5,7 +5,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -23,8 +23,8 @@ use pangolin_core::{
     record::Method,
 };
 use pangolin_edge::{
-    ClientPlace, EdgeBody, Gate, PasswordCheck, PlaceQuery, SessionState, SignedInUser, UserVisit, Visit,
-    Visitor,
+    ClientPlace, EdgeBody, Gate, GateVersion, PasswordCheck, PlaceQuery, SessionState, SignedInUser,
+    UserVisit, Visit, Visitor,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -43,6 +43,9 @@ pub(crate) struct TestGate {
     pub(crate) isolated: AtomicU64,
     /// Number of visit cookies that were read, one for each full check.
     pub(crate) visits: AtomicU64,
+    pub(crate) revision: AtomicU64,
+    /// No cookie is valid any more.
+    pub(crate) is_key_retired: AtomicBool,
     /// All sessions have ended.
     ended: CancellationToken,
 }
@@ -50,7 +53,7 @@ pub(crate) struct TestGate {
 impl Gate for TestGate {
     fn visit(&self, _: &Visitor<'_>, _: Timestamp, cookie: &str) -> Option<Visit> {
         self.visits.fetch_add(1, Relaxed);
-        let (kind, value) = cookie.split_once('.')?;
+        let (kind, value) = cookie.split_once('.').filter(|_| !self.is_key_retired.load(Relaxed))?;
         match kind {
             "pin" => Some(Visit::Pin(value.parse().ok()?)),
             "password" => Some(Visit::Password(value.parse().ok()?)),
@@ -89,6 +92,11 @@ impl Gate for TestGate {
             "mmmmmmmm" => Pass::Known { until: Some(Timestamp(1)), has_uses: true },
             _ => Pass::Unknown,
         }
+    }
+
+    fn version(&self) -> GateVersion {
+        let revision = Revision { lineage: 1, index: self.revision.load(Relaxed) };
+        GateVersion { revision, oldest_key: self.is_key_retired.load(Relaxed).into() }
     }
 
     fn catch_up<'a>(&'a self, _: &'a Visit) -> BoxFuture<'a, ()> {
@@ -306,7 +314,7 @@ async fn the_service_gets_the_signed_in_user() {
     let ended = async {
         wait_until("the WebSocket is open", || target.hits() == 4).await;
         lab.gate.ended.cancel();
-        lab.apply_at(lab.revision + 1);
+        lab.gate.revision.fetch_add(1, Relaxed);
     };
     let (text, ()) = tokio::join!(socket, ended);
     assert!(text.starts_with("HTTP/1.1 101"), "closed with the session: {text}");

@@ -95,11 +95,12 @@ async fn a_stream_ends_with_its_credentials_and_others_continue() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_with_a_rule_the_resource_or_the_grace_time() {
+async fn a_stream_ends_with_a_rule_the_resource_the_key_or_the_grace_time() {
     type Withdraw = fn(&mut Lab);
-    let cases: [(&str, Withdraw); 3] = [
+    let cases: [(&str, Withdraw); 4] = [
         ("rule", |lab| Arc::make_mut(&mut access(lab).settings).rules = vec!["1 deny path /echo".into()]),
         ("resource", |lab| drop(lab.plan.routes.remove(&name(HOST)))),
+        ("key", |lab| lab.gate.is_key_retired.store(true, Relaxed)),
         ("grace", |lab| lab.gate.isolated.store(3601, Relaxed)),
     ];
     for (what, withdraw) in cases {
@@ -107,7 +108,7 @@ async fn a_stream_ends_with_a_rule_the_resource_or_the_grace_time() {
         let stream = Echo::open(&mut lab.http2(HOST).await, PIN).await;
         wait_until("the first repeated check", || lab.gate.visits.load(Relaxed) == 2).await;
         withdraw(&mut lab);
-        if what != "grace" {
+        if matches!(what, "rule" | "resource") {
             lab.apply();
         }
         stream.wait_for_failure(what).await;
@@ -164,6 +165,7 @@ async fn unrelated_changes_do_not_repeat_the_check() {
     let mut stream = Echo::open(&mut lab.http2(HOST).await, PIN).await;
     wait_until("the first repeated check", || lab.gate.visits.load(Relaxed) == 2).await;
     for _ in 0..8 {
+        lab.gate.revision.fetch_add(1, Relaxed);
         lab.apply();
         sleep(Duration::from_millis(100)).await;
     }
