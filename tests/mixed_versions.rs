@@ -72,7 +72,7 @@ async fn rules_are_set_at_nodes_of_both_versions() {
     .await;
     let named = async || {
         let status: pangolin_wire::ClusterStatus = first.get("/cluster/status").await.expect("a status");
-        status.remarks.iter().filter(|remark| remark.contains("of wiki.demo.test")).count()
+        status.remarks.iter().filter(|remark| remark.starts_with("rule ")).count()
     };
     assert_eq!(named().await, 3);
     set(&first, 20, RULES[4].0).await.expect("a new form");

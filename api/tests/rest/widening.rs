@@ -109,7 +109,8 @@ async fn new_users_keep_the_second_factor() {
 async fn a_removal_that_leaves_access_says_so() {
     let (server, resource) = start().await;
     let access = format!("{resource}/access");
-    let user = send(&server, ("PUT", "/user"), json!({ "email": "ada@example.com" }), &[]).await;
+    let user =
+        send(&server, ("PUT", "/user"), json!({ "email": "ada@example.com", "name": "Ada" }), &[]).await;
     let member = format!("/org/lab/user/{}", user["userId"]);
     send(&server, ("POST", &member), json!({ "roleIds": [] }), &[]).await;
     let grants = json!({ "signIn": { "users": ["ada@example.com"] }, "basic": { "ci": "correct horse" } });

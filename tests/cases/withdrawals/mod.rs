@@ -148,9 +148,11 @@ impl Trial {
             Kind::Session => {
                 self.set_access(json!({ "signIn": { "roleIds": [self.role] } })).await;
                 self.model.is_role_listed = true;
+                self.set_role(true).await;
                 self.sign_in(step).await
             }
             _ => {
+                self.set_access(json!({ "access": "protected" })).await;
                 let path = format!("/resource/{}/access-key", self.lab.resource.resource_id);
                 let body = json!({ "kind": if kind == Kind::Link { "link" } else { "token" } });
                 let created: Value = self.lab.client.put(&path, &body).await.expect("a key");
@@ -162,9 +164,15 @@ impl Trial {
                 }
             }
         };
-        self.model.is_public &= matches!(kind, Kind::Token | Kind::Link);
+        self.model.is_public = false;
         self.model.valid.insert((kind, step));
         self.lines.insert((kind, step), line);
+    }
+
+    async fn set_role(&mut self, has_role: bool) {
+        let roles: Vec<&Value> = has_role.then_some(&self.role).into_iter().collect();
+        self.post(&format!("/org/demo/user/{}", self.lab.user.user_id), json!({ "roleIds": roles })).await;
+        self.model.user_has_role = has_role;
     }
 
     async fn delete(&self, path: &str) {
@@ -198,11 +206,7 @@ impl Trial {
                 self.delete(&format!("/user/{user}/sessions")).await;
                 self.model.withdraw(Kind::Session);
             }
-            6..=8 => {
-                self.model.user_has_role ^= true;
-                let roles: Vec<&Value> = self.model.user_has_role.then_some(&self.role).into_iter().collect();
-                self.post(&format!("/org/demo/user/{user}"), json!({ "roleIds": roles })).await;
-            }
+            6..=8 => self.set_role(!self.model.user_has_role).await,
             9 => {
                 self.set_access(json!({ "signIn": null })).await;
                 self.model.is_role_listed = false;
