@@ -1,11 +1,12 @@
 // Keeps the fragment of the address (#...) during a sign-in. Browsers keep it in redirects, but not in forms and links.
 // It is never sent to a server.
 (() => {
+  /** @type {(selector: string, attribute: string, update: (address: URL) => void) => void} */
   const change = (selector, attribute, update) => {
     for (const element of document.querySelectorAll(selector)) {
-      const address = new URL(element.getAttribute(attribute), location);
+      const address = new URL(element.getAttribute(attribute) || '', location.href);
       update(address);
-      element.setAttribute(attribute, address);
+      element.setAttribute(attribute, address.href);
     }
   };
   const keep = () => {
@@ -19,7 +20,7 @@
     });
   };
   const next = document.querySelector('a[data-fragment=restore]');
-  if (next) {
+  if (next instanceof HTMLAnchorElement) {
     next.hash = sessionStorage.getItem('fragment') || '';
     location.replace(next.href);
     return;

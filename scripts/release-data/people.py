@@ -69,7 +69,7 @@ def add_totp(control: str) -> str:
     digest = hmac.digest(base64.b32decode(form["secret"]), (int(time.time()) // 30).to_bytes(8, "big"), "sha1")
     number = int.from_bytes(digest[digest[-1] & 15 :][:4], "big") & 0x7FFFFFFF
     find("recovery codes", browse(address, form | {"code": f"{number % 10**6:06}"}))
-    return form["secret"]
+    return str(form["secret"])
 
 
 class Provider(http.server.BaseHTTPRequestHandler):

@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# Lints the scripts listed here, and checks the types of those in Python and JavaScript. Add each new script.
+#
+#     lint.sh CACHE     the folder into which the linters are installed. As root, it installs missing Debian packages
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/kernel-test.sh scripts/kernel-test/guest.sh)
+PYTHON_SCRIPTS=(scripts/release-data/people.py)
+BROWSER_SCRIPTS=(pages/src/fragment.js)
+PYTHON_TOOLS=(ruff==0.14.0 mypy==1.18.2)
+NODE_TOOLS=(oxlint@1.20.0 typescript@5.9.3)
+
+missing=()
+command -v shellcheck > /dev/null || missing+=(shellcheck)
+command -v npm > /dev/null || missing+=(npm)
+python3 -m pip --version > /dev/null 2>&1 || missing+=(python3-pip)
+if [[ ${#missing[@]} -gt 0 ]]; then
+    if [[ $EUID -ne 0 ]]; then
+        echo "skipped: not installed: ${missing[*]}"
+        exit 0
+    fi
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" > /dev/null
+fi
+
+tools="$1/lint-$(cksum <<< "${PYTHON_TOOLS[*]} ${NODE_TOOLS[*]}" | cut -d' ' -f1)"
+if [[ ! -e $tools/installed ]]; then
+    python3 -m pip install --quiet --disable-pip-version-check --upgrade --target "$tools/python" "${PYTHON_TOOLS[@]}"
+    npm install --silent --no-audit --no-fund --prefix "$tools" "${NODE_TOOLS[@]}"
+    touch "$tools/installed"
+fi
+
+shellcheck "${SHELL_SCRIPTS[@]}"
+"$tools/python/bin/ruff" check --no-cache "${PYTHON_SCRIPTS[@]}"
+PYTHONPATH="$tools/python" python3 -m mypy --strict --cache-dir /dev/null "${PYTHON_SCRIPTS[@]}"
+"$tools/node_modules/.bin/oxlint" --deny-warnings "${BROWSER_SCRIPTS[@]}"
+"$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 "${BROWSER_SCRIPTS[@]}"
