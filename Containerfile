@@ -1,4 +1,4 @@
-# An image of the connector, from the static program that `./scripts/static.sh` builds:
+# An image of the connector, from the static program that `./scripts/packaging/static.sh` builds:
 #
 #     podman build -t pangolin-connector .
 #     podman run -d --restart always -v site:/var/lib/pangolin-connector pangolin-connector run INVITATION

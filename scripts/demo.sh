@@ -9,14 +9,14 @@ if ! command -v cargo > /dev/null; then
     echo "error: cargo is not installed; see https://rustup.rs" >&2
     exit 1
 fi
-./scripts/packages.sh cc make curl dig
+./scripts/ci/install-tools.sh cc make curl dig
 
 PROFILE="${PANGOLIN_PROFILE:-dev}"
 folder="$PROFILE"
 [[ $PROFILE == dev ]] && folder=debug
 
 echo "building (profile $PROFILE); the first build takes several minutes, and cargo shows its progress"
-[[ $PROFILE != dev ]] || export RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/quick-rustc.sh"
+[[ $PROFILE != dev ]] || export RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/ci/quick-rustc.sh"
 # With --workspace, the tests can use the dependencies that are compiled here.
 cargo build --locked --profile "$PROFILE" --workspace \
     --bin pangolind --bin pangolinctl --bin pangolin-connector --bin pangolin-chaos

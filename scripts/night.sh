@@ -28,7 +28,7 @@ while [[ $# -gt 0 ]]; do
 done
 
 mkdir -p "$out"
-./scripts/packages.sh
+./scripts/ci/install-tools.sh
 echo "--- building (profile release)"
 cargo build --locked --release --workspace --bins
 chaos="${CARGO_TARGET_DIR:-target}/release/pangolin-chaos"
@@ -64,7 +64,7 @@ wanted() {
 # Tests are marked `#[ignore]` if they wait for minutes, or upgrade a cluster of the last release. They start programs that were
 # built with the same profile. The property tests of the libraries get random cases; the printed seed repeats them.
 long_tests() {
-    PANGOLIN_RELEASE="$(./scripts/release.sh)" || return
+    PANGOLIN_RELEASE="$(./scripts/ci/build-old-version.sh)" || return
     export PANGOLIN_RELEASE
     cargo build --locked --workspace --bins --tests
     local seed=$RANDOM
@@ -75,7 +75,7 @@ long_tests() {
 
 if wanted simulator; then part simulator "$chaos" sim --json --seeds "$seeds"; fi
 if wanted tests; then part tests long_tests; fi
-if wanted planted-bugs; then part planted-bugs ./scripts/planted-bugs.sh --seeds "$planted"; fi
+if wanted planted-bugs; then part planted-bugs ./scripts/ci/planted-bugs.sh --seeds "$planted"; fi
 if wanted kills; then part kills "$chaos" kills --count "$kills" --out "$out/kills.json"; fi
 if wanted night; then
     if [[ $EUID -eq 0 ]]; then
@@ -86,14 +86,14 @@ if wanted night; then
 fi
 if wanted fuzz; then
     if command -v cargo-fuzz > /dev/null; then
-        part fuzz ./scripts/fuzz.sh "$fuzz"
+        part fuzz ./scripts/ci/fuzz.sh "$fuzz"
     else
         skip fuzz "cargo-fuzz is not installed"
     fi
 fi
-if wanted sign-in; then part sign-in ./scripts/sign-in-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted kernel; then part kernel ./scripts/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted packages; then part packages ./scripts/install-test.sh --release; fi
+if wanted sign-in; then part sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted kernel; then part kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted packages; then part packages ./scripts/ci/install-test.sh --release; fi
 if [[ ${#results[@]} -eq 0 ]]; then
     echo "error: unknown part $only; see --help" >&2
     exit 2

@@ -67,7 +67,7 @@ else
     export RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
     $is_built || cargo build --locked "${foreign[@]}" --profile "$profile" --bin pangolind --bin pangolinctl \
         --package pangolin-node --package pangolinctl
-    $is_built || ./scripts/static.sh --profile "$profile" --target "$target" --out "$connector"
+    $is_built || ./scripts/packaging/static.sh --profile "$profile" --target "$target" --out "$connector"
 fi
 
 # cargo-deb expects all files in the directory of release builds.

@@ -8,15 +8,16 @@ if ! command -v cargo > /dev/null; then
     echo "error: cargo is not installed; see https://rustup.rs" >&2
     exit 1
 fi
-./scripts/packages.sh
+./scripts/ci/install-tools.sh
 
 echo "--- building"
+export RUSTC_WORKSPACE_WRAPPER="${RUSTC_WORKSPACE_WRAPPER:-$PWD/scripts/ci/rustc.sh}"
 # The black-box tests start the programs. They are built together with the tests, because dependencies of the tests enable
 # features of other crates, which would otherwise be compiled twice.
 cargo build --workspace --bins --tests --locked
 
 echo "--- building the next version, for the tests of upgrades"
-./scripts/next.sh
+./scripts/ci/next.sh
 
 echo "--- testing"
 log="$(mktemp)"

@@ -1,5 +1,5 @@
 //! This version can read state directories, backups and Postgres tables of earlier releases completely.
-//! `scripts/release-data.sh` has created them.
+//! `scripts/ci/release-data.sh` has created them.
 
 #![expect(clippy::print_stdout, reason = "says why it is skipped")]
 

@@ -29,7 +29,7 @@ fn verify(units: &[(&str, String)]) -> Option<String> {
 
 /// Returns a unit in which the program is replaced by one that exists on this host.
 fn unit(name: &str) -> String {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/systemd").join(name);
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/packaging/systemd").join(name);
     let text = std::fs::read_to_string(&file).expect("the unit");
     let program = std::env::current_exe().expect("this program");
     let command = format!("ExecStart={}", program.display());

@@ -1,7 +1,7 @@
 //! Rolling upgrades of real processes under load, from this version to the next one and back. Also, a node whose state
 //! differs from that of the others.
 //!
-//! `scripts/next.sh` builds the next version. `scripts/test.sh` calls it.
+//! `scripts/ci/next.sh` builds the next version. `scripts/test.sh` calls it.
 
 #![expect(clippy::print_stdout, reason = "tests print why they are skipped, and their figures")]
 
@@ -43,7 +43,7 @@ fn next_version(cluster: &Cluster) -> Option<PathBuf> {
     if program.is_file() {
         return Some(program);
     }
-    println!("skipped: {} does not exist: build it with scripts/next.sh", program.display());
+    println!("skipped: {} does not exist: build it with scripts/ci/next.sh", program.display());
     None
 }
 

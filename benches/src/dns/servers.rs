@@ -19,7 +19,7 @@ use super::{
     zone::{self, APEX},
 };
 
-/// Core of the servers. `scripts/bench-dns.sh` runs the load generator on another one.
+/// Core of the servers. `scripts/bench/dns.sh` runs the load generator on another one.
 const CORE: &str = "0";
 /// `USER_HZ` of Linux.
 const TICKS_PER_SECOND: u64 = 100;

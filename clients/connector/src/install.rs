@@ -1,0 +1,170 @@
+//! `pangolin-connector install`: runs the connector as a systemd service.
+
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown},
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail, ensure};
+use pangolin_connector::{
+    provision::Provisioning,
+    service::{CONFIG_FILE, CREDENTIALS_FILE, KEY_FILE, STATUS_FILE},
+    status,
+};
+use pangolin_core::InvitationText;
+use tokio::time::{Instant, sleep, timeout};
+
+const UNIT: &str = "pangolin-connector.service";
+/// The unit from the package.
+const UNIT_TEXT: &str = include_str!("../../../scripts/packaging/systemd/pangolin-connector.service");
+/// Path of the unit if no package has installed it.
+const UNIT_FILE: &str = "/etc/systemd/system/pangolin-connector.service";
+/// Path of the program in [`UNIT_TEXT`].
+const PACKAGED_PROGRAM: &str = "/usr/bin/pangolin-connector";
+/// Path to which the program is copied if the service can't start it from its current path.
+const PROGRAM: &str = "/usr/local/bin/pangolin-connector";
+/// Settings that conflict with the credentials of an invitation.
+const OTHER_CREDENTIALS: [&str; 6] =
+    ["id", "secret", "secret_file", "provisioning_key", "endpoint", "server_name"];
+
+/// Timeout for the response of the cluster, and for the tunnels.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval for reading the status of the service.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Exchanges the invitation for credentials, installs and starts the service, and waits for its tunnels. Returns the
+/// nodes with a tunnel; none after a timeout. A repeated call only completes the missing steps.
+pub(crate) async fn install(invitation: &str) -> anyhow::Result<Vec<String>> {
+    let invitation: InvitationText = invitation.parse()?;
+    let alternative = "without it, use `pangolin-connector run INVITATION`";
+    // The owner of this directory is the user of this process.
+    ensure!(
+        fs::metadata("/proc/self")?.uid() == 0,
+        "installing a service needs root: use sudo; {alternative}"
+    );
+    ensure!(Path::new("/run/systemd/system").exists(), "systemd is not running on this host: {alternative}");
+    install_unit()?;
+    let key_file = Some(KEY_FILE.into());
+    let new = Provisioning::invited(invitation, Vec::new(), CREDENTIALS_FILE.as_ref(), key_file)?;
+    if let Some(provisioning) = &new {
+        let Ok(provisioned) = timeout(TIMEOUT, provisioning.run()).await else {
+            bail!(
+                "no node responded within {} s, see the reasons above: allow TCP to one of these addresses, then repeat \
+                 the command",
+                TIMEOUT.as_secs()
+            );
+        };
+        provisioned?;
+    }
+    make_readable(CREDENTIALS_FILE.as_ref())?;
+    write_settings(new.is_some())?;
+    systemctl(&["enable", UNIT])?;
+    if new.is_some() || connected_nodes().is_empty() {
+        systemctl(&["restart", UNIT])?;
+    }
+    let end = Instant::now() + TIMEOUT;
+    while connected_nodes().is_empty() && Instant::now() < end {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(connected_nodes())
+}
+
+/// Installs the unit if there is none.
+fn install_unit() -> anyhow::Result<()> {
+    if let Ok(installed) = systemctl(&["cat", UNIT]) {
+        ensure!(
+            installed.contains(CONFIG_FILE),
+            "the installed {UNIT} is from an earlier version and does not use {CONFIG_FILE}: delete it, then repeat the \
+             command"
+        );
+        return Ok(());
+    }
+    let mut program = std::env::current_exe()?;
+    // The service can't access home directories and /tmp.
+    if !program.starts_with("/usr") && !program.starts_with("/opt") {
+        let new = format!("{PROGRAM}.new");
+        fs::copy(&program, &new).with_context(|| new.clone())?;
+        fs::set_permissions(&new, Permissions::from_mode(0o755))?;
+        fs::rename(&new, PROGRAM)?;
+        program = PathBuf::from(PROGRAM);
+    }
+    let text = UNIT_TEXT.replace(PACKAGED_PROGRAM, &program.display().to_string());
+    fs::write(UNIT_FILE, text).context(UNIT_FILE)?;
+    systemctl(&["daemon-reload"]).map(drop)
+}
+
+/// Makes a file readable for the service. The service owns its state directory after its first start.
+fn make_readable(file: &Path) -> anyhow::Result<()> {
+    let directory = fs::metadata(file.parent().unwrap_or(file))?;
+    chown(file, Some(directory.uid()), Some(directory.gid())).with_context(|| file.display().to_string())
+}
+
+/// Writes the settings of the service, unless the existing ones fit the credentials.
+fn write_settings(new_credentials: bool) -> anyhow::Result<()> {
+    let path = Path::new(CONFIG_FILE);
+    if let Ok(text) = fs::read_to_string(path) {
+        if !new_credentials || fits_invitation(&text) {
+            return Ok(());
+        }
+        fs::rename(path, path.with_extension("toml.old"))?;
+        tracing::warn!("the previous settings belong to other credentials; moved them to {CONFIG_FILE}.old");
+    }
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    let text = format!(
+        "# Settings of the connector on this host: its options, with underscores. `pangolin-connector --help` lists them.\n\
+         # After a change: systemctl restart pangolin-connector\n\
+         credentials_file = {CREDENTIALS_FILE:?}\n\
+         key_file = {KEY_FILE:?}\n\
+         status_file = {STATUS_FILE:?}\n"
+    );
+    fs::write(path, text).context(CONFIG_FILE)
+}
+
+fn fits_invitation(settings: &str) -> bool {
+    let table: Result<toml::Table, _> = toml::from_str(settings);
+    table.is_ok_and(|table| !OTHER_CREDENTIALS.iter().any(|name| table.contains_key(*name)))
+}
+
+/// Returns the nodes to which the running service has a tunnel.
+fn connected_nodes() -> Vec<String> {
+    let tunnels = status::read(STATUS_FILE.as_ref()).map(|status| status.tunnels).unwrap_or_default();
+    let alive = tunnels.into_iter().filter(|tunnel| tunnel.alive);
+    let mut nodes: Vec<String> = alive.map(|tunnel| tunnel.node).collect();
+    nodes.sort_unstable();
+    nodes
+}
+
+/// Runs systemctl and returns its output.
+fn systemctl(arguments: &[&str]) -> anyhow::Result<String> {
+    let output = Command::new("systemctl").args(arguments).output().context("systemctl")?;
+    if !output.status.success() {
+        bail!("systemctl {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_other_credentials_do_not_fit_an_invitation() {
+        let cases = [
+            ("mtu = 1400\nlog_level = 'debug'", true),
+            ("# nothing\n", true),
+            ("id = 'a'\nsecret = 'b'\nendpoint = 'c.example'", false),
+            (r#"{"id": "a", "secret": "b"}"#, false),
+        ];
+        for (settings, expected) in cases {
+            assert_eq!(fits_invitation(settings), expected, "{settings}");
+        }
+    }
+
+    #[test]
+    fn the_unit_starts_the_packaged_program() {
+        assert!(UNIT_TEXT.contains(&format!("ExecStart={PACKAGED_PROGRAM} ")));
+    }
+}

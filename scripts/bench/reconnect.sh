@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Tests that sites reconnect, on clusters in network namespaces (root). The last line is JSON, with "ok" at the end.
+#   scripts/bench/reconnect.sh [--cycles N] [--labs N] [--tunnels N | --stock]
+#                                                        restarts a node, interrupts the network of a site, or changes its
+#                                                        address, in turn: 1,000 times on 4 clusters take half an hour
+#   scripts/bench/reconnect.sh storm [--sites N] [--tunnels N]
+#                                                        2,000 sites lose their node and their connections together
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+VERB=reconnect
+if [[ "${1:-}" == storm ]]; then
+    VERB=storm
+    shift
+fi
+PROFILE="${PANGOLIN_PROFILE:-release}"
+cargo build --locked --profile "$PROFILE" --workspace --bins >&2
+exec "${CARGO_TARGET_DIR:-target}/$PROFILE/pangolin-bench" "$VERB" "$@"

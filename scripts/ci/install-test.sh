@@ -1,0 +1,87 @@
+#!/usr/bin/env bash
+# Runs the commands exactly as in README.md on empty Debian hosts with systemd, and prints how long each takes.
+# Three nodes, one behind ufw and one behind NAT, a site behind a router that accepts no connections, and a visitor run in
+# network namespaces that have no route to the outside. Needs root.
+#
+#     install-test.sh [--release | --packages DIR] [--verbose]
+#
+#     --release        build and test the release packages (default: packages of the programs in target/debug)
+#     --packages DIR   test the packages in this folder
+#     --verbose        print the output of each command
+#
+# It fails if a command fails, if README.md needs more commands than allowed, if the first page takes more than 5 minutes,
+# if the page is gone after the loss of a node, or if a backup does not restore it after the loss of all. The last line is
+# one JSON object. If a tool is missing, it prints `skipped: REASON`, which counts as a failure where CI=true.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+packages='' build=(--profile dev --no-build)
+export VERBOSE=false
+while [[ $# -gt 0 ]]; do
+    case "$1" in
+        --release) build=(); shift ;;
+        --packages) packages="$2"; shift 2 ;;
+        --verbose) VERBOSE=true; shift ;;
+        -h | --help) sed -n '2,15s/^# \{0,1\}//p' "$0"; exit 0 ;;
+        *) echo "error: unknown option $1; see --help" >&2; exit 2 ;;
+    esac
+done
+
+skip() {
+    echo "skipped: $1"
+    [[ ${CI:-} != true ]]
+    exit
+}
+[[ $EUID -eq 0 ]] || skip "the installation test needs root"
+unshare --mount --net --pid --fork true 2> /dev/null || skip "the installation test needs namespaces"
+export PATH="$PATH:/usr/sbin:/sbin"
+tools=(mmdebstrap ip nft nsd unbound pebble openssl python3 curl pgrep)
+./scripts/ci/install-tools.sh "${tools[@]}"
+for tool in "${tools[@]}"; do
+    command -v "$tool" > /dev/null || skip "$tool is not installed"
+done
+
+BASE="$(./scripts/ci/install-test/base-root.sh)"
+BASE_WITH_UFW="$(./scripts/ci/install-test/base-root.sh ufw,procps)"
+if [[ -z $packages ]]; then
+    packages="${CARGO_TARGET_DIR:-target}/install-test"
+    rm -rf "$packages"
+    ./scripts/package.sh "${build[@]}" --out "$packages"
+fi
+PACKAGES="$(realpath "$packages")"
+WORK="$(mktemp -d)"
+CGROUP="pangolin-install-test.$$"
+export BASE BASE_WITH_UFW PACKAGES WORK CGROUP
+
+# remove_cgroups: cgroups remain after the namespaces are gone. They can be removed after the last process has ended.
+remove_cgroups() {
+    unshare --mount bash -c '
+        mount -t cgroup2 cgroup2 "$0" && cd "$0" || exit
+        for ((i = 0; i < 100; i++)); do
+            [[ -d $1 ]] || exit 0
+            find "$1" -depth -type d -exec rmdir {} + 2> /dev/null || sleep 0.1
+        done
+        echo "error: the cgroup $1 is still in use" >&2
+        exit 1' "$WORK" "$CGROUP"
+}
+story=
+cleanup() {
+    if [[ -n $story ]]; then
+        kill -KILL "$story" 2> /dev/null || true
+        wait "$story" 2> /dev/null || true
+    fi
+    remove_cgroups || true
+    rmdir "$WORK"
+}
+trap cleanup EXIT
+trap 'exit 130' INT
+trap 'exit 143' TERM
+
+# All processes and mounts are in separate namespaces. If this script ends, the kernel also ends the first process there, and with it
+# all others.
+setpriv --pdeathsig KILL unshare --mount --net --pid --fork --kill-child --mount-proc ./scripts/ci/install-test/story.sh &
+story=$!
+status=0
+wait "$story" || status=$?
+story=
+exit "$status"

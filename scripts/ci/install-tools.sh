@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Installs the Debian packages that building, the demo and the tests use, if they are missing. Without root it only names
+# them: everything except the compiler and make is optional.
+#
+#     install-tools.sh [COMMAND...]   only the packages of these commands
+set -euo pipefail
+
+# command:package
+NEEDED=(cc:gcc make:make curl:curl dig:dnsutils jq:jq ip:iproute2 nft:nftables ps:procps nsd:nsd unbound:unbound pebble:pebble promtool:prometheus wireguard-go:wireguard-go dnsviz:dnsviz ethtool:ethtool file:file patch:patch systemd-analyze:systemd mmdebstrap:mmdebstrap openssl:openssl python3:python3 pgrep:procps initdb:postgresql pgbouncer:pgbouncer redis-cli:redis-server chromium:chromium)
+# These are installed only if their command is named.
+[[ $# -eq 0 ]] || NEEDED+=(qemu-system-x86_64:qemu-system-x86 busybox:busybox-static depmod:kmod xz:xz-utils)
+
+# Debian keeps the programs of Postgres out of the search path.
+SEARCH="$PATH:/usr/sbin:/sbin$(printf ':%s' /usr/lib/postgresql/*/bin)"
+missing=()
+for pair in "${NEEDED[@]}"; do
+    [[ $# -eq 0 || " $* " == *" ${pair%%:*} "* ]] || continue
+    PATH="$SEARCH" command -v "${pair%%:*}" > /dev/null || missing+=("${pair##*:}")
+done
+if [[ ${#missing[@]} -eq 0 ]]; then
+    exit 0
+fi
+if [[ $EUID -eq 0 ]] && command -v apt-get > /dev/null; then
+    echo "installing ${missing[*]}"
+    export DEBIAN_FRONTEND=noninteractive
+    if { apt-get install -y -qq --no-install-recommends "${missing[@]}" ||
+        { apt-get update -qq && apt-get install -y -qq --no-install-recommends "${missing[@]}"; }; } > /tmp/pangolin-packages.log 2>&1; then
+        # The tests start their own servers, so the services are not needed.
+        for server in nsd unbound prometheus postgresql pgbouncer redis-server; do
+            [[ " ${missing[*]} " != *" $server "* ]] || systemctl disable --now "$server" > /dev/null 2>&1 || true
+        done
+        exit 0
+    fi
+    echo "note: apt-get did not install them (see /tmp/pangolin-packages.log); continuing without: ${missing[*]}"
+else
+    echo "note: not installed here: ${missing[*]} (as root: apt-get install ${missing[*]})"
+fi
+if ! command -v cc > /dev/null || ! command -v make > /dev/null; then
+    echo "error: a C compiler and make are needed to build (Debian: apt-get install gcc libc6-dev make)" >&2
+    exit 1
+fi
