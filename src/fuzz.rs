@@ -9,7 +9,7 @@ use std::{
 };
 
 use pangolin_core::{ClusterId, NodeId, plan::PeerPlan};
-use pangolin_peer::identity::{AuthorityKey, Keyring, NodeIdentity, NodeKey};
+use pangolin_peer::keys::{AuthorityKey, Keyring, NodeIdentity, NodeKey};
 
 use crate::{
     accounts,

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use pangolin_core::record::Digest;
-use pangolin_peer::identity::{Keyring, KeyringError};
+use pangolin_peer::keys::{Keyring, KeyringError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use zeroize::Zeroizing;

@@ -2,10 +2,10 @@
 
 use pangolin_core::{
     ClusterState,
-    identity::{MailEncryption, MailServer},
+    access::identity::{MailEncryption, MailServer},
 };
 use pangolin_identity::mail::{self, Encryption, Mail};
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 
 use crate::seal;
 
@@ -24,7 +24,7 @@ pub(crate) async fn send(
         Ok((user.clone(), String::from_utf8_lossy(&password).into_owned()))
     });
     let credentials =
-        credentials.transpose().map_err(|error: pangolin_peer::identity::KeyringError| error.to_string())?;
+        credentials.transpose().map_err(|error: pangolin_peer::keys::KeyringError| error.to_string())?;
     let server = mail::MailServer {
         host: server.host.clone(),
         port: server.port,

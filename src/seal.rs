@@ -1,7 +1,7 @@
 //! The associated data (AAD) of encrypted secrets. It binds a secret to its purpose, so that it can't be decrypted in another
 //! place.
 
-use pangolin_core::{ClusterState, HostName, Slug, TokenId, UserId, keyring::SealedPlace};
+use pangolin_core::{ClusterState, HostName, Slug, TokenId, UserId, cluster::keyring::SealedPlace};
 
 /// The nodes' certificate authority.
 pub const AUTHORITY: &str = "authority";
@@ -69,7 +69,7 @@ pub fn place(state: &ClusterState, place: &SealedPlace) -> Option<String> {
         SealedPlace::InternalIssuer => ISSUER.to_owned(),
         SealedPlace::Token(id) => token(*id),
         SealedPlace::Certificate(id) => certificate(&state.certificates().get(id)?.names),
-        SealedPlace::Order(id) => certificate(&state.issuance().upkeeps.get(id)?.names),
+        SealedPlace::Order(id) => certificate(&state.issuance().renewals.get(id)?.names),
         SealedPlace::Account(directory) | SealedPlace::NextAccount(directory) => account(directory),
         SealedPlace::External(directory) => external_account(directory),
         SealedPlace::Totp(user) => totp(*user),

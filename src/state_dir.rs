@@ -22,7 +22,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 pub use identity::Member;
 use pangolin_core::{NodeId, record::RecoveryPublic};
-use pangolin_peer::identity::{
+use pangolin_peer::keys::{
     KeyringError, NodeKey,
     private_file::{self, PrivateFileError},
 };

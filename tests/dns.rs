@@ -17,7 +17,7 @@ use pangolin_chaos::{
 };
 use pangolin_core::{
     HostName,
-    observation::REPORT_LIFETIME,
+    cluster::observation::REPORT_LIFETIME,
     plan::{DnsPlan, PlannedSet, ZonePlan},
     record::{NodeHealth, RecordData, RecordKind},
 };

@@ -18,7 +18,7 @@ use pangolin_chaos::cluster::{Cluster, START_TIMEOUT};
 use pangolin_core::record::NodeRole;
 use pangolin_dns::CookieSecret;
 use pangolin_node::reconcile::layers::cookie_secrets;
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use pangolin_wire::{KeyUse, KeyringStatus};
 use rustls::{
     ClientConfig, HandshakeKind, RootCertStore,

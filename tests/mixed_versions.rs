@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use pangolin_chaos::{cluster::Cluster, site::Site};
-use pangolin_core::agreement::CHECKPOINT_PERIOD;
+use pangolin_core::cluster::agreement::CHECKPOINT_PERIOD;
 use pangolin_wire::{Resource, ResourceAccess};
 use serde_json::json;
 use tokio::time::sleep;

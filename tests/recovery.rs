@@ -266,7 +266,7 @@ async fn a_cluster_is_restored_from_backups_after_the_loss_of_all_hosts() {
     std::fs::write(&file, "pgr1.x").expect("written");
     let wrong = pangolind(&cluster, 1, "init", &restore, "");
     assert!(!wrong.success && wrong.stderr.contains("recovery key is not complete"), "{wrong:?}");
-    let other = pangolin_peer::identity::RecoveryKey::generate().expect("a key");
+    let other = pangolin_peer::keys::RecoveryKey::generate().expect("a key");
     std::fs::write(&file, other.to_text().as_bytes()).expect("written");
     let wrong = pangolind(&cluster, 1, "init", &restore, "");
     assert!(!wrong.success && wrong.stderr.contains("encrypted to the recovery key"), "{wrong:?}");

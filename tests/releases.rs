@@ -18,7 +18,7 @@ use pangolin_chaos::{
     process::run,
     site::Site,
 };
-use pangolin_core::agreement::CHECKPOINT_PERIOD;
+use pangolin_core::cluster::agreement::CHECKPOINT_PERIOD;
 use pangolin_wire::Client;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;

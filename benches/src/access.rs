@@ -10,9 +10,10 @@ use anyhow::Result;
 use pangolin_core::{
     HostName, Timestamp, UserId,
     access::{
-        Access, AccessPolicy, AccessSettings, Place, RequestFacts, RequestKind, SharedSecret, check_access,
+        Access, AccessPolicy, AccessSettings, Location, RequestFacts, RequestKind, SharedSecret,
+        account::{Accounts, Session},
+        check_access,
     },
-    account::{Accounts, Session},
     id::SessionId,
     record::Digest,
 };
@@ -165,7 +166,7 @@ fn facts(host: &HostName, request: usize) -> RequestFacts<'_> {
         method_override: None,
         path: PATHS[request % PATHS.len()],
         client: IpAddr::from([203, 0, 113, 7]),
-        place: Place { country: Some("DE"), asn: Some(64496) },
+        place: Location { country: Some("DE"), asn: Some(64496) },
         kind: RequestKind::Page,
         origin: None,
         cross_origin: false,

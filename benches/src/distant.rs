@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use pangolin_chaos::{
     cluster::{Backend, Cluster, Options, START_TIMEOUT, Timing},
     ports::Ports,
-    testbed::network::{Fabric, missing},
+    testbed::network::{VirtualNetwork, missing},
     wire::{Quality, Wire},
 };
 
@@ -18,7 +18,7 @@ const NODES: usize = 3;
 pub(crate) struct DistantNodes {
     pub(crate) cluster: Cluster,
     /// None if the nodes have no delay between them.
-    _network: Option<(Vec<Wire>, Fabric)>,
+    _network: Option<(Vec<Wire>, VirtualNetwork)>,
 }
 
 /// Starts three nodes with this delay between them in each direction. Clients have no delay to the nodes.
@@ -34,9 +34,9 @@ pub(crate) async fn start(timing: Timing, delay: Duration) -> Result<DistantNode
         bail!("can't delay packets between nodes: {missing}");
     }
     let names: Vec<String> = (1..=NODES).map(|number| format!("n{number}")).collect();
-    let fabric = Fabric::new(&names)?;
+    let virtual_network = VirtualNetwork::new(&names)?;
     let mut cluster = Cluster::prepare(Options {
-        addresses: fabric.plugs.iter().map(|plug| plug.address).collect(),
+        addresses: virtual_network.plugs.iter().map(|plug| plug.address).collect(),
         ports: PORTS,
         zone: "bench.test".to_owned(),
         backend: Backend::InProcess,
@@ -44,7 +44,7 @@ pub(crate) async fn start(timing: Timing, delay: Duration) -> Result<DistantNode
         timing,
     })?;
     for node in &mut cluster.nodes {
-        node.host.network = Some(fabric.plug(&node.name)?.network.clone());
+        node.host.network = Some(virtual_network.plug(&node.name)?.network.clone());
     }
     cluster.init().await?;
     for position in 1..NODES {
@@ -55,10 +55,10 @@ pub(crate) async fn start(timing: Timing, delay: Duration) -> Result<DistantNode
     let quality = Quality { delay: delay / 2, ..Quality::default() };
     let mut wires = Vec::new();
     for plug in 0..NODES {
-        let wire = fabric.wire(plug)?;
+        let wire = virtual_network.wire(plug)?;
         wire.set_quality(quality);
         wires.push(wire);
     }
     cluster.wait_until_healthy(START_TIMEOUT).await?;
-    Ok(DistantNodes { cluster, _network: Some((wires, fabric)) })
+    Ok(DistantNodes { cluster, _network: Some((wires, virtual_network)) })
 }

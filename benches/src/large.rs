@@ -11,8 +11,8 @@ use pangolin_core::{
     Actor, Body, CatalogChange, Cause, ClusterState, Command, Fence, Outcome, Revision, SiteId,
     outcome::Object, record::Method,
 };
-use pangolin_peer::identity::Keyring;
-use pangolin_storage::backup::{self, Content, Header, Key, Kind, Opened, Place};
+use pangolin_peer::keys::Keyring;
+use pangolin_storage::backup::{self, BackupFolder, Content, Header, Key, Kind, Opened};
 use pangolin_wire::{
     Backup, CreateDomain, CreateOrg, CreateSite, CreatedSite, Domain, Org, RestoreCatalog, RestoredCatalog,
 };
@@ -43,7 +43,7 @@ pub(crate) async fn create_backup(cluster: &Cluster, resources: usize) -> Result
     let created: Backup = client.put("/node/backup", &json!({})).await?;
     let dir = cluster.nodes[0].state_dir();
     let keyring = Keyring::load(&dir.join("keyring"))?;
-    let backups = Place::new(dir.join("backups"));
+    let backups = BackupFolder::new(dir.join("backups"));
     let opened = backup::open(&backups.read(&created.name)?, Key::Keyring(&keyring));
     let Ok((header, Opened::State(mut state), _)) = opened else { bail!("{} is not a state", created.name) };
     let began = Instant::now();

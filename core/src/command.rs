@@ -8,29 +8,22 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::AccessChange,
-    account::AccountChange,
-    dns::DnsChange,
-    fabric::FabricChange,
+    access::{AccessChange, account::AccountChange, identity::IdentityChange, tenancy::LimitsSet},
+    certificates::CertificatesChange,
+    cluster::{keyring::KeyringChange, node_authority::AuthorityChange, tunnels::TunnelsChange},
     feature::{self, FeatureLevel},
     id::{
         CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
         TokenId, UserId,
     },
-    identity::IdentityChange,
-    issuance::CertificatesChange,
-    keyring::KeyringChange,
+    legacy::object::ObjectChange,
+    model::{dns::DnsChange, routing::RoutingChange, traffic::TrafficChange},
     name::{HostName, Slug},
-    node_authority::AuthorityChange,
-    object::ObjectChange,
     record::{
         AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
         NodeSpec, RecordKind, RecordSet, RecoveryPublic, Sealed, Settings, TunnelKey,
     },
-    routing::RoutingChange,
-    tenancy::LimitsSet,
     time::Timestamp,
-    traffic::TrafficChange,
 };
 
 /// The user or program that caused a command.
@@ -267,7 +260,7 @@ pub enum Body {
     /// Load balancing, ports or local sites were changed.
     Traffic(Box<TrafficChange>),
     /// Capacities of nodes, regions of sites or provisioning keys were changed.
-    Fabric(Box<FabricChange>),
+    Tunnels(Box<TunnelsChange>),
     /// An object was created with settings, or its settings were changed.
     Object(Box<ObjectChange>),
     /// The limits of an organisation were changed.
@@ -318,7 +311,7 @@ impl Body {
             Self::Certificates(_) => "Certificates",
             Self::Keyring(change) => change.name(),
             Self::Traffic(change) => change.name(),
-            Self::Fabric(change) => change.name(),
+            Self::Tunnels(change) => change.name(),
             Self::Object(change) => change.name(),
             Self::LimitsSet(_) => "LimitsSet",
             Self::Routing(change) => change.name(),
@@ -338,7 +331,7 @@ impl Body {
             Self::Certificates(change) => change.feature_level(),
             Self::Object(_) => feature::SECOND,
             Self::LimitsSet(_) => feature::SECOND,
-            Self::Fabric(change) => change.feature_level(),
+            Self::Tunnels(change) => change.feature_level(),
             Self::Routing(_)
             | Self::Access(_)
             | Self::Account(_)

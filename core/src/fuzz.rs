@@ -7,14 +7,14 @@ use sha2::Digest as _;
 
 use crate::{
     access::{self, AccessPolicy, ParsedRule},
+    certificates::pem,
+    cluster::invitation::{self, InvitationText},
     codec,
     command::{Actor, Body, Cause, Command, Fence},
     id::{ClusterId, NodeId, Revision},
-    invitation::{self, InvitationText},
     legacy,
     name::{HostName, Slug},
     outcome::Outcome,
-    pem,
     plan::plan,
     record::Digest,
     samples,

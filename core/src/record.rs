@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 pub use dns::{RecordData, RecordKind, RecordSet};
 use imbl::{OrdMap, OrdSet};
 use ipnet::Ipv4Net;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -25,12 +26,12 @@ use crate::{
 pub struct TunnelKey(pub [u8; 32]);
 
 /// A SHA-256 hash of a secret or of large data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Digest(pub [u8; 32]);
 
 /// Encrypted data (envelope encryption). Each value has its own data key, which is encrypted with a key-encryption key
 /// (KEK). KEKs are never part of the state. The keyring of `pangolin-peer` encrypts and decrypts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Sealed {
     /// Number of the KEK that encrypts the data key.
     pub kek: u32,
@@ -85,7 +86,7 @@ pub struct Settings {
 }
 
 /// Role of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeRole {
     /// Serves traffic and can perform every task.
@@ -95,7 +96,7 @@ pub enum NodeRole {
 }
 
 /// State of a node that the operator has set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AdminState {
     /// In service.
@@ -127,7 +128,7 @@ impl Default for Autopilot {
 }
 
 /// Committed state of a node: up or down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeHealth {
     /// Other nodes can reach it.
@@ -232,7 +233,7 @@ pub struct UpgradeNode {
 }
 
 /// Progress of one node in a rolling upgrade.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum UpgradeStep {
     /// Not started.
@@ -318,7 +319,7 @@ pub struct Role {
 }
 
 /// Scope of an API key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyScope {
     /// The whole cluster.
@@ -403,7 +404,7 @@ pub struct Resource {
 }
 
 /// Protocol of a target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Method {
     /// HTTP/1.1 without TLS.

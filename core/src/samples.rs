@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use crate::{
-    access::{Place, RequestFacts, RequestKind},
+    access::{Location, RequestFacts, RequestKind},
     command::ClusterCreated,
     feature,
     id::{ClusterId, NodeId},
@@ -73,7 +73,7 @@ pub fn request<'a>(host: &'a HostName, path: &'a str, now: Timestamp) -> Request
         method_override: None,
         path,
         client: [203, 0, 113, 7].into(),
-        place: Place::default(),
+        place: Location::default(),
         kind: RequestKind::Page,
         origin: None,
         cross_origin: false,

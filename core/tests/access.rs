@@ -6,8 +6,8 @@ use ipnet::IpNet;
 use pangolin_core::{
     HostName, Timestamp,
     access::{
-        Access, AccessPolicy, Basic, Member, Pass, Place, RequestFacts, RequestKind, Session, check_access,
-        is_cross_origin,
+        Access, AccessPolicy, Basic, Location, Member, Pass, RequestFacts, RequestKind, Session,
+        check_access, is_cross_origin,
     },
     samples,
 };
@@ -133,7 +133,7 @@ impl Facts {
         let client: IpAddr = client.parse().expect("an address");
         let place = self.places.iter().find(|(network, ..)| network.contains(&client.to_canonical()));
         let country = place.map(|(_, country, _)| country.as_str());
-        let place = Place { country, asn: place.map(|(.., asn)| *asn) };
+        let place = Location { country, asn: place.map(|(.., asn)| *asn) };
         let idle = fact("idle").map(duration).unwrap_or_default();
         let session = fact("session").map(|name| {
             let (name, issued_for) = name.split_once('@').unwrap_or((name, &self.host));
@@ -154,7 +154,7 @@ impl Facts {
             method_override: fact("override"),
             path,
             client,
-            place: if fact("geo") == Some("none") { Place::default() } else { place },
+            place: if fact("geo") == Some("none") { Location::default() } else { place },
             kind: match kind {
                 "page" => RequestKind::Page,
                 "fetch" => RequestKind::Fetch,

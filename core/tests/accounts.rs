@@ -8,14 +8,17 @@ use std::collections::BTreeSet;
 use facts::{applied, beginning, command, sealed};
 use pangolin_core::{
     Body, CatalogChange, ClusterState, Outcome, ResourceId, Revision, Slug, Timestamp, UserId,
-    access::AccessSettings,
-    account::{
-        AccountChange, AccountLink, PlannedSignIn, SecondFactor, Session, SignIn, SignInRules, Totp, roles_in,
+    access::{
+        AccessSettings,
+        account::{
+            AccountChange, AccountLink, PlannedSignIn, SecondFactor, Session, SignIn, SignInRules, Totp,
+            roles_in,
+        },
+        identity::{Confirmation, IdentityChange, IdentityProvider, Passkey},
     },
     command::LineageBegun,
     feature,
     id::{RoleId, SessionId},
-    identity::{Confirmation, IdentityChange, IdentityProvider, Passkey},
     record::Digest,
     state::USER_SESSIONS_MAX,
 };
@@ -440,7 +443,7 @@ fn a_passkey_counts_as_two_factors_and_copies_are_detected() {
 
 #[test]
 fn accounts_at_a_provider_count_as_objects_from_level_3_on() {
-    use pangolin_core::tenancy::{Limits, LimitsSet, usage};
+    use pangolin_core::access::tenancy::{Limits, LimitsSet, usage};
 
     let org: Slug = "acme".parse().expect("a name");
     for (level, expected) in [(feature::SECOND, "done"), (feature::THIRD, "objects of org acme")] {

@@ -16,29 +16,35 @@ use pangolin_core::{
     Actor, Body, CatalogChange, Cause, CertificateId, ClusterState, Command, DomainId, Epoch, FeatureLevel,
     Fence, NodeId, Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId,
     UserId,
-    access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
-    account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
+    access::{
+        AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret,
+        account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
+        identity::{Confirmation, IdentityChange, IdentityProvider, MailEncryption, MailServer, Passkey},
+        tenancy::{Limits, LimitsSet},
+    },
+    certificates::{CertificatesChange, Issuer, OrderStep, Window},
+    cluster::{
+        keyring::{KeyringChange, Rewrapped, SealedPlace},
+        node_authority::{AuthorityChange, AuthorityStep},
+        rollover::{KeptKey, ParentRecords},
+        tunnels::{Capacity, TunnelsChange},
+    },
     codec,
     command::{LineageBegun, UpgradeChange},
-    dns::{AnswerPolicy, DnsChange},
-    fabric::{Capacity, FabricChange},
     id::{ClientId, SessionId},
-    identity::{Confirmation, IdentityChange, IdentityProvider, MailEncryption, MailServer, Passkey},
-    issuance::{CertificatesChange, Issuer, OrderStep, Window},
-    keyring::{KeyringChange, Rewrapped, SealedPlace},
-    node_authority::{AuthorityChange, AuthorityStep},
-    object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
+    legacy::object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
+    model::{
+        dns::{AnswerPolicy, DnsChange},
+        routing::{
+            ClientSource, HeaderField, PathMatch, PathRule, Redirect, RoutingChange, TargetRouting,
+            TargetRoutingPatch,
+        },
+        traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share, TrafficChange},
+    },
     record::{
         AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
         NodeSpec, RecordData, RecordKind, RecordSet, RecoveryPublic, Sealed, Settings, TunnelKey,
     },
-    rollover::{KeptKey, ParentRecords},
-    routing::{
-        ClientSource, HeaderField, PathMatch, PathRule, Redirect, RoutingChange, TargetRouting,
-        TargetRoutingPatch,
-    },
-    tenancy::{Limits, LimitsSet},
-    traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share, TrafficChange},
 };
 
 const GOLDEN: &str = include_str!("golden/commands.txt");
@@ -75,7 +81,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::Dns(_)
         | Body::Keyring(_)
         | Body::Traffic(_)
-        | Body::Fabric(_)
+        | Body::Tunnels(_)
         | Body::Object(_)
         | Body::LimitsSet(_)
         | Body::Routing(_)
@@ -176,7 +182,7 @@ fn all_commands() -> Vec<Command> {
     let bodies = keyring().into_iter().chain(traffic());
     list.extend(bodies.zip(at..).map(|(body, at)| command(at, body)));
     let at = 1_800_000_000_000 + list.len() as u64;
-    let bodies = rollovers().into_iter().chain(fabric()).chain(udp_ports());
+    let bodies = rollovers().into_iter().chain(tunnels()).chain(udp_ports());
     list.extend(bodies.zip(at..).map(|(body, at)| command(at, body)));
     let at = 1_800_000_000_000 + list.len() as u64;
     list.extend(dns_sd_records().into_iter().zip(at..).map(|(body, at)| command(at, body)));
@@ -411,7 +417,7 @@ fn access() -> Vec<Body> {
 
 /// An invitation is used, the request is repeated, and another connector uses the same invitation.
 fn invitations() -> Vec<Body> {
-    use FabricChange as F;
+    use TunnelsChange as F;
     let (site, secret) = (SiteId(2), Digest([4; 32]));
     let used = |connector| F::InvitationUsed { site, secret, connector_secret: Digest([connector; 32]) };
     [
@@ -423,7 +429,7 @@ fn invitations() -> Vec<Body> {
         used(2),
         F::InvitationUsed { site, secret: Digest([5; 32]), connector_secret: Digest([3; 32]) },
     ]
-    .map(|change| Body::Fabric(Box::new(change)))
+    .map(|change| Body::Tunnels(Box::new(change)))
     .to_vec()
 }
 
@@ -661,7 +667,7 @@ fn add_issuance(list: &mut Vec<Command>) {
     push(list, registered());
     let attempt = push(list, planned(1));
     // ID of the first order.
-    let id = facts::applied(list).issuance().upkeeps.keys().next().copied().expect("an upkeep");
+    let id = facts::applied(list).issuance().renewals.keys().next().copied().expect("a renewal state");
     let moved = |generation, attempt, step| C::OrderMoved { id, generation, attempt, step };
     for step in facts::order_steps() {
         push(list, moved(1, attempt, step.clone()));
@@ -815,8 +821,8 @@ fn dns_sd_records() -> Vec<Body> {
 }
 
 /// Capacities, regions, and provisioning keys for one site and for any number.
-fn fabric() -> Vec<Body> {
-    use FabricChange as F;
+fn tunnels() -> Vec<Body> {
+    use TunnelsChange as F;
     let id = |letter: &str| letter.repeat(15);
     let capacity = |node, weight| F::CapacitySet { node, capacity: Capacity { weight, sites: Some(500) } };
     let key = |letter: &str, uses, lifetime_s| F::ProvisioningKeyCreated {
@@ -851,7 +857,7 @@ fn fabric() -> Vec<Body> {
         F::ProvisioningKeyRemoved(id("b")),
         F::ProvisioningKeyRemoved(id("b")),
     ]
-    .map(|change| Body::Fabric(Box::new(change)))
+    .map(|change| Body::Tunnels(Box::new(change)))
     .to_vec()
 }
 

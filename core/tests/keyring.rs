@@ -6,8 +6,10 @@ mod facts;
 use facts::{admitted, beginning, command, sealed, spec, token};
 use pangolin_core::{
     Body, ClusterState, NodeId, Outcome, Timestamp,
-    keyring::{KeyringChange as C, RETIRE_AFTER, Rewrapped, RotationState, rotation_state},
-    node_authority::{AuthorityChange, AuthorityStep, unready},
+    cluster::{
+        keyring::{KeyringChange as C, RETIRE_AFTER, Rewrapped, RotationState, rotation_state},
+        node_authority::{AuthorityChange, AuthorityStep, unready},
+    },
     record::{Authority, Digest, NodeHealth, NodeRole, Sealed},
 };
 

@@ -9,14 +9,16 @@ use facts::any;
 use pangolin_core::{
     Body, CertificateId, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
     access::Accesses,
+    cluster::{
+        decide::decide,
+        keyring::KeyringChange,
+        observation::Reachability,
+        tunnels::{Capacity, TunnelSettings},
+    },
     codec,
-    decide::decide,
-    fabric::{Capacity, Fabric},
-    keyring::KeyringChange,
-    observation::Reachability,
+    model::traffic::PortKind,
     plan,
     record::{RecordData, RecordKind, Sealed, Site},
-    traffic::PortKind,
     why::{About, why},
 };
 use proptest::{collection::vec, prelude::*};
@@ -73,7 +75,7 @@ fn same_content(before: &ClusterState, after: &ClusterState) -> bool {
         && before.identity().providers == after.identity().providers
         && before.identity().mail == after.identity().mail
         && before.authority_replacement().next.is_some() == after.authority_replacement().next.is_some()
-        && visible_fabric(before) == visible_fabric(after)
+        && visible_tunnels(before) == visible_tunnels(after)
         && visible_certificates(before) == visible_certificates(after)
         && visible_issuance(before) == visible_issuance(after)
         && visible_keys(before) == visible_keys(after)
@@ -101,13 +103,13 @@ fn visible_accounts(state: &ClusterState) -> impl PartialEq {
 }
 
 /// Returns the settings for tunnels without data that decisions do not contain: the last site of each provisioning key.
-fn visible_fabric(state: &ClusterState) -> Fabric {
-    let mut fabric = state.fabric().clone();
-    let ids: Vec<String> = fabric.provisioning_keys.keys().cloned().collect();
+fn visible_tunnels(state: &ClusterState) -> TunnelSettings {
+    let mut tunnels = state.tunnels().clone();
+    let ids: Vec<String> = tunnels.provisioning_keys.keys().cloned().collect();
     for id in ids {
-        fabric.provisioning_keys.get_mut(&id).expect("known").last = None;
+        tunnels.provisioning_keys.get_mut(&id).expect("known").last = None;
     }
-    fabric
+    tunnels
 }
 
 /// Returns the state of the KEKs without data that decisions do not contain: the nodes that have them.
@@ -133,9 +135,9 @@ fn visible_issuance(state: &ClusterState) -> String {
     for directory in directories {
         plain(&mut issuance.accounts.get_mut(&directory).expect("known").key);
     }
-    let ids: Vec<CertificateId> = issuance.upkeeps.keys().copied().collect();
+    let ids: Vec<CertificateId> = issuance.renewals.keys().copied().collect();
     for id in ids {
-        let order = issuance.upkeeps.get_mut(&id).expect("known").order.as_mut();
+        let order = issuance.renewals.get_mut(&id).expect("known").order.as_mut();
         if let Some(key) = order.and_then(|order| order.key.as_mut()) {
             plain(key);
         }
@@ -214,11 +216,11 @@ fn check(state: &ClusterState) {
     assert!(traffic.ports.keys().all(|(resource, _)| state.resources().contains_key(resource)));
     assert!(traffic.ports.iter().all(|((_, kind), rules)| rules.check(*kind).is_ok()));
     assert_unique("port", traffic.ports.keys().map(|(_, kind)| *kind).filter(|kind| *kind != PortKind::Tls));
-    let fabric = state.fabric();
-    assert!(fabric.capacities.keys().all(|node| state.nodes().contains_key(node)));
-    assert!(fabric.capacities.values().all(|c| c.check().is_ok() && *c != Capacity::default()));
-    assert!(fabric.regions.keys().all(|site| state.sites().contains_key(site)));
-    for (id, key) in &fabric.provisioning_keys {
+    let tunnels = state.tunnels();
+    assert!(tunnels.capacities.keys().all(|node| state.nodes().contains_key(node)));
+    assert!(tunnels.capacities.values().all(|c| c.check().is_ok() && *c != Capacity::default()));
+    assert!(tunnels.regions.keys().all(|site| state.sites().contains_key(site)));
+    for (id, key) in &tunnels.provisioning_keys {
         org(&key.org);
         assert!(*id == key.id && key.uses.is_none_or(|uses| key.used <= uses));
     }

@@ -7,9 +7,9 @@ use facts::{applied, beginning, command};
 use pangolin_core::{
     Body, CatalogChange, ClusterState, Object, Outcome, Refusal, ResourceId, SiteId, TargetId,
     feature::{FIRST, SECOND},
-    object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
+    legacy::object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
+    model::traffic::{PortKind, PortRules, Share, TrafficChange},
     record::{HealthCheck, Method},
-    traffic::{PortKind, PortRules, Share, TrafficChange},
 };
 
 const TARGET: TargetId = TargetId(5);

@@ -11,14 +11,13 @@ use facts::{
 use pangolin_core::{
     Body, CatalogChange, CertificateId, ClusterState, Fence, HostName, NodeId, Outcome, Refusal, Revision,
     Timestamp,
-    command::CertificateIssued,
-    feature,
-    issuance::{
+    certificates::{
         CertificateStatus, CertificatesChange as C, Issuer, OrderStep, Problem, ProblemKind, Rate, Rates,
-        Step, Task, Upkeep, Window, again_at, certificate_status, certificates_due, may_give_up, next_wake,
-        order_cause, order_planned, tasks, untrusted,
+        RenewalState, Step, Task, Window, again_at, certificate_status, certificates_due, may_give_up,
+        next_wake, order_cause, order_planned, tasks, untrusted,
     },
-    plan,
+    command::CertificateIssued,
+    feature, plan,
     record::{RecordData, RecordKind, RecordSet},
     why::{About, why},
 };
@@ -69,8 +68,8 @@ impl TestCluster {
         self.apply_at(at, Body::Certificates(Box::new(change)))
     }
 
-    fn upkeep(&self) -> &Upkeep {
-        self.state.issuance().upkeeps.values().next().expect("an upkeep")
+    fn renewal(&self) -> &RenewalState {
+        self.state.issuance().renewals.values().next().expect("a renewal state")
     }
 
     /// Starts an order that is being issued, and that expires at the given time.
@@ -102,8 +101,8 @@ impl TestCluster {
     fn plan(&mut self) -> (CertificateId, u64, Revision) {
         let task = tasks(&self.state, NOW).pop().expect("something to do");
         self.plan_task(&task);
-        let upkeep = self.state.issuance().upkeeps.values().next().expect("an upkeep");
-        (upkeep.id, upkeep.generation, upkeep.order.as_ref().expect("an order").attempt)
+        let renewal = self.state.issuance().renewals.values().next().expect("a renewal state");
+        (renewal.id, renewal.generation, renewal.order.as_ref().expect("an order").attempt)
     }
 
     fn plan_task(&mut self, task: &Task) -> Outcome {
@@ -199,7 +198,7 @@ fn visitors_get_an_internal_certificate_until_a_public_one_is_issued() {
         "{warning}"
     );
 
-    let order = (planned.0, cluster.upkeep().generation, planned.2);
+    let order = (planned.0, cluster.renewal().generation, planned.2);
     for step in order_steps() {
         assert!(matches!(cluster.advance(order, step), Outcome::Done(_)));
     }
@@ -249,8 +248,8 @@ fn a_failed_order_skips_its_generation_only_if_it_was_finalised() {
             cluster.advance(order, step);
         }
         cluster.advance(order, failure(ProblemKind::Unproved, Duration::from_secs(60), false));
-        let upkeep = &cluster.state.issuance().upkeeps[&order.0];
-        assert_eq!((upkeep.generation, upkeep.surplus), (generation, surplus), "after {done} steps");
+        let renewal = &cluster.state.issuance().renewals[&order.0];
+        assert_eq!((renewal.generation, renewal.surplus), (generation, surplus), "after {done} steps");
         assert_eq!(cluster.step(), None, "the next attempt is later");
         assert_eq!(next_wake(&cluster.state, NOW), Some(NOW + Duration::from_secs(60)));
         let (kind, reason) = cluster.status();
@@ -334,7 +333,7 @@ fn an_order_moves_to_another_issuer_unless_it_might_be_issued() {
         }
         let (_, generation, attempt) = cluster.plan();
         assert_eq!((generation, attempt > order.2), (1, true), "{at:?}: the same generation");
-        assert_eq!(cluster.state.issuance().upkeeps[&order.0].surplus, surplus, "{at:?}");
+        assert_eq!(cluster.state.issuance().renewals[&order.0].surplus, surplus, "{at:?}");
         let late = cluster.advance(order, unavailable(DAY, None));
         assert!(matches!(late, Outcome::Refused(Refusal::StaleRevision { .. })), "{late:?}");
         assert_eq!(
@@ -389,14 +388,18 @@ fn an_order_that_is_being_issued_is_dropped_only_if_it_cannot_succeed() {
             cluster.advance(order, no_response(NOW, false));
         }
         cluster.change(C::IssuersSet(then));
-        let upkeep = cluster.upkeep().clone();
-        assert_eq!(may_give_up(&cluster.state, &upkeep, NOW), ends, "case {number}");
-        let again = again_at(&cluster.state, &upkeep, NOW);
+        let renewal = cluster.renewal().clone();
+        assert_eq!(may_give_up(&cluster.state, &renewal, NOW), ends, "case {number}");
+        let again = again_at(&cluster.state, &renewal, NOW);
         assert!(again <= NOW + Duration::from_secs(3600), "case {number}: at {again}");
         cluster.advance(order, no_response(NOW, ends));
         // This generation is never finalised twice.
-        let upkeep = cluster.upkeep();
-        assert_eq!((upkeep.generation, upkeep.order.is_none()), (1 + u64::from(ends), ends), "case {number}");
+        let renewal = cluster.renewal();
+        assert_eq!(
+            (renewal.generation, renewal.order.is_none()),
+            (1 + u64::from(ends), ends),
+            "case {number}"
+        );
         assert_eq!(matches!(cluster.step(), Some(Step::Plan { .. })), ends, "case {number}");
     }
     // If the certificate is valid for a long time, the order waits for its issuer. An order that is not being issued is
@@ -407,19 +410,19 @@ fn an_order_that_is_being_issued_is_dropped_only_if_it_cannot_succeed() {
     let order = cluster.start_finalizing(later);
     for _ in 0..5 {
         cluster.advance(order, no_response(NOW, false));
-        assert!(!may_give_up(&cluster.state, cluster.upkeep(), NOW));
+        assert!(!may_give_up(&cluster.state, cluster.renewal(), NOW));
     }
     let mut cluster = TestCluster::new(vec![issuer()]);
     cluster.plan();
-    assert!(!may_give_up(&cluster.state, cluster.upkeep(), NOW));
+    assert!(!may_give_up(&cluster.state, cluster.renewal(), NOW));
 }
 
 #[test]
 fn each_issuer_has_its_own_retry_delays() {
     let other = Issuer { name: slug("other"), directory: OTHER.to_owned(), ..issuer() };
     let minutes = |cluster: &TestCluster, failures| {
-        let upkeep = Upkeep { failures, ..cluster.upkeep().clone() };
-        again_at(&cluster.state, &upkeep, NOW).since(NOW).as_secs_f64() / 60.0
+        let renewal = RenewalState { failures, ..cluster.renewal().clone() };
+        again_at(&cluster.state, &renewal, NOW).since(NOW).as_secs_f64() / 60.0
     };
     // (previous failures, minutes until the next attempt, ± 20 %)
     let alone = [(0, 1.0), (1, 10.0), (2, 100.0), (3, 1440.0), (40, 1440.0)];
@@ -454,13 +457,13 @@ fn changed_issuers_are_used_immediately() {
         cluster.change_at(later, C::IssuersSet(vec![other.clone()]));
         assert_eq!(cluster.step_at(later), Some(Step::StartAfresh), "{steps}");
         cluster.change_at(later, C::RenewalWanted(order.0));
-        assert_eq!(cluster.upkeep().failures, 0);
+        assert_eq!(cluster.renewal().failures, 0);
         let next = match steps {
             5 => Step::Finalize,
             _ => Step::Plan { directory: OTHER.to_owned(), replaces: false },
         };
         assert_eq!(cluster.step_at(later), Some(next), "{steps}");
-        assert_eq!(may_give_up(&cluster.state, cluster.upkeep(), later), steps == 5);
+        assert_eq!(may_give_up(&cluster.state, cluster.renewal(), later), steps == 5);
         // Failures after the change cause a delay again.
         cluster.change_at(
             later + DAY,
@@ -517,8 +520,8 @@ fn new_certificates_count_for_their_registered_domain_and_renewals_do_not() {
     assert_eq!(names(&planned(&cluster)), ["c.other.co.uk", "demo.test"], "b is in the domain of a");
     assert_eq!(next_wake(&cluster.state, NOW), Some(NOW + Duration::from_secs(60)));
 
-    let upkeep = cluster.upkeep();
-    let order = (upkeep.id, 1, upkeep.order.as_ref().expect("an order").attempt);
+    let renewal = cluster.renewal();
+    let order = (renewal.id, 1, renewal.order.as_ref().expect("an order").attempt);
     for step in order_steps() {
         let step = match step {
             OrderStep::TxtPublished(_) => OrderStep::TxtPublished(Vec::new()),
@@ -692,9 +695,9 @@ fn names_outside_of_the_zone_have_a_second_challenge_name_in_it() {
     assert_eq!(task.names, [host("*.example.org"), host("example.org")]);
     let Step::Plan { directory, replaces } = task.step else { panic!("a plan") };
     cluster.change(C::OrderPlanned { names: task.names, generation: 1, directory, replaces });
-    let upkeep =
-        cluster.state.issuance().upkeeps.values().find(|upkeep| upkeep.order.is_some()).expect("an order");
-    let order = (upkeep.id, 1, upkeep.order.as_ref().expect("an order").attempt);
+    let renewal =
+        cluster.state.issuance().renewals.values().find(|renewal| renewal.order.is_some()).expect("an order");
+    let order = (renewal.id, 1, renewal.order.as_ref().expect("an order").attempt);
     for step in order_steps().into_iter().take(3) {
         let step = match step {
             OrderStep::TxtPublished(mut challenges) => {

@@ -9,9 +9,11 @@ use std::collections::BTreeSet;
 use facts::{admitted, command, created, slug, spec, token};
 use pangolin_core::{
     Body, CatalogChange, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
-    decide::decide,
-    fabric::{Capacity, FabricChange},
-    observation::Reachability,
+    cluster::{
+        decide::decide,
+        observation::Reachability,
+        tunnels::{Capacity, TunnelsChange},
+    },
     outcome::Object,
     record::{AdminState, Digest, JoinToken, NodeHealth, NodeSpec, TunnelKey},
 };
@@ -160,7 +162,7 @@ impl TestCluster {
     fn set_properties(&mut self, properties: &[NodeProperties]) {
         for (node, node_properties) in self.nodes.clone().into_iter().zip(properties) {
             let capacity = Capacity { weight: node_properties.weight, sites: node_properties.sites_max };
-            self.change(Body::Fabric(Box::new(FabricChange::CapacitySet { node, capacity })));
+            self.change(Body::Tunnels(Box::new(TunnelsChange::CapacitySet { node, capacity })));
             let known = self.state.nodes()[&node].spec.clone();
             let region = Some(slug(if node_properties.other_region { "us" } else { "eu" }));
             self.change(Body::NodeChanged { node, spec: Box::new(NodeSpec { region, ..known }) });
@@ -221,7 +223,7 @@ proptest! {
             let site = cluster.add_site(number, &setup);
             if let Some(other_region) = other_region {
                 let region = Some(slug(if *other_region { "us" } else { "eu" }));
-                cluster.change(Body::Fabric(Box::new(FabricChange::SiteRegionSet { site, region })));
+                cluster.change(Body::Tunnels(Box::new(TunnelsChange::SiteRegionSet { site, region })));
             }
             sites.push((site, setup));
         }
@@ -229,7 +231,7 @@ proptest! {
         // A node has more sites than its capacity only if no other node has free capacity for them.
         let homes = |node: &NodeId| cluster.state.placements().values().filter(|p| p.home == *node).count();
         let sites_max = |node: &NodeId| {
-            let sites_max = cluster.state.fabric().capacity(*node).sites;
+            let sites_max = cluster.state.tunnels().capacity(*node).sites;
             sites_max.map_or(usize::MAX, |sites_max| usize::try_from(sites_max).expect("few"))
         };
         let free_nodes: Vec<NodeId> =

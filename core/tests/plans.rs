@@ -9,15 +9,17 @@ use facts::{admitted, beginning, certificate, command, host, slug, spec, token};
 use pangolin_core::{
     Body, CatalogChange as C, ClusterState, DomainId, NodeId, Object, Outcome, Plan, ResourceId, SiteId,
     TargetId, Timestamp,
-    dns::{AnswerPolicy, DnsChange},
-    object::{Action, ObjectChange, Patch, TargetPatch},
+    legacy::object::{Action, ObjectChange, Patch, TargetPatch},
+    model::{
+        dns::{AnswerPolicy, DnsChange},
+        routing::{PathMatch, PathRule, RoutingChange, TargetRouting},
+        traffic::{Balancing, PortKind, PortRules, Share, TrafficChange},
+    },
     plan,
     plan::{PlannedSet, ZonePlan},
     record::{
         AdminState, Method, NodeHealth, NodeRole, NodeSpec, RecordData, RecordKind, RecordSet, TunnelKey,
     },
-    routing::{PathMatch, PathRule, RoutingChange, TargetRouting},
-    traffic::{Balancing, PortKind, PortRules, Share, TrafficChange},
 };
 
 const SITE: SiteId = SiteId(2);
@@ -431,7 +433,7 @@ fn dns_settings_are_removed_with_their_zone_or_resource() {
     assert!(cluster.plan().dns.zones[1].key.is_some());
     cluster.catalog(C::DomainRemoved(DomainId(30)));
     cluster.catalog(C::ResourceRemoved(ResourceId(4)));
-    assert_eq!(*cluster.state.dns(), pangolin_core::dns::Dns::default());
+    assert_eq!(*cluster.state.dns(), pangolin_core::model::dns::Dns::default());
 }
 
 #[test]

@@ -10,15 +10,17 @@ use pangolin_core::{
     Body, CatalogChange, ClusterState, Command, Epoch, NodeId, Object, Outcome, Refusal, ResourceId,
     Revision, SiteId, TargetId,
     access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
+    certificates::CertificatesChange,
     codec::FORMAT,
     command::LineageBegun,
-    dns::{AnswerPolicy, DnsChange},
     feature,
-    issuance::CertificatesChange,
+    model::{
+        dns::{AnswerPolicy, DnsChange},
+        routing::{PathMatch, PathRule, Redirect, Routing, RoutingChange, TargetRouting},
+        traffic::{Balancing, PortKind, PortRules, Share, TrafficChange},
+    },
     record::{Digest, KeyScope, NodeSpec},
-    routing::{PathMatch, PathRule, Redirect, Routing, RoutingChange, TargetRouting},
     state::{Catalog, begin_index},
-    traffic::{Balancing, PortKind, PortRules, Share, TrafficChange},
 };
 use proptest::prelude::*;
 

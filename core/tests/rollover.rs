@@ -8,13 +8,13 @@ use std::time::Duration;
 use facts::{DIRECTORY, beginning, command, host, issuer, sealed, slug};
 use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Outcome, Timestamp,
-    dns::{DnsChange as D, KEY_TTL},
-    issuance::{
+    certificates::{
         CertificatesChange as C, Issuer, OrderStep, Problem, ProblemKind, Step, account_keys_due, tasks,
     },
+    cluster::rollover::{KeptKey, ParentRecords, Rollovers},
+    model::dns::{DnsChange as D, KEY_TTL},
     plan,
     record::Sealed,
-    rollover::{KeptKey, ParentRecords, Rollovers},
 };
 
 const ZONE: &str = "demo.test";
@@ -186,8 +186,8 @@ fn an_account_key_is_replaced_between_orders() {
     assert!(account_keys_due(&cluster.state).is_empty(), "the proofs of the order need the current key");
     let order = tasks(&cluster.state, cluster.now).pop().expect("the order continues").step;
     assert_eq!(order, Step::MakeKey);
-    let id = cluster.state.issuance().upkeeps.values().next().expect("an upkeep").id;
-    let attempt = cluster.state.issuance().upkeeps[&id].order.as_ref().expect("an order").attempt;
+    let id = cluster.state.issuance().renewals.values().next().expect("a renewal state").id;
+    let attempt = cluster.state.issuance().renewals[&id].order.as_ref().expect("an order").attempt;
     let step = OrderStep::Failed {
         problem: Problem { kind: ProblemKind::Other, detail: "test error".to_owned(), at: cluster.now },
         again_at: cluster.now,

@@ -59,12 +59,14 @@ use facts::{admitted, command, created, slug, spec, token};
 use pangolin_core::{
     Body, CatalogChange, ClusterState, Command, FeatureLevel, NodeId, Observations, Outcome, Report, SiteId,
     Timestamp,
+    access::principal::Principal,
+    cluster::{
+        decide::{Step, Voting, better_leader, check_removal, decide, next_step, remarks},
+        observation::{Attachment, Reachability},
+        tunnels::{Capacity, TunnelsChange},
+    },
     command::UpgradeChange,
-    decide::{Step, Voting, better_leader, check_removal, decide, next_step, remarks},
-    fabric::{Capacity, FabricChange},
-    observation::{Attachment, Reachability},
     outcome::Object,
-    principal::Principal,
     record::{AdminState, Autopilot, Digest, NodeHealth, NodeRole, NodeSpec, TunnelKey},
     why::{About, why},
 };
@@ -180,8 +182,8 @@ impl Scenario {
 
     fn set_capacity(&mut self, name: &str, change: impl Fn(Capacity) -> Capacity) {
         let node = self.node(name);
-        let capacity = change(self.state.fabric().capacity(node));
-        self.change(Body::Fabric(Box::new(FabricChange::CapacitySet { node, capacity })));
+        let capacity = change(self.state.tunnels().capacity(node));
+        self.change(Body::Tunnels(Box::new(TunnelsChange::CapacitySet { node, capacity })));
     }
 
     /// Returns the answer to `why`.
@@ -273,7 +275,7 @@ impl Scenario {
             }
             ["site", name, "lies", "in", region] => {
                 let (site, region) = (self.site(name), Some(slug(region)));
-                self.change(Body::Fabric(Box::new(FabricChange::SiteRegionSet { site, region })));
+                self.change(Body::Tunnels(Box::new(TunnelsChange::SiteRegionSet { site, region })));
             }
             ["node", name, "leaves"] => {
                 self.change(Body::NodeRemoved(self.node(name)));

@@ -7,14 +7,16 @@ use facts::{applied, beginning, command, created, host, sealed, slug, spec};
 use pangolin_core::{
     Actor, Body, CatalogChange as C, Cause, CertificateId, ClusterState, Command, DomainId, Outcome, Refusal,
     ResourceId,
-    dns::DnsChange as D,
-    fabric::FabricChange,
+    access::tenancy::{Limits, LimitsSet, usage},
+    certificates::CertificatesChange,
+    cluster::tunnels::TunnelsChange,
     feature,
-    issuance::CertificatesChange,
-    object::{Action, ObjectChange},
+    legacy::object::{Action, ObjectChange},
+    model::{
+        dns::DnsChange as D,
+        traffic::{PortKind, PortRules, TrafficChange},
+    },
     record::{Digest, KeyScope, NodeSpec, RecordData, RecordKind, RecordSet},
-    tenancy::{Limits, LimitsSet, usage},
-    traffic::{PortKind, PortRules, TrafficChange},
 };
 
 const KEY: &str = "KEYOFACMEABCDEF";
@@ -104,7 +106,7 @@ fn signing(zone: &str) -> Body {
 }
 
 fn provisioning_key(n: u32) -> Body {
-    Body::Fabric(Box::new(FabricChange::ProvisioningKeyCreated {
+    Body::Tunnels(Box::new(TunnelsChange::ProvisioningKeyCreated {
         id: format!("{n:015}"),
         org: slug("acme"),
         name: "x".to_owned(),

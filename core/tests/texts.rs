@@ -11,16 +11,16 @@ const TEXTS: &str = include_str!("golden/texts.txt");
 const SOURCES: &[&str] = &[
     "src/state",
     "src/access/window.rs",
-    "src/account.rs",
-    "src/dns.rs",
-    "src/fabric.rs",
-    "src/identity.rs",
+    "src/access/account.rs",
+    "src/model/dns.rs",
+    "src/cluster/tunnels.rs",
+    "src/access/identity.rs",
     "src/name.rs",
-    "src/object.rs",
-    "src/routing",
-    "src/routing.rs",
-    "src/tenancy.rs",
-    "src/traffic.rs",
+    "src/legacy/object.rs",
+    "src/model/routing",
+    "src/model/routing.rs",
+    "src/access/tenancy.rs",
+    "src/model/traffic.rs",
 ];
 
 /// Appends the source code at `path`, with each text on one line.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use pangolin_core::{
-    agreement::{HASHES_KEPT, StateHash},
+    cluster::agreement::{HASHES_KEPT, StateHash},
     state::ClusterState,
 };
 use pangolin_storage::SnapshotStore;

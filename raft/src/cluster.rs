@@ -8,7 +8,7 @@ use std::{
 
 use openraft::{EmptyNode, Instant as _, Membership, async_runtime::watch::WatchReceiver as _};
 use pangolin_core::{
-    agreement::StateHash,
+    cluster::agreement::StateHash,
     codec::{CodecError, SectionsReader},
     id::{NodeId, Revision},
     state::ClusterState,
@@ -250,7 +250,7 @@ impl Cluster {
     }
 
     /// Hashes of the state at the latest checkpoints, oldest first, for a comparison with the other nodes
-    /// ([`pangolin_core::agreement`]).
+    /// ([`pangolin_core::cluster::agreement`]).
     #[must_use]
     pub fn hashes(&self) -> Vec<StateHash> {
         self.inner.hashes.lock().iter().copied().collect()

@@ -13,7 +13,7 @@ use openraft::{
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
 use pangolin_core::{
-    agreement::is_checkpoint,
+    cluster::agreement::is_checkpoint,
     command::{Body, Command},
     feature,
     outcome::Outcome,

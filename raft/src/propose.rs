@@ -8,15 +8,15 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use openraft::{errors::ClientWriteError, impls::ProgressResponder};
 use pangolin_core::{
+    access::tenancy::{self, STATE_MAX},
+    cluster::node_authority::AuthorityChange,
     codec::{self, COMMAND_MAX},
     command::{Body, Cause, Command, Fence},
     feature,
     id::{NodeId, RequestId, Revision},
-    node_authority::AuthorityChange,
     outcome::Outcome,
     record::{AdminState, NodeRole},
     state::ClusterState,
-    tenancy::{self, STATE_MAX},
     time::{Clocks, Timestamp},
 };
 use pangolin_peer::Service;
@@ -306,9 +306,9 @@ fn check_proposer(state: &ClusterState, from: NodeId, body: &Body) -> Result<(),
 #[cfg(test)]
 mod tests {
     use pangolin_core::{
+        cluster::node_authority::AuthorityStep,
         command::{Actor, NodeAdmitted},
         id::TokenId,
-        node_authority::AuthorityStep,
         record::{Digest, NodeHealth},
         samples,
     };

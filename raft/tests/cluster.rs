@@ -5,7 +5,7 @@ mod support;
 use std::time::{Duration, Instant};
 
 use pangolin_core::{
-    agreement::HASHES_KEPT,
+    cluster::agreement::HASHES_KEPT,
     codec::COMMAND_MAX,
     command::{Body, Fence},
     feature::{self, FeatureLevel},

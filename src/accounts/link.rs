@@ -4,8 +4,10 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState,
-    access::read_access_key,
-    account::{AccountChange, AccountLink},
+    access::{
+        account::{AccountChange, AccountLink},
+        read_access_key,
+    },
     typed::mail_address,
 };
 use pangolin_edge::EdgeBody;

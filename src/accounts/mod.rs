@@ -20,8 +20,8 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use pangolin_core::{
-    Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId, account::AccountChange, command::Actor,
-    id::ClientId,
+    Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId, access::account::AccountChange,
+    command::Actor, id::ClientId,
 };
 use pangolin_edge::EdgeBody;
 use pangolin_pages::visitor::Message;

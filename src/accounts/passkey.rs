@@ -9,9 +9,11 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::Response;
 use pangolin_core::{
     Body, Revision, UserId,
-    account::SecondFactor,
+    access::{
+        account::SecondFactor,
+        identity::{IdentityChange, Passkey},
+    },
     id::SessionId,
-    identity::{IdentityChange, Passkey},
 };
 use pangolin_edge::{EdgeBody, UserVisit, Visit};
 use pangolin_identity::passkey::{self, Expected};

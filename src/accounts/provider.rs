@@ -13,16 +13,18 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::{Response, StatusCode};
 use pangolin_core::{
     Body, Object, Slug, Timestamp, UserId,
-    account::SecondFactor,
+    access::{
+        account::SecondFactor,
+        identity::{Confirmation, IdentityChange, IdentityProvider},
+    },
     codec,
     id::SessionId,
-    identity::{Confirmation, IdentityChange, IdentityProvider},
     record::Sealed,
 };
 use pangolin_edge::EdgeBody;
 use pangolin_identity::oidc::{Attempt, ClaimProblem, Claims, OidcClient, OidcError, OidcSettings};
 use pangolin_pages::account;
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::warn;

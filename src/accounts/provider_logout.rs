@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::{Response, StatusCode};
 use pangolin_core::{
     Body,
-    identity::{IdentityChange, ProviderSession},
+    access::identity::{IdentityChange, ProviderSession},
 };
 use pangolin_edge::EdgeBody;
 

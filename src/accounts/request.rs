@@ -11,7 +11,7 @@ use form_urlencoded::Serializer;
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use pangolin_core::{HostName, id::SessionId, principal, record::User};
+use pangolin_core::{HostName, access::principal, id::SessionId, record::User};
 use pangolin_edge::{UserVisit, cookie_values};
 use pangolin_raft::Cluster;
 use serde::{Deserialize, Serialize};

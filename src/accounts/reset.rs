@@ -9,8 +9,10 @@ use std::{
 use http::{Response, StatusCode};
 use pangolin_core::{
     Body, ClusterState, Timestamp, UserId,
-    access::read_access_key,
-    account::{AccountChange, AccountLink},
+    access::{
+        account::{AccountChange, AccountLink},
+        read_access_key,
+    },
 };
 use pangolin_edge::EdgeBody;
 use pangolin_identity::mail::Mail;

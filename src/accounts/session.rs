@@ -3,9 +3,11 @@
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, Revision, UserId,
-    account::{AccountChange, PlannedSignIn, SecondFactor, Session},
+    access::{
+        account::{AccountChange, PlannedSignIn, SecondFactor, Session},
+        principal,
+    },
     id::SessionId,
-    principal,
 };
 use pangolin_edge::{EdgeBody, SessionState, UserVisit, Visit};
 use pangolin_pages::account;

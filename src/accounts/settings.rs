@@ -7,8 +7,10 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, Timestamp,
-    account::{AccountChange, Credentials, Totp},
-    principal,
+    access::{
+        account::{AccountChange, Credentials, Totp},
+        principal,
+    },
 };
 use pangolin_edge::EdgeBody;
 use pangolin_identity::{

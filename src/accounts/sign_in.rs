@@ -5,9 +5,11 @@ use std::{net::IpAddr, time::Duration};
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Revision, UserId,
-    account::{Credentials, SecondFactor, Totp},
+    access::{
+        account::{Credentials, SecondFactor, Totp},
+        principal,
+    },
     id::SessionId,
-    principal,
 };
 use pangolin_edge::{EdgeBody, PasswordCheck, UserVisit, Visit};
 use pangolin_identity::{recovery, totp};

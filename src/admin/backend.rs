@@ -16,9 +16,8 @@ use pangolin_api::{
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug,
     access::rules_to_review,
-    decide::remarks,
-    issuance::untrusted,
-    observation::ConnectorSeen,
+    certificates::untrusted,
+    cluster::{decide::remarks, observation::ConnectorSeen},
     record::{Resource, Target},
 };
 use pangolin_peer::Service;

@@ -4,12 +4,11 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use pangolin_acme::AccountKey;
 use pangolin_api::{ApiFailure, CertificatePort};
 use pangolin_core::{
+    certificates::{ExternalAccount, Issuer, Rates, pem},
     command::CertificateIssued,
-    issuance::{ExternalAccount, Issuer, Rates},
-    pem,
     record::Sealed,
 };
-use pangolin_peer::identity::{Bundle, IdentityError, check_chain, read_bundle};
+use pangolin_peer::keys::{Bundle, IdentityError, check_chain, read_bundle};
 use pangolin_wire::{ImportCertificate, IssuerRates, SetIssuer};
 use zeroize::Zeroizing;
 

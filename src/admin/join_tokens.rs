@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pangolin_api::{ApiFailure, NewToken};
 use pangolin_core::{Body, Cause, Fence, Object, Refusal, RequestId, Timestamp, TokenId, record::JoinToken};
-use pangolin_peer::{identity::spki_digest_of_certificate, join::JoinTokenText};
+use pangolin_peer::{join::JoinTokenText, keys::spki_digest_of_certificate};
 use pangolin_raft::Proposal;
 use pangolin_wire::{Code, CreatedToken, Moment};
 

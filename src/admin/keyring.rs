@@ -6,10 +6,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, KeyringPort};
 use pangolin_core::{
-    Body, Cause, Fence, Refusal, RequestId, keyring::KeyringChange, node_authority::AuthorityChange,
+    Body, Cause, Fence, Refusal, RequestId,
+    cluster::{keyring::KeyringChange, node_authority::AuthorityChange},
     record::Authority,
 };
-use pangolin_peer::identity::{AuthorityKey, fingerprint};
+use pangolin_peer::keys::{AuthorityKey, fingerprint};
 use pangolin_raft::Proposal;
 use pangolin_wire::{Code, KeyringEscrow};
 

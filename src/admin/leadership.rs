@@ -1,7 +1,7 @@
 //! Transfers of the leadership that an operator requests.
 
 use pangolin_api::ApiFailure;
-use pangolin_core::{Body, Cause, ClusterState, NodeId, RequestId, decide::leader_priority};
+use pangolin_core::{Body, Cause, ClusterState, NodeId, RequestId, cluster::decide::leader_priority};
 use pangolin_raft::RaftError;
 use pangolin_wire::Code;
 use tracing::warn;

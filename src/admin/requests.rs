@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pangolin_api::ApiFailure;
 use pangolin_core::{
     Cause, NodeId, Revision, Slug, Timestamp,
-    decide::{check_promotion, check_removal},
+    cluster::decide::{check_promotion, check_removal},
     record::{Digest, Node, NodeRole},
 };
 use pangolin_peer::{BoxFuture, Handler, Service};

@@ -4,10 +4,9 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use pangolin_core::{
     ClusterState, NodeId, Observations, Report, Slug, Timestamp,
-    decide::common_level,
-    observation::DiskWarning,
+    cluster::{decide::common_level, observation::DiskWarning},
+    model::traffic::PortKind,
     record::{Method, Upgrade},
-    traffic::PortKind,
 };
 use pangolin_raft::RaftStatus;
 use pangolin_tunnel::probe_rule;
@@ -224,7 +223,7 @@ pub(super) fn cluster_status(
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::observation::Reachability;
+    use pangolin_core::cluster::observation::Reachability;
     use pangolin_raft::ServerState;
 
     use super::*;

@@ -1,7 +1,7 @@
 //! The end of an upgrade: the leader raises the feature level.
 
 use pangolin_api::ApiFailure;
-use pangolin_core::{Body, Cause, Fence, command::UpgradeChange, decide::common_level};
+use pangolin_core::{Body, Cause, Fence, cluster::decide::common_level, command::UpgradeChange};
 use pangolin_wire::Code;
 
 use super::{

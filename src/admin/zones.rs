@@ -9,14 +9,14 @@ use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, DnsPort, NewKey, ZoneRecords};
 use pangolin_core::{
     ClusterState, HostName, RequestId,
+    cluster::rollover::ParentRecords,
     plan::{ZonePlan, challenge_names, dns_of},
     record::{RecordData, RecordKind},
-    rollover::ParentRecords,
 };
 use pangolin_dns::{
     Alias, DnsError, DnsServer, Imported, ask_parent, check_zone, delegation_signer, new_zone_key, print_zone,
 };
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use pangolin_raft::Cluster;
 use pangolin_wire::{Code, DnsReply, ZoneCheck};
 

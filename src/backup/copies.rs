@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use pangolin_storage::{
     StorageError,
-    backup::{BucketConfig, BucketPlace, Copies, Header, Listed, Place},
+    backup::{BackupFolder, BucketConfig, BucketPlace, Copies, Header, Listed},
     postgres::PostgresCopies,
 };
 use parking_lot::Mutex;
@@ -119,7 +119,7 @@ impl Inner {
     fn copies(&self, header: &Header) -> Vec<Result<Arc<dyn Copies>, StorageError>> {
         let part = format!("{}/node-{}", label(&header.name, header.cluster), self.node);
         let dir = self.config.second_dir.as_ref();
-        let dir = dir.map(|dir| Ok(Arc::new(Place::new(dir.join(&part))) as Arc<dyn Copies>));
+        let dir = dir.map(|dir| Ok(Arc::new(BackupFolder::new(dir.join(&part))) as Arc<dyn Copies>));
         let bucket = self.config.bucket.as_ref();
         let bucket = bucket.map(|config| Ok(self.bucket(config, &part)? as Arc<dyn Copies>));
         let postgres = self.postgres.as_ref();

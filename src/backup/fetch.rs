@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use pangolin_core::{Revision, Timestamp};
 use pangolin_storage::{
     StorageError,
-    backup::{Copies as _, Place},
+    backup::{BackupFolder, Copies as _},
     postgres::{Postgres, PostgresCopies},
 };
 
@@ -29,7 +29,7 @@ pub struct Fetched {
 pub fn fetch(postgres: &Postgres, into: &Path) -> Result<Vec<Fetched>, BackupError> {
     let mut fetched = Vec::new();
     for part in PostgresCopies::parts(postgres)? {
-        let place = Place::new(into.join(relative(&part)?));
+        let place = BackupFolder::new(into.join(relative(&part)?));
         let copies = PostgresCopies::new(postgres.clone(), part);
         let (mut files, mut newest) = (0, None);
         for file in copies.list(&[])? {

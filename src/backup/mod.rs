@@ -17,12 +17,13 @@ mod verify;
 use std::{sync::Arc, time::Duration};
 
 use pangolin_core::{ClusterState, NodeId, Timestamp, record::RecoveryPublic};
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use pangolin_raft::{Cluster, RaftError};
 use pangolin_storage::{
     StorageError,
     backup::{
-        self, BucketConfig, Content, Copies, Header, Key, Kind, Listed, Opened, Place, Retention, superfluous,
+        self, BackupFolder, BucketConfig, Content, Copies, Header, Key, Kind, Listed, Opened, Retention,
+        superfluous,
     },
     postgres::Postgres,
 };
@@ -112,7 +113,7 @@ struct Inner {
     first_key: Option<RecoveryPublic>,
     /// Copies are also stored there.
     postgres: Option<Postgres>,
-    place: Place,
+    place: BackupFolder,
     copier: Copier,
     archive: tokio::sync::Mutex<Archive>,
 }
@@ -142,7 +143,7 @@ impl Backups {
         first_key: Option<RecoveryPublic>,
         postgres: Option<Postgres>,
     ) -> Self {
-        let place = Place::new(&config.dir);
+        let place = BackupFolder::new(&config.dir);
         let (archive, copier) = (tokio::sync::Mutex::default(), Copier::default());
         let inner = Inner { config, node, cluster, keyring, first_key, postgres, place, copier, archive };
         Self { inner: Arc::new(inner) }
@@ -150,7 +151,7 @@ impl Backups {
 
     /// The directory.
     #[must_use]
-    pub fn place(&self) -> &Place {
+    pub fn place(&self) -> &BackupFolder {
         &self.inner.place
     }
 

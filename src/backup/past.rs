@@ -1,11 +1,11 @@
 //! Restores the state at an earlier point from backup files.
 
 use pangolin_core::{ClusterId, ClusterState, Revision};
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use pangolin_raft::offline;
 use pangolin_storage::{
     StorageError,
-    backup::{self, Header, Key, Opened, Place, Point, Segment, chain},
+    backup::{self, BackupFolder, Header, Key, Opened, Point, Segment, chain},
 };
 use pangolin_wire::Moment;
 
@@ -26,7 +26,10 @@ pub struct Past {
 ///
 /// # Errors
 /// The directory can't be read.
-pub fn files_in(place: &Place, cluster: Option<ClusterId>) -> Result<Vec<(String, Header)>, BackupError> {
+pub fn files_in(
+    place: &BackupFolder,
+    cluster: Option<ClusterId>,
+) -> Result<Vec<(String, Header)>, BackupError> {
     let files = place.list()?.into_iter().filter_map(|file| Some((file.name, file.header.ok()?)));
     Ok(files.filter(|(_, header)| cluster.is_none_or(|cluster| cluster == header.cluster)).collect())
 }
@@ -47,7 +50,7 @@ pub fn point_of(text: &str, lineage: u64) -> Result<Point, BackupError> {
         .map_err(|_| BackupError::Point(text.chars().take(40).collect()))
 }
 
-fn read(place: &Place, name: &str, key: Key<'_>) -> Result<(Opened, Option<Keyring>), BackupError> {
+fn read(place: &BackupFolder, name: &str, key: Key<'_>) -> Result<(Opened, Option<Keyring>), BackupError> {
     let bytes = place.read(name)?;
     let opened = backup::open(&bytes, key);
     let (_, opened, keyring) =
@@ -56,7 +59,7 @@ fn read(place: &Place, name: &str, key: Key<'_>) -> Result<(Opened, Option<Keyri
 }
 
 pub(super) fn read_state(
-    place: &Place,
+    place: &BackupFolder,
     name: &str,
     key: Key<'_>,
 ) -> Result<(ClusterState, Option<Keyring>), BackupError> {
@@ -66,7 +69,7 @@ pub(super) fn read_state(
     }
 }
 
-pub(super) fn read_segment(place: &Place, name: &str, key: Key<'_>) -> Result<Segment, BackupError> {
+pub(super) fn read_segment(place: &BackupFolder, name: &str, key: Key<'_>) -> Result<Segment, BackupError> {
     match read(place, name, key)? {
         (Opened::Log(segment), _) => Ok(segment),
         (Opened::State(_), _) => Err(wrong_kind(name, "a state, not a log segment")),
@@ -102,7 +105,7 @@ pub(super) fn replay(state: &mut ClusterState, segment: Segment, point: Point) -
 /// # Errors
 /// The files do not contain this point, or can't be read.
 pub fn state_at(
-    place: &Place,
+    place: &BackupFolder,
     files: &[(String, Header)],
     key: Key<'_>,
     point: Point,

@@ -6,7 +6,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, BackupPort};
 use pangolin_core::{Actor, Body, Cause, Fence, Refusal, RequestId, record::RecoveryPublic};
-use pangolin_peer::identity::{RecoveryKey, fingerprint};
+use pangolin_peer::keys::{RecoveryKey, fingerprint};
 use pangolin_raft::Proposal;
 use pangolin_storage::backup::{Header, Kind};
 use pangolin_wire::{

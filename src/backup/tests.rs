@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pangolin_api::BackupPort;
 use pangolin_core::{Body, CatalogChange, Cause, Fence, RequestId, Revision, command::Actor, id::ClientId};
-use pangolin_peer::{BoundPeers, identity::fingerprint};
+use pangolin_peer::{BoundPeers, keys::fingerprint};
 use pangolin_raft::{Cluster, Proposal, RaftConfig};
 use tokio::{
     runtime::Handle,

@@ -1,9 +1,12 @@
 //! Checks whether backup files can be restored.
 
-use pangolin_peer::identity::Keyring;
-use pangolin_storage::backup::{Header, Key, Place, Point, chain};
+use pangolin_peer::keys::Keyring;
+use pangolin_storage::backup::{BackupFolder, Header, Key, Point, chain};
 
-use super::{BackupError, files_in, past::read_segment, past::read_state, past::replay};
+use super::{
+    BackupError, files_in,
+    past::{read_segment, read_state, replay},
+};
 
 /// The result.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -16,7 +19,7 @@ pub(super) struct Report {
 }
 
 /// Decrypts and decodes every file, and applies the archived log from each state to the next one. Blocks the thread.
-pub(super) fn verify(place: &Place, keyring: &Keyring) -> Result<Report, BackupError> {
+pub(super) fn verify(place: &BackupFolder, keyring: &Keyring) -> Result<Report, BackupError> {
     let mut report = Report::default();
     let key = Key::Keyring(keyring);
     for file in place.list()? {
@@ -39,7 +42,7 @@ pub(super) fn verify(place: &Place, keyring: &Keyring) -> Result<Report, BackupE
     Ok(report)
 }
 
-fn join(place: &Place, key: Key<'_>, report: &mut Report) -> Result<(), BackupError> {
+fn join(place: &BackupFolder, key: Key<'_>, report: &mut Report) -> Result<(), BackupError> {
     let files = files_in(place, None)?;
     let mut states: Vec<&(String, Header)> = files.iter().filter(|(_, header)| header.is_state()).collect();
     states.sort_by_key(|(_, header)| (header.cluster, header.revision));

@@ -15,7 +15,7 @@ use pangolin_node::{
     membership::{self, InitOptions, RestoreOptions},
     state_dir::StateDir,
 };
-use pangolin_peer::identity::RecoveryKey;
+use pangolin_peer::keys::RecoveryKey;
 use pangolin_wire::{
     Client, CreateToken, CreatedAccountLink, CreatedToken, IssuerRates, LETS_ENCRYPT, Moment, SetIssuer,
 };

@@ -7,7 +7,7 @@ use pangolin_node::{
     backup::{self, Fetched},
     config::Config,
 };
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use pangolin_storage::postgres::Postgres;
 use pangolin_wire::Moment;
 

@@ -9,11 +9,10 @@ use hyper::body::Incoming;
 use pangolin_api::{Api, Caller, Credentials};
 use pangolin_core::{
     Body, Cause, Fence, InvitationText, NodeId, Object, Refusal, SiteId,
+    access::principal,
+    cluster::{observation::ConnectorSeen, tunnels::TunnelsChange},
     command::Actor,
-    fabric::FabricChange,
-    observation::ConnectorSeen,
     plan::TunnelPlan,
-    principal,
     record::{Digest, TunnelKey},
 };
 use pangolin_edge::{EdgeBody, LocalService};
@@ -59,11 +58,11 @@ impl ConnectorBackend {
         key: &str,
         name: Option<String>,
         connector_secret: Digest,
-    ) -> Option<(FabricChange, String)> {
+    ) -> Option<(TunnelsChange, String)> {
         let key = principal::provisioning_key(&self.ctx.cluster.state(), key)?.id.clone();
         let means = format!("provisioning key {key}");
         let connector_id = random_id();
-        Some((FabricChange::SiteProvisioned { key, name, connector_id, connector_secret }, means))
+        Some((TunnelsChange::SiteProvisioned { key, name, connector_id, connector_secret }, means))
     }
 
     /// The same as [`Self::provisioned`], for an invitation.
@@ -71,9 +70,9 @@ impl ConnectorBackend {
         &self,
         invitation: &InvitationText,
         connector_secret: Digest,
-    ) -> Option<(FabricChange, String)> {
+    ) -> Option<(TunnelsChange, String)> {
         let (site, secret) = (invitation.site, invitation.secret_digest());
-        let used = FabricChange::InvitationUsed { site, secret, connector_secret };
+        let used = TunnelsChange::InvitationUsed { site, secret, connector_secret };
         principal::knows_invitation(&self.ctx.cluster.state(), invitation)
             .then(|| (used, "an invitation".to_owned()))
     }
@@ -122,7 +121,7 @@ impl SiteControl for ConnectorBackend {
                 request: None,
                 cause: Cause::new(Actor::Node(self.ctx.node), reason),
                 fence: Fence::None,
-                body: Body::Fabric(Box::new(change)),
+                body: Body::Tunnels(Box::new(change)),
             };
             let committed =
                 self.ctx.cluster.propose(proposal).await.map_err(|error| failed(error.to_string(), true))?;

@@ -10,7 +10,7 @@ use std::{
 
 use pangolin_core::{
     NodeId, SiteId,
-    decide::{ClusterView, TunnelMover},
+    cluster::decide::{ClusterView, TunnelMover},
     plan::TunnelPlan,
 };
 

@@ -7,7 +7,7 @@ use http::HeaderValue;
 use pangolin_core::{ClusterState, HostName, ResourceId, id::SessionId};
 use pangolin_edge::{RecentMap, SignedInUser, UserVisit, Visitor};
 use pangolin_identity::assertion::{Assertion, AssertionKey, public_keys};
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use parking_lot::Mutex;
 
 use crate::{clock, keys::Keys};

@@ -98,7 +98,7 @@ pub(crate) fn with_cookies(
 pub(crate) fn return_path(path: &str) -> &str {
     let is_valid =
         path.starts_with('/') && path.parse::<PathAndQuery>().is_ok_and(|parsed| parsed.as_str() == path);
-    let is_own = pangolin_core::routing::normalize(path).starts_with(OWN_PATHS);
+    let is_own = pangolin_core::model::routing::normalize(path).starts_with(OWN_PATHS);
     if is_valid && path.len() <= PATH_MAX && path.is_ascii() && !is_own { path } else { "/" }
 }
 

@@ -7,9 +7,10 @@ use http_body_util::BodyExt as _;
 use pangolin_core::{
     Body, CatalogChange, Cause, Fence, HostName, ResourceId,
     access::{
-        AccessChange, AccessKey, AccessKeyKind, AccessSettings, PlannedAccess, SharedSecret, read_access_key,
+        AccessChange, AccessKey, AccessKeyKind, AccessSettings, PlannedAccess, SharedSecret,
+        account::{AccountChange, Session},
+        read_access_key,
     },
-    account::{AccountChange, Session},
     command::Actor,
     id::SessionId,
     outcome::Object,

@@ -12,7 +12,7 @@ use form_urlencoded::Serializer;
 use http::{HeaderMap, Request, Response, StatusCode};
 use pangolin_core::{
     ClusterState, ResourceId,
-    account::{SignInRules, roles_in},
+    access::account::{SignInRules, roles_in},
 };
 use pangolin_edge::{EdgeBody, SessionState, SignedInUser, UserVisit, Visit, Visitor, cookie_values};
 use pangolin_pages::visitor::Message;

@@ -12,7 +12,7 @@ use aws_lc_rs::hmac;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use pangolin_core::{HostName, ResourceId, Revision, Timestamp};
 use pangolin_edge::{UserVisit, Visit};
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 
 use crate::keys::Keys;
 

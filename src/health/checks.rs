@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     NodeId, Revision, SiteId, TargetId,
-    observation::TargetHealth,
+    cluster::observation::TargetHealth,
     plan::{EdgePlan, SiteTunnel, TunnelPlan, TunnelTarget},
 };
 use pangolin_edge::{BoxedIo, Edge};

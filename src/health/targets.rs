@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use pangolin_core::{
     ClusterState,
-    observation::TargetHealth,
+    cluster::observation::TargetHealth,
     record::{Site, Target},
 };
 use pangolin_edge::{Edge, TargetCondition, TargetProblem, TargetState as EdgeState};

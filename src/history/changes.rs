@@ -1,6 +1,8 @@
 //! Creates journal entries from changes of the state, and of this node's observations.
 
-use pangolin_core::{ClusterState, NodeId, Report, Revision, SiteId, Timestamp, observation::Reachability};
+use pangolin_core::{
+    ClusterState, NodeId, Report, Revision, SiteId, Timestamp, cluster::observation::Reachability,
+};
 use pangolin_wire::{JournalEntry, JournalEvent, SiteName};
 
 /// Returns entries for the cluster's decisions after `since`. Skips decisions from before this node joined, and changes that

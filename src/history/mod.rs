@@ -364,7 +364,7 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::{Body, Command, Timestamp, observation::Reachability};
+    use pangolin_core::{Body, Command, Timestamp, cluster::observation::Reachability};
 
     use super::{
         facts::{applied, command, created, spec},

@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use pangolin_core::{ClusterState, HostName, Timestamp, command::CertificateIssued};
-use pangolin_peer::identity::{AuthorityKey, Keyring};
+use pangolin_peer::keys::{AuthorityKey, Keyring};
 
 use crate::seal;
 

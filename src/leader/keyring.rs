@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use pangolin_core::{
     Body, Cause, ClusterState, Fence,
+    cluster::keyring::{KeyringChange, REWRAPPED_MAX, Rewrapped, RotationState, SealedPlace, rotation_state},
     command::Actor,
-    keyring::{KeyringChange, REWRAPPED_MAX, Rewrapped, RotationState, SealedPlace, rotation_state},
     record::Sealed,
 };
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 

@@ -1,12 +1,12 @@
 //! Measures the Raft members: which ones respond to this node, and for how long each one has kept up with the log.
-//! [`pangolin_core::decide`] decides who votes.
+//! [`pangolin_core::cluster::decide`] decides who votes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Instant,
 };
 
-use pangolin_core::{NodeId, decide::Voting};
+use pangolin_core::{NodeId, cluster::decide::Voting};
 use pangolin_raft::RaftStatus;
 
 /// A member this close to the end of the log has caught up.

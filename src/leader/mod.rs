@@ -14,9 +14,9 @@ use std::{
 
 use pangolin_core::{
     Body, Cause, ClusterState, Fence, NodeId, Refusal, Revision,
+    certificates::{certificate_cause, certificates_due, certificates_unneeded},
+    cluster::decide::{Step, Voting, better_leader, decide, elected, next_step},
     command::Actor,
-    decide::{Step, Voting, better_leader, decide, elected, next_step},
-    issuance::{certificate_cause, certificates_due, certificates_unneeded},
     record::{AdminState, NodeRole},
 };
 use pangolin_raft::{Leader, Proposal, Timing};

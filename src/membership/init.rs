@@ -10,7 +10,7 @@ use pangolin_core::{
     plan::{PeerPlan, PlannedPeer},
     record::{Authority, Settings},
 };
-use pangolin_peer::identity::{AuthorityKey, Keyring, NodeIdentity, RecoveryKey};
+use pangolin_peer::keys::{AuthorityKey, Keyring, NodeIdentity, RecoveryKey};
 
 use super::{MembershipError, spec_of};
 use crate::{config::Config, seal, state_dir::StateDir};

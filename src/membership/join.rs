@@ -13,8 +13,8 @@ use pangolin_core::{
     record::NodeRole,
 };
 use pangolin_peer::{
-    identity::{Keyring, NodeIdentity},
     join::{JoinClient, JoinError},
+    keys::{Keyring, NodeIdentity},
 };
 use zeroize::Zeroizing;
 
@@ -236,7 +236,7 @@ async fn ask_until_decided<T>(
 
 fn unpack(
     welcome: &Welcome,
-    key: pangolin_peer::identity::NodeKey,
+    key: pangolin_peer::keys::NodeKey,
 ) -> Result<(NodeIdentity, PeerPlan, Option<Keyring>), MembershipError> {
     let bad = |error: &dyn std::fmt::Display| MembershipError::InvalidResponse(error.to_string());
     let base64 = |text: &str| BASE64_STANDARD.decode(text).map_err(|error| bad(&error));

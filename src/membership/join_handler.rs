@@ -7,13 +7,13 @@ use futures_util::future::BoxFuture;
 use pangolin_core::{
     Body, Cause, Command, Fence, NodeId, Object, Slug, TokenId,
     command::{Actor, NodeAdmitted},
-    decision::Aspect,
     plan::plan,
     record::{Digest, JoinToken, NodeRole, NodeSpec, TunnelKey},
+    why::decision::Aspect,
 };
 use pangolin_peer::{
-    identity::AuthorityKey,
     join::{Declined, JoinService},
+    keys::AuthorityKey,
 };
 use pangolin_raft::{Proposal, ProposeError};
 use tracing::info;
@@ -225,8 +225,8 @@ impl JoinHandler {
         let certificate = authority
             .sign_node(csr, cluster.id, node, now)
             .map_err(|error| refused(&format!("the signing request is not acceptable: {error}")))?;
-        let signed = pangolin_peer::identity::spki_digest_of_certificate(&certificate)
-            .map_err(|error| refused(&error))?;
+        let signed =
+            pangolin_peer::keys::spki_digest_of_certificate(&certificate).map_err(|error| refused(&error))?;
         if signed != announced {
             return Err(refused(&"the signing request is for another key than the one that was announced"));
         }

@@ -50,10 +50,10 @@ pub enum MembershipError {
     StateDir(#[from] StateDirError),
     /// Keys and certificates.
     #[error("cannot make keys or certificates: {0}")]
-    Identity(#[from] pangolin_peer::identity::IdentityError),
+    Identity(#[from] pangolin_peer::keys::IdentityError),
     /// The keyring.
     #[error(transparent)]
-    Keyring(#[from] pangolin_peer::identity::KeyringError),
+    Keyring(#[from] pangolin_peer::keys::KeyringError),
     /// The Raft store.
     #[error(transparent)]
     Raft(#[from] pangolin_raft::RaftError),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use pangolin_core::{
     NodeId, Revision, Timestamp, command::LineageBegun, record::NodeRole, state::begin_index,
 };
-use pangolin_peer::identity::private_file;
+use pangolin_peer::keys::private_file;
 use pangolin_raft::offline::{self, Founding, Survey};
 use serde::{Deserialize, Serialize};
 

@@ -9,10 +9,10 @@ use std::{
 
 use pangolin_core::{
     Body, Cause, ClusterState, Fence, NodeId,
+    cluster::node_authority::{AuthorityChange, AuthorityStep},
     command::Actor,
-    node_authority::{AuthorityChange, AuthorityStep},
 };
-use pangolin_peer::identity::{
+use pangolin_peer::keys::{
     AuthorityKey, Keyring, NODE_CERTIFICATE_LIFETIME, expiry_of_certificate, is_issued_by,
     spki_digest_of_certificate,
 };
@@ -163,7 +163,7 @@ mod tests {
         record::{Authority, NodeSpec},
         samples,
     };
-    use pangolin_peer::identity::NodeKey;
+    use pangolin_peer::keys::NodeKey;
 
     use super::*;
 

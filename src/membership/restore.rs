@@ -11,9 +11,9 @@ use pangolin_core::{
     plan::plan,
     state::begin_index,
 };
-use pangolin_peer::identity::{AuthorityKey, NodeIdentity, RecoveryKey};
+use pangolin_peer::keys::{AuthorityKey, NodeIdentity, RecoveryKey};
 use pangolin_raft::offline::{self, Founding};
-use pangolin_storage::backup::{Header, Key, Place, Point};
+use pangolin_storage::backup::{BackupFolder, Header, Key, Point};
 
 use super::{MembershipError, spec_of};
 use crate::{
@@ -146,13 +146,13 @@ pub(super) fn remove(dir: &std::path::Path) -> Result<(), MembershipError> {
 /// The files to read, and the revision of a single one.
 fn find(
     options: &RestoreOptions,
-) -> Result<(Place, Vec<(String, Header)>, Option<Revision>), MembershipError> {
+) -> Result<(BackupFolder, Vec<(String, Header)>, Option<Revision>), MembershipError> {
     let path = &options.from;
     let place = match path.is_dir() {
-        true => Place::new(path),
+        true => BackupFolder::new(path),
         false => match path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => Place::new(parent),
-            _ => Place::new("."),
+            Some(parent) if !parent.as_os_str().is_empty() => BackupFolder::new(parent),
+            _ => BackupFolder::new("."),
         },
     };
     let mut files = files_in(&place, None)?;

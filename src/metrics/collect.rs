@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pangolin_core::{
     ClusterState, NodeId, Timestamp,
-    issuance::{CertificateStatus, Phase, certificate_status, certificates_wanted},
+    certificates::{CertificateStatus, Phase, certificate_status, certificates_wanted},
     record::{Certificate, NodeHealth, NodeRole},
 };
 use pangolin_raft::{RaftStatus, ServerState};
@@ -211,21 +211,21 @@ fn certificates(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::
         .map(|(name, kind)| (vec![name], count(kind)))
         .to_vec(),
     )?;
-    let upkeeps = || state.issuance().upkeeps.values();
-    let orders = orders(upkeeps().filter_map(|upkeep| Some(upkeep.order.as_ref()?.phase)));
+    let renewals = || state.issuance().renewals.values();
+    let orders = orders(renewals().filter_map(|renewal| Some(renewal.order.as_ref()?.phase)));
     page.gauges(
         "pangolin_certificate_orders",
         "Number of certificate orders at public issuers by phase.",
         &["phase"],
         orders.map(|(name, count)| (vec![name], f64::from(count))).to_vec(),
     )?;
-    let failures: u32 = upkeeps().map(|upkeep| upkeep.failures).sum();
+    let failures: u32 = renewals().map(|renewal| renewal.failures).sum();
     page.gauge(
         "pangolin_certificate_failed_attempts",
         "Consecutive failed attempts, summed over all certificates.",
         f64::from(failures),
     )?;
-    let surplus: u32 = upkeeps().map(|upkeep| upkeep.surplus).sum();
+    let surplus: u32 = renewals().map(|renewal| renewal.surplus).sum();
     page.gauge(
         "pangolin_certificate_surplus_orders",
         "Orders that were abandoned after an issuer had accepted them.",

@@ -9,7 +9,7 @@ use std::{
 use pangolin_core::ClusterState;
 use pangolin_dns::{DnsConfig, GeoFiles};
 use pangolin_edge::{BoundEdge, EdgeConfig};
-use pangolin_peer::identity::{AuthorityKey, Keyring};
+use pangolin_peer::keys::{AuthorityKey, Keyring};
 use pangolin_tunnel::TunnelConfig;
 use tracing::warn;
 

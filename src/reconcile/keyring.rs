@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 
 use pangolin_core::{
     Body, Cause, ClusterState, Fence, NodeId,
+    cluster::keyring::{Kek, KeyringChange},
     command::Actor,
-    keyring::{Kek, KeyringChange},
     record::NodeRole,
 };
 use pangolin_peer::{Handler, Service};

@@ -9,12 +9,12 @@ use std::{
 use arc_swap::ArcSwap;
 use pangolin_core::{
     NodeId, Revision, SiteId, TargetId,
-    observation::TargetHealth,
+    cluster::observation::TargetHealth,
     plan::{EdgePlan, Plan, PlannedCertificate, TunnelPlan, plan},
 };
 use pangolin_dns::{CookieSecret, DnsServer, Secret};
 use pangolin_edge::Edge;
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use pangolin_raft::CONTACT_LOST;
 use pangolin_tunnel::{TunnelLayer, control::ControlService};
 use tokio::{sync::watch, time::sleep};

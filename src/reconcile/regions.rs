@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use pangolin_core::observation::LocationDatabases;
+use pangolin_core::cluster::observation::LocationDatabases;
 use pangolin_dns::{DnsServer, GeoFiles};
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;

@@ -6,7 +6,7 @@
 use std::io;
 
 use bytes::Bytes;
-use pangolin_core::traffic::UDP_IDLE_MAX;
+use pangolin_core::model::traffic::UDP_IDLE_MAX;
 use pangolin_tunnel::{
     DATAGRAM_MAX,
     datagram::{QueueReceiver, QueueSender, queue},

@@ -7,7 +7,7 @@ use std::{
 };
 
 use pangolin_core::{
-    ClusterState, Observations, ResourceId, TargetId, Timestamp, observation::DroppedDatagrams,
+    ClusterState, Observations, ResourceId, TargetId, Timestamp, cluster::observation::DroppedDatagrams,
 };
 use parking_lot::Mutex;
 use tracing::warn;

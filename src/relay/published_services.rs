@@ -11,7 +11,7 @@ use std::{
 use arc_swap::ArcSwap;
 use pangolin_api::ApiFailure;
 use pangolin_core::{ClusterState, SiteId};
-use pangolin_peer::identity::private_file;
+use pangolin_peer::keys::private_file;
 use pangolin_wire::Code;
 use parking_lot::Mutex;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pangolin_core::{
     NodeId,
-    agreement::{Agreement, compare},
+    cluster::agreement::{Agreement, compare},
 };
 
 use tokio_util::sync::CancellationToken;

@@ -2,7 +2,7 @@
 
 use pangolin_core::{
     ClusterState, HostName, Observations, Timestamp,
-    observation::LocationDatabases,
+    cluster::observation::LocationDatabases,
     record::{NodeRole, Resource},
 };
 

@@ -14,8 +14,9 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_core::{
-    NodeId, Observations, Report, SiteId, TargetId, codec,
-    observation::{ConnectorSeen, TargetHealth},
+    NodeId, Observations, Report, SiteId, TargetId,
+    cluster::observation::{ConnectorSeen, TargetHealth},
+    codec,
 };
 use pangolin_peer::Handler;
 use parking_lot::{Mutex, RwLock};

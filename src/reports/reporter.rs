@@ -8,9 +8,12 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{
-    NodeId, Report, SiteId, TargetId, Timestamp, codec, feature,
-    observation::{Attachment, ConnectorSeen, DiskWarning, LocationDatabases, Reachability, TargetHealth},
-    traffic::PortKind,
+    NodeId, Report, SiteId, TargetId, Timestamp,
+    cluster::observation::{
+        Attachment, ConnectorSeen, DiskWarning, LocationDatabases, Reachability, TargetHealth,
+    },
+    codec, feature,
+    model::traffic::PortKind,
 };
 use pangolin_peer::{Peers, Service};
 use pangolin_raft::Cluster;

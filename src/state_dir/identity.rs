@@ -9,7 +9,7 @@ use pangolin_core::{
     plan::{PeerPlan, PlannedPeer},
     record::{Digest, NodeRole},
 };
-use pangolin_peer::identity::{Keyring, NodeIdentity, NodeKey, private_file, spki_digest_of_certificate};
+use pangolin_peer::keys::{Keyring, NodeIdentity, NodeKey, private_file, spki_digest_of_certificate};
 use pangolin_tunnel::SecretKey;
 use serde::{Deserialize, Serialize};
 

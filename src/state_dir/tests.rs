@@ -3,7 +3,7 @@ use pangolin_core::{
     plan::{PeerPlan, PlannedPeer},
     record::{Digest, NodeRole},
 };
-use pangolin_peer::identity::{AuthorityKey, Keyring, NodeIdentity};
+use pangolin_peer::keys::{AuthorityKey, Keyring, NodeIdentity};
 
 use super::*;
 

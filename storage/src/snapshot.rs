@@ -44,11 +44,11 @@ pub struct Snapshot {
 /// Stores the current snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotStore {
-    place: Place,
+    place: Backend,
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum Backend {
     /// A file in `dir`.
     Dir { dir: PathBuf, state_dir: PathBuf },
     /// A simulated disk that has crashed `generation` times.
@@ -69,14 +69,14 @@ impl SnapshotStore {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(StorageError::io("remove", temporary, &error))
             }
-            _ => Ok(Self { place: Place::Dir { dir, state_dir: state_dir.to_owned() } }),
+            _ => Ok(Self { place: Backend::Dir { dir, state_dir: state_dir.to_owned() } }),
         }
     }
 
     /// Opens the store on a simulated disk.
     #[must_use]
     pub fn simulated(disk: &Disk) -> Self {
-        Self { place: Place::Simulated { disk: disk.clone(), generation: disk.generation() } }
+        Self { place: Backend::Simulated { disk: disk.clone(), generation: disk.generation() } }
     }
 
     /// Runs `work` on a blocking thread, or directly if the disk is simulated.
@@ -87,7 +87,7 @@ impl SnapshotStore {
         &self,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        if let Place::Simulated { .. } = self.place {
+        if let Backend::Simulated { .. } = self.place {
             return work(self);
         }
         let store = self.clone();
@@ -103,7 +103,7 @@ impl SnapshotStore {
         &self,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        if let Place::Simulated { .. } = self.place {
+        if let Backend::Simulated { .. } = self.place {
             return work(self);
         }
         let store = self.clone();
@@ -120,10 +120,10 @@ impl SnapshotStore {
     #[must_use]
     pub fn rejoin(&self, found: String) -> StorageError {
         match &self.place {
-            Place::Dir { dir, state_dir } => {
+            Backend::Dir { dir, state_dir } => {
                 StorageError::Rejoin { place: dir.clone(), found, state_dir: state_dir.clone() }
             }
-            Place::Simulated { .. } => {
+            Backend::Simulated { .. } => {
                 StorageError::Rejoin { place: SIMULATED.into(), found, state_dir: SIMULATED.into() }
             }
         }
@@ -135,8 +135,8 @@ impl SnapshotStore {
     /// The file can't be written. The previous snapshot is unchanged.
     pub fn save(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
         let dir = match &self.place {
-            Place::Dir { dir, .. } => dir,
-            Place::Simulated { disk, generation } => {
+            Backend::Dir { dir, .. } => dir,
+            Backend::Simulated { disk, generation } => {
                 return disk
                     .save_snapshot(snapshot, *generation)
                     .map_err(|error| StorageError::io("write", SIMULATED, &error));
@@ -167,8 +167,8 @@ impl SnapshotStore {
     /// [`StorageError::Rejoin`] if it is damaged. It can't be replaced, because the log before it is purged.
     pub fn load(&self) -> Result<Option<Snapshot>, StorageError> {
         let (dir, state_dir) = match &self.place {
-            Place::Dir { dir, state_dir } => (dir, state_dir),
-            Place::Simulated { disk, .. } => return Ok(disk.snapshot()),
+            Backend::Dir { dir, state_dir } => (dir, state_dir),
+            Backend::Simulated { disk, .. } => return Ok(disk.snapshot()),
         };
         let path = dir.join(FILE);
         let bytes = match fs::read(&path) {

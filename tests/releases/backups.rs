@@ -5,14 +5,14 @@ use std::path::Path;
 
 use pangolin_core::{ClusterState, Revision, codec::SectionsReader};
 use pangolin_node::backup::{files_in, state_at};
-use pangolin_peer::identity::RecoveryKey;
-use pangolin_storage::backup::{Header, Key, Place, Point};
+use pangolin_peer::keys::RecoveryKey;
+use pangolin_storage::backup::{BackupFolder, Header, Key, Point};
 
 use super::{releases, unpack};
 
 /// Returns the revision of the newest backup in a state directory.
 pub(super) fn last_revision(state_dir: &Path) -> Revision {
-    let files = files_in(&Place::new(state_dir.join("backups")), None).expect("listed");
+    let files = files_in(&BackupFolder::new(state_dir.join("backups")), None).expect("listed");
     let states = files.iter().filter(|(_, header)| header.is_state());
     states.map(|(_, header)| header.revision).max().expect("a backup")
 }
@@ -23,7 +23,7 @@ fn stored_and_replayed(release: &Path) -> [ClusterState; 2] {
     unpack(&release.join("state.tar.xz"), folder.path());
     let key = std::fs::read_to_string(release.join("recovery.key")).expect("read");
     let key: RecoveryKey = key.trim().parse().expect("a key");
-    let place = Place::new(folder.path().join("backups"));
+    let place = BackupFolder::new(folder.path().join("backups"));
     let all = files_in(&place, None).expect("listed");
     let first = all.iter().filter(|(_, header)| header.is_state()).map(|(_, header)| header.revision).min();
     let is_early = |(_, header): &&(String, Header)| !header.is_state() || Some(header.revision) == first;
@@ -60,7 +60,7 @@ fn the_data_of_the_second_release_contains_every_kind_of_object() {
         ("passkeys", identity.passkeys.len()),
         ("accounts at providers", identity.subjects.len()),
         ("sessions from providers", identity.sessions.len()),
-        ("provisioning keys", state.fabric().provisioning_keys.len()),
+        ("provisioning keys", state.tunnels().provisioning_keys.len()),
         ("accounts at issuers", state.issuance().accounts.len()),
     ] {
         assert!(count > 0, "no {what}");

@@ -16,7 +16,7 @@ use pangolin_chaos::{
     site::Site,
     testbed::{
         filter::{Rule, Traffic},
-        network::{Fabric, tool},
+        network::{VirtualNetwork, tool},
     },
 };
 use pangolin_core::NodeId;
@@ -62,7 +62,7 @@ pub(crate) struct Lab {
     site: Site,
     pub(crate) cluster: Cluster,
     pub(crate) https: Https,
-    fabric: Fabric,
+    virtual_network: VirtualNetwork,
     /// Whether the site uses [`SECOND_ADDRESS`].
     has_second_address: bool,
     /// Source addresses of the site's host, in addition to its own address.
@@ -85,8 +85,8 @@ impl Lab {
     pub(crate) async fn start_with(nodes: u8, connector: &Connector) -> Result<Self> {
         let mut names: Vec<String> = (1..=nodes).map(|number| format!("n{number}")).collect();
         names.extend([SITE_HOST, VISITOR_HOST].map(str::to_owned));
-        let fabric = Fabric::new(&names)?;
-        let addresses = fabric.plugs[..usize::from(nodes)].iter().map(|plug| plug.address).collect();
+        let virtual_network = VirtualNetwork::new(&names)?;
+        let addresses = virtual_network.plugs[..usize::from(nodes)].iter().map(|plug| plug.address).collect();
         let options = Options {
             addresses,
             ports: PORTS,
@@ -97,7 +97,7 @@ impl Lab {
         };
         let mut cluster = Cluster::prepare(options)?;
         for node in &mut cluster.nodes {
-            node.host.network = Some(fabric.plug(&node.name)?.network.clone());
+            node.host.network = Some(virtual_network.plug(&node.name)?.network.clone());
         }
         cluster.init().await?;
         for position in 1..cluster.nodes.len() {
@@ -105,11 +105,18 @@ impl Lab {
         }
         cluster.wait_until_healthy(RECOVERY_TIMEOUT).await?;
         Site::create_org(&cluster).await?;
-        let host = Host { network: Some(fabric.plug(SITE_HOST)?.network.clone()), ..Host::default() };
+        let host =
+            Host { network: Some(virtual_network.plug(SITE_HOST)?.network.clone()), ..Host::default() };
         let site = Site::publish_on(&cluster, "lab", "hello", connector, host).await?;
         let https = cluster.https_client().await?;
-        let lab =
-            Self { site, cluster, https, fabric, has_second_address: false, source_addresses: Vec::new() };
+        let lab = Self {
+            site,
+            cluster,
+            https,
+            virtual_network,
+            has_second_address: false,
+            source_addresses: Vec::new(),
+        };
         lab.wait_until_settled().await?;
         Ok(lab)
     }
@@ -124,7 +131,7 @@ impl Lab {
     /// # Errors
     /// There is no such host.
     pub(crate) fn visitor_network(&self) -> Result<Network> {
-        Ok(self.fabric.plug(VISITOR_HOST)?.network.clone())
+        Ok(self.virtual_network.plug(VISITOR_HOST)?.network.clone())
     }
 
     /// Returns the network namespace of the site.
@@ -132,7 +139,7 @@ impl Lab {
     /// # Errors
     /// There is no such host.
     pub(crate) fn site_network(&self) -> Result<Network> {
-        Ok(self.fabric.plug(SITE_HOST)?.network.clone())
+        Ok(self.virtual_network.plug(SITE_HOST)?.network.clone())
     }
 
     /// Returns the status from the first node that runs.
@@ -275,7 +282,7 @@ impl Lab {
             return Ok(());
         }
         let address = self.cluster.nodes[victim].address;
-        let plugs = self.fabric.plugs.iter();
+        let plugs = self.virtual_network.plugs.iter();
         let others = plugs
             .filter(|plug| plug.address != address && (fault == Fault::Cut || plug.name == SITE_HOST))
             .map(|plug| plug.address);
@@ -286,7 +293,7 @@ impl Lab {
                 rule.what = Traffic::Data { tunnel: PORTS.tunnel, https: PORTS.https };
             }
         }
-        self.fabric.block(CUT_TABLE, &rules)
+        self.virtual_network.block(CUT_TABLE, &rules)
     }
 
     /// Ends a fault.
@@ -296,7 +303,7 @@ impl Lab {
     pub(super) async fn heal(&mut self, victim: usize, fault: Fault) -> Result<()> {
         match fault {
             Fault::Killed => self.cluster.nodes[victim].start_ready().await,
-            Fault::Cut | Fault::TunnelCut => self.fabric.unblock(CUT_TABLE),
+            Fault::Cut | Fault::TunnelCut => self.virtual_network.unblock(CUT_TABLE),
         }
     }
 
@@ -306,11 +313,11 @@ impl Lab {
     /// # Errors
     /// `ip` or `nft` fails.
     pub(crate) fn set_source_addresses(&mut self, addresses: Vec<Ipv4Addr>) -> Result<()> {
-        let site = self.fabric.plug(SITE_HOST)?;
+        let site = self.virtual_network.plug(SITE_HOST)?;
         for node in &self.cluster.nodes {
             let mut command = tool("ip");
             command.args(["route", "add", SOURCE_NETWORK, "via", &site.address.to_string()]);
-            self.fabric.plug(&node.name)?.network.enter(&mut command);
+            self.virtual_network.plug(&node.name)?.network.enter(&mut command);
             process::run(command, "", TOOL_TIMEOUT)?.ok("ip route")?;
         }
         let map: Vec<String> =
@@ -334,10 +341,11 @@ impl Lab {
     /// # Errors
     /// `nft` fails.
     pub(crate) fn disconnect_site(&self) -> Result<()> {
-        let mut site = vec![self.fabric.plug(SITE_HOST)?.address, SECOND_ADDRESS.into()];
+        let mut site = vec![self.virtual_network.plug(SITE_HOST)?.address, SECOND_ADDRESS.into()];
         site.extend(self.source_addresses.iter().copied().map(IpAddr::from));
         let nodes: Vec<_> = self.cluster.nodes.iter().map(|node| node.address).collect();
-        self.fabric.block(CUT_TABLE, &[Rule::all(site.clone(), nodes.clone()), Rule::all(nodes, site)])
+        self.virtual_network
+            .block(CUT_TABLE, &[Rule::all(site.clone(), nodes.clone()), Rule::all(nodes, site)])
     }
 
     /// Connects the site again.
@@ -345,7 +353,7 @@ impl Lab {
     /// # Errors
     /// `nft` fails.
     pub(crate) fn reconnect_site(&self) -> Result<()> {
-        self.fabric.unblock(CUT_TABLE)
+        self.virtual_network.unblock(CUT_TABLE)
     }
 
     /// Replaces the address of the site's host with its other address.
@@ -353,7 +361,7 @@ impl Lab {
     /// # Errors
     /// `ip` fails.
     pub(crate) fn change_site_address(&mut self) -> Result<()> {
-        let plug = self.fabric.plug(SITE_HOST)?;
+        let plug = self.virtual_network.plug(SITE_HOST)?;
         let (first, second) = (plug.address.to_string(), SECOND_ADDRESS.to_string());
         let (old, new) = if self.has_second_address { (second, first) } else { (first, second) };
         let mut command = tool("ip");

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use pangolin_chaos::{
     host::Network,
     process,
-    testbed::network::{Fabric, VirtualHost, missing, tool},
+    testbed::network::{VirtualHost, VirtualNetwork, missing, tool},
     wire::{Quality, Wire},
 };
 use serde::Serialize;
@@ -44,7 +44,7 @@ impl Conditions {
 
 /// The two hosts.
 pub(super) struct Hosts {
-    fabric: Fabric,
+    virtual_network: VirtualNetwork,
     wire: Option<Wire>,
 }
 
@@ -57,16 +57,16 @@ impl Hosts {
         if let Some(missing) = missing() {
             anyhow::bail!("can't measure tunnels: {missing}");
         }
-        let fabric = Fabric::new(&["node".to_owned(), "site".to_owned()])?;
-        Ok(Self { fabric, wire: None })
+        let virtual_network = VirtualNetwork::new(&["node".to_owned(), "site".to_owned()])?;
+        Ok(Self { virtual_network, wire: None })
     }
 
     pub(super) fn node(&self) -> &VirtualHost {
-        &self.fabric.plugs[NODE]
+        &self.virtual_network.plugs[NODE]
     }
 
     pub(super) fn site(&self) -> &VirtualHost {
-        &self.fabric.plugs[SITE]
+        &self.virtual_network.plugs[SITE]
     }
 
     /// WireGuard address of the node.
@@ -84,10 +84,10 @@ impl Hosts {
     pub(super) fn set_conditions(&mut self, conditions: Conditions) -> Result<()> {
         let delayed = conditions.delay_ms > 0;
         match (delayed, self.wire.is_some()) {
-            (true, false) => self.wire = Some(self.fabric.wire(SITE)?),
+            (true, false) => self.wire = Some(self.virtual_network.wire(SITE)?),
             (false, true) => {
                 self.wire = None;
-                self.fabric.remove_wire(SITE)?;
+                self.virtual_network.remove_wire(SITE)?;
             }
             _ => {}
         }
@@ -96,7 +96,7 @@ impl Hosts {
             wire.set_quality(Quality { delay, loss: conditions.loss, ..Quality::default() });
         }
         let state = if delayed || conditions.loss > 0.0 { "off" } else { "on" };
-        for plug in &self.fabric.plugs {
+        for plug in &self.virtual_network.plugs {
             let mut command = tool("ethtool");
             command.args(["-K", "eth0"]);
             command.args(OFFLOADS.iter().flat_map(|offload| [*offload, state]));
@@ -127,7 +127,7 @@ impl Hosts {
         if conditions.loss == 0.0 || conditions.delay_ms > 0 {
             return Ok(());
         }
-        for plug in &self.fabric.plugs {
+        for plug in &self.virtual_network.plugs {
             let mut command = tool("nft");
             command.args(["-j", "list", "table", "inet", LOSS_TABLE]);
             plug.network.enter(&mut command);

@@ -46,7 +46,7 @@ impl Link {
         let free: Vec<usize> =
             bed.members().into_iter().filter(|position| !bed.bad_links.contains(position)).collect();
         let Some(victim) = SeededRng::new(self.seed).choose(&free).copied() else { return Ok(None) };
-        let wire = bed.fabric.wire(victim)?;
+        let wire = bed.virtual_network.wire(victim)?;
         wire.set_quality(self.quality);
         bed.bad_links.insert(victim);
         self.wire = Some((victim, wire));
@@ -85,7 +85,7 @@ impl Fault for Link {
             let Some((victim, wire)) = self.wire.take() else { return Ok(()) };
             drop(wire);
             bed.bad_links.remove(&victim);
-            bed.fabric.remove_wire(victim)
+            bed.virtual_network.remove_wire(victim)
         })
     }
 }

@@ -96,7 +96,7 @@ impl Partition {
         let affected = affected_nodes(self.shape, &order, &interrupted);
         let rules = self.rules(bed, &order, &interrupted)?;
         let table = format!("f{id}");
-        bed.fabric.block(&table, &rules)?;
+        bed.virtual_network.block(&table, &rules)?;
         self.table = Some(table);
         let links: Vec<String> = interrupted
             .iter()
@@ -147,12 +147,13 @@ impl Fault for Partition {
     }
 
     fn evidence(&mut self, bed: &mut TestBed) -> Result<Option<String>> {
-        let dropped = bed.fabric.dropped(self.table.as_deref().context("the fault has not started")?)?;
+        let dropped =
+            bed.virtual_network.dropped(self.table.as_deref().context("the fault has not started")?)?;
         Ok((dropped > 0).then(|| "packets are dropped".to_owned()))
     }
 
     fn end<'a>(&'a mut self, bed: &'a mut TestBed) -> LocalBoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.table.take().map_or(Ok(()), |table| bed.fabric.unblock(&table)) })
+        Box::pin(async move { self.table.take().map_or(Ok(()), |table| bed.virtual_network.unblock(&table)) })
     }
 }
 

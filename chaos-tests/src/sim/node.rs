@@ -14,7 +14,7 @@ use std::{
 
 use pangolin_core::{
     NodeId, Observations, Report, Timestamp,
-    observation::Reachability,
+    cluster::observation::Reachability,
     plan::{DnsPlan, plan},
 };
 use pangolin_raft::{Clock, Cluster, RaftConfig, ServerState, Timing};

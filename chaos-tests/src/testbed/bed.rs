@@ -17,7 +17,7 @@ use pangolin_wire::{ClusterStatus, CreateApiKey, CreateOrg, CreatedApiKey, Healt
 use tokio::time::{sleep, timeout};
 
 use super::{
-    network::{Fabric, VirtualHost},
+    network::{VirtualHost, VirtualNetwork},
     recorder::Recorder,
     registry::{Entry, HostRegistry},
 };
@@ -93,7 +93,7 @@ pub struct TestBed {
     pub bad_links: BTreeSet<usize>,
     mounts: Vec<Mount>,
     /// The network. It is the last field because all others use it until they are dropped.
-    pub fabric: Fabric,
+    pub virtual_network: VirtualNetwork,
 }
 
 /// A mounted file system, which is unmounted on drop.
@@ -117,8 +117,8 @@ impl TestBed {
         let hosts = options.nodes + options.spares;
         let mut names: Vec<String> = (1..=hosts).map(|number| format!("n{number}")).collect();
         names.extend([SITE_HOST, CLIENTS_HOST, VISITORS_HOST].map(str::to_owned));
-        let fabric = Fabric::new(&names)?;
-        let mut cluster = prepare(options, &fabric.plugs[..hosts])?;
+        let virtual_network = VirtualNetwork::new(&names)?;
+        let mut cluster = prepare(options, &virtual_network.plugs[..hosts])?;
         let (mut mounts, mut controls) = (Vec::new(), Vec::new());
         if options.small_disks {
             kernel::create_mount_namespace().context("creating a mount namespace")?;
@@ -131,7 +131,7 @@ impl TestBed {
                 mounts.push(Mount(node.disk()));
             }
             let page = library.controls(&node.disk().with_file_name("controls"))?;
-            node.host.network = Some(fabric.plug(&node.name)?.network.clone());
+            node.host.network = Some(virtual_network.plug(&node.name)?.network.clone());
             node.host.environment = page.environment().to_vec();
             controls.push(page);
         }
@@ -143,7 +143,8 @@ impl TestBed {
         let first = cluster.nodes[0].client().with_deadline(BUILD_TIMEOUT);
         Site::create_org(&cluster).await?;
         let connector = Connector::Pangolin(Some(options.nodes));
-        let site_host = Host { network: Some(fabric.plug(SITE_HOST)?.network.clone()), ..Host::default() };
+        let site_host =
+            Host { network: Some(virtual_network.plug(SITE_HOST)?.network.clone()), ..Host::default() };
         let site = Site::publish_on(&cluster, "lab", "hello", &connector, site_host).await?;
         let api_key = CreateApiKey {
             name: "chaos".to_owned(),
@@ -169,7 +170,7 @@ impl TestBed {
             registry,
             recorder,
             mounts,
-            fabric,
+            virtual_network,
         };
         bed.update_ids(&status);
         for (position, id, _) in bed.registry.members() {
@@ -186,7 +187,7 @@ impl TestBed {
     /// # Errors
     /// There is no host with this name.
     pub fn network(&self, host: &str) -> Result<Network> {
-        Ok(self.fabric.plug(host)?.network.clone())
+        Ok(self.virtual_network.plug(host)?.network.clone())
     }
 
     /// Returns the addresses of nodes.
@@ -200,7 +201,7 @@ impl TestBed {
     /// # Errors
     /// There is no host with this name.
     pub fn address_of(&self, host: &str) -> Result<IpAddr> {
-        Ok(self.fabric.plug(host)?.address)
+        Ok(self.virtual_network.plug(host)?.address)
     }
 
     /// Returns the positions of all members.

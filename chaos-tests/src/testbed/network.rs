@@ -37,13 +37,13 @@ pub struct VirtualHost {
 
 /// The network of a test bed.
 #[derive(Debug)]
-pub struct Fabric {
+pub struct VirtualNetwork {
     bridge: Network,
     /// The hosts, in the order of their creation.
     pub plugs: Vec<VirtualHost>,
 }
 
-impl Fabric {
+impl VirtualNetwork {
     /// Creates a network with a host for every name. The kernel removes it with the last process and handle.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _};
-use pangolin_core::{NodeId, Timestamp, observation::Reachability, record::TunnelKey};
+use pangolin_core::{NodeId, Timestamp, cluster::observation::Reachability, record::TunnelKey};
 use pangolin_tunnel::{control::DATAGRAM_MAX, site::SiteNode};
 use tokio::{net::UdpSocket, sync::watch, time::sleep};
 use tokio_tungstenite::tungstenite::Message;

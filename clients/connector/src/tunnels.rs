@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::{NodeId, Timestamp, observation::Reachability, record::TunnelKey};
+use pangolin_core::{NodeId, Timestamp, cluster::observation::Reachability, record::TunnelKey};
 use pangolin_tunnel::{
     SecretKey, TunnelError,
     reason::REASON_PORT,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use pangolin_core::{Slug, issuance::CertificateStatus};
+use pangolin_core::{Slug, certificates::CertificateStatus};
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, ImportCertificate, ImportedCertificate, IssuerList,
     IssuerRates, LETS_ENCRYPT, RevokeCertificate, SetIssuer,

@@ -13,8 +13,8 @@ use clap::Subcommand;
 use ipnet::IpNet;
 use pangolin_core::{
     DnsName, HostName, Slug,
-    dns::AnswerPolicy,
-    rollover::KeptKey,
+    cluster::rollover::KeptKey,
+    model::dns::AnswerPolicy,
     typed::{network, server},
 };
 use pangolin_wire::{

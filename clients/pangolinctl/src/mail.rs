@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use pangolin_core::identity::MailEncryption;
+use pangolin_core::access::identity::MailEncryption;
 use pangolin_wire::{MailServerInfo, SetMailServer, TestMail};
 
 use crate::{

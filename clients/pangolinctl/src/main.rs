@@ -23,7 +23,7 @@ mod mail;
 mod names;
 mod node;
 mod org;
-mod pages;
+mod pagination;
 mod port;
 mod print;
 mod provider;

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
 use pangolin_core::{
-    traffic::{self, PortKind},
+    model::traffic::{self, PortKind},
     typed::network,
 };
 use pangolin_wire::{ClosePort, OpenPort, Port, PortList, UpdatePort};

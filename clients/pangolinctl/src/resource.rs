@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use pangolin_core::{
     HostName, Slug,
-    routing::{HeaderField, PathMatch, PathRule},
+    model::routing::{HeaderField, PathMatch, PathRule},
     typed::host_name,
 };
 use pangolin_wire::{

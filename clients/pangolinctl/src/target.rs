@@ -3,9 +3,9 @@
 use clap::{Args, Subcommand, ValueEnum};
 use pangolin_core::{
     TargetId,
+    model::routing::{PathMatch, PathRule},
     name::url_host,
     record,
-    routing::{PathMatch, PathRule},
 };
 use pangolin_wire::{
     ClientResponse, CreateTarget, HealthCheck, Target, TargetCondition, TargetList, TargetState,

@@ -8,7 +8,7 @@
 //! | `jws` | signs requests with the account key (RFC 7515) |
 //! | `transport` | sends one request over HTTPS, with limits |
 //!
-//! The leader decides when to send requests. It stores the results in the cluster's log (`pangolin_core::issuance`).
+//! The leader decides when to send requests. It stores the results in the cluster's log (`pangolin_core::certificates`).
 
 mod answer;
 mod client;

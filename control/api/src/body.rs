@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{HeaderValue, Method, header, request::Parts};
-use pangolin_core::{ClusterState, dns::ZONE_FILE_MAX, principal};
+use pangolin_core::{ClusterState, access::principal, model::dns::ZONE_FILE_MAX};
 use pangolin_wire::REQUEST_BODY_MAX;
 
 use crate::caller::{Caller, Credentials};

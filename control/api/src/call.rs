@@ -5,11 +5,14 @@ use std::{str::FromStr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use pangolin_core::{
-    Actor, Body, CatalogChange, Cause, ClusterState, Fence, Object, Refusal, RequestId, Revision, feature,
-    object::{Action, ObjectChange, Patch},
-    principal::{self, Principal},
+    Actor, Body, CatalogChange, Cause, ClusterState, Fence, Object, Refusal, RequestId, Revision,
+    access::{
+        principal::{self, Principal},
+        tenancy,
+    },
+    feature,
+    legacy::object::{Action, ObjectChange, Patch},
     record::{Digest, KeyScope},
-    tenancy,
 };
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_wire::{ApiWrite, Code, JsonObject};

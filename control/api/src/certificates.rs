@@ -1,6 +1,6 @@
 //! What the API needs from the node for certificates. Only nodes can encrypt and decrypt keys.
 
-use pangolin_core::{command::CertificateIssued, issuance::Issuer, record::Sealed};
+use pangolin_core::{certificates::Issuer, command::CertificateIssued, record::Sealed};
 use pangolin_wire::{ImportCertificate, SetIssuer};
 
 use crate::failure::ApiFailure;

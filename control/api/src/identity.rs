@@ -3,8 +3,8 @@
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     Slug,
-    identity::{IdentityProvider, MailServer},
-    keyring::SealedPlace,
+    access::identity::{IdentityProvider, MailServer},
+    cluster::keyring::SealedPlace,
     record::Sealed,
 };
 

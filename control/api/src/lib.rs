@@ -22,7 +22,7 @@ pub mod fuzz;
 mod identity;
 mod keyring;
 mod node_port;
-mod pages;
+mod pagination;
 mod response;
 mod route_table;
 mod routes;

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug,
-    observation::ConnectorSeen,
+    cluster::observation::ConnectorSeen,
     record::{NodeRole, Resource, Target},
 };
 use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, TargetState};

@@ -3,9 +3,8 @@
 
 use pangolin_core::{
     ClusterState, DomainId, Object, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
-    access::AccessKey,
-    fabric::ProvisioningKey,
-    principal::Principal,
+    access::{AccessKey, principal::Principal},
+    cluster::tunnels::ProvisioningKey,
     record::{ApiKey, Domain, KeyScope, Org, Resource, Role, Site, Target, User},
 };
 use pangolin_wire::Code;
@@ -88,6 +87,6 @@ impl<'a> View<'a> {
 
     pub(crate) fn provisioning_key(&self, id: &str) -> Result<&'a ProvisioningKey, ApiFailure> {
         let object = || Object::ProvisioningKey(id.to_owned());
-        self.check_access(self.state.fabric().provisioning_keys.get(id), |key| &key.org, object)
+        self.check_access(self.state.tunnels().provisioning_keys.get(id), |key| &key.org, object)
     }
 }

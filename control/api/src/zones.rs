@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     DnsName, HostName,
+    cluster::rollover::ParentRecords,
     record::{RecordData, RecordKind, RecordSet, Sealed},
-    rollover::ParentRecords,
 };
 use pangolin_wire::{DnsReply, ZoneCheck};
 

@@ -1,14 +1,18 @@
 //! Access control for published services. [`check_access`] decides about each request, based on the policy of the
 //! resource and the properties of the request. There is no default access: missing or invalid data means no access.
 
+pub mod account;
 mod credentials;
+pub mod identity;
 mod parse;
 mod path;
+pub mod principal;
 mod readings;
 mod review;
 mod rule;
 mod rules;
 mod stored;
+pub mod tenancy;
 mod window;
 
 use std::{fmt, net::IpAddr, time::Duration};
@@ -131,7 +135,7 @@ pub enum RequestKind {
 
 /// Location of an address. `None`: the databases of this node don't contain the value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place<'a> {
+pub struct Location<'a> {
     /// ISO 3166-1 code of the country, in capitals.
     pub country: Option<&'a str>,
     /// Number of the autonomous system.
@@ -203,7 +207,7 @@ pub struct RequestFacts<'a> {
     /// The client's address.
     pub client: IpAddr,
     /// Location of that address.
-    pub place: Place<'a>,
+    pub place: Location<'a>,
     /// Kind of client.
     pub kind: RequestKind,
     /// The `Origin` field.

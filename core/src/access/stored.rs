@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::{AccessPolicy, ISOLATED_GRACE, ParsedRule};
-use crate::{account::PlannedSignIn, id::ResourceId, record::Digest, time::Timestamp};
+use crate::{access::account::PlannedSignIn, id::ResourceId, record::Digest, time::Timestamp};
 
 /// Access settings of a resource. A resource without them is public.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    issuance::{Account, Issuance, Phase, validated_name},
+    certificates::{Account, Issuance, Phase, validated_name},
     name::{DnsName, HostName},
     record::{RecordData, RecordKind},
     state::ClusterState,
@@ -45,7 +45,7 @@ pub(crate) fn challenge_obstacle(state: &ClusterState, names: &[HostName]) -> Op
 /// Returns the TXT records of current challenges by name. Resolvers must not cache them: TTL 0.
 pub(super) fn proofs(state: &ClusterState) -> BTreeMap<HostName, Vec<RecordData>> {
     let mut proofs: BTreeMap<HostName, Vec<RecordData>> = BTreeMap::new();
-    let orders = state.issuance().upkeeps.values().filter_map(|upkeep| upkeep.order.as_ref());
+    let orders = state.issuance().renewals.values().filter_map(|renewal| renewal.order.as_ref());
     for order in orders.filter(|order| order.phase >= Phase::TxtPublished) {
         for challenge in &order.challenges {
             let data = RecordData::Txt(challenge.value.clone().into_bytes());

@@ -9,8 +9,8 @@ use ipnet::IpNet;
 
 use super::challenges;
 use crate::{
-    dns::{AnswerPolicy, ZoneKey},
     id::{NodeId, ResourceId},
+    model::dns::{AnswerPolicy, ZoneKey},
     name::{HostName, Slug},
     record::{AdminState, Node, NodeHealth, NodeRole, RecordData, RecordKind, RecordSet, Sealed, Settings},
     state::ClusterState,

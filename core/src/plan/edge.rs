@@ -10,14 +10,18 @@ use ipnet::IpNet;
 
 use super::tunnel::{self, TunnelTarget};
 use crate::{
-    access::{AccessKey, AccessSettings, PlannedAccess},
-    account::{PlannedSignIn, needs_second_factor},
+    access::{
+        AccessKey, AccessSettings, PlannedAccess,
+        account::{PlannedSignIn, needs_second_factor},
+    },
     id::{CertificateId, NodeId, ResourceId, SiteId, TargetId},
+    model::{
+        routing::{HeaderFields, PathRule, Redirect, TargetRouting, TrustedProxies},
+        traffic::{Balancing, PortKind, PortRules, Share},
+    },
     name::HostName,
     record::{Method, NodeRole, Resource, Sealed, Target},
-    routing::{HeaderFields, PathRule, Redirect, TargetRouting, TrustedProxies},
     state::ClusterState,
-    traffic::{Balancing, PortKind, PortRules, Share},
 };
 
 /// A target of a route.

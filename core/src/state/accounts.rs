@@ -6,8 +6,12 @@ use imbl::OrdMap;
 
 use super::{Applied, ClusterState, access::check_hash, catalog::credential_id, retain};
 use crate::{
-    access::AccessSettings,
-    account::{AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInRules, Totp},
+    access::{
+        AccessSettings,
+        account::{
+            AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInRules, Totp,
+        },
+    },
     id::{ResourceId, SessionId, UserId},
     name::Slug,
     outcome::{Object, Refusal},

@@ -188,7 +188,7 @@ impl ClusterState {
             }
         }
         self.orgs.remove(id);
-        self.tidy_fabric();
+        self.tidy_tunnels();
         self.tidy_sign_in();
         Ok(None)
     }
@@ -403,7 +403,7 @@ impl ClusterState {
         let site = self.sites.remove(&id).ok_or(Refusal::NotFound(Object::Site(id)))?;
         self.index.remove_site(&site);
         self.traffic.local_sites.remove(&id);
-        self.fabric.regions.remove(&id);
+        self.tunnels.regions.remove(&id);
         self.forget_site(id);
         Ok(None)
     }

@@ -1,10 +1,10 @@
 //! Commands that add or remove certificates.
 
 use crate::{
+    certificates::Source,
     command::CertificateIssued,
     feature,
     id::CertificateId,
-    issuance::Source,
     outcome::{Object, Refusal},
     record::Certificate,
     state::{Applied, ClusterState},
@@ -42,10 +42,10 @@ impl ClusterState {
         names.sort_unstable();
         names.dedup();
         let known = self.certificates.values().find(|c| c.names == names).map(|c| (c.id, c.generation));
-        let upkeep = self.issuance.upkeep_of(&names).map(|upkeep| (upkeep.id, upkeep.generation));
-        let (id, generation) = match (known, upkeep) {
-            (Some((id, generation)), upkeep) => {
-                (id, (generation + 1).max(upkeep.map_or(0, |(_, generation)| generation)))
+        let renewal = self.issuance.renewal_of(&names).map(|renewal| (renewal.id, renewal.generation));
+        let (id, generation) = match (known, renewal) {
+            (Some((id, generation)), renewal) => {
+                (id, (generation + 1).max(renewal.map_or(0, |(_, generation)| generation)))
             }
             (None, Some((id, generation))) => (id, generation),
             (None, None) if self.certificates.len() >= CERTIFICATES_MAX => {
@@ -55,9 +55,9 @@ impl ClusterState {
         };
         self.store_certificate(id, generation, &CertificateIssued { names, ..issued.clone() });
         self.issuance.sources.remove(&id);
-        if let Some(upkeep) = self.issuance.upkeeps.get_mut(&id) {
-            (upkeep.wanted, upkeep.window) = (false, None);
-            upkeep.generation = upkeep.generation.max(generation + 1);
+        if let Some(renewal) = self.issuance.renewals.get_mut(&id) {
+            (renewal.wanted, renewal.window) = (false, None);
+            renewal.generation = renewal.generation.max(generation + 1);
         }
         Ok(Some(Object::Certificate(id)))
     }
@@ -83,7 +83,7 @@ impl ClusterState {
     }
 
     pub(super) fn remove_certificate(&mut self, id: CertificateId) -> Applied {
-        let kept_up = self.forget_upkeep(id);
+        let kept_up = self.forget_renewal(id);
         match self.certificates.remove(&id) {
             None if !kept_up => Err(Refusal::NotFound(Object::Certificate(id))),
             _ => Ok(None),

@@ -5,22 +5,21 @@
 mod access;
 mod accounts;
 mod dns;
-mod fabric;
 mod issuance;
 mod keyring;
 mod routing;
 mod tenancy;
 mod traffic;
+mod tunnels;
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
 use self::dns::{Difference, differences};
 use crate::{
+    cluster::keyring::KeyringChange,
     command::Body,
-    decision::{Aspect, CHANGES_MAX, Change, ChangeKind, Edit, NodeName, Subject, VALUE_MAX, cut},
     feature,
     id::{CertificateId, NodeId},
-    keyring::KeyringChange,
     name::{HostName, Slug, url_host},
     outcome::Object,
     record::{
@@ -29,6 +28,7 @@ use crate::{
         Upgrade, UpgradeNode, UpgradeStep, User,
     },
     state::ClusterState,
+    why::decision::{Aspect, CHANGES_MAX, Change, ChangeKind, Edit, NodeName, Subject, VALUE_MAX, cut},
 };
 
 impl ClusterState {
@@ -53,7 +53,7 @@ impl ClusterState {
         changes.access();
         changes.credentials();
         changes.identity();
-        changes.fabric();
+        changes.tunnels();
         changes.limits();
         changes.found
     }

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::Command,
-    decision::{Aspect, Change, ChangeKind, Decision, LINKS_MAX, REASON_MAX, cut},
     id::Revision,
     outcome::Object,
     state::{ClusterState, changes::Changed},
+    why::decision::{Aspect, Change, ChangeKind, Decision, LINKS_MAX, REASON_MAX, cut},
 };
 
 /// Number of newest decisions that are all kept. A client can be disconnected for some time, even with several changes
@@ -283,10 +283,10 @@ mod tests {
     use super::*;
     use crate::{
         command::{Actor, Cause},
-        decision::{ChangeKind, Subject},
         id::{NodeId, ResourceId},
         record::NodeHealth,
         time::Timestamp,
+        why::decision::{ChangeKind, Subject},
     };
 
     fn decision(index: u64, object: Object, what: ChangeKind) -> Decision {

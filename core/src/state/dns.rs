@@ -7,11 +7,11 @@ use ipnet::IpNet;
 
 use super::{Applied, ClusterState, retain};
 use crate::{
-    dns::{
+    id::ResourceId,
+    model::dns::{
         AnswerPolicy, DEFAULT_TTL, DnsChange, REGION_RULES_MAX, SECONDARIES_MAX, TRANSFER_KEYS_MAX,
         ZONE_KEY_BYTES, ZoneKey,
     },
-    id::ResourceId,
     name::{DnsName, HostName, Slug},
     outcome::{Object, Refusal},
     plan::apexes,
@@ -196,7 +196,7 @@ impl ClusterState {
 
     /// Removes the settings of resources and zones that no longer exist.
     pub(super) fn tidy_dns(&mut self) {
-        if self.dns == crate::dns::Dns::default() {
+        if self.dns == crate::model::dns::Dns::default() {
             return;
         }
         let zones: BTreeSet<HostName> = apexes(self).into_iter().cloned().collect();

@@ -72,7 +72,7 @@ sections! {
     31 keys
     33 traffic
     34 rollovers
-    36 fabric
+    36 tunnels
     41 tenancy
     42 set_aside
     43 former_targets

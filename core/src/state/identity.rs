@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{Applied, ClusterState, retain};
 use crate::{
+    access::identity::{Confirmation, IdentityChange, IdentityProvider, Passkey, ProviderSession, Subject},
     id::{ResourceId, RoleId, SessionId, UserId},
-    identity::{Confirmation, IdentityChange, IdentityProvider, Passkey, ProviderSession, Subject},
     name::{Slug, TITLE_MAX},
     outcome::{Object, Refusal},
 };

@@ -4,13 +4,12 @@
 //! commands of a slow or former leader have no effect.
 
 use crate::{
-    command::CertificateIssued,
-    decision::cut,
-    id::{CertificateId, Revision},
-    issuance::{
+    certificates::{
         Bucket, CertificatesChange, Challenge, DETAIL_MAX, Hold, Issuance, Order, OrderStep, Phase, Problem,
-        ProblemKind, Revocation, Source, URL_MAX, Upkeep, Window, buckets, take, validated_name, zones,
+        ProblemKind, RenewalState, Revocation, Source, URL_MAX, Window, buckets, take, validated_name, zones,
     },
+    command::CertificateIssued,
+    id::{CertificateId, Revision},
     name::HostName,
     outcome::{Object, Refusal},
     plan::served_below,
@@ -21,6 +20,7 @@ use crate::{
         retain,
     },
     time::Timestamp,
+    why::decision::cut,
 };
 
 /// Maximum number of certificates in a chain.
@@ -138,16 +138,16 @@ impl ClusterState {
         }
     }
 
-    /// Returns the upkeep of the certificate for these names. Creates it if necessary.
-    fn upkeep_for(&mut self, names: &[HostName]) -> Result<&mut Upkeep, Refusal> {
-        let known = self.issuance.upkeep_of(names).map(|upkeep| upkeep.id);
+    /// Returns the renewal state of the certificate for these names. Creates it if necessary.
+    fn renewal_for(&mut self, names: &[HostName]) -> Result<&mut RenewalState, Refusal> {
+        let known = self.issuance.renewal_of(names).map(|renewal| renewal.id);
         let id = match known {
             Some(id) => id,
             None => {
                 let certificate = self.certificates.values().find(|certificate| certificate.names == names);
                 let (id, generation) = match certificate {
                     Some(certificate) => (certificate.id, certificate.generation + 1),
-                    None if self.issuance.upkeeps.len() >= CERTIFICATES_MAX => {
+                    None if self.issuance.renewals.len() >= CERTIFICATES_MAX => {
                         return Err(Refusal::Limit {
                             what: "certificates".into(),
                             limit: CERTIFICATES_MAX as u64,
@@ -155,11 +155,11 @@ impl ClusterState {
                     }
                     None => (CertificateId(self.next_number()), 1),
                 };
-                self.issuance.upkeeps.insert(id, Upkeep::new(id, names.to_vec(), generation));
+                self.issuance.renewals.insert(id, RenewalState::new(id, names.to_vec(), generation));
                 id
             }
         };
-        self.issuance.upkeeps.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))
+        self.issuance.renewals.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))
     }
 
     fn plan_order(
@@ -177,25 +177,25 @@ impl ClusterState {
         let (attempt, since) = (self.revision, self.time);
         let in_force = self.certificates.values().find(|certificate| certificate.names == names);
         let next = in_force.map_or(1, |certificate| certificate.generation + 1);
-        let upkeep = self.upkeep_for(&names)?;
-        upkeep.generation = upkeep.generation.max(next);
+        let renewal = self.renewal_for(&names)?;
+        renewal.generation = renewal.generation.max(next);
         // An order can move to another issuer as long as the current issuer can't have issued the certificate.
         let stays = |order: &&Order| order.directory == directory || order.phase >= Phase::Finalizing;
-        if let Some(order) = upkeep.order.as_ref().filter(stays) {
+        if let Some(order) = renewal.order.as_ref().filter(stays) {
             return Err(Refusal::StaleRevision { decided: attempt, current: order.attempt });
         }
-        if upkeep.generation != generation {
+        if renewal.generation != generation {
             return Err(invalid(format!(
                 "generation {generation} was decided on, but {} is the next one",
-                upkeep.generation
+                renewal.generation
             )));
         }
-        let id = upkeep.id;
-        if let Some(order) = upkeep.order.take() {
-            upkeep.surplus = upkeep.surplus.saturating_add(u32::from(order.phase >= Phase::Ordered));
-            upkeep.not_before = Timestamp::default();
+        let id = renewal.id;
+        if let Some(order) = renewal.order.take() {
+            renewal.surplus = renewal.surplus.saturating_add(u32::from(order.phase >= Phase::Ordered));
+            renewal.not_before = Timestamp::default();
         }
-        upkeep.order = Some(Order {
+        renewal.order = Some(Order {
             attempt,
             directory: directory.to_owned(),
             since,
@@ -222,12 +222,13 @@ impl ClusterState {
         attempt: Revision,
         step: &OrderStep,
     ) -> Applied {
-        let upkeep = self.issuance.upkeeps.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))?;
-        let current = upkeep.order.as_ref().map(|order| order.attempt).unwrap_or_default();
-        if current != attempt || upkeep.generation != generation {
+        let renewal =
+            self.issuance.renewals.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))?;
+        let current = renewal.order.as_ref().map(|order| order.attempt).unwrap_or_default();
+        if current != attempt || renewal.generation != generation {
             return Err(Refusal::StaleRevision { decided: attempt, current });
         }
-        let Some(order) = &mut upkeep.order else {
+        let Some(order) = &mut renewal.order else {
             return Err(Refusal::StaleRevision { decided: attempt, current });
         };
         let after = |phase: Phase| match order.phase == phase {
@@ -252,7 +253,7 @@ impl ClusterState {
             }
             OrderStep::TxtPublished(challenges) => {
                 after(Phase::Ordered)?;
-                check_challenges(&upkeep.names, challenges)?;
+                check_challenges(&renewal.names, challenges)?;
                 order.challenges.clone_from(challenges);
                 order.phase = Phase::TxtPublished;
             }
@@ -284,12 +285,14 @@ impl ClusterState {
         not_after: Timestamp,
     ) -> Applied {
         check_chain(chain)?;
-        let upkeep = self.issuance.upkeeps.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))?;
-        let (names, generation) = (upkeep.names.clone(), upkeep.generation);
-        let Some(Order { key: Some(key), directory, .. }) = upkeep.order.take() else {
+        let renewal =
+            self.issuance.renewals.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))?;
+        let (names, generation) = (renewal.names.clone(), renewal.generation);
+        let Some(Order { key: Some(key), directory, .. }) = renewal.order.take() else {
             return Err(invalid("the order has no key"));
         };
-        *upkeep = Upkeep { surplus: upkeep.surplus, ..Upkeep::new(id, names.clone(), generation + 1) };
+        *renewal =
+            RenewalState { surplus: renewal.surplus, ..RenewalState::new(id, names.clone(), generation + 1) };
         let issued = CertificateIssued { names, chain: chain.to_vec(), key, not_before, not_after };
         self.store_certificate(id, generation, &issued);
         self.issuance.sources.insert(id, Source::Issuer(directory));
@@ -306,20 +309,21 @@ impl ClusterState {
         park: bool,
     ) -> Applied {
         let now = self.time;
-        let upkeep = self.issuance.upkeeps.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))?;
-        let Some(order) = upkeep.order.clone() else {
+        let renewal =
+            self.issuance.renewals.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))?;
+        let Some(order) = renewal.order.clone() else {
             return Err(Refusal::NotFound(Object::Certificate(id)));
         };
         let detail = cut(&problem.detail, DETAIL_MAX);
-        upkeep.failures = upkeep.failures.saturating_add(1);
-        upkeep.not_before = again_at;
-        upkeep.parked = park;
-        upkeep.problem = Some(Problem { kind: problem.kind, detail: detail.clone(), at: now });
+        renewal.failures = renewal.failures.saturating_add(1);
+        renewal.not_before = again_at;
+        renewal.parked = park;
+        renewal.problem = Some(Problem { kind: problem.kind, detail: detail.clone(), at: now });
         if give_up {
-            upkeep.order = None;
-            upkeep.surplus = upkeep.surplus.saturating_add(u32::from(order.phase >= Phase::Ordered));
+            renewal.order = None;
+            renewal.surplus = renewal.surplus.saturating_add(u32::from(order.phase >= Phase::Ordered));
             // The certificate might have been issued in spite of the error, so the next one gets a new generation.
-            upkeep.generation += u64::from(order.phase == Phase::Finalizing);
+            renewal.generation += u64::from(order.phase == Phase::Finalizing);
         }
         if let Some(until) = hold_until {
             retain(&mut self.issuance.held, |_, hold| hold.until > now);
@@ -342,16 +346,16 @@ impl ClusterState {
                 "this certificate was imported: import its successor with `pangolinctl cert import`",
             ));
         }
-        let names = match (self.issuance.upkeeps.get(&id), self.certificates.get(&id)) {
-            (Some(upkeep), _) => upkeep.names.clone(),
+        let names = match (self.issuance.renewals.get(&id), self.certificates.get(&id)) {
+            (Some(renewal), _) => renewal.names.clone(),
             (None, Some(certificate)) => certificate.names.clone(),
             (None, None) => return Err(Refusal::NotFound(Object::Certificate(id))),
         };
-        let upkeep = self.upkeep_for(&names)?;
-        upkeep.wanted = true;
-        upkeep.parked = false;
-        upkeep.failures = 0;
-        upkeep.not_before = Timestamp::default();
+        let renewal = self.renewal_for(&names)?;
+        renewal.wanted = true;
+        renewal.parked = false;
+        renewal.failures = 0;
+        renewal.not_before = Timestamp::default();
         Ok(Some(Object::Certificate(id)))
     }
 
@@ -365,7 +369,7 @@ impl ClusterState {
             }
             check_texts("explanations", explanation.iter())?;
         }
-        self.upkeep_for(&names)?.window = window.cloned();
+        self.renewal_for(&names)?.window = window.cloned();
         Ok(None)
     }
 
@@ -376,7 +380,7 @@ impl ClusterState {
         let made = self.issue_certificate(&CertificateIssued { names, ..certificate.clone() })?;
         if let Some(Object::Certificate(id)) = &made {
             self.issuance.sources.insert(*id, Source::Imported);
-            self.issuance.upkeeps.remove(id);
+            self.issuance.renewals.remove(id);
         }
         Ok(made)
     }
@@ -399,10 +403,10 @@ impl ClusterState {
         self.request_renewal(id)
     }
 
-    /// Removes the upkeep and the source of a certificate. Returns whether there was an upkeep.
-    pub(super) fn forget_upkeep(&mut self, id: CertificateId) -> bool {
+    /// Removes the renewal state and the source of a certificate. Returns whether there was a renewal state.
+    pub(super) fn forget_renewal(&mut self, id: CertificateId) -> bool {
         self.issuance.sources.remove(&id);
-        self.issuance.upkeeps.remove(&id).is_some()
+        self.issuance.renewals.remove(&id).is_some()
     }
 }
 

@@ -5,8 +5,8 @@ use super::{
     issuance::{DER_MAX, VALUES_MAX, check_sealed, check_texts, check_url, invalid},
 };
 use crate::{
+    certificates::{Account, ISSUERS_MAX, Issuer},
     id::CertificateId,
-    issuance::{Account, ISSUERS_MAX, Issuer},
     name::Slug,
     outcome::{Object, Refusal},
     record::{Digest, Sealed},
@@ -84,12 +84,17 @@ impl ClusterState {
         check_issuers(&issuers)?;
         self.issuance.issuers = issuers;
         // The new settings might solve the problems of parked certificates.
-        let parked: Vec<CertificateId> =
-            self.issuance.upkeeps.values().filter(|upkeep| upkeep.parked).map(|upkeep| upkeep.id).collect();
+        let parked: Vec<CertificateId> = self
+            .issuance
+            .renewals
+            .values()
+            .filter(|renewal| renewal.parked)
+            .map(|renewal| renewal.id)
+            .collect();
         for id in parked {
-            if let Some(upkeep) = self.issuance.upkeeps.get_mut(&id) {
-                upkeep.parked = false;
-                upkeep.not_before = Timestamp::default();
+            if let Some(renewal) = self.issuance.renewals.get_mut(&id) {
+                renewal.parked = false;
+                renewal.not_before = Timestamp::default();
             }
         }
         Ok(None)

@@ -2,9 +2,9 @@
 
 use super::{Applied, ClusterState};
 use crate::{
+    certificates::Issuance,
+    cluster::keyring::{Kek, KeyringChange, Keys, REWRAPPED_MAX, Rewrapped, SealedPlace},
     id::NodeId,
-    issuance::Issuance,
-    keyring::{Kek, KeyringChange, Keys, REWRAPPED_MAX, Rewrapped, SealedPlace},
     outcome::{Object, Refusal},
     record::{AdminState, Digest, NodeRole, Sealed},
 };
@@ -32,10 +32,10 @@ impl ClusterState {
         found.extend(next.map(|next| (SealedPlace::NextAuthority, &next.key)));
         found.extend(self.tokens.values().map(|token| (SealedPlace::Token(token.id), &token.secret)));
         found.extend(self.certificates.values().map(|c| (SealedPlace::Certificate(c.id), &c.key)));
-        let Issuance { issuers, accounts, upkeeps, .. } = &self.issuance;
-        for upkeep in upkeeps.values() {
-            let key = upkeep.order.as_ref().and_then(|order| order.key.as_ref());
-            found.extend(key.map(|key| (SealedPlace::Order(upkeep.id), key)));
+        let Issuance { issuers, accounts, renewals, .. } = &self.issuance;
+        for renewal in renewals.values() {
+            let key = renewal.order.as_ref().and_then(|order| order.key.as_ref());
+            found.extend(key.map(|key| (SealedPlace::Order(renewal.id), key)));
         }
         found.extend(accounts.iter().map(|(at, account)| (SealedPlace::Account(at.clone()), &account.key)));
         for issuer in issuers {
@@ -64,13 +64,13 @@ impl ClusterState {
     }
 
     fn sealed_mut(&mut self, place: &SealedPlace) -> Option<&mut Sealed> {
-        let Issuance { issuers, accounts, upkeeps, .. } = &mut self.issuance;
+        let Issuance { issuers, accounts, renewals, .. } = &mut self.issuance;
         match place {
             SealedPlace::Authority => self.cluster.as_mut().map(|cluster| &mut cluster.authority.key),
             SealedPlace::InternalIssuer => self.cluster.as_mut().map(|cluster| &mut cluster.issuer.key),
             SealedPlace::Token(id) => self.tokens.get_mut(id).map(|token| &mut token.secret),
             SealedPlace::Certificate(id) => self.certificates.get_mut(id).map(|c| &mut c.key),
-            SealedPlace::Order(id) => upkeeps.get_mut(id)?.order.as_mut()?.key.as_mut(),
+            SealedPlace::Order(id) => renewals.get_mut(id)?.order.as_mut()?.key.as_mut(),
             SealedPlace::Account(directory) => accounts.get_mut(directory).map(|account| &mut account.key),
             SealedPlace::External(directory) => {
                 let issuer = issuers.iter_mut().find(|issuer| issuer.directory == *directory)?;

@@ -59,7 +59,7 @@ impl ClusterState {
         self.identity.sessions = imbl::OrdMap::new();
         self.forget_holders();
         self.continue_authority_replacement();
-        self.tidy_fabric();
+        self.tidy_tunnels();
         // The upgrade was about nodes that are gone.
         self.upgrade = None;
         Ok(Some(Object::Node(begun.node)))

@@ -11,7 +11,6 @@ mod changes;
 mod decisions;
 mod dns;
 mod encoding;
-mod fabric;
 mod identity;
 mod index;
 mod issuance;
@@ -28,6 +27,7 @@ mod rollover;
 mod routing;
 mod sites;
 mod traffic;
+mod tunnels;
 mod upgrade;
 
 use std::net::Ipv4Addr;
@@ -48,33 +48,39 @@ pub use requests::{REQUEST_LIFETIME, REQUESTS_MAX};
 pub use restore::{CATALOG_MAX, Catalog, STAGED_PART_MAX};
 
 use crate::{
-    access::Accesses,
-    account::Accounts,
+    access::{
+        Accesses,
+        account::Accounts,
+        identity::Identity,
+        tenancy::{self, Limits, Tenancy},
+    },
+    certificates::Issuance,
+    cluster::{
+        keyring::Keys,
+        node_authority::AuthorityReplacement,
+        rollover::Rollovers,
+        tunnels::{Invitations, TunnelSettings},
+    },
     codec::CodecError,
     command::{Body, Command, Fence},
-    dns::Dns,
-    fabric::{Fabric, Invitations},
     feature::FeatureLevel,
     id::{
         CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
         TokenId, UserId,
     },
-    identity::Identity,
-    issuance::Issuance,
-    keyring::Keys,
+    model::{
+        dns::Dns,
+        routing::{Proxies, Routing},
+        traffic::Traffic,
+    },
     name::{DnsName, Slug},
-    node_authority::AuthorityReplacement,
     outcome::{Outcome, Refusal},
     record::{
         ApiKey, Autopilot, Certificate, Cluster, Connector, Digest, Domain, JoinToken, Leadership, Node, Org,
         Placement, RecordKind, RecordSet, RecoveryPublic, Resource, Role, Settings, Site, Target, Upgrade,
         User,
     },
-    rollover::Rollovers,
-    routing::{Proxies, Routing},
-    tenancy::{self, Limits, Tenancy},
     time::Timestamp,
-    traffic::Traffic,
 };
 use requests::Requests;
 use restore::{SetAside, Staged};
@@ -116,7 +122,7 @@ pub struct ClusterState {
     keys: Keys,
     traffic: Traffic,
     rollovers: Rollovers,
-    fabric: Fabric,
+    tunnels: TunnelSettings,
     tenancy: Tenancy,
     set_aside: SetAside,
     /// Targets of local sites that were created before the current rules for addresses that nodes can reach directly.
@@ -177,7 +183,7 @@ impl ClusterState {
         /// Load balancing, ports and local sites.
         traffic: Traffic;
         /// Capacities of nodes, regions of sites, and provisioning keys.
-        fabric: Fabric;
+        tunnels: TunnelSettings;
         /// Paths, header fields and redirects.
         routing: Routing;
         /// Networks of trusted proxies, which can report the address of the client.
@@ -403,7 +409,7 @@ impl ClusterState {
             Body::Certificates(change) => self.change_certificates(change),
             Body::Keyring(change) => self.change_keyring(change),
             Body::Traffic(change) => self.change_traffic(change),
-            Body::Fabric(change) => self.change_fabric(change),
+            Body::Tunnels(change) => self.change_tunnels(change),
             Body::Object(change) => self.change_object(change, command),
             Body::LimitsSet(set) => self.set_limits(set),
             Body::Routing(change) => self.change_routing(change),

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, issuers::check_issuers, retain};
 use crate::{
-    dns::{AnswerPolicy, REGION_RULES_MAX, SECONDARIES_MAX, ZONE_KEY_BYTES, ZoneKey},
+    certificates::Issuer,
     id::ResourceId,
-    issuance::Issuer,
+    model::dns::{AnswerPolicy, REGION_RULES_MAX, SECONDARIES_MAX, ZONE_KEY_BYTES, ZoneKey},
     name::{HostName, Slug},
     outcome::Refusal,
 };

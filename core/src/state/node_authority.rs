@@ -2,8 +2,8 @@
 
 use super::{Applied, ClusterState, retain};
 use crate::{
+    cluster::node_authority::{AuthorityChange, AuthorityReplacement, AuthorityStep, unready},
     id::NodeId,
-    node_authority::{AuthorityChange, AuthorityReplacement, AuthorityStep, unready},
     outcome::{Object, Refusal},
     record::Authority,
 };

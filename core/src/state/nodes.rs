@@ -381,7 +381,7 @@ impl ClusterState {
             self.check_other_data_node(id)?;
         }
         self.keys.holders.remove(&id);
-        self.fabric.capacities.remove(&id);
+        self.tunnels.capacities.remove(&id);
         self.nodes.remove(&id).ok_or(Refusal::NotFound(Object::Node(id)))?;
         self.continue_authority_replacement();
         Ok(None)

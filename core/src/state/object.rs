@@ -7,7 +7,7 @@ use super::{Applied, ClusterState};
 use crate::{
     codec,
     command::Command,
-    object::{Action, ObjectChange},
+    legacy::object::{Action, ObjectChange},
     outcome::{Object, Refusal},
     record::{Digest, Site},
 };
@@ -26,7 +26,7 @@ impl ClusterState {
             Object::Domain(id) => tag_of(self.domains.get(id)?),
             Object::Site(id) => {
                 let site = Site { config_version: 0, ..self.sites.get(id)?.clone() };
-                tag_of(&(site, self.traffic.local_sites.get(id), self.fabric.regions.get(id)))
+                tag_of(&(site, self.traffic.local_sites.get(id), self.tunnels.regions.get(id)))
             }
             Object::Resource(id) => {
                 let ports: Vec<_> = self.traffic.ports_of(*id).collect();

@@ -25,21 +25,19 @@ use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
 use crate::{
-    access::{AccessKey, AccessSettings},
-    account::SignIn,
+    access::{AccessKey, AccessSettings, account::SignIn},
+    cluster::tunnels::ProvisioningKey,
     codec::{self, CodecError},
-    fabric::ProvisioningKey,
     feature,
     id::{DomainId, ResourceId, RoleId, SiteId, TargetId, UserId},
+    model::{routing::Routing, traffic::Traffic},
     name::{DnsName, HostName, Slug},
     outcome::{Object, Refusal},
     record::{
         ApiKey, Digest, Domain, KeyScope, Org, RecordKind, RecordSet, Resource, Role, Site, Target, User,
     },
-    routing::Routing,
     state::{Applied, ClusterState, catalog::SITE_FIRST, naming::Naming, retain},
     time::Timestamp,
-    traffic::Traffic,
 };
 
 /// Maximum length of a part, in bytes. It is below the limit of a command.
@@ -277,7 +275,7 @@ impl ClusterState {
         self.tidy_dns();
         self.tidy_traffic();
         self.tidy_routing();
-        self.tidy_fabric();
+        self.tidy_tunnels();
         for site in gone {
             self.forget_site(site);
         }
@@ -304,7 +302,7 @@ impl ClusterState {
         for (id, key) in aside.provisioning_keys.clone() {
             if back(&key.org) {
                 aside.provisioning_keys.remove(&id);
-                self.fabric.provisioning_keys.insert(id, key);
+                self.tunnels.provisioning_keys.insert(id, key);
             }
         }
         for (id, key) in aside.access_keys.clone() {
@@ -324,7 +322,7 @@ impl ClusterState {
         aside.users.extend(users.map(|user| (user.id, user.clone())));
         let api_keys = self.api_keys.values().filter(|key| of_org(key).is_some_and(|org| gone(&org)));
         aside.api_keys.extend(api_keys.map(|key| (key.id.clone(), key.clone())));
-        let keys = self.fabric.provisioning_keys.values().filter(|key| gone(&key.org));
+        let keys = self.tunnels.provisioning_keys.values().filter(|key| gone(&key.org));
         aside.provisioning_keys.extend(keys.map(|key| (key.id.clone(), key.clone())));
         let sites = self.sites.values().filter(|site| !catalog.sites.contains_key(&site.id));
         aside.sites.extend(sites.map(|site| (site.id, (site.connector_id.clone(), site.connector_secret))));

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::{Applied, ClusterState};
 use crate::{
-    dns::{KEY_TTL, ZONE_KEY_BYTES, ZoneKey},
+    cluster::rollover::{KeptKey, KnownParentRecords, ParentRecords, Rollovers},
+    model::dns::{KEY_TTL, ZONE_KEY_BYTES, ZoneKey},
     name::HostName,
     outcome::Refusal,
     record::Sealed,
-    rollover::{KeptKey, KnownParentRecords, ParentRecords, Rollovers},
 };
 
 fn invalid(reason: impl Into<String>) -> Refusal {

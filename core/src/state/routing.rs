@@ -7,11 +7,11 @@ use ipnet::IpNet;
 use super::{Applied, ClusterState, retain};
 use crate::{
     id::{ResourceId, TargetId},
-    outcome::{Object, Refusal},
-    routing::{
+    model::routing::{
         ClientSource, HeaderField, HeaderFields, PATHS_MAX, PROXIES_MAX, PathRule, Redirect, Routing,
         RoutingChange, TargetRouting, check_proxy,
     },
+    outcome::{Object, Refusal},
 };
 
 impl ClusterState {

@@ -6,8 +6,8 @@ use super::{Applied, ClusterState, retain};
 use crate::{
     feature,
     id::{NodeId, ResourceId, SiteId, TargetId},
+    model::traffic::{Balancing, PORTS_MAX, PortKind, PortRules, Share, Traffic, TrafficChange},
     outcome::{Object, Refusal},
-    traffic::{Balancing, PORTS_MAX, PortKind, PortRules, Share, Traffic, TrafficChange},
 };
 
 /// Ports that every node uses itself, in addition to the ones in its properties: DNS, and HTTP without TLS.

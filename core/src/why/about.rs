@@ -2,10 +2,10 @@
 
 use super::history::History;
 use crate::{
+    access::principal::Principal,
     id::{NodeId, SiteId},
     name::{HostName, Slug},
     outcome::Object,
-    principal::Principal,
     state::ClusterState,
 };
 

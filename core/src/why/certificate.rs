@@ -2,18 +2,20 @@
 
 use super::{Explanation, Fact, history::History};
 use crate::{
-    decision::Aspect,
-    issuance::{CertificateStatus, Source, Upkeep, certificate_status, certificates_wanted, is_due},
+    certificates::{
+        CertificateStatus, RenewalState, Source, certificate_status, certificates_wanted, is_due,
+    },
     name::HostName,
     outcome::Object,
     record::Certificate,
+    why::decision::Aspect,
 };
 
 /// Explains the certificate of a name. `None` if there is no certificate and none is necessary.
 pub(super) fn why(history: &History<'_>, name: &HostName) -> Option<Explanation> {
     let mut facts = facts(history, name);
     let known_id = served(history, name).map(|certificate| certificate.id);
-    let known_id = known_id.or_else(|| upkeep(history, name).map(|upkeep| upkeep.id));
+    let known_id = known_id.or_else(|| renewal(history, name).map(|renewal| renewal.id));
     if let Some(id) = known_id {
         facts.extend(history.earlier(&Object::Certificate(id), &facts));
     } else if wanted(history, name).is_none() {
@@ -36,10 +38,10 @@ fn wanted(history: &History<'_>, name: &HostName) -> Option<Vec<HostName>> {
     certificates_wanted(history.state).into_iter().find(covers)
 }
 
-/// Returns the upkeep of the certificate that a name needs.
-fn upkeep<'a>(history: &History<'a>, name: &HostName) -> Option<&'a Upkeep> {
+/// Returns the renewal state of the certificate that a name needs.
+fn renewal<'a>(history: &History<'a>, name: &HostName) -> Option<&'a RenewalState> {
     let names = wanted(history, name)?;
-    history.state.issuance().upkeep_of(&names)
+    history.state.issuance().renewal_of(&names)
 }
 
 /// Explains the state of a pending certificate.
@@ -49,7 +51,7 @@ fn under_way(history: &History<'_>, names: &[HostName]) -> Option<Fact> {
     if how.kind == CertificateStatus::Valid || state.issuance().issuers.is_empty() {
         return None;
     }
-    let object = state.issuance().upkeep_of(names).map(|upkeep| Object::Certificate(upkeep.id));
+    let object = state.issuance().renewal_of(names).map(|renewal| Object::Certificate(renewal.id));
     let step = |fields: &[&str]| object.as_ref().and_then(|object| history.edit(object, fields));
     let (order, problem) = (step(&["order"]), step(&["problem", "parked", "a new one is wanted now"]));
     let steps = if order.map(|o| o.revision) == problem.map(|p| p.revision) {

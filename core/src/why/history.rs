@@ -8,11 +8,11 @@ use std::{
 use super::{DecisionInfo, Fact, Step};
 use crate::{
     command::{Actor, Cause},
-    decision::{Aspect, ChangeKind, Decision, NodeName},
     id::{NodeId, Revision},
     outcome::Object,
     state::ClusterState,
     time::Timestamp,
+    why::decision::{Aspect, ChangeKind, Decision, NodeName},
 };
 
 /// Maximum depth of a chain of causes.

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use super::{Explanation, Fact, certificate, history::History, node, site};
 use crate::{
-    access::AccessSettings,
-    account::needs_second_factor,
-    decision::Decision,
-    dns::AnswerPolicy,
+    access::{AccessSettings, account::needs_second_factor},
+    model::{
+        dns::AnswerPolicy,
+        routing::{HeaderField, HeaderFields, PathMatch, PathRule, Redirect, TargetRouting},
+        traffic::{Balancing, PortKind, Share},
+    },
     name::HostName,
     outcome::Object,
     plan::{Serving, addresses_of, nodes_in_order, served_below},
     record::{Node, NodeRole, RecordKind, RecordSet, Resource, Target},
-    routing::{HeaderField, HeaderFields, PathMatch, PathRule, Redirect, TargetRouting},
     state::url,
-    traffic::{Balancing, PortKind, Share},
+    why::decision::Decision,
 };
 
 pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {

@@ -5,6 +5,7 @@
 
 mod about;
 mod certificate;
+pub mod decision;
 mod history;
 mod host;
 mod node;
@@ -16,8 +17,8 @@ use std::sync::Arc;
 pub use about::{About, FindError, Kind};
 
 use crate::{
-    command::Cause, decision::Decision, id::Revision, name::Slug, principal::Principal, state::ClusterState,
-    time::Timestamp,
+    access::principal::Principal, command::Cause, id::Revision, name::Slug, state::ClusterState,
+    time::Timestamp, why::decision::Decision,
 };
 use history::History;
 

@@ -2,12 +2,12 @@
 
 use super::{Explanation, Fact, history::History};
 use crate::{
-    decision::Aspect,
-    fabric::Capacity,
+    cluster::tunnels::Capacity,
     id::NodeId,
     outcome::Object,
     plan::Serving,
     record::{AdminState, Node, NodeHealth, NodeRole},
+    why::decision::Aspect,
 };
 
 /// Maximum number of sites that are listed by name.
@@ -84,7 +84,7 @@ fn leadership(history: &History<'_>, node: &Node) -> Option<Fact> {
 
 /// Explains the capacity and weight of a node, if they are not the default.
 fn capacity(history: &History<'_>, id: NodeId) -> Option<Fact> {
-    let Capacity { weight, sites } = *history.state.fabric().capacities.get(&id)?;
+    let Capacity { weight, sites } = *history.state.tunnels().capacities.get(&id)?;
     let most = sites
         .map(|most| format!(", at most {most} while other nodes have free capacity"))
         .unwrap_or_default();

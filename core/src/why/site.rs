@@ -2,10 +2,10 @@
 
 use super::{Explanation, Fact, history::History};
 use crate::{
-    decision::{Aspect, NodeName, in_order},
     id::SiteId,
     outcome::Object,
     record::Site,
+    why::decision::{Aspect, NodeName, in_order},
 };
 
 pub(super) fn why(history: &History<'_>, id: SiteId) -> Option<Explanation> {
@@ -70,7 +70,7 @@ fn connector(history: &History<'_>, site: &Site) -> Fact {
 
 /// Returns the region of the site, if it is set.
 fn region(history: &History<'_>, site: &Site) -> Option<Fact> {
-    let region = history.state.fabric().regions.get(&site.id)?;
+    let region = history.state.tunnels().regions.get(&site.id)?;
     let text = format!("in region {region}: nodes in that region are preferred");
     Some(history.fact(text, [history.edit(&Object::Site(site.id), &["region"])]))
 }

@@ -7,25 +7,33 @@ use pangolin_core::{
     Actor, Body, CatalogChange, Cause, CertificateId, ClusterId, ClusterState, Command, DnsName, DomainId,
     Epoch, Fence, HostName, NodeId, Object, Outcome, RequestId, ResourceId, Revision, RoleId, SiteId, Slug,
     TargetId, Timestamp, TokenId, UserId,
-    access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
-    account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
+    access::{
+        AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret,
+        account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
+        identity::{ClaimRole, Confirmation, IdentityChange, IdentityProvider, Passkey},
+    },
+    certificates::{
+        CertificatesChange, Challenge, Issuer, OrderStep, Problem, ProblemKind, Rate, Rates, Window,
+    },
+    cluster::{
+        keyring::{KeyringChange, Rewrapped, SealedPlace},
+        node_authority::{AuthorityChange, AuthorityStep},
+        rollover::{KeptKey, ParentRecords},
+        tunnels::{Capacity, TunnelsChange},
+    },
     command::{CertificateIssued, ClusterCreated, LineageBegun, NodeAdmitted, UpgradeChange},
-    dns::{AnswerPolicy, DnsChange},
-    fabric::{Capacity, FabricChange},
     feature::{self, FeatureLevel},
     id::{ClientId, SessionId},
-    identity::{ClaimRole, Confirmation, IdentityChange, IdentityProvider, Passkey},
-    issuance::{CertificatesChange, Challenge, Issuer, OrderStep, Problem, ProblemKind, Rate, Rates, Window},
-    keyring::{KeyringChange, Rewrapped, SealedPlace},
-    node_authority::{AuthorityChange, AuthorityStep},
-    object::{Action, HealthCheckPatch, ObjectChange, Patch, TargetPatch},
+    legacy::object::{Action, HealthCheckPatch, ObjectChange, Patch, TargetPatch},
+    model::{
+        dns::{AnswerPolicy, DnsChange},
+        routing::{HeaderField, PathMatch, PathRule, Redirect, RoutingChange, TargetRouting},
+        traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share, TrafficChange},
+    },
     record::{
         AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
         NodeRole, NodeSpec, RecordData, RecordKind, RecordSet, RecoveryPublic, Sealed, Settings, TunnelKey,
     },
-    rollover::{KeptKey, ParentRecords},
-    routing::{HeaderField, PathMatch, PathRule, Redirect, RoutingChange, TargetRouting},
-    traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share, TrafficChange},
 };
 
 pub(crate) fn slug(text: &str) -> Slug {
@@ -434,8 +442,8 @@ pub(crate) mod any {
         ]
     }
 
-    fn fabric() -> impl Strategy<Value = FabricChange> {
-        use FabricChange as F;
+    fn tunnels() -> impl Strategy<Value = TunnelsChange> {
+        use TunnelsChange as F;
         let id = || select(&["aaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbb", "short"][..]).prop_map(str::to_owned);
         let capacity = (0..3u16, option::of(0..3u32)).prop_map(|(weight, sites)| Capacity { weight, sites });
         prop_oneof![
@@ -986,7 +994,7 @@ pub(crate) mod any {
         prop_oneof![
             1 => dns().prop_map(|change| Body::Dns(Box::new(change))),
             1 => traffic().prop_map(|change| Body::Traffic(Box::new(change))),
-            1 => fabric().prop_map(|change| Body::Fabric(Box::new(change))),
+            1 => tunnels().prop_map(|change| Body::Tunnels(Box::new(change))),
             1 => routing().prop_map(|change| Body::Routing(Box::new(change))),
             1 => access().prop_map(|change| Body::Access(Box::new(change))),
             2 => account().prop_map(|change| Body::Account(Box::new(change))),

@@ -10,11 +10,11 @@ use domain::{
     rdata::AllRecordData,
 };
 use pangolin_core::{
-    dns::ZoneKey,
+    cluster::rollover::ParentRecords,
+    model::dns::ZoneKey,
     name::HostName,
     plan::{CHALLENGE_LABEL, PlannedSet, ZonePlan},
     record::{RecordData, RecordKind},
-    rollover::ParentRecords,
 };
 
 use crate::{

@@ -14,8 +14,8 @@ use domain::{
 };
 use pangolin_core::{
     Timestamp, decode_text,
-    dns::ZoneKey,
     id::Revision,
+    model::dns::ZoneKey,
     name::HostName,
     plan::{DnsPlan, PlannedSet, ZonePlan},
     record::{RecordData, RecordKind, Sealed},

@@ -1,11 +1,13 @@
 //! Parses a query: header, question and EDNS. Does not follow compression pointers.
 
-use domain::base::{
-    Header, HeaderCounts,
-    iana::{Class, Opcode, OptRcode, OptionCode, Rcode, Rtype},
-    opt::{Cookie, Opt, UnknownOptData},
+use domain::{
+    base::{
+        Header, HeaderCounts,
+        iana::{Class, Opcode, OptRcode, OptionCode, Rcode, Rtype},
+        opt::{Cookie, Opt, UnknownOptData},
+    },
+    dep::octseq::Parser,
 };
-use domain::dep::octseq::Parser;
 
 use crate::{name::WireName, region::ClientSubnet};
 

@@ -14,7 +14,7 @@ use aws_lc_rs::{
 };
 use domain::{base::iana::Rtype, rdata::dnssec::RtypeBitmap};
 use pangolin_core::{
-    dns::{KEY_TTL, ZoneKey},
+    model::dns::{KEY_TTL, ZoneKey},
     name::HostName,
     plan::ZonePlan,
 };

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     DnsName, HostName, decode_text,
-    dns::ZONE_FILE_MAX,
+    model::dns::ZONE_FILE_MAX,
     record::{RecordData, RecordKind, RecordSet},
     state::check_record_set,
 };
@@ -271,7 +271,7 @@ svc IN HTTPS 1 . alpn=h2
         let (_, public) = crate::new_zone_key().expect("a key");
         let private = pangolin_core::record::Sealed { kek: 1, wrapped_key: Vec::new(), content: Vec::new() };
         let made_at = pangolin_core::Timestamp(0);
-        let key = pangolin_core::dns::ZoneKey { public: public.clone(), private, made_at };
+        let key = pangolin_core::model::dns::ZoneKey { public: public.clone(), private, made_at };
         let plan = ZonePlan { key: Some(key), ..bare(&zone) };
         let text = print_zone(&plan).expect("a zone file");
         for kind in [" IN DNSKEY 257 3 13 ", " IN CDNSKEY 257 3 13 ", " IN CDS "] {

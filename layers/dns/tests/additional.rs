@@ -10,7 +10,7 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use domain::base::{Message, Name, Rtype, iana::Rcode, name::ToName as _, rdata::UnknownRecordData};
 use engine::{OurServer, ask, ask_once, query};
 use pangolin_core::{
-    dns::ZoneKey,
+    model::dns::ZoneKey,
     plan::{DnsPlan, ZonePlan},
     record::RecordData,
 };

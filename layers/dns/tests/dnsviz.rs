@@ -8,7 +8,7 @@ use std::{path::Path, process::Command};
 
 use engine::{OurServer, is_installed};
 use pangolin_core::{
-    dns::ZoneKey,
+    model::dns::ZoneKey,
     plan::{DnsPlan, ZonePlan},
     record::{RecordData, RecordKind},
 };

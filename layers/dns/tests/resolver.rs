@@ -7,7 +7,7 @@ mod zone;
 use domain::base::{Message, Rtype, iana::Rcode};
 use engine::{DnsProcess, OurServer, ask, is_installed, query};
 use pangolin_core::{
-    dns::ZoneKey,
+    model::dns::ZoneKey,
     plan::{DnsPlan, ZonePlan},
     record::{RecordData, RecordKind},
 };

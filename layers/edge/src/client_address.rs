@@ -48,7 +48,7 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Option<Option
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::traffic::ProxyProtocol;
+    use pangolin_core::model::traffic::ProxyProtocol;
     use proptest::prelude::*;
 
     use super::*;

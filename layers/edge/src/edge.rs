@@ -11,7 +11,8 @@ use std::{
 use arc_swap::ArcSwap;
 use http::HeaderValue;
 use pangolin_core::{
-    NodeId, Revision, SiteId, TargetId, observation::TargetHealth, plan::EdgePlan, traffic::PortKind,
+    NodeId, Revision, SiteId, TargetId, cluster::observation::TargetHealth, model::traffic::PortKind,
+    plan::EdgePlan,
 };
 use parking_lot::Mutex;
 use rustls::{ServerConfig, server::NoServerSessionStorage};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
-use pangolin_core::traffic::{PortKind, ProxyProtocol};
+use pangolin_core::model::traffic::{PortKind, ProxyProtocol};
 use ppp::{HeaderResult, PartialResult};
 
 use crate::{

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use pangolin_core::routing::is_reserved;
+use pangolin_core::model::routing::is_reserved;
 
 use crate::{dial::Via, request::Host};
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use pangolin_core::observation::TargetHealth;
+use pangolin_core::cluster::observation::TargetHealth;
 
 /// How long the last reported health stays valid without new reports. When a connector reconnects, or its control
 /// socket moves to another node, it sends no results until it has checked its targets again.

@@ -19,7 +19,7 @@ use std::{
 
 use http::{Request, Response, StatusCode};
 use hyper::{body::Incoming, client::conn::TrySendError};
-use pangolin_core::{NodeId, observation::TargetHealth, plan::RouteTarget};
+use pangolin_core::{NodeId, cluster::observation::TargetHealth, plan::RouteTarget};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;

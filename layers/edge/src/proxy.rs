@@ -10,7 +10,7 @@ use hyper::{
     body::{Body as _, Incoming},
     upgrade::OnUpgrade,
 };
-use pangolin_core::traffic::Balancing;
+use pangolin_core::model::traffic::Balancing;
 use tokio::time::sleep;
 
 use crate::{

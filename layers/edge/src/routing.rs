@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
-use pangolin_core::routing::{self, HeaderField, PathRule, Redirect, TargetRouting};
+use pangolin_core::model::routing::{self, HeaderField, PathRule, Redirect, TargetRouting};
 
 use crate::{body::EdgeBody, headers::FORWARDED_PREFIX};
 

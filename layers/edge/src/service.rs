@@ -16,7 +16,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use pangolin_core::routing::{ClientSource, TrustedProxies};
+use pangolin_core::model::routing::{ClientSource, TrustedProxies};
 use rustls::server::Acceptor;
 use tokio::{
     io::AsyncWriteExt,

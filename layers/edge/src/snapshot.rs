@@ -10,10 +10,12 @@ use std::{
 
 use pangolin_core::{
     ResourceId, Revision, SiteId, TargetId,
-    observation::TargetHealth,
+    cluster::observation::TargetHealth,
+    model::{
+        routing::{PathRule, Redirect, TrustedProxies},
+        traffic::{Balancing, PortKind, PortRules, Share},
+    },
     plan::{self, EdgePlan, RouteTarget},
-    routing::{PathRule, Redirect, TrustedProxies},
-    traffic::{Balancing, PortKind, PortRules, Share},
 };
 
 use crate::{

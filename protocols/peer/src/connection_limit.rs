@@ -42,7 +42,7 @@ impl ConnectionLimit {
         }
     }
 
-    fn enter(&self, network: IpAddr) -> Place<'_> {
+    fn enter(&self, network: IpAddr) -> Permit<'_> {
         let mut open = self.open.lock();
         let mut same = open.connections.iter().filter(|(_, (other, _))| *other == network);
         let oldest = if same.clone().count() >= self.per_network {
@@ -58,18 +58,18 @@ impl ConnectionLimit {
         open.serial += 1;
         let (serial, end) = (open.serial, CancellationToken::new());
         open.connections.insert(serial, (network, end.clone()));
-        Place { limit: self, serial, end }
+        Permit { limit: self, serial, end }
     }
 }
 
 /// A counted connection.
-struct Place<'a> {
+struct Permit<'a> {
     limit: &'a ConnectionLimit,
     serial: u64,
     end: CancellationToken,
 }
 
-impl Drop for Place<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.limit.open.lock().connections.remove(&self.serial);
     }
@@ -95,7 +95,7 @@ mod tests {
         let limit = ConnectionLimit::new(3, 2, Duration::from_secs(1));
         let [a, b, c] = [1, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
         let places = [a, a, b].map(|address| limit.enter(address));
-        let closed = |places: &[Place<'_>]| places.iter().map(|p| p.end.is_cancelled()).collect::<Vec<_>>();
+        let closed = |places: &[Permit<'_>]| places.iter().map(|p| p.end.is_cancelled()).collect::<Vec<_>>();
         assert_eq!(closed(&places), [false; 3]);
         let third_of_a = limit.enter(a);
         assert_eq!(closed(&places), [true, false, false], "one address has its own limit");

@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr, time::Duration};
 
 use pangolin_core::id::NodeId;
 
-use crate::identity::IdentityError;
+use crate::keys::IdentityError;
 
 /// Why a request failed, or why the listener does not work.
 #[derive(Debug, thiserror::Error)]

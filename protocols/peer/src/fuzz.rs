@@ -12,11 +12,11 @@ use crate::{
     bulk,
     frame::{Assembler, Frame, MESSAGE_MAX},
     hello::{Hello, decode_answer},
-    identity::{
+    join::{self, JoinTokenText},
+    keys::{
         AuthorityKey, Keyring, NodeKey, RecoveryKey, escrow_of, inspect_certificate,
         spki_digest_of_certificate,
     },
-    join::{self, JoinTokenText},
 };
 
 /// Created only once, because targets run many thousand times a second.

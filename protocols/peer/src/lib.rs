@@ -1,6 +1,6 @@
 //! Identities of nodes, and mTLS connections between them.
 //!
-//! - [`identity`]: keys, certificates, the authority of the cluster, and the keyring that encrypts secrets;
+//! - [`keys`]: keys, certificates, the authority of the cluster, and the keyring that encrypts secrets;
 //! - [`BoundPeers`], [`Peers`], [`PeersTask`]: the listener, connections, and probes;
 //! - [`join`]: connections of hosts that are not members yet.
 //!
@@ -20,8 +20,8 @@ mod frame;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod hello;
-pub mod identity;
 pub mod join;
+pub mod keys;
 mod link;
 mod listener;
 mod new_members;

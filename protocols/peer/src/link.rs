@@ -25,7 +25,7 @@ use crate::{
     hello::{
         Hello, Lane, NO_MEMBER, OLDEST, Program, SUPERSEDED, VERSION, decode_answer, read_text, write_text,
     },
-    identity::spki_digest_of_certificate,
+    keys::spki_digest_of_certificate,
     service::Service,
     shared::Shared,
     socket,

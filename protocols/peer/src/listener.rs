@@ -15,9 +15,9 @@ use crate::{
     connection_limit::ConnectionLimit,
     control::{self, broken},
     hello::{Hello, Lane, Program, Welcome, encode_answer, read_text, write_text},
-    identity::spki_digest_of_certificate,
     join::{self, WrongProofs},
-    shared::{Place, Shared},
+    keys::spki_digest_of_certificate,
+    shared::{LaneSlot, Shared},
     socket,
     tls::{ALPN_JOIN, ALPN_PEER, check_name},
 };
@@ -104,7 +104,7 @@ async fn serve_lane(
     from: NodeId,
     lane: Lane,
     stream: TlsStream<TcpStream>,
-    place: &Place,
+    place: &LaneSlot,
 ) -> String {
     let cut = place.cut.clone();
     let reason = match lane {
@@ -129,7 +129,7 @@ async fn serve_traffic(shared: Arc<Shared>, from: NodeId, mut stream: TlsStream<
 }
 
 enum Guest {
-    Peer(TlsStream<TcpStream>, Hello, Place),
+    Peer(TlsStream<TcpStream>, Hello, LaneSlot),
     Joiner(TlsStream<TcpStream>),
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use pangolin_core::{id::NodeId, observation::Reachability, plan::PeerPlan, time::Timestamp};
+use pangolin_core::{cluster::observation::Reachability, id::NodeId, plan::PeerPlan, time::Timestamp};
 use tokio::{
     net::TcpListener,
     runtime::Handle,
@@ -17,8 +17,8 @@ use crate::{
     control::next_beat,
     error::PeerError,
     frame::MESSAGE_MAX,
-    identity::NodeIdentity,
     join::JoinService,
+    keys::NodeIdentity,
     link::Link,
     listener,
     new_members::NewMemberCheck,

@@ -7,7 +7,9 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
-use pangolin_core::{id::NodeId, observation::Reachability, plan::PeerPlan, record::Digest, time::Timestamp};
+use pangolin_core::{
+    cluster::observation::Reachability, id::NodeId, plan::PeerPlan, record::Digest, time::Timestamp,
+};
 use parking_lot::{Mutex, RwLock};
 use tokio::{
     runtime::Handle,
@@ -65,7 +67,7 @@ struct Inbound {
 }
 
 /// The registration of an accepted connection. Ends with [`Shared::leave`].
-pub(crate) struct Place {
+pub(crate) struct LaneSlot {
     pub(crate) version: u16,
     pub(crate) cut: CancellationToken,
     key: (NodeId, Lane),
@@ -243,7 +245,7 @@ impl Shared {
 
     /// Registers an authenticated connection, or returns the reason for a refusal. Closes an older one of the same
     /// node and lane, because the other node has abandoned it.
-    pub(crate) fn enter(&self, hello: &Hello, spki: &Digest) -> Result<Place, String> {
+    pub(crate) fn enter(&self, hello: &Hello, spki: &Digest) -> Result<LaneSlot, String> {
         let own = self.credentials().ok_or("this node has no identity")?;
         let mut membership = self.membership.lock();
         let me = with_lineage(&own.party, membership.plan.lineage);
@@ -255,11 +257,11 @@ impl Shared {
         if let Some(older) = membership.inbound.insert(key, inbound) {
             older.cut.cancel();
         }
-        Ok(Place { version, cut, key, serial })
+        Ok(LaneSlot { version, cut, key, serial })
     }
 
     /// Removes the registration of a connection.
-    pub(crate) fn leave(&self, place: &Place) {
+    pub(crate) fn leave(&self, place: &LaneSlot) {
         let mut membership = self.membership.lock();
         if membership.inbound.get(&place.key).is_some_and(|inbound| inbound.serial == place.serial) {
             membership.inbound.remove(&place.key);

@@ -14,7 +14,7 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use crate::{
     error::PeerError,
     hello::Party,
-    identity::{NodeIdentity, node_name, spki_digest_of_certificate},
+    keys::{NodeIdentity, node_name, spki_digest_of_certificate},
 };
 
 /// Protocol name (ALPN) of connections between nodes.

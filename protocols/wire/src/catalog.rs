@@ -6,11 +6,13 @@ use std::net::Ipv4Addr;
 
 use pangolin_core::{
     DomainId, HostName, NodeId, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
-    dns::AnswerPolicy,
-    object::{HealthCheckPatch, TargetPatch},
+    legacy::object::{HealthCheckPatch, TargetPatch},
+    model::{
+        dns::AnswerPolicy,
+        routing::{HeaderField, PathMatch, TargetRoutingPatch},
+        traffic::Balancing,
+    },
     record::{KeyScope, Method},
-    routing::{HeaderField, PathMatch, TargetRoutingPatch},
-    traffic::Balancing,
 };
 use serde::{Deserialize, Deserializer, Serialize};
 

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use pangolin_core::{CertificateId, HostName, Slug, issuance::CertificateStatus, issuance::Phase};
+use pangolin_core::{
+    CertificateId, HostName, Slug,
+    certificates::{CertificateStatus, Phase},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{Moment, Pagination, catalog::nullable};

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ipnet::Ipv4Net;
 use pangolin_core::{
     ClusterId, FeatureLevel, HostName, NodeId, Revision, SiteId, Slug, TokenId,
-    agreement::StateHash,
-    object::Patch,
+    cluster::agreement::StateHash,
+    legacy::object::Patch,
     record,
     record::{AdminState, NodeHealth, NodeRole, UpgradeStep},
 };

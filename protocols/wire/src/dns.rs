@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
-use pangolin_core::{DnsName, HostName, Slug, dns::AnswerPolicy, rollover::KeptKey};
+use pangolin_core::{DnsName, HostName, Slug, cluster::rollover::KeptKey, model::dns::AnswerPolicy};
 use serde::{Deserialize, Serialize};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pangolin_core::{RoleId, Slug, identity::MailEncryption};
+use pangolin_core::{RoleId, Slug, access::identity::MailEncryption};
 use serde::{Deserialize, Serialize};
 
 use crate::{

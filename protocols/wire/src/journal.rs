@@ -10,9 +10,9 @@ use std::{fmt, net::IpAddr};
 
 use pangolin_core::{
     CertificateId, Decision, HostName, NodeId, Object, Revision, SiteId, Timestamp,
-    decision::{Change, ChangeKind, NodeName, Subject},
     id::Epoch,
     record::{AdminState, NodeHealth},
+    why::decision::{Change, ChangeKind, NodeName, Subject},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -16,7 +16,6 @@ mod cluster;
 mod credential;
 mod dns;
 mod envelope;
-mod fabric;
 mod identity;
 mod journal;
 mod keyring;
@@ -25,6 +24,7 @@ mod routing;
 mod shape;
 mod text;
 mod traffic;
+mod tunnels;
 mod why;
 
 pub use access::*;
@@ -39,7 +39,6 @@ pub use credential::{
 };
 pub use dns::*;
 pub use envelope::{Code, Envelope, Failure, PAGE_MAX, Pagination};
-pub use fabric::*;
 pub use identity::*;
 pub use journal::{ApiWrite, JournalEntry, JournalEvent, JournalLine, JournalPage, SignInRecord, SiteName};
 pub use keyring::*;
@@ -47,6 +46,7 @@ pub use moment::Moment;
 pub use routing::*;
 pub use shape::JsonObject;
 pub use traffic::*;
+pub use tunnels::*;
 pub use why::{Event, EventPage, EventSubject, Explanation, Fact, Step};
 
 /// Prefix of every route.

@@ -1,7 +1,7 @@
 //! Header fields and redirects of resources, and proxies in front of the cluster.
 
 use ipnet::IpNet;
-use pangolin_core::routing::{ClientSource, HeaderField, PathMatch};
+use pangolin_core::model::routing::{ClientSource, HeaderField, PathMatch};
 use serde::{Deserialize, Serialize};
 
 use crate::shape::{request, response};

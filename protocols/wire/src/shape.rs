@@ -69,4 +69,5 @@ macro_rules! request {
     )*};
 }
 
-pub(crate) use {request, response};
+pub(crate) use request;
+pub(crate) use response;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use pangolin_core::{
     HostName, NodeId, ResourceId, SiteId,
-    object::PortPatch,
-    traffic::{Balancing, PortKind, PortRules, ProxyProtocol},
+    legacy::object::PortPatch,
+    model::traffic::{Balancing, PortKind, PortRules, ProxyProtocol},
 };
 use serde::{Deserialize, Serialize};
 

@@ -17,7 +17,7 @@ use pangolin_core::{
 };
 use pangolin_peer::{
     BoundPeers, BoxFuture, PeerError, Peers, Service,
-    identity::{AuthorityKey, NodeIdentity, NodeKey},
+    keys::{AuthorityKey, NodeIdentity, NodeKey},
 };
 use pangolin_raft::{
     Cluster, Committed, Duplex, Endpoint, Leader, MembershipError, Proposal, RaftConfig, RaftError, Timing,

@@ -6,9 +6,9 @@ use std::time::Duration;
 use pangolin_acme::{AccountKey, AcmeError, Problem};
 use pangolin_core::{
     ClusterState,
-    issuance::{CertificatesChange, account_keys_due},
+    certificates::{CertificatesChange, account_keys_due},
 };
-use pangolin_peer::identity::Keyring;
+use pangolin_peer::keys::Keyring;
 use tokio::time::sleep;
 use tracing::{info, warn};
 

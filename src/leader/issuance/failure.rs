@@ -5,7 +5,7 @@ use std::time::Duration;
 use pangolin_acme::{AcmeError, Problem};
 use pangolin_core::{
     ClusterState, Timestamp,
-    issuance::{self, OrderStep, Phase, ProblemKind, Upkeep, again_at, may_give_up},
+    certificates::{self, OrderStep, Phase, ProblemKind, RenewalState, again_at, may_give_up},
 };
 
 use super::retries::RequestError;
@@ -86,25 +86,25 @@ pub(super) struct RetryOptions {
 }
 
 impl RetryOptions {
-    pub(super) fn of(state: &ClusterState, upkeep: &Upkeep, now: Timestamp) -> Self {
-        let own = upkeep.order.as_ref().map(|order| order.directory.as_str());
+    pub(super) fn of(state: &ClusterState, renewal: &RenewalState, now: Timestamp) -> Self {
+        let own = renewal.order.as_ref().map(|order| order.directory.as_str());
         let others = state.issuance().issuers.iter().any(|issuer| Some(issuer.directory.as_str()) != own);
-        let may_give_up = may_give_up(state, upkeep, now);
-        Self { again_at: again_at(state, upkeep, now), may_give_up, others }
+        let may_give_up = may_give_up(state, renewal, now);
+        Self { again_at: again_at(state, renewal, now), may_give_up, others }
     }
 }
 
 /// The next step of the order. Returns the reason as an error if the log should not contain the failure.
 pub(super) fn step_after_failure(
     failure: &StepError,
-    upkeep: &Upkeep,
+    renewal: &RenewalState,
     options: RetryOptions,
     now: Timestamp,
 ) -> Result<OrderStep, String> {
-    let phase = upkeep.order.as_ref().map_or(Phase::Planned, |order| order.phase);
+    let phase = renewal.order.as_ref().map_or(Phase::Planned, |order| order.phase);
     let placed = phase >= Phase::Ordered;
     let step = |kind, detail: String, give_up| OrderStep::Failed {
-        problem: issuance::Problem { kind, detail, at: now },
+        problem: certificates::Problem { kind, detail, at: now },
         again_at: options.again_at,
         hold_until: None,
         give_up,
@@ -116,7 +116,7 @@ pub(super) fn step_after_failure(
         StepError::Slow(reason) => step(ProblemKind::Unreachable, reason.clone(), false),
         StepError::Unusable(reason) => step(ProblemKind::Unusable, reason.clone(), true),
         StepError::Unproved(problem) => step(ProblemKind::Unproved, problem.to_string(), true),
-        StepError::Acme(AcmeError::Refused(problem)) => refused(problem, upkeep, options, now, step, placed),
+        StepError::Acme(AcmeError::Refused(problem)) => refused(problem, renewal, options, now, step, placed),
         StepError::Acme(error @ (AcmeError::Unreachable { .. } | AcmeError::Foreign { .. })) => {
             step(ProblemKind::Unreachable, error.to_string(), false)
         }
@@ -133,7 +133,7 @@ pub(super) fn step_after_failure(
 
 fn refused(
     problem: &Problem,
-    upkeep: &Upkeep,
+    renewal: &RenewalState,
     options: RetryOptions,
     now: Timestamp,
     step: impl Fn(ProblemKind, String, bool) -> OrderStep,
@@ -146,18 +146,18 @@ fn refused(
         _ if is_limited && (problem.status >= 429 || kind == "rateLimited") => {
             let wait = problem.retry_after.unwrap_or(HOLD).min(WAIT_MAX);
             OrderStep::Failed {
-                problem: issuance::Problem { kind: ProblemKind::RateLimited, detail: text, at: now },
+                problem: certificates::Problem { kind: ProblemKind::RateLimited, detail: text, at: now },
                 again_at: now + wait,
                 hold_until: Some(now + wait.min(HOLD_MAX)),
                 give_up: false,
                 park: false,
             }
         }
-        "accountDoesNotExist" => forgotten(text, upkeep, options, now, placed),
-        "malformed" if problem.status == 404 => forgotten(text, upkeep, options, now, placed),
-        "" if problem.status == 404 => forgotten(text, upkeep, options, now, placed),
+        "accountDoesNotExist" => forgotten(text, renewal, options, now, placed),
+        "malformed" if problem.status == 404 => forgotten(text, renewal, options, now, placed),
+        "" if problem.status == 404 => forgotten(text, renewal, options, now, placed),
         _ if PERMANENT.contains(&kind) || ACCOUNT_PROBLEMS.contains(&kind) => OrderStep::Failed {
-            problem: issuance::Problem { kind: ProblemKind::Refused, detail: text, at: now },
+            problem: certificates::Problem { kind: ProblemKind::Refused, detail: text, at: now },
             again_at: options.again_at,
             hold_until: (options.others && ACCOUNT_PROBLEMS.contains(&kind)).then(|| now + REJECTED_HOLD),
             give_up: placed,
@@ -174,14 +174,14 @@ fn refused(
 /// The issuer no longer knows the order or account. Starts again, without a pause for the first attempts.
 fn forgotten(
     detail: String,
-    upkeep: &Upkeep,
+    renewal: &RenewalState,
     options: RetryOptions,
     now: Timestamp,
     give_up: bool,
 ) -> OrderStep {
     OrderStep::Failed {
-        problem: issuance::Problem { kind: ProblemKind::Forgotten, detail, at: now },
-        again_at: if upkeep.failures < AT_ONCE { now } else { options.again_at },
+        problem: certificates::Problem { kind: ProblemKind::Forgotten, detail, at: now },
+        again_at: if renewal.failures < AT_ONCE { now } else { options.again_at },
         hold_until: None,
         give_up,
         park: false,
@@ -190,13 +190,13 @@ fn forgotten(
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::{CertificateId, Revision, issuance::Order};
+    use pangolin_core::{CertificateId, Revision, certificates::Order};
 
     use super::*;
 
     const NOW: Timestamp = Timestamp(1_000_000);
 
-    fn upkeep(phase: Phase) -> Upkeep {
+    fn renewal(phase: Phase) -> RenewalState {
         let order = Order {
             attempt: Revision { lineage: 1, index: 7 },
             directory: "https://ca.test/dir".to_owned(),
@@ -209,7 +209,7 @@ mod tests {
             expires: None,
             challenges: Vec::new(),
         };
-        Upkeep { order: Some(order), ..Upkeep::new(CertificateId(1), Vec::new(), 1) }
+        RenewalState { order: Some(order), ..RenewalState::new(CertificateId(1), Vec::new(), 1) }
     }
 
     /// Options if only one issuer is configured.
@@ -246,7 +246,7 @@ mod tests {
         ];
         let now = NOW;
         for (error, phase, kind, gives_up, parks, pause) in cases {
-            let step = step_after_failure(&error, &upkeep(phase), one_issuer(), now).expect("a step");
+            let step = step_after_failure(&error, &renewal(phase), one_issuer(), now).expect("a step");
             let OrderStep::Failed { problem, again_at, hold_until, give_up, park } = step else {
                 panic!("{step:?}")
             };
@@ -265,9 +265,9 @@ mod tests {
 
     #[test]
     fn repeated_loss_of_an_account_leads_to_a_pause() {
-        let upkeep = Upkeep { failures: AT_ONCE, ..upkeep(Phase::Triggered) };
-        let step =
-            step_after_failure(&refusal(404, "malformed", None), &upkeep, one_issuer(), NOW).expect("a step");
+        let renewal = RenewalState { failures: AT_ONCE, ..renewal(Phase::Triggered) };
+        let step = step_after_failure(&refusal(404, "malformed", None), &renewal, one_issuer(), NOW)
+            .expect("a step");
         assert!(matches!(step, OrderStep::Failed { again_at, .. } if again_at > NOW), "{step:?}");
     }
 
@@ -291,7 +291,7 @@ mod tests {
         ];
         for (may_give_up, error, gives_up) in cases {
             let options = RetryOptions { may_give_up, ..one_issuer() };
-            let step = step_after_failure(&error, &upkeep(Phase::Finalizing), options, NOW).expect("a step");
+            let step = step_after_failure(&error, &renewal(Phase::Finalizing), options, NOW).expect("a step");
             let OrderStep::Failed { again_at, give_up, .. } = step else { panic!("{step:?}") };
             assert_eq!(give_up, gives_up, "{may_give_up} {error:?}");
             assert_eq!(again_at == NOW, may_give_up, "{error:?}: the next issuer is tried immediately");
@@ -308,7 +308,7 @@ mod tests {
             ("rejectedIdentifier", None),
         ];
         for (kind, pause) in cases {
-            let step = step_after_failure(&refusal(403, kind, None), &upkeep(Phase::KeyReady), options, NOW)
+            let step = step_after_failure(&refusal(403, kind, None), &renewal(Phase::KeyReady), options, NOW)
                 .expect("a step");
             let OrderStep::Failed { problem, hold_until, give_up, park, .. } = step else {
                 panic!("{step:?}")
@@ -321,6 +321,6 @@ mod tests {
     #[test]
     fn local_failures_are_not_recorded() {
         let error = StepError::Local("no keyring".to_owned());
-        assert!(step_after_failure(&error, &upkeep(Phase::Planned), one_issuer(), NOW).is_err());
+        assert!(step_after_failure(&error, &renewal(Phase::Planned), one_issuer(), NOW).is_err());
     }
 }

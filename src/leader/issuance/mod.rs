@@ -1,6 +1,6 @@
 //! Orders certificates from public issuers step by step, and handles their renewal times and revocations.
 //!
-//! The next steps follow from the state (`pangolin_core::issuance::tasks`), so that a new leader continues where the last one
+//! The next steps follow from the state (`pangolin_core::certificates::tasks`), so that a new leader continues where the last one
 //! stopped. All tasks are dropped at the end of the term, also during a request.
 
 mod account_keys;
@@ -22,7 +22,7 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use pangolin_acme::{AcmeClient, AcmeError};
 use pangolin_core::{
     ClusterState, HostName,
-    issuance::{Step, Task, next_wake, tasks},
+    certificates::{Step, Task, next_wake, tasks},
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;

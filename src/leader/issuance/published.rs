@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pangolin_core::{
     ClusterState, HostName, NodeId, Timestamp,
-    issuance::Order,
+    certificates::Order,
     plan::challenge_names,
     record::{AdminState, Node, NodeHealth, NodeRole},
 };
@@ -124,7 +124,7 @@ async fn query(leader: &LeaderTasks, node: NodeId, names: &[HostName]) -> Result
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::decide::DOWN_AFTER;
+    use pangolin_core::cluster::decide::DOWN_AFTER;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! Registers the account of the cluster at an issuer: before the first order, and again if the issuer no longer knows it.
 
 use pangolin_acme::{AccountKey, External};
-use pangolin_core::{ClusterState, issuance::CertificatesChange};
-use pangolin_peer::identity::Keyring;
+use pangolin_core::{ClusterState, certificates::CertificatesChange};
+use pangolin_peer::keys::Keyring;
 use tracing::info;
 
 use super::{Clients, retries::RequestError};

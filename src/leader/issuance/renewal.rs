@@ -5,11 +5,11 @@ use std::time::Duration;
 use pangolin_acme::RenewalInfo;
 use pangolin_core::{
     Body, Cause, CertificateId, ClusterState, Fence, Timestamp,
+    certificates::{CertificatesChange, Revocation, Source, Window, select},
     command::Actor,
-    issuance::{CertificatesChange, Revocation, Source, Window, select},
     record::Certificate,
 };
-use pangolin_peer::identity::{Keyring, inspect_certificate};
+use pangolin_peer::keys::{Keyring, inspect_certificate};
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
@@ -90,7 +90,7 @@ impl LeaderTasks {
         let pause = info
             .as_ref()
             .map_or(ASK_MAX, |info| info.retry_after.unwrap_or(ASK_EVERY).clamp(ASK_MIN, ASK_MAX));
-        let known = state.issuance().upkeeps.get(&id).and_then(|upkeep| upkeep.window.as_ref());
+        let known = state.issuance().renewals.get(&id).and_then(|renewal| renewal.window.as_ref());
         let window = info.map(|info| window(id, generation, info));
         let fits = known.zip(window.as_ref()).is_some_and(|(known, new)| known.fits(new, clock::now()));
         if !fits && window.as_ref() != known {

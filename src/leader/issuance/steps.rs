@@ -7,12 +7,12 @@ use pangolin_acme::{
 };
 use pangolin_core::{
     Body, Cause, ClusterState, Fence, HostName,
-    command::Actor,
-    issuance::{
-        CertificatesChange, Challenge, Order, OrderStep, Step, Task, Upkeep, order_cause, order_planned,
+    certificates::{
+        CertificatesChange, Challenge, Order, OrderStep, RenewalState, Step, Task, order_cause, order_planned,
     },
+    command::Actor,
 };
-use pangolin_peer::identity::{Keyring, check_chain, inspect_certificate, request_certificate};
+use pangolin_peer::keys::{Keyring, check_chain, inspect_certificate, request_certificate};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -60,7 +60,7 @@ impl OrderTask<'_> {
             Step::Finalize => self.finalize().await,
         };
         let Err(trouble) = done else { return Ok(()) };
-        let (upkeep, order) = self.order()?;
+        let (renewal, order) = self.order()?;
         // The next attempt requests the directory again, because its addresses might have changed.
         self.clients.forget(&order.directory);
         if trouble.is_lost_account()
@@ -72,7 +72,7 @@ impl OrderTask<'_> {
         }
         // The current state, because the issuer might have been deleted during the step.
         let (state, now) = (self.leader.ctx.cluster.state(), clock::now());
-        let step = step_after_failure(&trouble, upkeep, RetryOptions::of(&state, upkeep, now), now)?;
+        let step = step_after_failure(&trouble, renewal, RetryOptions::of(&state, renewal, now), now)?;
         let OrderStep::Failed { problem, .. } = &step else {
             return Err("the failed step is not a failure".to_owned());
         };
@@ -88,14 +88,14 @@ impl OrderTask<'_> {
         self.task.names.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")
     }
 
-    fn order(&self) -> Result<(&Upkeep, &Order), String> {
-        let upkeep = self.task.id.and_then(|id| self.state.issuance().upkeeps.get(&id));
-        let upkeep = upkeep.ok_or("the certificate is no longer needed")?;
-        let order = upkeep.order.as_ref().ok_or("there is no order")?;
-        Ok((upkeep, order))
+    fn order(&self) -> Result<(&RenewalState, &Order), String> {
+        let renewal = self.task.id.and_then(|id| self.state.issuance().renewals.get(&id));
+        let renewal = renewal.ok_or("the certificate is no longer needed")?;
+        let order = renewal.order.as_ref().ok_or("there is no order")?;
+        Ok((renewal, order))
     }
 
-    fn here(&self) -> Result<(&Upkeep, &Order), StepError> {
+    fn here(&self) -> Result<(&RenewalState, &Order), StepError> {
         self.order().map_err(StepError::Local)
     }
 
@@ -111,8 +111,8 @@ impl OrderTask<'_> {
     }
 
     async fn move_order(&self, reason: &str, step: OrderStep) -> Result<(), String> {
-        let (upkeep, order) = self.order()?;
-        let (id, generation, attempt) = (upkeep.id, upkeep.generation, order.attempt);
+        let (renewal, order) = self.order()?;
+        let (id, generation, attempt) = (renewal.id, renewal.generation, order.attempt);
         self.commit(reason, CertificatesChange::OrderMoved { id, generation, attempt, step }).await
     }
 
@@ -151,8 +151,8 @@ impl OrderTask<'_> {
     }
 
     async fn make_key(&self) -> Result<(), StepError> {
-        let (upkeep, _) = self.here()?;
-        let (names, keyring) = (upkeep.names.clone(), self.keyring.clone());
+        let (renewal, _) = self.here()?;
+        let (names, keyring) = (renewal.names.clone(), self.keyring.clone());
         let make = move || {
             let request = request_certificate(&names).map_err(|error| error.to_string())?;
             let key = keyring.seal(&request.key_pkcs8, &seal::certificate(&names));
@@ -166,12 +166,12 @@ impl OrderTask<'_> {
     }
 
     async fn place(&self) -> Result<(), StepError> {
-        let (upkeep, order) = self.here()?;
+        let (renewal, order) = self.here()?;
         let (client, account) = self.account(&order.directory)?;
         let profile =
             self.state.issuance().issuer(&order.directory).and_then(|issuer| issuer.profile.clone());
-        let names = upkeep.names.iter().map(ToString::to_string).collect();
-        let replaces = if order.replaces { replaced(&self.state, upkeep) } else { None };
+        let names = renewal.names.iter().map(ToString::to_string).collect();
+        let replaces = if order.replaces { replaced(&self.state, renewal) } else { None };
         let mut wanted = NewOrder { names, profile, replaces };
         let placed = match client.new_order(&account, &wanted).await {
             // An abandoned order has already replaced the previous certificate. Without this reference, the issuer counts the
@@ -263,7 +263,7 @@ impl OrderTask<'_> {
     }
 
     async fn finalize(&self) -> Result<(), StepError> {
-        let (upkeep, order) = self.here()?;
+        let (renewal, order) = self.here()?;
         let (client, account) = self.account(&order.directory)?;
         let url = order_url(order)?;
         let mut looked = client.order(&account, url).await?;
@@ -282,18 +282,23 @@ impl OrderTask<'_> {
             }
         };
         let chain = client.certificate(&account, &certificate).await?;
-        let step = self.checked(upkeep, order, chain)?;
+        let step = self.checked(renewal, order, chain)?;
         self.moved("the certificate was received and verified", step).await
     }
 
     /// Checks a received certificate before it is used.
-    fn checked(&self, upkeep: &Upkeep, order: &Order, chain: Vec<Vec<u8>>) -> Result<OrderStep, StepError> {
+    fn checked(
+        &self,
+        renewal: &RenewalState,
+        order: &Order,
+        chain: Vec<Vec<u8>>,
+    ) -> Result<OrderStep, StepError> {
         let sealed = order.key.as_ref().ok_or_else(|| StepError::Local("the order has no key".to_owned()))?;
-        let key = self.keyring.open(sealed, &seal::certificate(&upkeep.names));
+        let key = self.keyring.open(sealed, &seal::certificate(&renewal.names));
         let key = key.map_err(|error| StepError::Local(error.to_string()))?;
         let now = clock::now();
         let read = check_chain(&chain, &key, now).map_err(|error| StepError::Unusable(error.to_string()))?;
-        if let Some(missing) = upkeep.names.iter().find(|name| !read.names.contains(name)) {
+        if let Some(missing) = renewal.names.iter().find(|name| !read.names.contains(name)) {
             return Err(StepError::Unusable(format!("the certificate does not cover {missing}")));
         }
         if read.not_before > now + AHEAD_MAX {
@@ -321,8 +326,8 @@ pub(super) fn account(state: &ClusterState, keyring: &Keyring, directory: &str) 
 }
 
 /// The ARI identifier of the certificate that an order replaces (RFC 9773 §4.1).
-fn replaced(state: &ClusterState, upkeep: &Upkeep) -> Option<String> {
-    let certificate = state.certificates().get(&upkeep.id)?;
+fn replaced(state: &ClusterState, renewal: &RenewalState) -> Option<String> {
+    let certificate = state.certificates().get(&renewal.id)?;
     let read = inspect_certificate(certificate.chain.first()?).ok()?;
     Some(AcmeClient::certificate_id(&read.authority_key?, &read.serial))
 }

@@ -12,7 +12,7 @@ use std::{
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use md5::{Digest as _, Md5};
-use pangolin_core::pem;
+use pangolin_core::certificates::pem;
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use serde::Deserialize;
 use tracing::warn;
@@ -25,7 +25,7 @@ use ureq::{
 use super::{
     Header,
     file::{PEEK_LEN, peek},
-    place::{Copies, Listed, SUFFIX},
+    folder::{Copies, Listed, SUFFIX},
 };
 use crate::{StorageError, secret::read_secret};
 

@@ -18,7 +18,7 @@ use pangolin_core::{
     id::{ClusterId, NodeId},
     record::{Digest, RecoveryPublic, Sealed},
 };
-use pangolin_peer::identity::{Escrow, Keyring, Locked, RecoveryKey};
+use pangolin_peer::keys::{Escrow, Keyring, Locked, RecoveryKey};
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 

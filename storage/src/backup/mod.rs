@@ -2,7 +2,7 @@
 //!
 //! There are two kinds of files: the full state at one revision, and segments of the log after it, so that a restore
 //! can go to any index or time ([`chain`]). Both are encrypted with the cluster's keyring and its recovery key
-//! ([`file`]). Each node writes them to a local directory ([`Place`]). Copies can go to another directory ([`place`]),
+//! ([`file`]). Each node writes them to a local directory ([`BackupFolder`]). Copies can go to another directory ([`place`]),
 //! to a [`bucket`] or to the operator's [Postgres](crate::postgres). [`retention`] decides which files to delete.
 //!
 //! The node decides when to create backups, and how a restore changes the cluster.
@@ -10,7 +10,7 @@
 mod bucket;
 mod chain;
 mod file;
-mod place;
+mod folder;
 mod retention;
 
 #[cfg(any(test, fuzzing))]
@@ -21,5 +21,5 @@ pub(crate) use file::PEEK_LEN;
 #[cfg(any(test, fuzzing))]
 pub(crate) use file::fuzz as fuzz_file;
 pub use file::{Content, Header, Key, Kind, Opened, Segment, open, peek, seal};
-pub use place::{Copies, Listed, Place};
+pub use folder::{BackupFolder, Copies, Listed};
 pub use retention::{Retention, superfluous};

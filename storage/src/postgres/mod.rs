@@ -12,7 +12,7 @@ mod journal;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use deadpool_postgres::{Manager, Object, Pool, PoolError};
-use pangolin_core::{error_text::error_text, pem};
+use pangolin_core::{certificates::pem, error_text::error_text};
 use rustls::{ClientConfig, RootCertStore, pki_types::CertificateDer};
 use tokio::{runtime::Handle, sync::Mutex, time::timeout};
 use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs};

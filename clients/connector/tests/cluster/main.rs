@@ -22,7 +22,7 @@ use pangolin_connector::{
 };
 use pangolin_core::{
     NodeId, TargetId,
-    observation::{Attachment, TargetHealth},
+    cluster::observation::{Attachment, TargetHealth},
     record::Method,
 };
 use pangolin_tunnel::{

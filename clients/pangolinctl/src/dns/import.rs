@@ -2,7 +2,7 @@
 
 use std::{io::Read as _, path::Path, time::Duration};
 
-use pangolin_core::{HostName, dns::ZONE_FILE_MAX};
+use pangolin_core::{HostName, model::dns::ZONE_FILE_MAX};
 use pangolin_wire::{ImportRecords, ImportedRecords};
 
 use super::zone_text;

@@ -17,15 +17,15 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ZoneText, TextError> {
         return Ok(ZoneText { text: decode_text(bytes)?, has_raw_bytes: false });
     }
     let mut utf8 = Vec::with_capacity(bytes.len());
-    let (mut place, mut is_escaped, mut has_raw_bytes) = (Place::Plain, false, false);
+    let (mut place, mut is_escaped, mut has_raw_bytes) = (Position::Plain, false, false);
     for chunk in bytes.utf8_chunks() {
         for byte in chunk.valid().bytes() {
             place = match (place, byte) {
-                (_, b'\n' | b'\r') => Place::Plain,
+                (_, b'\n' | b'\r') => Position::Plain,
                 _ if is_escaped => place,
-                (Place::Plain, b';') => Place::Comment,
-                (Place::Plain, b'"') => Place::Quoted,
-                (Place::Quoted, b'"') => Place::Plain,
+                (Position::Plain, b';') => Position::Comment,
+                (Position::Plain, b'"') => Position::Quoted,
+                (Position::Quoted, b'"') => Position::Plain,
                 _ => place,
             };
             is_escaped = byte == b'\\' && !is_escaped;
@@ -33,9 +33,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ZoneText, TextError> {
         }
         for &byte in chunk.invalid() {
             match place {
-                Place::Plain => utf8.push(byte),
-                Place::Comment => utf8.push(b'?'),
-                Place::Quoted => {
+                Position::Plain => utf8.push(byte),
+                Position::Comment => utf8.push(b'?'),
+                Position::Quoted => {
                     utf8.extend(format!("{}{byte}", if is_escaped { "" } else { "\\" }).bytes());
                     has_raw_bytes = true;
                 }
@@ -48,7 +48,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ZoneText, TextError> {
 
 /// Where in a line a byte is.
 #[derive(Clone, Copy)]
-enum Place {
+enum Position {
     Plain,
     Comment,
     Quoted,

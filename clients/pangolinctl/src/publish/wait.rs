@@ -8,7 +8,7 @@ use std::{
 use pangolin_core::{
     HostName,
     access::AccessKeyKind,
-    issuance::CertificateStatus,
+    certificates::CertificateStatus,
     record::{AdminState, NodeHealth, NodeRole},
 };
 use pangolin_wire::{
@@ -30,7 +30,7 @@ const NEVER_DELEGATED: [&str; 4] = ["test", "example", "invalid", "localhost"];
 
 /// Where a node serves visitors.
 #[derive(Clone, Debug)]
-struct Place {
+struct Destination {
     name: String,
     addresses: Vec<IpAddr>,
     port: u16,
@@ -51,7 +51,7 @@ pub(crate) enum Found {
 pub(crate) struct Check<'a> {
     session: &'a Session,
     published: &'a Published,
-    places: Vec<Place>,
+    places: Vec<Destination>,
 }
 
 impl<'a> Check<'a> {
@@ -133,7 +133,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    async fn visit(&self, visitor: &Visitor, place: &Place) -> Found {
+    async fn visit(&self, visitor: &Visitor, place: &Destination) -> Found {
         let mut last = Found::Unseen("it has no public address".to_owned());
         let public = place.addresses.iter().map(|address| (*address, false));
         // A host behind a router might not reach its own public address.
@@ -252,19 +252,20 @@ fn visited(host: &HostName) -> String {
     host.as_str().replace('*', "www")
 }
 
-fn port(places: &[Place]) -> u16 {
+fn port(places: &[Destination]) -> u16 {
     places.first().map_or(443, |place| place.port)
 }
 
 /// The nodes that serve visitors. Only administrators of the cluster see them; for others, the API's own addresses count.
-async fn places(session: &Session) -> Result<Vec<Place>, Failure> {
+async fn places(session: &Session) -> Result<Vec<Destination>, Failure> {
     let nodes: Vec<Node> = match names::entries(session, "/nodes", "nodes").await {
         Ok(nodes) => nodes,
         Err(failure) if failure.is("forbidden") => {
             let Some((host, port)) = session.remote() else { return Err(failure) };
             let found = lookup_host((host.as_str(), port)).await;
             let found = found.map_err(|error| Failure::unavailable(format!("{host}: {error}")))?;
-            let place = |at: SocketAddr| Place { name: at.ip().to_string(), addresses: vec![at.ip()], port };
+            let place =
+                |at: SocketAddr| Destination { name: at.ip().to_string(), addresses: vec![at.ip()], port };
             return Ok(found.map(place).collect());
         }
         Err(failure) => return Err(failure),
@@ -272,7 +273,7 @@ async fn places(session: &Session) -> Result<Vec<Place>, Failure> {
     let serving = |node: &Node| {
         node.role == NodeRole::Data && node.admin == AdminState::Active && node.verdict == NodeHealth::Up
     };
-    let place = |node: Node| Place {
+    let place = |node: Node| Destination {
         name: node.name.to_string(),
         addresses: node.public_addresses,
         port: node.https_port,

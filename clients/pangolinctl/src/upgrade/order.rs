@@ -174,7 +174,10 @@ pub(super) fn name(status: &ClusterStatus, id: NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::{FeatureLevel, Revision, SiteId, Timestamp, record::AdminState, record::NodeRole};
+    use pangolin_core::{
+        FeatureLevel, Revision, SiteId, Timestamp,
+        record::{AdminState, NodeRole},
+    };
     use pangolin_wire::{LeaderStatus, Moment, QuorumStatus, SiteStatus, UpgradeNodeStatus, UpgradeStatus};
 
     use super::*;

@@ -129,7 +129,7 @@ async fn services_can_be_published_by_name() {
     let secret = site.lines().find_map(|line| line.strip_prefix("secret")).expect("a secret");
     let secret = secret.split_whitespace().next().expect("a secret");
     let state = server.cluster.state();
-    assert!(pangolin_core::principal::site_of_credentials(&state, &made.newt_id, secret).is_some());
+    assert!(pangolin_core::access::principal::site_of_credentials(&state, &made.newt_id, secret).is_some());
     ok(&server, &["resource", "create", "wiki.apps.example.org"]).await;
     let target = ["target", "create", "--resource", "wiki.apps.example.org", "--site", "home-lab"];
     ok(&server, &[&target[..], &["--ip", "10.0.0.5", "--port", "8080", "--health-path", "/up"]].concat())

@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     ClusterState, Object, ResourceId, Slug, Timestamp,
-    access::{AccessSettings, Action, ParsedRule, SharedSecret, print_rule, rule_warnings},
-    account::{PlannedSignIn, SignIn},
-    object::Patch,
+    access::{
+        AccessSettings, Action, ParsedRule, SharedSecret,
+        account::{PlannedSignIn, SignIn},
+        print_rule, rule_warnings,
+    },
+    legacy::object::Patch,
     record,
     state::BASIC_USERS_MAX,
 };

@@ -5,11 +5,12 @@ use std::{net::IpAddr, time::Duration};
 use pangolin_core::{
     ResourceId,
     access::{
-        Access, AccessKeyKind, AccessPolicy, Basic, Pass, Place, Reason, RequestFacts, RequestKind, Rule,
-        Session, check_access,
+        Access, AccessKeyKind, AccessPolicy, Basic, Location, Pass, Reason, RequestFacts, RequestKind, Rule,
+        Session,
+        account::{PlannedSignIn, needs_second_factor, roles_in},
+        check_access,
     },
-    account::{PlannedSignIn, needs_second_factor, roles_in},
-    traffic::PortKind,
+    model::traffic::PortKind,
 };
 use pangolin_wire::{AccessDecision, AccessExplanation, Moment};
 
@@ -54,7 +55,7 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
         method_override: None,
         path: path.as_deref().unwrap_or("/"),
         client: client_address,
-        place: Place { country: country.as_deref(), asn },
+        place: Location { country: country.as_deref(), asn },
         kind: kind(client.as_deref().unwrap_or("page"))?,
         origin: origin.as_deref(),
         cross_origin: pangolin_core::access::is_cross_origin(

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use pangolin_core::{
     Body, RequestId, Revision, Slug, UserId,
-    access::read_access_key,
-    account::{AccountChange, AccountLink, Credentials, SignInRules},
+    access::{
+        account::{AccountChange, AccountLink, Credentials, SignInRules},
+        read_access_key,
+    },
     id::ClientId,
 };
 use pangolin_wire::{

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Body, CertificateId, ClusterState, HostName, Object, Slug,
-    issuance::{
+    certificates::{
         CertificateStatus, CertificatesChange, Issuer, Source, certificate_status, certificates_wanted,
         renew_at,
     },
@@ -48,7 +48,7 @@ fn owner<'a>(state: &'a ClusterState, name: &HostName) -> Option<&'a pangolin_co
 async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
     let state = &call.state;
     let kept = state.certificates().values().map(|certificate| certificate.names.clone());
-    let kept_up = state.issuance().upkeeps.values().map(|upkeep| upkeep.names.clone());
+    let kept_up = state.issuance().renewals.values().map(|renewal| renewal.names.clone());
     let all: BTreeSet<Vec<HostName>> =
         certificates_wanted(state).into_iter().chain(kept).chain(kept_up).collect();
     let seen = all.into_iter().filter(|names| can_access(&call, names));
@@ -60,7 +60,7 @@ async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
 fn names_of(call: &Call, id: CertificateId) -> Result<Vec<HostName>, ApiFailure> {
     let state = &call.state;
     let names = state.certificates().get(&id).map(|certificate| &certificate.names);
-    let names = names.or_else(|| state.issuance().upkeeps.get(&id).map(|upkeep| &upkeep.names));
+    let names = names.or_else(|| state.issuance().renewals.get(&id).map(|renewal| &renewal.names));
     let names = names.filter(|names| can_access(call, names));
     names.cloned().ok_or_else(|| ApiFailure::not_found(&Object::Certificate(id)))
 }
@@ -81,7 +81,7 @@ fn created_id(changed: &AppliedChange) -> Result<CertificateId, ApiFailure> {
 fn render_changed(changed: &AppliedChange, id: CertificateId) -> Result<Certificate, ApiFailure> {
     let state = &changed.state;
     let names = state.certificates().get(&id).map(|certificate| &certificate.names);
-    let names = names.or_else(|| state.issuance().upkeeps.get(&id).map(|upkeep| &upkeep.names));
+    let names = names.or_else(|| state.issuance().renewals.get(&id).map(|renewal| &renewal.names));
     names.map(|names| render(state, names)).ok_or_else(|| ApiFailure::not_found(&Object::Certificate(id)))
 }
 
@@ -141,7 +141,7 @@ async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
 fn render(state: &ClusterState, names: &[HostName]) -> Certificate {
     let issuance = state.issuance();
     let certificate = state.certificates().values().find(|certificate| certificate.names == names);
-    let upkeep = issuance.upkeep_of(names);
+    let renewal = issuance.renewal_of(names);
     let how = certificate_status(state, names, state.time());
     let issuer = certificate.map(|certificate| match issuance.sources.get(&certificate.id) {
         None => "internal".to_owned(),
@@ -149,9 +149,9 @@ fn render(state: &ClusterState, names: &[HostName]) -> Certificate {
         Some(Source::Issuer(directory)) => issuance.name_of(directory).to_owned(),
     });
     let renewed = certificate.filter(|c| matches!(issuance.sources.get(&c.id), Some(Source::Issuer(_))));
-    let order = upkeep.and_then(|upkeep| Some((upkeep, upkeep.order.as_ref()?)));
+    let order = renewal.and_then(|renewal| Some((renewal, renewal.order.as_ref()?)));
     Certificate {
-        certificate_id: certificate.map(|c| c.id).or_else(|| upkeep.map(|upkeep| upkeep.id)),
+        certificate_id: certificate.map(|c| c.id).or_else(|| renewal.map(|renewal| renewal.id)),
         names: names.to_vec(),
         state: how.kind,
         reason: how.reason,
@@ -161,16 +161,16 @@ fn render(state: &ClusterState, names: &[HostName]) -> Certificate {
         not_after: certificate.map(|certificate| Moment(certificate.not_after)),
         renew_at: renewed
             .filter(|_| how.kind == CertificateStatus::Valid)
-            .map(|certificate| Moment(renew_at(issuance, certificate, upkeep))),
-        order: order.map(|(upkeep, order)| OrderStatus {
+            .map(|certificate| Moment(renew_at(issuance, certificate, renewal))),
+        order: order.map(|(renewal, order)| OrderStatus {
             issuer: issuance.name_of(&order.directory).to_owned(),
-            generation: upkeep.generation,
+            generation: renewal.generation,
             phase: order.phase,
             since: Moment(order.since),
             url: order.url.clone(),
         }),
-        failures: upkeep.map_or(0, |upkeep| upkeep.failures),
-        surplus_orders: upkeep.map_or(0, |upkeep| upkeep.surplus),
+        failures: renewal.map_or(0, |renewal| renewal.failures),
+        surplus_orders: renewal.map_or(0, |renewal| renewal.surplus),
     }
 }
 

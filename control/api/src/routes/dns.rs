@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_core::{
     Body, ClusterState, DnsName, HostName, ResourceId,
-    dns::DnsChange,
+    model::dns::DnsChange,
     plan::{DnsPlan, ZonePlan, dns_of, served_below},
     record::{self, RecordData, RecordKind},
 };

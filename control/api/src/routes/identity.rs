@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Body, ClusterState, Slug,
-    identity::{ANY_DOMAIN, ClaimRole, IdentityChange, IdentityProvider, MailEncryption, MailServer},
-    keyring::SealedPlace,
-    pem,
+    access::identity::{ANY_DOMAIN, ClaimRole, IdentityChange, IdentityProvider, MailEncryption, MailServer},
+    certificates::pem,
+    cluster::keyring::SealedPlace,
     typed::{host_name, mail_address},
 };
 use pangolin_identity::mail::check_sender;

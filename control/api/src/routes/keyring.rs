@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     Body, ClusterState, NodeId, Timestamp,
-    keyring::{KeyringChange, RotationState, rotation_state},
-    node_authority::{AuthorityStep, unready},
+    cluster::{
+        keyring::{KeyringChange, RotationState, rotation_state},
+        node_authority::{AuthorityStep, unready},
+    },
     record::NodeRole,
 };
 use pangolin_wire::{Code, KeyStatus, KeyUse, KeyringStatus, Moment};

@@ -11,7 +11,6 @@ mod cluster;
 mod credentials;
 mod dns;
 mod domain;
-mod fabric;
 mod identity;
 mod key;
 mod keyring;
@@ -25,6 +24,7 @@ mod site;
 mod target;
 mod token;
 mod traffic;
+mod tunnels;
 mod user;
 mod why;
 
@@ -57,7 +57,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         why::routes,
         certificate::routes,
         traffic::routes,
-        fabric::routes,
+        tunnels::routes,
         routing::routes,
         access::routes,
         access_explain::routes,

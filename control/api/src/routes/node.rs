@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 
-use pangolin_core::{Body, ClusterState, NodeId, Object, principal::Principal, record, record::AdminState};
+use pangolin_core::{
+    Body, ClusterState, NodeId, Object, access::principal::Principal, record, record::AdminState,
+};
 use pangolin_wire::{Code, Node, NodeList, PublishService, PublishedService, ReplaceNode, UpdateNode};
 
 use crate::{
@@ -108,7 +110,7 @@ pub(super) fn find(state: &ClusterState, id: NodeId) -> Result<&record::Node, Ap
 }
 
 pub(super) fn render(state: &ClusterState, node: &record::Node) -> Node {
-    let (spec, capacity) = (&node.spec, state.fabric().capacity(node.id));
+    let (spec, capacity) = (&node.spec, state.tunnels().capacity(node.id));
     Node {
         node_id: node.id,
         name: spec.name.clone(),

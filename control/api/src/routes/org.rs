@@ -1,8 +1,9 @@
 //! Organisations.
 
 use pangolin_core::{
-    Body, CatalogChange, ClusterState, Object, Slug, record,
-    tenancy::{Limits, LimitsSet, usage},
+    Body, CatalogChange, ClusterState, Object, Slug,
+    access::tenancy::{Limits, LimitsSet, usage},
+    record,
 };
 use pangolin_wire::{CreateOrg, Org, OrgLimits, OrgList, OrgUsage, SetOrgLimits, UpdateOrg};
 

@@ -1,8 +1,8 @@
 //! Resources.
 
 use pangolin_core::{
-    CatalogChange, ClusterState, DomainId, HostName, Object, ResourceId, Slug, object::Patch, record,
-    routing::HeaderFields, typed::check_short_name,
+    CatalogChange, ClusterState, DomainId, HostName, Object, ResourceId, Slug, legacy::object::Patch,
+    model::routing::HeaderFields, record, typed::check_short_name,
 };
 use pangolin_wire::{AccessMode, CreateResource, Redirect, Resource, ResourceList, UpdateResource};
 

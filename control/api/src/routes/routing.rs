@@ -2,7 +2,7 @@
 
 use pangolin_core::{
     Body, ClusterState, ResourceId, Revision,
-    routing::{PathMatch, PathRule, Redirect, RoutingChange, header_fields},
+    model::routing::{PathMatch, PathRule, Redirect, RoutingChange, header_fields},
 };
 use pangolin_wire::{Proxy, ProxyList, RemoveProxy, RemoveRedirect, SetHeaders, SetRedirect, TrustProxy};
 

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use pangolin_core::{HostName, dns::DnsChange, rollover::KeptKey};
+use pangolin_core::{HostName, cluster::rollover::KeptKey, model::dns::DnsChange};
 use pangolin_wire::{Code, EndRollover};
 
 use super::dns::{parse, render_zone};

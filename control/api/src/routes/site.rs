@@ -1,7 +1,7 @@
 //! Sites.
 
 use pangolin_core::{
-    CatalogChange, ClusterState, HostName, Object, SiteId, Slug, object::Patch, record,
+    CatalogChange, ClusterState, HostName, Object, SiteId, Slug, legacy::object::Patch, record,
     typed::check_short_name,
 };
 use pangolin_wire::{ChangeSiteSecret, Code, Connector, CreateSite, CreatedSite, Site, SiteList, UpdateSite};
@@ -174,6 +174,6 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         standbys: placement.map(|placement| placement.standbys.clone()).unwrap_or_default(),
         created_at: site.created_at.into(),
         local: local.map(|nodes| nodes.iter().copied().collect()),
-        region: state.fabric().regions.get(&site.id).cloned(),
+        region: state.tunnels().regions.get(&site.id).cloned(),
     }
 }

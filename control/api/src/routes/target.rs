@@ -2,9 +2,9 @@
 
 use pangolin_core::{
     CatalogChange, ClusterState, Object, ResourceId, TargetId,
-    object::{Patch, TargetPatch},
+    legacy::object::{Patch, TargetPatch},
+    model::routing::{TargetRouting, TargetRoutingPatch},
     record::{self, Method},
-    routing::{TargetRouting, TargetRoutingPatch},
     typed::target_address,
 };
 use pangolin_wire::{CreateTarget, Target, TargetList, UpdateTarget};

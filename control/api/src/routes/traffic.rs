@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use pangolin_core::{
     Body, ClusterState, Object, ResourceId, SiteId, Slug, TargetId,
-    object::{Patch, PortPatch, TargetPatch},
+    legacy::object::{Patch, PortPatch, TargetPatch},
+    model::traffic::{PortKind, PortRules, TrafficChange, UDP_IDLE_MAX},
     record::{self, Method},
-    traffic::{PortKind, PortRules, TrafficChange, UDP_IDLE_MAX},
 };
 use pangolin_wire::{ClosePort, OpenPort, Port, PortList, SetBalancing, SetLocal, SetShare, UpdatePort};
 

@@ -1,6 +1,8 @@
 //! Users, and their membership in organisations.
 
-use pangolin_core::{CatalogChange, Object, Slug, UserId, object::Patch, record, typed::mail_address};
+use pangolin_core::{
+    CatalogChange, Object, Slug, UserId, legacy::object::Patch, record, typed::mail_address,
+};
 use pangolin_wire::{CreateUser, Membership, SetMembership, UpdateUser, User, UserList};
 
 use crate::{

@@ -9,8 +9,8 @@ use std::{
 use futures_util::future::join_all;
 use pangolin_core::{
     ClusterState, HostName, NodeId, Revision, SiteId,
-    observation::ConnectorSeen,
-    principal::Principal,
+    access::principal::Principal,
+    cluster::observation::ConnectorSeen,
     record::Target,
     why::{About, Actors, Fact, FindError, Kind, why},
 };

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use pangolin_core::{ClusterState, account::needs_second_factor, record::Resource};
+use pangolin_core::{ClusterState, access::account::needs_second_factor, record::Resource};
 use pangolin_wire::SetAccess;
 
 use super::{Change, is_protected, listed};

@@ -7,9 +7,12 @@ mod ports;
 
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Slug, UserId,
-    access::{AccessSettings, Action, ParsedRule, Rule, split_rule},
-    account::needs_second_factor,
-    identity::{ANY_DOMAIN, IdentityProvider},
+    access::{
+        AccessSettings, Action, ParsedRule, Rule,
+        account::needs_second_factor,
+        identity::{ANY_DOMAIN, IdentityProvider},
+        split_rule,
+    },
     plan::{is_restricted, serving_resource},
     record::Resource,
 };

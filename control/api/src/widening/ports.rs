@@ -3,8 +3,8 @@
 use pangolin_core::{
     ClusterState,
     access::Action,
+    model::traffic::PortKind,
     record::{Method, Resource},
-    traffic::PortKind,
 };
 
 use super::{Change, enabled_rules, is_protected, listed};

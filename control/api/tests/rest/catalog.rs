@@ -1,7 +1,7 @@
 //! Organisations, users, roles, keys, sites, domains, resources and targets: all methods, and invalid requests.
 
 use http::{Method, StatusCode};
-use pangolin_core::{record::KeyScope, record::Method as TargetMethod};
+use pangolin_core::record::{KeyScope, Method as TargetMethod};
 use pangolin_wire::*;
 use serde_json::{Value, json};
 
@@ -167,7 +167,11 @@ async fn a_site_is_created_with_credentials_shown_once() {
         client.post(&format!("{path}/secret?inactive=true"), &json!({})).await.expect("a secret");
     assert!(next.secret.is_some() && next.secret != fresh.secret);
     let active = server.cluster.state().sites().get(&created.site.site_id).map(|site| site.connector_secret);
-    assert_eq!(active, fresh.secret.as_deref().map(pangolin_core::principal::digest), "the previous one");
+    assert_eq!(
+        active,
+        fresh.secret.as_deref().map(pangolin_core::access::principal::digest),
+        "the previous one"
+    );
     server.send(Method::DELETE, &path, "").await.assert_error(Code::Conflict, "still used by target");
 }
 

@@ -6,8 +6,8 @@ use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, DnsPort, NewKey, ZoneRecords};
 use pangolin_core::{
     HostName, RequestId,
+    cluster::rollover::ParentRecords,
     record::{RecordData, RecordKind},
-    rollover::ParentRecords,
 };
 use pangolin_wire::{Code, DnsReply, ZoneCheck};
 

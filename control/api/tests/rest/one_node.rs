@@ -8,7 +8,7 @@ use std::{
 use pangolin_core::{ClusterId, NodeId, plan::PeerPlan};
 use pangolin_peer::{
     BoundPeers,
-    identity::{AuthorityKey, NodeIdentity, NodeKey},
+    keys::{AuthorityKey, NodeIdentity, NodeKey},
 };
 use pangolin_raft::{Cluster, RaftConfig, Timing};
 use tokio::task::JoinSet;

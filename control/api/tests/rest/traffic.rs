@@ -1,7 +1,7 @@
 //! Open ports, and the distribution of traffic among targets: all methods, and invalid requests.
 
 use http::Method;
-use pangolin_core::traffic::{Balancing, ProxyProtocol};
+use pangolin_core::model::traffic::{Balancing, ProxyProtocol};
 use pangolin_wire::{Code, Port, PortList, Resource, Target, TargetCondition};
 use serde_json::{Value, json};
 

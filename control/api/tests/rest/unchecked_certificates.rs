@@ -4,8 +4,8 @@
 use pangolin_api::{ApiFailure, CertificatePort};
 use pangolin_core::{
     Timestamp,
+    certificates::{Issuer, Rates},
     command::CertificateIssued,
-    issuance::{Issuer, Rates},
     record::Sealed,
 };
 use pangolin_wire::{ImportCertificate, SetIssuer};

@@ -4,8 +4,8 @@ use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, IdentityPort};
 use pangolin_core::{
     Slug,
-    identity::{IdentityProvider, MailServer},
-    keyring::SealedPlace,
+    access::identity::{IdentityProvider, MailServer},
+    cluster::keyring::SealedPlace,
     record::Sealed,
 };
 use pangolin_wire::Code;

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Changes, Edits, Record, dns::differences};
 use crate::{
-    access::{AccessKeyKind, AccessSettings, SharedSecret},
-    account::SignIn,
+    access::{AccessKeyKind, AccessSettings, SharedSecret, account::SignIn},
     state::ClusterState,
 };
 

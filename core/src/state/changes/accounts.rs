@@ -3,9 +3,11 @@
 
 use super::{Changes, Edits, Record, dns::differences};
 use crate::{
-    account::{Credentials, SignInRules},
-    decision::Subject,
-    identity::{IdentityProvider, MailServer},
+    access::{
+        account::{Credentials, SignInRules},
+        identity::{IdentityProvider, MailServer},
+    },
+    why::decision::Subject,
 };
 
 impl Changes<'_> {

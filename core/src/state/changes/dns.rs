@@ -4,10 +4,10 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::{Changes, Edits, Record};
 use crate::{
-    decision::Subject,
+    cluster::rollover::{KnownParentRecords, ParentRecords},
     name::HostName,
-    rollover::{KnownParentRecords, ParentRecords},
     state::ClusterState,
+    why::decision::Subject,
 };
 
 /// An entry that differs between two maps.

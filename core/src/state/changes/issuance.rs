@@ -5,8 +5,8 @@ use super::{
     dns::{Difference, differences},
 };
 use crate::{
-    decision::{ChangeKind, Subject},
-    issuance::{Account, Hold, Issuance, Issuer, Upkeep, Window},
+    certificates::{Account, Hold, Issuance, Issuer, RenewalState, Window},
+    why::decision::{ChangeKind, Subject},
 };
 
 impl Changes<'_> {
@@ -16,7 +16,7 @@ impl Changes<'_> {
         if old == new {
             return;
         }
-        self.upkeeps();
+        self.renewals();
         self.settings_of_issuers(old, new);
         for Difference { key: (id, generation), old, new } in differences(&old.revocations, &new.revocations)
         {
@@ -34,12 +34,12 @@ impl Changes<'_> {
         }
     }
 
-    fn upkeeps(&mut self) {
+    fn renewals(&mut self) {
         let (before, after) = (self.before, self.after);
-        for change in differences(&before.issuance().upkeeps, &after.issuance().upkeeps) {
+        for change in differences(&before.issuance().renewals, &after.issuance().renewals) {
             match (change.old, change.new) {
                 (was, Some(is)) => {
-                    let none = Upkeep::new(is.id, is.names.clone(), 0);
+                    let none = RenewalState::new(is.id, is.names.clone(), 0);
                     self.edited(certificate_named(is.id, &is.names, after), edits(was.unwrap_or(&none), is));
                 }
                 // The removal of a certificate is reported already. Only certificates that were never issued are
@@ -95,19 +95,19 @@ impl Changes<'_> {
     }
 }
 
-fn edits(old: &Upkeep, new: &Upkeep) -> Edits {
-    let order = |upkeep: &Upkeep| match &upkeep.order {
+fn edits(old: &RenewalState, new: &RenewalState) -> Edits {
+    let order = |renewal: &RenewalState| match &renewal.order {
         Some(order) => format!("{} (attempt {})", order.phase.text(), order.attempt),
         None => "none".to_owned(),
     };
-    let problem = |upkeep: &Upkeep| {
-        upkeep
+    let problem = |renewal: &RenewalState| {
+        renewal
             .problem
             .as_ref()
             .map(|problem| format!("{}: {}", problem.at, problem.detail))
             .unwrap_or_default()
     };
-    let window = |upkeep: &Upkeep| match &upkeep.window {
+    let window = |renewal: &RenewalState| match &renewal.window {
         Some(Window { start, end, selected, explanation }) => {
             let why = explanation.as_ref().map(|url| format!(", see {url}")).unwrap_or_default();
             format!("{start} to {end}, drawn {selected}{why}")

@@ -1,7 +1,7 @@
 //! Changes of the key-encryption keys.
 
 use super::{Changes, Edits};
-use crate::{decision::Subject, keyring::Kek};
+use crate::{cluster::keyring::Kek, why::decision::Subject};
 
 impl Changes<'_> {
     pub(super) fn keyring(&mut self) {

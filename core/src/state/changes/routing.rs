@@ -2,8 +2,8 @@
 
 use super::{Changes, Edits, Record, dns::differences};
 use crate::{
-    decision::Subject,
-    routing::{HeaderField, Redirect},
+    model::routing::{HeaderField, Redirect},
+    why::decision::Subject,
 };
 
 impl Changes<'_> {

@@ -1,7 +1,7 @@
 //! Changes of the limits of organisations.
 
 use super::{Changes, Edits, Record, dns::differences};
-use crate::tenancy::Limits;
+use crate::access::tenancy::Limits;
 
 impl Changes<'_> {
     pub(super) fn limits(&mut self) {

@@ -5,7 +5,7 @@ use imbl::OrdSet;
 use super::{Changes, Edits, Record, dns::differences};
 use crate::{
     id::NodeId,
-    traffic::{PortRules, ProxyProtocol},
+    model::traffic::{PortRules, ProxyProtocol},
 };
 
 impl Changes<'_> {

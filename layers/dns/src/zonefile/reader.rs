@@ -3,7 +3,7 @@
 use domain::base::iana::{Class, Rtype};
 use pangolin_core::{
     DnsName, HostName,
-    dns::DEFAULT_TTL,
+    model::dns::DEFAULT_TTL,
     record::{RecordData, RecordKind},
 };
 

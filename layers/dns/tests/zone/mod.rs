@@ -12,8 +12,8 @@ use domain::{
 };
 use pangolin_core::{
     Timestamp,
-    dns::ZoneKey,
     id::Revision,
+    model::dns::ZoneKey,
     name::HostName,
     plan::{DnsPlan, PlannedSet, ZonePlan},
     record::{RecordData, Sealed},

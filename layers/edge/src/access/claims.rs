@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use http::{HeaderValue, Method, header, request::Parts, uri::PathAndQuery};
 use pangolin_core::{
     HostName, ResourceId, Timestamp,
-    access::{Basic, Pass, Place, RequestFacts, is_cross_origin},
+    access::{Basic, Location, Pass, RequestFacts, is_cross_origin},
 };
 
 use super::{
@@ -154,7 +154,7 @@ impl Claims {
             method_override: self.method_override.as_ref().ok().and_then(Option::as_deref),
             path: self.path.as_str(),
             client: self.client,
-            place: Place { country: place.country.as_deref(), asn: place.asn },
+            place: Location { country: place.country.as_deref(), asn: place.asn },
             kind: self.kind.kind(),
             origin: self.origin.as_ref().and_then(|origin| origin.to_str().ok()),
             cross_origin: self.cross_origin,

@@ -139,7 +139,7 @@ pub(crate) async fn admit(
 
 /// Returns whether a path belongs to the edge, in any spelling.
 fn is_own_path(path: &str) -> bool {
-    let path = pangolin_core::routing::normalize(path);
+    let path = pangolin_core::model::routing::normalize(path);
     path.starts_with(OWN_PATHS) || *path == OWN_PATHS[..OWN_PATHS.len() - 1]
 }
 

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use pangolin_core::traffic::PortKind;
+use pangolin_core::model::traffic::PortKind;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;

@@ -24,7 +24,7 @@ use std::{
 };
 
 pub(crate) use forward::PrefixedStream;
-use pangolin_core::{plan::EdgePlan, traffic::PortKind};
+use pangolin_core::{model::traffic::PortKind, plan::EdgePlan};
 use parking_lot::Mutex;
 use state::{PortState, PortStates};
 pub(crate) use tcp::{IncomingConnection, proxy_connection};

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use pangolin_core::traffic::ProxyProtocol;
+use pangolin_core::model::traffic::ProxyProtocol;
 use ppp::{v1, v2};
 
 /// Returns the header for a connection or datagram from `client` to `server`, an address of this node.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use pangolin_core::{ResourceId, traffic::PortKind};
+use pangolin_core::{ResourceId, model::traffic::PortKind};
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::ConnectionLimiter;

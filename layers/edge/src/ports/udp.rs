@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::traffic::{PortKind, PortRules};
+use pangolin_core::model::traffic::{PortKind, PortRules};
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::sleep_until};
 use tokio_util::sync::CancellationToken;

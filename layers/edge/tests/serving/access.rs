@@ -16,9 +16,9 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use pangolin_core::{
     ResourceId, Revision, Timestamp,
     access::{
-        AccessKey, AccessKeyKind, AccessSettings, Member, Pass, PlannedAccess, SharedSecret, read_access_key,
+        AccessKey, AccessKeyKind, AccessSettings, Member, Pass, PlannedAccess, SharedSecret,
+        account::PlannedSignIn, read_access_key,
     },
-    account::PlannedSignIn,
     id::SessionId,
     record::Method,
 };

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     SiteId, TargetId,
-    observation::TargetHealth,
+    cluster::observation::TargetHealth,
+    model::traffic::{Balancing, Share},
     record::Method,
-    traffic::{Balancing, Share},
 };
 use pangolin_edge::{TargetCondition, Via};
 

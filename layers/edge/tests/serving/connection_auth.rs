@@ -18,9 +18,9 @@ use hyper_util::{
 };
 use pangolin_core::{
     NodeId, SiteId, TargetId,
-    observation::TargetHealth,
+    cluster::observation::TargetHealth,
+    model::routing::{ClientSource, TrustedProxies},
     record::Method,
-    routing::{ClientSource, TrustedProxies},
 };
 use pangolin_edge::Via;
 use tokio::net::TcpListener;

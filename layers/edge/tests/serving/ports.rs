@@ -11,9 +11,9 @@ use std::{
 
 use pangolin_core::{
     ResourceId, SiteId, TargetId,
+    model::traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
     plan::{PlannedPort, Route, RouteTarget},
     record::Method,
-    traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
 };
 use pangolin_edge::{TargetCondition, Via};
 use tokio::{

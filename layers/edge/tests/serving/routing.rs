@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use pangolin_core::{
     TargetId,
-    plan::Route,
-    record::Method,
-    routing::{
+    model::routing::{
         ClientSource, HeaderField, HeaderFields, PathMatch, PathRule, Redirect, TargetRouting,
         TargetRoutingPatch, TrustedProxies,
     },
+    plan::Route,
+    record::Method,
 };
 use pangolin_edge::Via;
 use tokio::{

@@ -8,8 +8,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     Timestamp,
-    health::{Streak, Thresholds},
-    observation::TargetHealth,
+    cluster::{
+        health::{Streak, Thresholds},
+        observation::TargetHealth,
+    },
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},

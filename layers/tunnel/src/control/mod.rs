@@ -25,7 +25,7 @@ use std::{net::SocketAddr, sync::Arc};
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     NodeId, SiteId, Timestamp,
-    observation::ConnectorSeen,
+    cluster::observation::ConnectorSeen,
     plan::TunnelPlan,
     record::{Digest, TunnelKey},
 };

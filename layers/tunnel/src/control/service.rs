@@ -16,7 +16,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use pangolin_core::{
     NodeId, SiteId, TargetId,
-    observation::{Attachment, ConnectorSeen, TargetHealth},
+    cluster::observation::{Attachment, ConnectorSeen, TargetHealth},
     record::Digest,
 };
 use parking_lot::Mutex;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     Epoch, NodeId, TargetId, Timestamp,
-    observation::{Attachment, ConnectorSeen, TargetHealth},
+    cluster::observation::{Attachment, ConnectorSeen, TargetHealth},
     plan::{SiteTunnel, TunnelNode, TunnelTarget},
     record::TunnelKey,
 };

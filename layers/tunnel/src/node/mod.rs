@@ -18,8 +18,8 @@ use std::{
 
 use ipnet::Ipv4Net;
 use pangolin_core::{
+    cluster::observation::Reachability,
     id::{Revision, SiteId},
-    observation::Reachability,
     plan::TunnelPlan,
     record::TunnelKey,
 };

@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::{id::NodeId, observation::Reachability, record::TunnelKey};
+use pangolin_core::{cluster::observation::Reachability, id::NodeId, record::TunnelKey};
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::interface::PortDatagrams;

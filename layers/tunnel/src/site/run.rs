@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::{id::NodeId, observation::Reachability};
+use pangolin_core::{cluster::observation::Reachability, id::NodeId};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},

@@ -13,7 +13,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use pangolin_core::{
     Epoch, NodeId, SiteId, TargetId, Timestamp,
-    observation::ConnectorSeen,
+    cluster::observation::ConnectorSeen,
     plan::{SiteTunnel, TunnelNode, TunnelPlan, TunnelTarget},
     record::{Digest, HealthCheck, Method, TunnelKey},
 };

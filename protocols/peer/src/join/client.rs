@@ -23,7 +23,7 @@ use super::{
     write_block,
 };
 use crate::{
-    identity::{CLUSTER_NAME, spki_digest_of_certificate},
+    keys::{CLUSTER_NAME, spki_digest_of_certificate},
     tls,
 };
 

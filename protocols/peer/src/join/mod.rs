@@ -22,7 +22,7 @@ pub(crate) use server::{WrongProofs, serve};
 pub use token::{JoinTokenText, TokenError};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::identity::sha256;
+use crate::keys::sha256;
 
 /// Largest body of a request.
 pub const REQUEST_MAX: usize = 64 * 1024;

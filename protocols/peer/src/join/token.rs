@@ -6,7 +6,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use pangolin_core::{id::TokenId, record::Digest};
 use zeroize::Zeroizing;
 
-use crate::identity::{IdentityError, random, sha256};
+use crate::keys::{IdentityError, random, sha256};
 
 /// First part of every token. The number is the version of the format.
 const FORMAT: &str = "pgl1";

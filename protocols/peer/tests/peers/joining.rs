@@ -11,8 +11,8 @@ use std::{
 use pangolin_core::{id::TokenId, record::Digest};
 use pangolin_peer::{
     BoxFuture,
-    identity::spki_digest_of_certificate,
     join::{Declined, JoinClient, JoinError, JoinService, JoinTokenText, REQUEST_MAX},
+    keys::spki_digest_of_certificate,
 };
 use tokio::net::{TcpListener, TcpStream};
 

@@ -10,7 +10,7 @@ use pangolin_core::{
 };
 use pangolin_peer::{
     BoundPeers, BoxFuture, Handler, PeerError, PeerStream, Peers, Service,
-    identity::{AuthorityKey, NodeIdentity, NodeKey},
+    keys::{AuthorityKey, NodeIdentity, NodeKey},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

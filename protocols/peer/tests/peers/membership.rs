@@ -124,11 +124,11 @@ async fn a_certificate_with_the_right_name_and_another_key_is_refused_in_both_di
 async fn another_cluster_under_the_same_authority_is_refused() {
     let lab = Lab::new();
     let cluster = ClusterId([2; 16]);
-    let key = pangolin_peer::identity::NodeKey::generate().unwrap();
+    let key = pangolin_peer::keys::NodeKey::generate().unwrap();
     let now = std::time::SystemTime::now();
     let csr = key.csr_der().unwrap();
     let certificate = lab.authority.sign_node(&csr, cluster, NodeId(2), now).unwrap();
-    let identity = pangolin_peer::identity::NodeIdentity { cluster, certificate, key, ..lab.identity(2) };
+    let identity = pangolin_peer::keys::NodeIdentity { cluster, certificate, key, ..lab.identity(2) };
     let (a, b) = start_pair(&lab, Node::start(identity).await).await;
     a.wait_for_error(b.id(), "certificate").await;
     b.wait_for_error(a.id(), "certificate").await;
@@ -190,7 +190,7 @@ async fn a_renewed_certificate_is_used_for_new_connections() {
 #[tokio::test]
 async fn an_invalid_identity_is_reported_by_the_task() {
     let lab = Lab::new();
-    let invalid = pangolin_peer::identity::NodeIdentity { key: lab.identity(2).key, ..lab.identity(1) };
+    let invalid = pangolin_peer::keys::NodeIdentity { key: lab.identity(2).key, ..lab.identity(1) };
     let bound = BoundPeers::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let (peers, task) = bound.start(invalid, &tokio::runtime::Handle::current());
     let error = task.run(CancellationToken::new()).await.unwrap_err();

@@ -2,7 +2,7 @@
 
 use pangolin_core::{
     Body, Cause, ClusterState, Command, DnsName, Fence, HostName, Outcome, RequestId, Timestamp, codec,
-    dns::DnsChange, record::RecordSet,
+    model::dns::DnsChange, record::RecordSet,
 };
 use pangolin_raft::{Proposal, ProposeError};
 use pangolin_wire::{ImportRecords, ImportedRecords};

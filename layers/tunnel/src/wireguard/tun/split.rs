@@ -80,7 +80,7 @@ mod tests {
     use smoltcp::wire::{IpAddress, Ipv4Packet, TcpPacket};
 
     use super::*;
-    use crate::wireguard::tun::{merge::merge, merge::tests::segment};
+    use crate::wireguard::tun::merge::{merge, tests::segment};
 
     fn packets(frame: &mut [u8]) -> Vec<Vec<u8>> {
         let mut packets = Vec::new();

@@ -1,0 +1,176 @@
+//! Capacities of nodes, regions of sites, provisioning keys.
+
+use pangolin_core::{
+    Body, ClusterState, InvitationText, NodeId, Object, RequestId, SiteId, Slug,
+    cluster::{
+        invitation::ADDRESSES_MAX,
+        tunnels::{ProvisioningKey as Record, TunnelsChange},
+    },
+    id::ClientId,
+    legacy::object::Patch,
+    record::Digest,
+};
+use pangolin_wire::{
+    CreateInvitation, CreateProvisioningKey, CreatedInvitation, CreatedProvisioningKey, ProvisioningKey,
+    ProvisioningKeyList, SetCapacity, SetSiteRegion, random_bytes,
+};
+use sha2::{Digest as _, Sha256};
+
+use super::{
+    credentials::{self, Credential},
+    node, site,
+};
+use crate::{
+    call::{AppliedChange, Call},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::RouteTable,
+};
+
+/// Default lifetime of a provisioning key and of an invitation, in seconds: a day.
+const LIFETIME_DEFAULT: u64 = 86_400;
+
+pub(super) fn routes(routes: &mut RouteTable) {
+    routes.post("/node/{nodeId}/capacity", set_capacity);
+    routes.post("/site/{siteId}/region", set_region);
+    routes.put("/site/{siteId}/invitation", invite);
+    routes.put("/org/{orgId}/provisioning-key", create_key);
+    routes.get("/org/{orgId}/provisioning-keys", list_keys);
+    routes.get("/provisioning-key/{provisioningKeyId}", show_key);
+    routes.delete("/provisioning-key/{provisioningKeyId}", remove_key);
+}
+
+async fn change(call: &Call, change: TunnelsChange) -> Result<AppliedChange, ApiFailure> {
+    call.propose(Body::Tunnels(Box::new(change))).await
+}
+
+async fn set_capacity(call: Call) -> Result<ApiResponse, ApiFailure> {
+    call.require_administrator()?;
+    let id: NodeId = call.parameter("nodeId")?;
+    node::find(&call.state, id)?;
+    let SetCapacity { weight, capacity } = call.body()?;
+    if weight.is_none() && capacity.is_none() {
+        return Err(ApiFailure::invalid("nothing to change: set weight or capacity"));
+    }
+    let sites = capacity.map(|most| (most > 0).then_some(most));
+    let changed = call.update(Object::Node(id), Patch::Node { weight, sites }).await?;
+    let capacity = changed.state.tunnels().capacity(id);
+    let most = capacity.sites;
+    let most = most.map_or_else(|| "any number of sites".to_owned(), |most| format!("at most {most} sites"));
+    let message = format!("node {id} has weight {} and is home to {most}", capacity.weight);
+    let node = node::render(&changed.state, node::find(&changed.state, id)?);
+    ApiResponse::ok(changed.revision, message, &node)
+}
+
+async fn set_region(call: Call) -> Result<ApiResponse, ApiFailure> {
+    let id: SiteId = call.parameter("siteId")?;
+    call.view().site(id)?;
+    let SetSiteRegion { region } = call.body()?;
+    let message = match &region {
+        Some(region) => format!("site {id} is in region {region}"),
+        None => format!("site {id} is in no region"),
+    };
+    let changed = change(&call, TunnelsChange::SiteRegionSet { site: id, region }).await?;
+    let site = site::render(&changed.state, call.view_of(&changed).site(id)?);
+    ApiResponse::ok(changed.revision, message, &site)
+}
+
+/// A repeated request creates another invitation, because the secret of the first one is not stored.
+async fn invite(call: Call) -> Result<ApiResponse, ApiFailure> {
+    let site: SiteId = call.parameter("siteId")?;
+    call.view().site(site)?;
+    let CreateInvitation { lifetime_seconds } = call.optional_body()?;
+    let invitation = invitation(&call.state, site)?;
+    let secret = invitation.secret_digest();
+    let lifetime_s = lifetime_seconds.unwrap_or(LIFETIME_DEFAULT);
+    let invited = TunnelsChange::ConnectorInvited { site, secret, lifetime_s };
+    let request = RequestId { client: ClientId(random_bytes()), serial: 0 };
+    let changed = call.propose_as(request, Body::Tunnels(Box::new(invited))).await?;
+    let known = changed.state.invitations().get(&site);
+    let known = known.and_then(|known| known.iter().find(|known| known.secret == secret));
+    let known = known.ok_or_else(|| ApiFailure::not_found(&Object::Site(site)))?;
+    let response =
+        CreatedInvitation { invitation: invitation.to_string(), expires_at: known.expires_at.into() };
+    ApiResponse::created(changed.revision, format!("invitation for site {site} created"), &response)
+}
+
+/// Creates an invitation with the control host of the cluster, and nodes in service.
+fn invitation(state: &ClusterState, site: SiteId) -> Result<InvitationText, ApiFailure> {
+    let no_cluster = || ApiFailure::not_found(&Object::Cluster);
+    let cluster = state.cluster().ok_or_else(no_cluster)?;
+    let control_host = state.settings().ok_or_else(no_cluster)?.control_host.clone();
+    let port = site::https_port(state);
+    let nodes = state.nodes().values().filter(|node| node.in_service() && node.spec.https_port == port);
+    let addresses = nodes.filter_map(|node| {
+        let addresses = &node.spec.public_addresses;
+        // Not every site has IPv6.
+        addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied()
+    });
+    Ok(InvitationText {
+        site,
+        secret: random_bytes(),
+        issuer: Digest(Sha256::digest(&cluster.issuer.certificate).into()),
+        control_host,
+        port,
+        addresses: addresses.take(ADDRESSES_MAX).collect(),
+    })
+}
+
+async fn create_key(call: Call) -> Result<ApiResponse, ApiFailure> {
+    let org: Slug = call.parameter("orgId")?;
+    call.view().org(&org)?;
+    let CreateProvisioningKey { name, uses, lifetime_seconds, provisioning_key_id, secret } = call.body()?;
+    let Credential { id, secret } =
+        Credential::given_or_new(provisioning_key_id, secret, "provisioningKeyId")?;
+    let lifetime_s = Some(lifetime_seconds.unwrap_or(LIFETIME_DEFAULT)).filter(|seconds| *seconds > 0);
+    let uses = Some(uses.unwrap_or(1)).filter(|uses| *uses > 0);
+    let digest = secret.digest();
+    let created = TunnelsChange::ProvisioningKeyCreated { id, org, name, secret: digest, uses, lifetime_s };
+    let changed = change(&call, created).await?;
+    let id = changed.created(|object| match object {
+        Object::ProvisioningKey(id) => Some(id.clone()),
+        _ => None,
+    })?;
+    let stored = call.view_of(&changed).provisioning_key(&id)?;
+    let key = secret.if_stored_as(stored.secret).map(|secret| format!("{id}.{secret}"));
+    let message = credentials::message(&format!("provisioning key {id} created"), key.as_ref());
+    let response = CreatedProvisioningKey { provisioning_key: render(stored), key };
+    ApiResponse::created(changed.revision, message, &response)
+}
+
+async fn list_keys(call: Call) -> Result<ApiResponse, ApiFailure> {
+    let org: Slug = call.parameter("orgId")?;
+    call.view().org(&org)?;
+    let keys = call.state.tunnels().provisioning_keys.values().filter(|key| key.org == org);
+    let (provisioning_keys, pagination) = call.list(keys, |key| key.id.clone(), render)?;
+    let response = ProvisioningKeyList { provisioning_keys, pagination };
+    ApiResponse::ok(call.state.revision(), format!("provisioning keys of org {org}"), &response)
+}
+
+async fn show_key(call: Call) -> Result<ApiResponse, ApiFailure> {
+    let id: String = call.parameter("provisioningKeyId")?;
+    let key = render(call.view().provisioning_key(&id)?);
+    ApiResponse::ok(call.state.revision(), format!("provisioning key {id}"), &key)
+}
+
+async fn remove_key(call: Call) -> Result<ApiResponse, ApiFailure> {
+    let id: String = call.parameter("provisioningKeyId")?;
+    call.check_removal(|view| view.provisioning_key(&id).map(|_| ()))?;
+    let changed = change(&call, TunnelsChange::ProvisioningKeyRemoved(id.clone())).await?;
+    Ok(ApiResponse::without_data(
+        changed.revision,
+        format!("provisioning key {id} deleted; sites that were created with it remain"),
+    ))
+}
+
+fn render(key: &Record) -> ProvisioningKey {
+    ProvisioningKey {
+        provisioning_key_id: key.id.clone(),
+        org_id: key.org.clone(),
+        name: key.name.clone(),
+        uses: key.uses,
+        used: key.used,
+        expires_at: key.expires_at.map(Into::into),
+        created_at: key.created_at.into(),
+    }
+}

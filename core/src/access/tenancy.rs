@@ -1,0 +1,444 @@
+//! Permissions and limits of organisations.
+//!
+//! Administrators of the cluster have no limits. `apply` calls [`check`], and the API calls [`check_claims`] before it
+//! proposes a command.
+
+use std::collections::BTreeSet;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    access::{AccessSettings, Accesses, identity::IdentityChange},
+    certificates::CertificatesChange,
+    cluster::tunnels::TunnelsChange,
+    command::{Actor, Body, CatalogChange, Command},
+    feature,
+    legacy::object::{Action, Patch},
+    model::{
+        dns::DnsChange,
+        routing::RoutingChange,
+        traffic::{PortKind, TrafficChange},
+    },
+    name::{HostName, Slug},
+    outcome::Refusal,
+    record::{KeyScope, RecordData, RecordKind},
+    state::ClusterState,
+};
+
+/// First label of names that certificate authorities query for DNS-01 challenges (RFC 8555 §8.4).
+const PROOF: &str = "_acme-challenge";
+/// Number of bytes in a DNS record, header field or redirect that count as one object.
+const RECORD_UNIT: usize = 512;
+
+/// Maximum length of the encoded state. Snapshots can have 256 MiB, and a restore needs space for two catalogs.
+pub const STATE_MAX: usize = 96 * 1024 * 1024;
+
+/// Limits of an organisation. Existing objects remain if a limit is reduced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields, redirects,
+    /// access rules, Basic users, guests, origins, share links, access tokens and accounts at identity providers
+    /// together.
+    pub objects: u32,
+    /// Maximum number of open ports.
+    pub ports: u32,
+    /// Maximum number of provisioning keys.
+    pub provisioning_keys: u32,
+    /// Maximum number of certificates that the cluster orders for it.
+    pub certificates: u32,
+    /// First port that it can open.
+    pub first_port: u16,
+    /// Last port that it can open.
+    pub last_port: u16,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            objects: 10_000,
+            ports: 64,
+            provisioning_keys: 100,
+            certificates: 100,
+            first_port: 1024,
+            last_port: u16::MAX,
+        }
+    }
+}
+
+/// Number of objects of an organisation, counted as in [`Limits`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "as in Limits")]
+pub struct Usage {
+    pub objects: u64,
+    pub ports: u64,
+    pub provisioning_keys: u64,
+    pub certificates: u64,
+}
+
+/// Limits by organisation. Default limits are not stored.
+pub type Tenancy = OrdMap<Slug, Limits>;
+
+/// See [`Body::LimitsSet`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitsSet {
+    /// The organisation.
+    pub org: Slug,
+    /// New limits.
+    pub limits: Limits,
+}
+
+/// Checks a command. `before` and `after` are the states before and after it.
+///
+/// # Errors
+/// [`Refusal::Forbidden`] or [`Refusal::Limit`] if an organisation has no permission, or exceeds a limit.
+pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Command) -> Result<(), Refusal> {
+    // Nodes with an earlier version apply the same log, and do not have these rules.
+    if before.feature_level() < feature::SECOND {
+        return Ok(());
+    }
+    let Some(org) = tenant(before, command)? else { return Ok(()) };
+    check_claims(before, &org, &command.body)?;
+    let (limits, now) = (before.limits_of(&org), usage(after, &org));
+    let exceeded = |now: u64, limit: u32| now > u64::from(limit);
+    if !exceeded(now.objects, limits.objects)
+        && !exceeded(now.ports, limits.ports)
+        && !exceeded(now.provisioning_keys, limits.provisioning_keys)
+        && !exceeded(now.certificates, limits.certificates)
+    {
+        return Ok(());
+    }
+    let was = usage(before, &org);
+    for (what, was, now, limit) in [
+        ("objects", was.objects, now.objects, limits.objects),
+        ("open ports", was.ports, now.ports, limits.ports),
+        ("provisioning keys", was.provisioning_keys, now.provisioning_keys, limits.provisioning_keys),
+        ("certificates", was.certificates, now.certificates, limits.certificates),
+    ] {
+        // An organisation above its limits can still change and delete objects.
+        if exceeded(now, limit) && now > was {
+            return Err(Refusal::Limit { what: format!("{what} of org {org}"), limit: u64::from(limit) });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the change of the catalog in a command, with or without settings.
+fn catalog_change(body: &Body) -> Option<&CatalogChange> {
+    match body {
+        Body::Catalog(change) => Some(change),
+        Body::Object(change) => match &change.action {
+            Action::Catalog(change) | Action::Create(change, _) => Some(change),
+            Action::Update(..) => None,
+        },
+        _ => None,
+    }
+}
+
+/// Returns whether a command can permanently increase the size of the state.
+#[must_use]
+pub fn adds(body: &Body) -> bool {
+    use CatalogChange as C;
+    if let Some(change) = catalog_change(body) {
+        return matches!(
+            change,
+            C::OrgCreated { .. }
+                | C::UserCreated { .. }
+                | C::RoleCreated { .. }
+                | C::ApiKeyCreated { .. }
+                | C::SiteCreated { .. }
+                | C::DomainCreated { .. }
+                | C::ResourceCreated { .. }
+                | C::TargetCreated { .. }
+                | C::RecordSetSet { set: Some(_), .. }
+        );
+    }
+    match body {
+        Body::Dns(change) => {
+            matches!(**change, DnsChange::RecordAdded { .. } | DnsChange::RecordsImported { .. })
+        }
+        Body::Certificates(change) => matches!(**change, CertificatesChange::Imported(_)),
+        Body::Tunnels(change) => {
+            matches!(
+                **change,
+                TunnelsChange::ProvisioningKeyCreated { .. } | TunnelsChange::SiteProvisioned { .. }
+            )
+        }
+        Body::CatalogStaged { .. } => true,
+        Body::Routing(change) => change.adds(),
+        Body::Access(change) => change.adds(),
+        Body::Account(change) => change.adds(),
+        Body::Identity(change) => change.adds(),
+        Body::Object(change) => matches!(
+            change.action,
+            Action::Update(
+                _,
+                Patch::Access { settings: Some(_), .. }
+                    | Patch::AccessOfUsers { settings: Some(_), .. }
+                    | Patch::AccessOfGuests { settings: Some(_), .. }
+            )
+        ),
+        _ => false,
+    }
+}
+
+/// Returns whether a command is the first sign-in of a person at an identity provider. Only this one increases the size
+/// of the state permanently, so the others still work if the state is full.
+#[must_use]
+pub fn is_first_sign_in(state: &ClusterState, body: &Body) -> bool {
+    matches!(body, Body::Identity(change) if state.identity().adds_subject(change))
+}
+
+/// Returns the organisation for which a command was proposed. `None` for the cluster and its administrators.
+fn tenant(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refusal> {
+    if let Body::Tunnels(change) = &command.body
+        && let TunnelsChange::SiteProvisioned { key, .. } = &**change
+    {
+        return Ok(state.tunnels().provisioning_keys.get(key).map(|key| key.org.clone()));
+    }
+    if state.feature_level() >= feature::THIRD
+        && is_first_sign_in(state, &command.body)
+        && let Body::Identity(change) = &command.body
+        && let IdentityChange::Confirmed(confirmation) = &**change
+    {
+        let provider = state.identity().providers.get(&confirmation.provider);
+        return Ok(provider.and_then(|provider| provider.org.clone()));
+    }
+    let Actor::ApiKey(id) = &command.cause.actor else { return Ok(None) };
+    match state.api_keys().get(id).map(|key| &key.scope) {
+        Some(KeyScope::Cluster) => Ok(None),
+        Some(KeyScope::Org(org)) => Ok(Some(org.clone())),
+        None if matches!(
+            command.body,
+            Body::Catalog(_)
+                | Body::Dns(_)
+                | Body::Certificates(_)
+                | Body::Traffic(_)
+                | Body::Tunnels(_)
+                | Body::Routing(_)
+                | Body::Access(_)
+                | Body::Account(_)
+                | Body::Identity(_)
+                | Body::Object(_)
+        ) =>
+        {
+            Err(Refusal::Forbidden(format!("the API key {id} was deleted")))
+        }
+        None => Ok(None),
+    }
+}
+
+/// Checks whether an organisation can use the names and ports in a change.
+///
+/// # Errors
+/// [`Refusal::Forbidden`] if only administrators of the cluster can do this.
+pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(), Refusal> {
+    let own = OwnNames::of(state);
+    if let Some(change) = catalog_change(body) {
+        return match change {
+            CatalogChange::DomainCreated { name, .. } => {
+                own.check(name, None)?;
+                let assigned =
+                    |domain: &crate::record::Domain| domain.org == *org && name.is_within(&domain.name);
+                if state.domains().values().any(assigned) {
+                    return Ok(());
+                }
+                Err(Refusal::Forbidden(format!(
+                    "org {org} has no domain above {name}: an administrator of the cluster can add it, with \
+                     `pangolinctl domain create {name} --org {org}`"
+                )))
+            }
+            CatalogChange::ResourceCreated { host, .. } => own.check(host, None),
+            CatalogChange::RecordSetSet { name, kind, .. } => own.check(name, Some(*kind)),
+            _ => Ok(()),
+        };
+    }
+    match body {
+        Body::Dns(change) => match &**change {
+            DnsChange::RecordAdded { name, data, .. } => own.check(name, Some(data.kind())),
+            DnsChange::RecordRemoved { name, kind, .. } => own.check(name, Some(*kind)),
+            DnsChange::RecordsImported { zone, replace, sets } => {
+                let kind = |set: &crate::record::RecordSet| set.data.first().map(RecordData::kind);
+                sets.iter().try_for_each(|(name, set)| own.check(name, kind(set)))?;
+                let replaced =
+                    state.record_sets().keys().filter(|(name, _)| *replace && name.is_within(zone));
+                replaced.into_iter().try_for_each(|(name, kind)| own.check(name, Some(*kind)))
+            }
+            DnsChange::SigningStarted { zone, .. }
+            | DnsChange::SigningStopped(zone)
+            | DnsChange::SecondarySet { zone, .. }
+            | DnsChange::RolloverStarted { zone, .. }
+            | DnsChange::ParentAsked { zone, .. }
+            | DnsChange::RolloverEnded { zone, .. } => own.check(zone, None),
+            DnsChange::PolicySet { .. } | DnsChange::RegionSet { .. } | DnsChange::TransferKeySet { .. } => {
+                Ok(())
+            }
+        },
+        Body::Certificates(change) => match &**change {
+            CertificatesChange::Imported(certificate) => own.check_certificate(&certificate.names),
+            CertificatesChange::RenewalWanted(id) | CertificatesChange::RevocationWanted { id, .. } => {
+                state.certificates().get(id).map_or(Ok(()), |known| own.check_certificate(&known.names))
+            }
+            _ => Ok(()),
+        },
+        Body::CertificateRemoved(id) => {
+            state.certificates().get(id).map_or(Ok(()), |known| own.check_certificate(&known.names))
+        }
+        Body::Traffic(change) => match &**change {
+            TrafficChange::PortOpened { resource, kind, .. }
+                if !state.traffic().ports.contains_key(&(*resource, *kind)) =>
+            {
+                check_port(state, org, *kind)
+            }
+            _ => Ok(()),
+        },
+        Body::Routing(change) if matches!(**change, RoutingChange::ProxySet { .. }) => {
+            Err(Refusal::Forbidden("only administrators of the cluster can trust proxies".to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_port(state: &ClusterState, org: &Slug, kind: PortKind) -> Result<(), Refusal> {
+    let Limits { first_port, last_port, .. } = state.limits_of(org);
+    match kind {
+        PortKind::Tcp(port) | PortKind::Udp(port) if !(first_port..=last_port).contains(&port) => {
+            Err(Refusal::Forbidden(format!(
+                "org {org} can open the ports {first_port} to {last_port}, not {kind}: an administrator of the \
+                 cluster can change that, with `pangolinctl org limits {org} --port-range`"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Names that the cluster itself needs: its zone, its control host and its nodes.
+struct OwnNames(Vec<HostName>);
+
+impl OwnNames {
+    fn of(state: &ClusterState) -> Self {
+        let Some(settings) = state.settings() else { return Self(Vec::new()) };
+        let nodes =
+            state.nodes().values().filter_map(|node| settings.zone.child(node.spec.name.as_str()).ok());
+        Self([settings.zone.clone(), settings.control_host.clone()].into_iter().chain(nodes).collect())
+    }
+
+    /// Refuses names that could redirect one of the cluster's own names, or that could be used to get a certificate for
+    /// it.
+    fn check(&self, name: &HostName, kind: Option<RecordKind>) -> Result<(), Refusal> {
+        let text = name.as_str();
+        let proof = text.strip_prefix(PROOF).and_then(|rest| rest.strip_prefix('.'));
+        // Without a specific record, a wildcard record answers the challenge.
+        let proves = matches!(kind, Some(RecordKind::Txt | RecordKind::Cname));
+        let proof = proof.or_else(|| text.strip_prefix("*.").filter(|_| proves));
+        // The owner of a parent domain can delegate all names below it.
+        let claimed = |own: &&HostName| own.is_within(name) || proof == Some(own.as_str());
+        match self.0.iter().find(claimed) {
+            Some(own) => Err(forbidden(name, own)),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses certificates that clients of the cluster itself could receive.
+    fn check_certificate(&self, names: &[HostName]) -> Result<(), Refusal> {
+        let covered =
+            |name: &HostName| self.0.iter().find(|own| name.covers(own)).map(|own| (name.clone(), own));
+        match names.iter().find_map(covered) {
+            Some((name, own)) => Err(forbidden(&name, own)),
+            None => Ok(()),
+        }
+    }
+}
+
+fn forbidden(name: &HostName, own: &HostName) -> Refusal {
+    let why = if name == own { String::new() } else { format!(", because the cluster needs {own}") };
+    Refusal::Forbidden(format!("only administrators of the cluster can change {name}{why}"))
+}
+
+/// Returns the number of objects of an organisation.
+#[must_use]
+pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
+    let domains: BTreeSet<&str> = state
+        .domains()
+        .values()
+        .filter(|domain| domain.org == *org)
+        .map(|domain| domain.name.as_str())
+        .collect();
+    // Each domain has a certificate with a wildcard. Resources more than one level below it need their own
+    // certificates.
+    let below =
+        |host: &HostName| host.as_str().split_once('.').is_some_and(|(_, parent)| domains.contains(parent));
+    let (mut targets, mut hosts, mut ports, mut apart, mut routing, mut access) = (0, 0, 0, 0, 0, 0);
+    for resource in state.resources().values().filter(|resource| resource.org == *org) {
+        hosts += 1;
+        targets += state.targets_of(resource.id).count() as u64;
+        ports += state.traffic().ports_of(resource.id).count() as u64;
+        let headers = state.routing().headers.get(&resource.id);
+        let headers = headers.into_iter().flat_map(|headers| headers.request.iter().chain(&headers.response));
+        routing += headers.map(|field| units(field.value.len())).sum::<u64>();
+        let redirects = state.routing().redirects_of(resource.id);
+        routing += redirects.map(|(_, redirect)| units(redirect.to.len())).sum::<u64>();
+        access += state.accesses().settings.get(&resource.id).map_or(0, access_weight);
+        access += state.identity().guests.get(&resource.id).map_or(0, BTreeSet::len) as u64;
+        apart += u64::from(!below(&resource.host) && !domains.contains(resource.host.as_str()));
+    }
+    let Accesses { keys, .. } = state.accesses();
+    let is_own = |id| state.resources().get(id).is_some_and(|resource| resource.org == *org);
+    access += keys.values().filter(|key| is_own(&key.resource)).count() as u64;
+    let scope = KeyScope::Org(org.clone());
+    let sites = state.sites().values().filter(|site| site.org == *org).count();
+    let roles = state.roles().values().filter(|role| role.org == *org).count();
+    let api_keys = state.api_keys().values().filter(|key| key.scope == scope).count();
+    let provisioning_keys = state.tunnels().provisioning_keys.values().filter(|key| key.org == *org).count();
+    let of_org = |name: &str| {
+        let parents = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
+        std::iter::once(name).chain(parents).any(|name| domains.contains(name))
+    };
+    let sets =
+        state.record_sets().iter().filter(|((name, _), _)| !domains.is_empty() && of_org(name.as_str()));
+    let records: u64 = sets.flat_map(|(_, set)| &set.data).map(weight).sum();
+    // Nodes with an earlier version do not count them.
+    let subjects =
+        if state.feature_level() >= feature::THIRD { state.identity().subjects_of(org) } else { 0 };
+    Usage {
+        objects: hosts
+            + targets
+            + routing
+            + access
+            + records
+            + (sites + roles + api_keys + subjects + domains.len()) as u64,
+        ports,
+        provisioning_keys: provisioning_keys as u64,
+        certificates: apart + domains.len() as u64,
+    }
+}
+
+fn access_weight(settings: &AccessSettings) -> u64 {
+    let rules: u64 = settings.rules.iter().map(|rule| units(rule.len())).sum();
+    rules + (settings.basic.len() + settings.origins.len()) as u64
+}
+
+fn weight(data: &RecordData) -> u64 {
+    let bytes = match data {
+        RecordData::Txt(bytes) | RecordData::Other(_, bytes) => bytes.len(),
+        _ => 0,
+    };
+    units(bytes)
+}
+
+fn units(bytes: usize) -> u64 {
+    1 + (bytes / RECORD_UNIT) as u64
+}
+
+impl Limits {
+    /// Checks the limits.
+    ///
+    /// # Errors
+    /// The port range is empty.
+    pub fn check(&self) -> Result<(), String> {
+        if (1..=self.last_port).contains(&self.first_port) {
+            return Ok(());
+        }
+        Err(format!("{} to {} is no range of ports", self.first_port, self.last_port))
+    }
+}

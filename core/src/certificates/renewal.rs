@@ -1,0 +1,176 @@
+//! Decides which certificates the cluster needs, and which ones the internal issuer must issue or renew.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use super::Source;
+use crate::{
+    command::{Actor, Cause},
+    id::{CertificateId, NodeId},
+    name::HostName,
+    outcome::Object,
+    plan::served_below,
+    record::Certificate,
+    state::ClusterState,
+    time::Timestamp,
+    why::decision::Aspect,
+};
+
+/// Returns the names of each certificate that the internal issuer must create: it is missing or due for renewal. If
+/// there are public issuers, this includes only certificates that visitors need until a public one is issued.
+#[must_use]
+pub fn certificates_due(state: &ClusterState, now: Timestamp) -> Vec<Vec<HostName>> {
+    let issuance = state.issuance();
+    let has_public_issuers = !issuance.issuers.is_empty();
+    let current: BTreeMap<&[HostName], &Certificate> =
+        state.certificates().values().map(|certificate| (&*certificate.names, certificate)).collect();
+    let asked: BTreeSet<&[HostName]> =
+        issuance.renewals.values().filter(|renewal| renewal.wanted).map(|renewal| &*renewal.names).collect();
+    let due = |names: &Vec<HostName>| {
+        (asked.contains(&**names) && !has_public_issuers)
+            || current.get(&**names).is_none_or(|certificate| match issuance.sources.get(&certificate.id) {
+                // Operators renew imported certificates themselves.
+                Some(Source::Imported) => certificate.not_after <= now && !has_public_issuers,
+                Some(Source::Issuer(_)) if has_public_issuers => false,
+                _ => is_due(certificate, now),
+            })
+    };
+    certificates_wanted(state).into_iter().filter(due).collect()
+}
+
+/// Returns the certificates that are no longer necessary, because their domain or resource was removed. This includes
+/// pending ones. An imported certificate is necessary as long as one of its names is published.
+#[must_use]
+pub fn certificates_unneeded(state: &ClusterState) -> Vec<CertificateId> {
+    let wanted: BTreeSet<Vec<HostName>> = certificates_wanted(state).into_iter().collect();
+    let issuance = state.issuance();
+    let needed = |certificate: &&Certificate| {
+        wanted.contains(&certificate.names)
+            || (issuance.sources.get(&certificate.id) == Some(&Source::Imported)
+                && certificate.names.iter().any(|name| served_below(state, name).is_some()))
+    };
+    let certificates = state.certificates().values().filter(|c| !needed(c)).map(|c| c.id);
+    let renewals = issuance.renewals.values().filter(|renewal| {
+        !state.certificates().contains_key(&renewal.id) && !wanted.contains(&renewal.names)
+    });
+    certificates.chain(renewals.map(|renewal| renewal.id)).collect()
+}
+
+/// Returns the reason why the leader creates a certificate for these names.
+#[must_use]
+pub fn certificate_cause(state: &ClusterState, names: &[HostName], leader: NodeId) -> Cause {
+    let cause = |reason: String| Cause::new(Actor::Leader(leader), reason);
+    let made = |object: Object| {
+        state.decisions().latest(&object, Aspect::Existence).map(|decision| decision.revision)
+    };
+    if let Some(current) = state.certificates().values().find(|certificate| certificate.names == *names) {
+        let asked = state.issuance().renewal_of(names).is_some_and(|renewal| renewal.wanted);
+        if asked {
+            let request = state.decisions().latest(&Object::Certificate(current.id), Aspect::Values);
+            return cause("an operator requested a new one".to_owned())
+                .because(request.map(|request| request.revision));
+        }
+        let reason = if current.not_before > state.time() {
+            format!(
+                "the previous certificate is not valid before {}: it was issued with a clock that was ahead",
+                current.not_before
+            )
+        } else {
+            format!("renewal: the previous certificate is valid until {}", current.not_after)
+        };
+        return cause(reason).because([current.revision]);
+    }
+    if let Some(domain) = state.domains().values().find(|domain| names.contains(&domain.name)) {
+        let reason = format!("domain {} has no certificate yet", domain.name);
+        return cause(reason).because(made(Object::Domain(domain.id)));
+    }
+    if let Some(resource) = state.resources().values().find(|resource| names.contains(&resource.host)) {
+        let reason = format!("no other certificate covers {}", resource.host);
+        return cause(reason).because(made(Object::Resource(resource.id)));
+    }
+    cause("the cluster's own zone has no certificate yet".to_owned()).because(made(Object::Cluster))
+}
+
+/// Returns the reason for an order at this issuer. If it is not the preferred one, this includes why the preferred one
+/// is not used.
+#[must_use]
+pub fn order_cause(state: &ClusterState, names: &[HostName], directory: &str, leader: NodeId) -> Cause {
+    let mut cause = certificate_cause(state, names, leader);
+    let issuance = state.issuance();
+    let Some(first) = issuance.issuers.first().filter(|first| first.directory != directory) else {
+        return cause;
+    };
+    let held = issuance.held.get(&first.directory).filter(|hold| hold.until > state.time());
+    let failed = || issuance.renewal_of(names).and_then(|renewal| renewal.problem.as_ref());
+    let why = match held.map(|hold| &hold.detail).or_else(|| failed().map(|problem| &problem.detail)) {
+        Some(detail) => {
+            format!("{} is used instead of {}: {detail}", issuance.name_of(directory), first.name)
+        }
+        None => format!("{} is used instead of {}", issuance.name_of(directory), first.name),
+    };
+    cause.reason = format!("{}; {why}", cause.reason);
+    cause
+}
+
+/// Returns whether a third of the lifetime or less is left, or the certificate is not valid yet. The second happens if
+/// the clock of the node that issued it was ahead. Clients reject such a certificate.
+#[must_use]
+pub fn is_due(certificate: &Certificate, now: Timestamp) -> bool {
+    if certificate.not_before > now {
+        return true;
+    }
+    let life = certificate.not_after.since(certificate.not_before);
+    certificate.not_after.since(now)
+        < Duration::from_millis(u64::try_from(life.as_millis()).unwrap_or(u64::MAX) / 3)
+}
+
+/// Returns the names of each certificate that the cluster needs.
+#[must_use]
+pub fn certificates_wanted(state: &ClusterState) -> Vec<Vec<HostName>> {
+    let Some(settings) = state.settings() else { return Vec::new() };
+    let zones = std::iter::once(&settings.zone).chain(state.domains().values().map(|domain| &domain.name));
+    let mut wanted: BTreeSet<Vec<HostName>> = BTreeSet::new();
+    let mut covered: BTreeSet<HostName> = BTreeSet::new();
+    for zone in zones {
+        let Ok(wildcard) = zone.wildcard() else { continue };
+        covered.extend([zone.clone(), wildcard.clone()]);
+        // A wildcard sorts before every other name.
+        wanted.insert(vec![wildcard, zone.clone()]);
+    }
+    let hosts = state.resources().values().filter(|resource| resource.enabled).map(|resource| &resource.host);
+    for host in std::iter::once(&settings.control_host).chain(hosts) {
+        let above = host.parent().and_then(|parent| parent.wildcard().ok());
+        if !covered.contains(host) && !above.is_some_and(|wildcard| covered.contains(&wildcard)) {
+            covered.insert(host.clone());
+            wanted.insert(vec![host.clone()]);
+        }
+    }
+    wanted.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Revision, record::Sealed};
+
+    #[test]
+    fn a_certificate_is_due_before_it_is_valid_and_when_a_third_is_left() {
+        let certificate = Certificate {
+            id: CertificateId(1),
+            names: Vec::new(),
+            generation: 1,
+            chain: Vec::new(),
+            key: Sealed { kek: 1, wrapped_key: Vec::new(), content: Vec::new() },
+            not_before: Timestamp(1_000),
+            not_after: Timestamp(10_000),
+            revision: Revision::default(),
+        };
+        // (now, due)
+        let cases = [(0, true), (999, true), (1_000, false), (7_000, false), (7_001, true), (20_000, true)];
+        for (now, due) in cases {
+            assert_eq!(is_due(&certificate, Timestamp(now)), due, "at {now}");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The cluster itself: what its nodes observe, what its leader decides, and its keys.
+
+pub mod agreement;
+pub mod decide;
+pub mod health;
+pub mod invitation;
+pub mod keyring;
+pub mod node_authority;
+pub mod observation;
+pub mod rollover;
+pub mod tunnels;

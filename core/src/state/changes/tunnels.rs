@@ -1,0 +1,41 @@
+//! Changes of capacities, regions and provisioning keys.
+
+use super::{Changes, Edits, Record, dns::differences};
+use crate::{
+    cluster::tunnels::ProvisioningKey, outcome::Object, state::ClusterState, why::decision::Subject,
+};
+
+impl Changes<'_> {
+    pub(super) fn tunnels(&mut self) {
+        let (before, after) = (&self.before.tunnels, &self.after.tunnels);
+        if before == after {
+            return;
+        }
+        // Settings of a removed node or site are removed with it, which is not reported separately.
+        for change in differences(&before.capacities, &after.capacities) {
+            let (old, new) = (before.capacity(*change.key), after.capacity(*change.key));
+            let edits = Edits::default()
+                .text("weight", &old.weight, &new.weight)
+                .optional("capacity", &old.sites, &new.sites);
+            let subject = self.after.nodes.get(change.key).map(|node| node.subject(self.after));
+            self.edited(subject, edits);
+        }
+        for change in differences(&before.regions, &after.regions) {
+            let edits = Edits::default().optional("region", &change.old.cloned(), &change.new.cloned());
+            let subject = self.after.sites.get(change.key).map(|site| site.subject(self.after));
+            self.edited(subject, edits);
+        }
+        self.records(|state| &state.tunnels.provisioning_keys);
+    }
+}
+
+impl Record for ProvisioningKey {
+    fn subject(&self, _: &ClusterState) -> Subject {
+        let object = Object::ProvisioningKey(self.id.clone());
+        Subject { object, name: self.name.clone(), org: Some(self.org.clone()) }
+    }
+
+    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+        Edits::default().text("used", &self.used, &after.used)
+    }
+}

@@ -1,0 +1,215 @@
+//! Commands that change capacities, regions, provisioning keys and invitations.
+
+use std::time::Duration;
+
+use super::{Applied, ClusterState, catalog::credential_id, retain};
+use crate::{
+    access::tenancy::{Limits, LimitsSet},
+    cluster::tunnels::{
+        Capacity, INVITATION_LIFETIME_MAX, INVITATIONS_MAX, Invitation, PROVISIONING_KEYS_MAX,
+        PROVISIONING_LIFETIME_MAX, ProvisioningKey, TunnelsChange,
+    },
+    feature,
+    id::{NodeId, SiteId},
+    name::Slug,
+    outcome::{Object, Refusal},
+    record::Digest,
+};
+
+fn unusable_key(key: &str, why: &str) -> Refusal {
+    Refusal::KeyWorthless { key: key.to_owned(), why: why.to_owned() }
+}
+
+fn checked_lifetime(seconds: u64) -> Result<Duration, Refusal> {
+    if (1..=PROVISIONING_LIFETIME_MAX).contains(&seconds) {
+        return Ok(Duration::from_secs(seconds));
+    }
+    Err(Refusal::Invalid(format!(
+        "a provisioning key is good for 1 to {PROVISIONING_LIFETIME_MAX} seconds, or for ever"
+    )))
+}
+
+impl ClusterState {
+    pub(super) fn change_tunnels(&mut self, change: &TunnelsChange) -> Applied {
+        match change {
+            TunnelsChange::CapacitySet { node, capacity } => self.set_capacity(*node, *capacity),
+            TunnelsChange::SiteRegionSet { site, region } => self.set_site_region(*site, region.as_ref()),
+            TunnelsChange::ProvisioningKeyCreated { id, org, name, secret, uses, lifetime_s } => {
+                let lifetime = lifetime_s.map(checked_lifetime).transpose()?;
+                self.create_provisioning_key(ProvisioningKey {
+                    id: id.clone(),
+                    org: org.clone(),
+                    name: name.clone(),
+                    secret: *secret,
+                    uses: *uses,
+                    used: 0,
+                    last: None,
+                    expires_at: lifetime.map(|lifetime| self.time + lifetime),
+                    created_at: self.time,
+                })
+            }
+            TunnelsChange::ProvisioningKeyRemoved(id) => {
+                let removed = self.tunnels.provisioning_keys.remove(id);
+                removed.map(|_| None).ok_or(Refusal::NotFound(Object::ProvisioningKey(id.clone())))
+            }
+            TunnelsChange::SiteProvisioned { key, name, connector_id, connector_secret } => {
+                self.provision_site(key, name.as_deref(), connector_id, *connector_secret)
+            }
+            TunnelsChange::ConnectorInvited { site, secret, lifetime_s } => {
+                self.invite_connector(*site, *secret, *lifetime_s)
+            }
+            TunnelsChange::InvitationUsed { site, secret, connector_secret } => {
+                self.use_invitation(*site, *secret, *connector_secret)
+            }
+        }
+    }
+
+    fn set_capacity(&mut self, node: NodeId, capacity: Capacity) -> Applied {
+        if !self.nodes.contains_key(&node) {
+            return Err(Refusal::NotFound(Object::Node(node)));
+        }
+        capacity.check().map_err(Refusal::Invalid)?;
+        if capacity == Capacity::default() {
+            self.tunnels.capacities.remove(&node);
+        } else {
+            self.tunnels.capacities.insert(node, capacity);
+        }
+        Ok(None)
+    }
+
+    fn set_site_region(&mut self, site: SiteId, region: Option<&Slug>) -> Applied {
+        if !self.sites.contains_key(&site) {
+            return Err(Refusal::NotFound(Object::Site(site)));
+        }
+        match region {
+            Some(region) => drop(self.tunnels.regions.insert(site, region.clone())),
+            None => drop(self.tunnels.regions.remove(&site)),
+        }
+        Ok(None)
+    }
+
+    fn create_provisioning_key(&mut self, key: ProvisioningKey) -> Applied {
+        credential_id(&key.id)?;
+        self.need_org(&key.org)?;
+        crate::name::check_title("name", &key.name, self.feature_level)
+            .map_err(|error| Refusal::Invalid(error.to_string()))?;
+        if key.uses == Some(0) {
+            return Err(Refusal::Invalid("a provisioning key is for 1 site at least".to_owned()));
+        }
+        let keys = &self.tunnels.provisioning_keys;
+        if keys.contains_key(&key.id) {
+            return Err(Refusal::Exists(Object::ProvisioningKey(key.id)));
+        }
+        // At the first feature level, the limit applies to the whole cluster, so one organisation could use up the keys
+        // of others.
+        let own = |known: &&ProvisioningKey| self.feature_level < feature::SECOND || known.org == key.org;
+        if keys.values().filter(own).count() >= PROVISIONING_KEYS_MAX {
+            let limit = PROVISIONING_KEYS_MAX as u64;
+            return Err(Refusal::Limit { what: "provisioning keys".to_owned(), limit });
+        }
+        let id = key.id.clone();
+        self.tunnels.provisioning_keys.insert(id.clone(), key);
+        Ok(Some(Object::ProvisioningKey(id)))
+    }
+
+    /// Creates a site for a connector with a provisioning key. If a connector uses a key for one site again, because it
+    /// did not receive the response, the same site gets a new secret, as long as no connector has registered for it.
+    fn provision_site(
+        &mut self,
+        key: &str,
+        name: Option<&str>,
+        connector_id: &str,
+        connector_secret: Digest,
+    ) -> Applied {
+        let known = self.tunnels.provisioning_keys.get(key).cloned();
+        let known = known.ok_or_else(|| Refusal::NotFound(Object::ProvisioningKey(key.to_owned())))?;
+        if known.expires_at.is_some_and(|end| end < self.time) {
+            return Err(unusable_key(key, "has expired"));
+        }
+        if known.uses.is_some_and(|uses| known.used >= uses) {
+            let waits = |id: &SiteId| self.sites.contains_key(id) && !self.connectors.contains_key(id);
+            if known.uses == Some(1)
+                && let Some(site) = known.last.filter(waits)
+            {
+                self.change_site_secret(site, connector_secret)?;
+                return Ok(Some(Object::Site(site)));
+            }
+            return Err(unusable_key(key, "has been used up"));
+        }
+        let name = name.unwrap_or(&known.name);
+        let made = self.create_site(None, &known.org, None, name, connector_id, connector_secret)?;
+        let Some(Object::Site(site)) = made else { return Ok(made) };
+        let used = ProvisioningKey { used: known.used.saturating_add(1), last: Some(site), ..known };
+        self.tunnels.provisioning_keys.insert(used.id.clone(), used);
+        Ok(Some(Object::Site(site)))
+    }
+
+    fn invite_connector(&mut self, site: SiteId, secret: Digest, lifetime_s: u64) -> Applied {
+        if !self.sites.contains_key(&site) {
+            return Err(Refusal::NotFound(Object::Site(site)));
+        }
+        if !(1..=INVITATION_LIFETIME_MAX).contains(&lifetime_s) {
+            return Err(Refusal::Invalid(format!(
+                "an invitation is valid for 1 to {INVITATION_LIFETIME_MAX} seconds"
+            )));
+        }
+        let mut invitations = self.invitations.get(&site).cloned().unwrap_or_default();
+        invitations.retain(|invitation| invitation.expires_at > self.time);
+        if invitations.len() >= INVITATIONS_MAX {
+            invitations.remove(0);
+        }
+        let expires_at = self.time + Duration::from_secs(lifetime_s);
+        invitations.push(Invitation { secret, expires_at, used: false });
+        self.invitations.insert(site, invitations);
+        Ok(Some(Object::Site(site)))
+    }
+
+    /// Replaces the credentials of a site's connector. The site's other invitations end, so they can't replace the new
+    /// credentials later. A connector that did not receive the response sends the same secret again, and succeeds.
+    fn use_invitation(&mut self, site: SiteId, secret: Digest, connector_secret: Digest) -> Applied {
+        let former = self.sites.get(&site).ok_or(Refusal::NotFound(Object::Site(site)))?.connector_secret;
+        let invitations = self.invitations.get(&site).cloned().unwrap_or_default();
+        let invitation = invitations.into_iter().find(|invitation| invitation.secret == secret);
+        let invalid = |why: &str| Refusal::Invalid(format!("this invitation {why}"));
+        let invitation = invitation.ok_or_else(|| invalid("is not valid"))?;
+        if former == connector_secret {
+            return Ok(Some(Object::Site(site)));
+        }
+        if invitation.used {
+            return Err(invalid("has been used by another connector"));
+        }
+        if invitation.expires_at < self.time {
+            return Err(invalid(&format!("expired at {}", invitation.expires_at)));
+        }
+        self.change_site_secret(site, connector_secret)?;
+        self.forget_connector(site);
+        self.invitations.insert(site, vec![Invitation { used: true, ..invitation }]);
+        Ok(Some(Object::Site(site)))
+    }
+
+    pub(super) fn set_limits(&mut self, set: &LimitsSet) -> Applied {
+        self.need_org(&set.org)?;
+        set.limits.check().map_err(Refusal::Invalid)?;
+        // Default limits are not stored, so equal states have equal bytes.
+        if set.limits == Limits::default() {
+            self.tenancy.remove(&set.org);
+        } else {
+            self.tenancy.insert(set.org.clone(), set.limits);
+        }
+        Ok(None)
+    }
+
+    /// Removes the settings of nodes, sites and organisations that no longer exist.
+    pub(super) fn tidy_tunnels(&mut self) {
+        let (nodes, sites, orgs) = (&self.nodes, &self.sites, &self.orgs);
+        retain(&mut self.tunnels.capacities, |node, _| nodes.contains_key(node));
+        retain(&mut self.tunnels.regions, |site, _| sites.contains_key(site));
+        retain(&mut self.tenancy, |org, _| orgs.contains_key(org));
+        let orphaned = |key: &&ProvisioningKey| !orgs.contains_key(&key.org);
+        let gone: Vec<String> =
+            self.tunnels.provisioning_keys.values().filter(orphaned).map(|key| key.id.clone()).collect();
+        for id in gone {
+            self.tunnels.provisioning_keys.remove(&id);
+        }
+    }
+}
