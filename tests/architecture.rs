@@ -8,21 +8,22 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 /// The crates of the workspace that each crate can use. The node can use all.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("pangolin-core", &[]),
-    ("pangolin-wire", &["pangolin-core"]),
-    ("pangolin-peer", &["pangolin-core"]),
-    ("pangolin-storage", &["pangolin-core", "pangolin-peer"]),
-    ("pangolin-raft", &["pangolin-core", "pangolin-peer", "pangolin-storage"]),
-    ("pangolin-dns", &["pangolin-core"]),
-    ("pangolin-tunnel", &["pangolin-core", "pangolin-peer"]),
-    ("pangolin-edge", &["pangolin-core", "pangolin-peer"]),
-    ("pangolin-acme", &["pangolin-wire"]),
-    ("pangolin-identity", &["pangolin-wire"]),
+    ("pangolin-http", &["pangolin-core"]),
+    ("pangolin-wire", &["pangolin-core", "pangolin-http"]),
+    ("pangolin-peer", &["pangolin-core", "pangolin-http"]),
+    ("pangolin-storage", &["pangolin-core", "pangolin-http", "pangolin-peer"]),
+    ("pangolin-raft", &["pangolin-core", "pangolin-http", "pangolin-peer", "pangolin-storage"]),
+    ("pangolin-dns", &["pangolin-core", "pangolin-http"]),
+    ("pangolin-tunnel", &["pangolin-core", "pangolin-http", "pangolin-peer"]),
+    ("pangolin-edge", &["pangolin-core", "pangolin-http", "pangolin-peer"]),
+    ("pangolin-acme", &["pangolin-http"]),
+    ("pangolin-identity", &["pangolin-core", "pangolin-http"]),
     ("pangolin-pages", &[]),
     (
         "pangolin-api",
         &["pangolin-core", "pangolin-wire", "pangolin-identity", "pangolin-storage", "pangolin-raft"],
     ),
-    ("pangolin-connector", &["pangolin-core", "pangolin-wire", "pangolin-tunnel"]),
+    ("pangolin-connector", &["pangolin-core", "pangolin-http", "pangolin-wire", "pangolin-tunnel"]),
     ("pangolinctl", &["pangolin-core", "pangolin-wire"]),
     // Its simulator creates nodes from the parts of a real one.
     (

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use pangolin_core::id::NodeId;
+use pangolin_http::Backoff;
 use tokio::{
     sync::watch,
     time::{Instant, timeout_at},
@@ -13,10 +14,7 @@ use tokio::{
 
 use crate::cluster::Inner;
 
-/// First pause.
-const FIRST: Duration = Duration::from_millis(1);
-/// Longest pause. Each one is twice as long as the previous one.
-const LONGEST: Duration = Duration::from_millis(20);
+const PAUSE: Backoff = Backoff { first: Duration::from_millis(1), max: Duration::from_millis(20) };
 
 /// The pauses between the attempts of one request.
 pub(crate) struct Retry {
@@ -31,7 +29,7 @@ impl Retry {
     }
 
     fn follow(leader: watch::Receiver<Option<NodeId>>) -> Self {
-        Self { leader, pause: FIRST }
+        Self { leader, pause: PAUSE.first }
     }
 
     /// Waits for the next pause, or until there is another leader. Returns immediately if the leader has changed since
@@ -39,8 +37,8 @@ impl Retry {
     pub(crate) async fn pause(&mut self, deadline: Instant) {
         let until = deadline.min(Instant::now() + self.pause);
         self.pause = match timeout_at(until, self.leader.changed()).await {
-            Ok(_) => FIRST,
-            Err(_) => LONGEST.min(self.pause * 2),
+            Ok(_) => PAUSE.first,
+            Err(_) => PAUSE.after(self.pause),
         };
     }
 }
@@ -63,6 +61,6 @@ mod tests {
         // While the attempt was under way.
         leader.send_replace(Some(NodeId(2)));
         retry.pause(far).await;
-        assert_eq!(retry.pause, FIRST);
+        assert_eq!(retry.pause, PAUSE.first);
     }
 }

@@ -40,8 +40,7 @@ impl Dial for SiteDial {
             }
             let name = &check.hc_tls_server_name;
             let name = if name.is_empty() { &url.host } else { name };
-            let stream = self.0.unverified(stream, name).await.map_err(|error| error.to_string())?;
-            Ok(Box::new(stream) as BoxConnection)
+            self.0.unverified(stream, name).await.map_err(|error| error.to_string())
         })
     }
 }

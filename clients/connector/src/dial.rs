@@ -3,15 +3,14 @@
 use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use pangolin_core::certificates::pem;
-use pangolin_tunnel::connect;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, aws_lc_rs},
+use pangolin_http::{
+    BoxConnection,
+    tls::{self, SYSTEM_CA_FILES, Verifier},
 };
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use pangolin_tunnel::connect;
+use rustls::{CertificateError, RootCertStore};
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     net::{TcpStream, lookup_host},
     time::timeout,
 };
@@ -21,19 +20,6 @@ use tokio_rustls::TlsConnector;
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for resolving a name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Files in which distributions store the certificates of public authorities.
-const SYSTEM_ROOTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
-/// Any bidirectional connection.
-pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
-/// A boxed connection.
-pub type BoxConnection = Box<dyn Connection>;
 
 /// The trusted certificates are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -84,10 +70,10 @@ impl Tls {
         files: &[P],
         issuer: Option<CertificateDer<'static>>,
     ) -> Result<Self, TrustError> {
-        let provider = Arc::new(aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
         let chosen = std::env::var("SSL_CERT_FILE").ok();
-        let system = chosen.as_deref().into_iter().chain(SYSTEM_ROOTS).find(|path| Path::new(path).exists());
+        let system =
+            chosen.as_deref().into_iter().chain(SYSTEM_CA_FILES).find(|path| Path::new(path).exists());
         if let Some(system) = system {
             let (added, ignored) = roots.add_parsable_certificates(certificates(Path::new(system))?);
             tracing::debug!(system, added, ignored, "trusting the system's certificates");
@@ -102,18 +88,9 @@ impl Tls {
             let path = "the site's credentials".to_owned();
             roots.add(issuer).map_err(|source| TrustError::Certificate { path, source })?;
         }
-        let versions = |provider: &Arc<CryptoProvider>| {
-            ClientConfig::builder_with_provider(Arc::clone(provider)).with_safe_default_protocol_versions()
-        };
-        let verified = versions(&provider)?.with_root_certificates(roots).with_no_client_auth();
-        let any_certificate = Arc::new(AcceptAnyCertificate(Arc::clone(&provider)));
-        let unverified = versions(&provider)?
-            .dangerous()
-            .with_custom_certificate_verifier(any_certificate)
-            .with_no_client_auth();
         Ok(Self {
-            verified: TlsConnector::from(Arc::new(verified)),
-            unverified: TlsConnector::from(Arc::new(unverified)),
+            verified: Arc::new(tls::config_with_roots(roots)?).into(),
+            unverified: Arc::new(tls::config_with_verifier(Verifier::any_certificate())?).into(),
         })
     }
 
@@ -191,45 +168,4 @@ pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
 pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let found = timeout(RESOLVE_TIMEOUT, lookup_host((host, port))).await;
     Ok(found.map_err(|_| io::ErrorKind::TimedOut)??.collect())
-}
-
-/// Accepts any certificate, but checks that the server has the private key for it.
-#[derive(Debug)]
-struct AcceptAnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AcceptAnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let known = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, known)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let known = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, known)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }

@@ -3,6 +3,7 @@
 use std::{fmt, net::IpAddr, str::FromStr, time::Duration};
 
 use pangolin_core::name::url_host;
+use pangolin_http::Backoff;
 
 /// A configured address of the control channel: `https://host[:port]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,17 +151,14 @@ pub fn connection_order(
     servers
 }
 
-/// Shortest delay between attempts.
-const DELAY_MIN: Duration = Duration::from_millis(200);
-/// Longest delay between attempts. One attempt in 3 s causes no load.
-const DELAY_MAX: Duration = Duration::from_secs(3);
+/// Delay between attempts. One attempt in 3 s causes no load.
+const DELAY: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(3) };
 
 /// Returns the delay after `failed` consecutive failures. `jitter` (0 to 1) reduces it by up to half, so that
 /// connectors that lost the same node don't reconnect at the same time.
 #[must_use]
 pub fn retry_delay(failed: u32, jitter: f64) -> Duration {
-    let full = DELAY_MIN.saturating_mul(1 << failed.min(8)).min(DELAY_MAX);
-    full.mul_f64(1.0 - jitter.clamp(0.0, 1.0) / 2.0)
+    DELAY.doubled(failed).mul_f64(1.0 - jitter.clamp(0.0, 1.0) / 2.0)
 }
 
 #[cfg(test)]
@@ -242,6 +240,6 @@ mod tests {
         let pauses: Vec<u128> = (0..7).map(|failed| retry_delay(failed, 0.0).as_millis()).collect();
         assert_eq!(pauses, [200, 400, 800, 1600, 3000, 3000, 3000]);
         assert_eq!(retry_delay(0, 1.0).as_millis(), 100);
-        assert_eq!(retry_delay(u32::MAX, 0.0), DELAY_MAX);
+        assert_eq!(retry_delay(u32::MAX, 0.0), DELAY.max);
     }
 }

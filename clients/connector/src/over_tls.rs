@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _};
 use pangolin_core::{NodeId, Timestamp, cluster::observation::Reachability, record::TunnelKey};
+use pangolin_http::Backoff;
 use pangolin_tunnel::{control::DATAGRAM_MAX, site::SiteNode};
 use tokio::{net::UdpSocket, sync::watch, time::sleep};
 use tokio_tungstenite::tungstenite::Message;
@@ -37,9 +38,9 @@ const TLS_DELAY_MAX: Duration = Duration::from_secs(1);
 const UDP_PRIORITY_TIME: Duration = Duration::from_millis(1500);
 /// Time for a tunnel to work over an open TLS link: some round trips and a repeated handshake.
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
-/// After each open TLS link without a working tunnel, both timeouts are doubled, at most this number of times. The node
+/// After each open TLS link without a working tunnel, both timeouts are doubled, up to this factor. The node
 /// is up, but might need more time.
-const BACKOFF_MAX: u32 = 2;
+const BACKOFF_FACTOR_MAX: u32 = 4;
 /// Additional time for a node that replies to handshakes over UDP. If it is busy, a tunnel takes longer, and a TLS link
 /// would add to its load. After this time, the network might block other datagrams of the tunnel.
 const BUSY_TIME: Duration = Duration::from_secs(60);
@@ -90,7 +91,7 @@ impl TransportState {
 
     /// Doubles a timeout according to the number of failures.
     fn with_backoff(&self, first: Duration) -> Duration {
-        first * 2_u32.pow(self.failures.min(BACKOFF_MAX))
+        Backoff { first, max: first * BACKOFF_FACTOR_MAX }.doubled(self.failures)
     }
 
     /// The new number of consecutive failures if `next` is the next transport.

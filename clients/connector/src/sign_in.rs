@@ -4,10 +4,8 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use pangolin_core::InvitationText;
+use pangolin_http::{BoxConnection, ExchangeError};
 use pangolin_tunnel::control::{
     DATAGRAM_MAX, DATAGRAMS_PATH, PROVISION_PATH, SOCKET_PATH, TOKEN_PATH, messages::NODE_MESSAGE_MAX,
 };
@@ -23,7 +21,7 @@ use tokio_tungstenite::{
 };
 
 use crate::{
-    dial::{BoxConnection, Tls, tcp},
+    dial::{Tls, tcp},
     endpoint::ControlServer,
     key::Secret,
     now,
@@ -46,7 +44,7 @@ pub(crate) enum SignInError {
     #[error("{0}: timeout")]
     Timeout(&'static str),
     #[error("sign-in: {0}")]
-    Http(#[from] hyper::Error),
+    Http(#[source] ExchangeError),
     #[error("the node rejected the sign-in with status {status}: {message}")]
     Refused { status: StatusCode, message: String },
     #[error("invalid response to the sign-in: {0}")]
@@ -225,21 +223,16 @@ async fn post(
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::USER_AGENT, concat!("pangolin-connector/", env!("CARGO_PKG_VERSION")))
         .header("x-csrf-token", "x-csrf-protection")
-        .body(Full::<Bytes>::from(body))
+        .body(Bytes::from(body))
         .map_err(|error| SignInError::InvalidResponse(error.to_string()))?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
-    let exchange = async move {
-        let response = sender.send_request(request).await?;
-        let status = response.status();
-        let date = response.headers().get(header::DATE).and_then(|date| date.to_str().ok());
-        let clock = date.and_then(|date| ClockOffset::of_date(date, now()));
-        let body = Limited::new(response.into_body(), RESPONSE_MAX).collect().await;
-        let body = body.map_err(|error| SignInError::InvalidResponse(error.to_string()))?.to_bytes();
-        Ok((status, body, clock))
-    };
-    // Nothing else holds the connection, so it closes after the exchange.
-    let (answer, _) = tokio::join!(exchange, connection);
-    answer
+    let response =
+        pangolin_http::send(connection, request, RESPONSE_MAX).await.map_err(|error| match error {
+            ExchangeError::Http(_) => SignInError::Http(error),
+            ExchangeError::Body(_) => SignInError::InvalidResponse(error.to_string()),
+        })?;
+    let date = response.headers().get(header::DATE).and_then(|date| date.to_str().ok());
+    let clock = date.and_then(|date| ClockOffset::of_date(date, now()));
+    Ok((response.status(), response.into_body(), clock))
 }
 
 fn parse_response<T: DeserializeOwned>(

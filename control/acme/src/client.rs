@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::Method;
-use pangolin_wire::client::HttpsClient;
+use pangolin_http::HttpsClient;
 use parking_lot::Mutex;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, header};
-use pangolin_wire::client::{HttpsClient, HttpsError};
+use pangolin_http::{HttpsClient, HttpsError};
 use time::OffsetDateTime;
 
 use crate::error::AcmeError;

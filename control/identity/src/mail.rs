@@ -11,7 +11,8 @@ use lettre::{
         extension::ClientId,
     },
 };
-use pangolin_wire::{client::error_text, random_id};
+use pangolin_core::error_text::error_text;
+use uuid::Uuid;
 
 /// Timeout for each step. Some servers delay their greeting.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -79,7 +80,7 @@ pub async fn send(server: &MailServer, mail: &Mail<'_>) -> Result<(), String> {
         .from(mailbox(from)?)
         .to(mailbox(mail.to)?)
         .subject(mail.subject)
-        .message_id(Some(format!("<{}@{hello}>", random_id())))
+        .message_id(Some(format!("<{}@{hello}>", Uuid::new_v4().simple())))
         .header(ContentType::TEXT_PLAIN)
         .body(mail.text.clone())
         .map_err(|error| format!("invalid message: {error}"))?;

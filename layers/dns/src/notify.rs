@@ -11,6 +11,7 @@ use domain::{
     rdata::tsig::Time48,
     tsig::{ClientTransaction, Key, ValidationError},
 };
+use pangolin_http::Backoff;
 use tokio::{
     net::UdpSocket,
     time::{sleep, timeout},
@@ -21,8 +22,8 @@ use crate::shared::{Shared, unix_seconds};
 
 /// Delay after a change, to combine several changes into one notification.
 const COALESCE_TIME: Duration = Duration::from_secs(1);
-/// Timeout for the first response. It doubles with each attempt.
-const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for the response to each attempt.
+const TIMEOUT: Backoff = Backoff { first: Duration::from_secs(2), max: Duration::from_secs(16) };
 /// Maximum number of attempts (RFC 1996 §3.6 sets no limit). After that, the secondary updates at the next refresh.
 const ATTEMPTS: u32 = 4;
 
@@ -72,9 +73,9 @@ async fn notify_secondary(from: Option<SocketAddr>, secondary: SocketAddr, zone:
         );
         return;
     };
-    let mut wait = FIRST_TIMEOUT;
     let mut why = "no response".to_owned();
-    for _ in 0..ATTEMPTS {
+    for attempt in 0..ATTEMPTS {
+        let wait = TIMEOUT.doubled(attempt);
         match timeout(wait, send_notify(from, secondary, &zone, &key)).await {
             Ok(Ok(Rcode::NOERROR)) => {
                 tracing::debug!(%secondary, zone, "notified the secondary of a change");
@@ -87,7 +88,6 @@ async fn notify_secondary(from: Option<SocketAddr>, secondary: SocketAddr, zone:
             }
             Err(_) => {}
         }
-        wait *= 2;
     }
     tracing::warn!(
         %secondary, zone, reason = %why,

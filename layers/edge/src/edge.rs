@@ -91,7 +91,7 @@ impl BoundEdge {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let snapshot = Arc::new(ArcSwap::from_pointee(Snapshot::default()));
         let tickets = Arc::new(Tickets::new()?);
-        let mut tls = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        let mut tls = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(Resolver { snapshot: Arc::clone(&snapshot), own: None }));
@@ -107,7 +107,7 @@ impl BoundEdge {
             has_own_certificate: false,
             tickets,
             snapshot,
-            upstream_tls: UpstreamTls::new(&provider)?,
+            upstream_tls: UpstreamTls::new()?,
         })
     }
 

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use pangolin_core::cluster::observation::TargetHealth;
+use pangolin_http::Backoff;
 
 /// How long the last reported health stays valid without new reports. When a connector reconnects, or its control
 /// socket moves to another node, it sends no results until it has checked its targets again.
 const HOLD_TIME: Duration = Duration::from_secs(10);
 /// Number of consecutive failures that eject a target. One or two can happen when a program restarts.
 const FAILURES: u32 = 3;
-/// Duration of the first ejection. Each consecutive one lasts twice as long, up to the maximum.
-const EJECTED_FIRST: Duration = Duration::from_secs(5);
-const EJECTED_MAX: Duration = Duration::from_secs(300);
+/// Duration of consecutive ejections.
+const EJECTED: Backoff = Backoff { first: Duration::from_secs(5), max: Duration::from_secs(300) };
 
 /// Observations of a target.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ impl HealthRecord {
         if self.failures < FAILURES {
             return;
         }
-        let lasts = self.ejection.map_or(EJECTED_FIRST, |before| (before.lasts * 2).min(EJECTED_MAX));
+        let lasts = self.ejection.map_or(EJECTED.first, |before| EJECTED.after(before.lasts));
         self.ejection = Some(Ejection { until: now + lasts, lasts });
         // After the ejection, one more failure ejects the target again.
         self.failures = FAILURES - 1;
@@ -122,8 +122,8 @@ mod tests {
         record.record_failure(start);
         assert!(!record.is_ejected(start));
         record.record_failure(start);
-        assert_eq!(record.ejected_for(start), Some(EJECTED_FIRST));
-        assert!(!record.is_ejected(start + EJECTED_FIRST));
+        assert_eq!(record.ejected_for(start), Some(EJECTED.first));
+        assert!(!record.is_ejected(start + EJECTED.first));
     }
 
     #[test]

@@ -5,12 +5,8 @@ use std::{sync::Arc, time::Duration};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use pangolin_core::{NodeId, plan::RouteTarget, record::Method};
-use rustls::{
-    ClientConfig, DigitallySignedStruct, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::CryptoProvider,
-    pki_types::{CertificateDer, ServerName, UnixTime},
-};
+use pangolin_http::tls::{Verifier, config_with_verifier};
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::TaskTracker;
@@ -84,8 +80,8 @@ pub(crate) struct UpstreamTls {
 }
 
 impl UpstreamTls {
-    pub(crate) fn new(provider: &Arc<CryptoProvider>) -> Result<Self, rustls::Error> {
-        Ok(Self { http1: tls_config(provider, b"http/1.1")?, http2: tls_config(provider, b"h2")? })
+    pub(crate) fn new() -> Result<Self, rustls::Error> {
+        Ok(Self { http1: tls_config(b"http/1.1")?, http2: tls_config(b"h2")? })
     }
 }
 
@@ -213,66 +209,10 @@ pub(crate) fn is_excluded(via: Via, exclude: &[NodeId], own: Option<NodeId>) -> 
     via.node(own).is_some_and(|node| exclude.contains(&node))
 }
 
-fn tls_config(provider: &Arc<CryptoProvider>, protocol: &[u8]) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let mut config = ClientConfig::builder_with_provider(Arc::clone(provider))
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate))
-        .with_no_client_auth();
+/// Accepts any certificate. Targets are in private networks, and most of their certificates are not from a public
+/// authority. The tunnel already authenticates the site. Signatures prove nothing if any key is accepted.
+fn tls_config(protocol: &[u8]) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let mut config = config_with_verifier(Verifier::unchecked())?;
     config.alpn_protocols = vec![protocol.to_vec()];
     Ok(Arc::new(config))
-}
-
-/// Accepts any certificate, even if it can't be parsed, for example X.509 version 1 or short keys. Targets are in
-/// private networks, and most of their certificates are not from a public authority. The tunnel already authenticates
-/// the site. Signatures are not checked, because they prove nothing if any key is accepted.
-#[derive(Debug)]
-struct AnyCertificate;
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![
-            SignatureScheme::ECDSA_NISTP256_SHA256,
-            SignatureScheme::ECDSA_NISTP384_SHA384,
-            SignatureScheme::ECDSA_NISTP521_SHA512,
-            SignatureScheme::ED25519,
-            SignatureScheme::RSA_PSS_SHA256,
-            SignatureScheme::RSA_PSS_SHA384,
-            SignatureScheme::RSA_PSS_SHA512,
-            SignatureScheme::RSA_PKCS1_SHA256,
-            SignatureScheme::RSA_PKCS1_SHA384,
-            SignatureScheme::RSA_PKCS1_SHA512,
-            SignatureScheme::ECDSA_SHA1_Legacy,
-            SignatureScheme::RSA_PKCS1_SHA1,
-        ]
-    }
 }

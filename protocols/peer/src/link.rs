@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{id::NodeId, plan::PlannedPeer, record::Digest};
+use pangolin_http::Backoff;
 use tokio::{
     net::TcpStream,
     sync::{Notify, watch},
@@ -43,10 +44,8 @@ pub const SUSPECT_AFTER: Duration = Duration::from_millis(300);
 /// Timeout of the TLS handshake and the hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// First and longest pause before the next connection attempt. The longest one limits the time until a recovered node
-/// is detected.
-const BACKOFF_FIRST: Duration = Duration::from_millis(20);
-const BACKOFF_LAST: Duration = Duration::from_millis(500);
+/// Pause before the next connection attempt. The longest one limits the time until a recovered node is detected.
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(20), max: Duration::from_millis(500) };
 
 /// After a connection of this duration, the next pause is short again.
 const GOOD_CONNECTION: Duration = Duration::from_secs(2);
@@ -210,7 +209,7 @@ impl Link {
     }
 
     async fn keep_control(&self, shared: &Shared) {
-        let mut wait = BACKOFF_FIRST;
+        let mut wait = BACKOFF.first;
         loop {
             match self.dial(shared, Lane::Control).await {
                 Ok(stream) => {
@@ -222,7 +221,7 @@ impl Link {
                     let reason = connection.run(stream, &self.rtt, shared.beat).await;
                     self.suspect(shared, reason);
                     if began.elapsed() > GOOD_CONNECTION {
-                        wait = BACKOFF_FIRST;
+                        wait = BACKOFF.first;
                     }
                 }
                 Err(reason) => self.suspect(shared, reason),
@@ -231,7 +230,7 @@ impl Link {
                 () = sleep(wait) => {}
                 () = self.here.notified() => {}
             }
-            wait = (wait * 2).min(BACKOFF_LAST);
+            wait = BACKOFF.after(wait);
         }
     }
 
@@ -270,7 +269,7 @@ impl Link {
     }
 
     async fn dial_bulk(&self, shared: &Shared) {
-        let mut wait = BACKOFF_FIRST;
+        let mut wait = BACKOFF.first;
         loop {
             let reason = match self.dial(shared, Lane::Bulk).await {
                 Ok(stream) => {
@@ -279,7 +278,7 @@ impl Link {
                     let began = Instant::now();
                     let reason = Box::pin(bulk::run_client(stream, requests)).await;
                     if began.elapsed() > GOOD_CONNECTION {
-                        wait = BACKOFF_FIRST;
+                        wait = BACKOFF.first;
                     }
                     reason
                 }
@@ -288,7 +287,7 @@ impl Link {
             tracing::debug!(node = %self.node, %reason, "bulk connection lost");
             self.bulk.send_replace(LaneState::Down(reason.into()));
             sleep(wait).await;
-            wait = (wait * 2).min(BACKOFF_LAST);
+            wait = BACKOFF.after(wait);
         }
     }
 

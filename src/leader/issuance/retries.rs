@@ -8,6 +8,7 @@ use std::{
 
 use pangolin_acme::AcmeError;
 use pangolin_core::{ClusterState, Timestamp};
+use pangolin_http::Backoff;
 
 /// Pause after a failed request.
 const RETRY: Duration = Duration::from_secs(60);
@@ -105,7 +106,7 @@ impl<M: Ord> Retries<M> {
     /// Notes a failed request.
     pub(super) fn failed(&mut self, directory: &str, subject: M, error: &RequestError) {
         let failures = self.subjects.get(&subject).map_or(0, |(_, failures)| *failures);
-        let pause = RETRY.saturating_mul(2_u32.saturating_pow(failures)).min(RETRY_MAX);
+        let pause = Backoff { first: RETRY, max: RETRY_MAX }.doubled(failures);
         if let Some(rest) = error.issuer_pause() {
             self.issuers.insert(directory.to_owned(), Instant::now() + rest);
         }

@@ -13,7 +13,8 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use deadpool_postgres::{Manager, Object, Pool, PoolError};
 use pangolin_core::{certificates::pem, error_text::error_text};
-use rustls::{ClientConfig, RootCertStore, pki_types::CertificateDer};
+use pangolin_http::tls::config_with_roots;
+use rustls::{RootCertStore, pki_types::CertificateDer};
 use tokio::{runtime::Handle, sync::Mutex, time::timeout};
 use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -183,12 +184,7 @@ impl Postgres {
             let found = pem::certificates(&file).map_err(|error| wrong(error.to_string()))?;
             roots.add_parsable_certificates(found.into_iter().map(CertificateDer::from));
         }
-        let tls =
-            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-                .with_safe_default_protocol_versions()
-                .map_err(|error| self.wrong(error.to_string()))?
-                .with_root_certificates(roots)
-                .with_no_client_auth();
+        let tls = config_with_roots(roots).map_err(|error| self.wrong(error.to_string()))?;
         Pool::builder(Manager::new(server, MakeRustlsConnect::new(tls)))
             .max_size(CONNECTIONS)
             .build()

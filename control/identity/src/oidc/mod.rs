@@ -25,7 +25,7 @@ use oauth2::{
         BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
     },
 };
-use pangolin_wire::client::{HttpsClient, HttpsError};
+use pangolin_http::{HttpsClient, HttpsError};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::Mutex;
 

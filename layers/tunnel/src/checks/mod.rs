@@ -13,8 +13,8 @@ use pangolin_core::{
         observation::TargetHealth,
     },
 };
+pub use pangolin_http::BoxConnection;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     sync::{Semaphore, watch},
     task::{AbortHandle, JoinSet},
 };
@@ -32,12 +32,6 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const CONCURRENT_MAX: usize = 200;
 /// Checks that start together are distributed over this time for each of them: 200 per second.
 const START_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Any bidirectional connection.
-pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
-/// A boxed connection.
-pub type BoxConnection = Box<dyn Connection>;
 
 /// Opens connections to targets.
 pub trait Dial: Clone + Send + Sync + 'static {

@@ -1,16 +1,14 @@
 //! A single health check: a TCP connection, or an HTTP request on a new connection.
 
-use std::{pin::pin, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header};
-use http_body_util::Empty;
-use hyper::{body::Incoming, client::conn::http1};
-use hyper_util::rt::TokioIo;
+use http::{HeaderName, HeaderValue, Request, StatusCode, Uri, header, response::Parts};
 use pangolin_core::name::url_host;
+use pangolin_http::send_for_head;
 use tokio::time::timeout;
 
-use super::{BoxConnection, Dial};
+use super::Dial;
 use crate::control::messages::Check;
 
 /// Maximum number of redirects.
@@ -42,9 +40,9 @@ async fn http(check: &Check, dial: &impl Dial, agent: &'static str) -> Result<()
     let mut url = CheckUrl::of(check);
     for _ in 0..=REDIRECTS_MAX {
         let stream = dial.dial(check, &url).await?;
-        let response = send_request(stream, build_request(check, &url, agent)?).await?;
-        let status = response.status();
-        let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
+        let head = send_for_head(stream, build_request(check, &url, agent)?, Some(HEAD_MAX)).await;
+        let Parts { status, headers, .. } = head.map_err(|error| error.to_string())?;
+        let location = headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
         match location {
             Some(location) if check.hc_follow_redirects && is_redirect(status) => {
                 let next = url.follow(location);
@@ -140,34 +138,14 @@ impl CheckUrl {
     }
 }
 
-async fn send_request(
-    stream: BoxConnection,
-    request: Request<Empty<Bytes>>,
-) -> Result<Response<Incoming>, String> {
-    let text = |error: hyper::Error| error.to_string();
-    let mut client = http1::Builder::new();
-    client.max_buf_size(HEAD_MAX);
-    let (mut sender, connection) = client.handshake(TokioIo::new(stream)).await.map_err(text)?;
-    let (mut connection, mut answer) = (pin!(connection), pin!(sender.send_request(request)));
-    let answer = tokio::select! {
-        answer = &mut answer => answer,
-        _ = &mut connection => answer.await,
-    };
-    answer.map_err(text)
-}
-
-fn build_request(
-    check: &Check,
-    url: &CheckUrl,
-    agent: &'static str,
-) -> Result<Request<Empty<Bytes>>, String> {
+fn build_request(check: &Check, url: &CheckUrl, agent: &'static str) -> Result<Request<Bytes>, String> {
     let method = if check.hc_method.is_empty() { "GET" } else { &check.hc_method };
     let mut request = Request::builder()
         .method(method)
         .uri(&url.path)
         .header(header::HOST, url.authority())
         .header(header::USER_AGENT, agent)
-        .body(Empty::new())
+        .body(Bytes::new())
         .map_err(|error| error.to_string())?;
     for (name, value) in &check.hc_headers {
         let invalid = || format!("invalid header {name:?} of the health check");
@@ -182,6 +160,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use futures_util::future::BoxFuture;
+    use pangolin_http::BoxConnection;
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::{TcpListener, TcpStream},

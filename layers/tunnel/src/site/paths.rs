@@ -6,6 +6,7 @@ use std::{
 };
 
 use pangolin_core::id::NodeId;
+use pangolin_http::Backoff;
 
 use super::SiteNode;
 use crate::wireguard::HandshakeReply;
@@ -78,11 +79,11 @@ pub(super) fn handshake_timeout(
     late_handshakes: u32,
     jitter: f64,
 ) -> Duration {
-    let doubled = |times| lifetime.saturating_mul(2_u32.saturating_pow(times)).min(RESPONSE_TIMEOUT_MAX);
+    let backoff = Backoff { first: lifetime, max: RESPONSE_TIMEOUT_MAX };
     let timeout = match reply {
         Some(HandshakeReply::CookieReply) => COOKIE_TIMEOUT,
-        Some(HandshakeReply::Response) => doubled(late_handshakes.saturating_add(1)),
-        None => doubled(late_handshakes),
+        Some(HandshakeReply::Response) => backoff.doubled(late_handshakes.saturating_add(1)),
+        None => backoff.doubled(late_handshakes),
     };
     timeout + JITTER_MAX.mul_f64(jitter.clamp(0.0, 1.0))
 }

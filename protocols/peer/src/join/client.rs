@@ -3,15 +3,12 @@
 use std::{io, sync::Arc, time::Duration};
 
 use pangolin_core::record::Digest;
+use pangolin_http::tls::Verifier;
 use rustls::{
-    DigitallySignedStruct, RootCertStore, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
-    crypto::CryptoProvider,
+    RootCertStore,
+    client::{WebPkiServerVerifier, danger::ServerCertVerifier as _},
 };
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::{
     net::{TcpStream, ToSocketAddrs},
     time::timeout,
@@ -87,7 +84,7 @@ impl JoinClient {
     }
 
     async fn connect_now(node: impl ToSocketAddrs, token: &JoinTokenText) -> Result<Self, JoinError> {
-        let verifier = Pinned { pin: token.authority_pin, provider: tls::provider() };
+        let verifier = pinned(token.authority_pin);
         let internal = |e: rustls::Error| JoinError::Connect(io::Error::other(e));
         let connector = TlsConnector::from(tls::joiner(Arc::new(verifier)).map_err(internal)?);
         let stream = TcpStream::connect(node).await.map_err(JoinError::Connect)?;
@@ -167,51 +164,16 @@ fn find<'a, 'b>(chain: &'a [CertificateDer<'b>], pin: &Digest) -> Option<&'a Cer
 }
 
 /// Accepts only the authority whose key has the pinned digest, and certificates from it.
-#[derive(Debug)]
-struct Pinned {
-    pin: Digest,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for Pinned {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
+fn pinned(pin: Digest) -> Verifier {
+    Verifier::new(move |certificate, intermediates, name, now| {
         let authority =
-            find(intermediates, &self.pin).ok_or_else(|| rustls::Error::General(OTHER_CLUSTER.to_owned()))?;
+            find(intermediates, &pin).ok_or_else(|| rustls::Error::General(OTHER_CLUSTER.to_owned()))?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())
+        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), tls::provider())
             .build()
             .map_err(|e| rustls::Error::General(e.to_string()))?
-            .verify_server_cert(end_entity, &[], server_name, ocsp_response, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(rustls::Error::General("TLS 1.2 is not spoken here".to_owned()))
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+            .verify_server_cert(certificate, &[], name, &[], now)
+            .map(drop)
+    })
 }

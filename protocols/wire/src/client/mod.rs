@@ -5,7 +5,6 @@
 //! a node is down. The client sends the last revision that it has received, so it reads its own writes on every node.
 
 mod connect;
-mod https;
 mod visit;
 
 use std::{
@@ -16,9 +15,8 @@ use std::{
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
 use pangolin_core::Revision;
+use pangolin_http::Backoff;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -27,20 +25,17 @@ use uuid::Uuid;
 use crate::{
     BASE_PATH, Envelope, Failure, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER, REVISION_HEADER,
 };
-pub use connect::system_roots;
-use connect::{Stream, Tls};
-pub use https::{HttpsClient, HttpsError};
+use connect::Tls;
 pub use pangolin_core::error_text::error_text;
+pub use pangolin_http::{HttpsClient, HttpsError};
 pub use visit::{Visit, VisitError, Visitor};
 
 /// Timeout of one attempt. Nodes give up a write after a few seconds.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest response, in bytes. A page with 1000 entries is much smaller.
 const RESPONSE_MAX: usize = 16 * 1024 * 1024;
-/// First pause before a retry. It doubles up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// Longest pause before a retry.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Pause before a retry.
+const PAUSE: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(1) };
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -302,7 +297,7 @@ impl Client {
     ) -> Result<ClientResponse, ClientError> {
         let body = body.map_or_else(Bytes::new, |value| Bytes::from(value.to_string()));
         let end = Instant::now() + self.deadline;
-        let mut pause = PAUSE_MIN;
+        let mut pause = PAUSE.first;
         let mut reached = false;
         loop {
             let error = match self.attempt(&method, path, body.clone(), request, attempt_max).await {
@@ -314,7 +309,7 @@ impl Client {
                 return Err(error);
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = PAUSE.after(pause);
         }
     }
 
@@ -342,7 +337,7 @@ impl Client {
         path: &str,
         body: Bytes,
         request: Uuid,
-    ) -> Result<Request<Full<Bytes>>, ClientError> {
+    ) -> Result<Request<Bytes>, ClientError> {
         let mut builder = Request::builder()
             .method(method)
             .uri(format!("{BASE_PATH}{path}"))
@@ -361,55 +356,23 @@ impl Client {
             builder = builder.header("prefer", PREFER_LATEST);
         }
         builder
-            .body(Full::new(body))
+            .body(body)
             .map_err(|error| ClientError::Setup(format!("the path {path:?} is not acceptable: {error}")))
     }
 
     async fn connect_and_send(
         &self,
-        request: Request<Full<Bytes>>,
+        request: Request<Bytes>,
     ) -> Result<(StatusCode, Option<Revision>, Bytes), ClientError> {
         let stream = match &self.transport {
             Transport::Tls { tls, at, .. } => tls.connect(*at).await,
             Transport::Unix(path) => connect::unix(path).await,
         };
         let unreachable = |reason| ClientError::Unreachable { endpoint: self.endpoint.clone(), reason };
-        match stream.map_err(unreachable)? {
-            Stream::Tls(stream) => self.send_over(stream, request).await,
-            Stream::Unix(stream) => self.send_over(stream, request).await,
-        }
-    }
-
-    async fn send_over<S>(
-        &self,
-        stream: S,
-        request: Request<Full<Bytes>>,
-    ) -> Result<(StatusCode, Option<Revision>, Bytes), ClientError>
-    where
-        S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
-    {
-        let broken = |error: hyper::Error| self.broken(error_text(&error));
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-        let exchange = async {
-            let response = sender.send_request(request).await.map_err(broken)?;
-            let (head, body) = response.into_parts();
-            let revision = head.headers.get(REVISION_HEADER).and_then(|v| v.to_str().ok()?.parse().ok());
-            let body = Limited::new(body, RESPONSE_MAX).collect().await;
-            let body = body.map_err(|error| self.broken(error_text(&*error)))?.to_bytes();
-            Ok((head.status, revision, body))
-        };
-        // The connection is polled here and ends with the request, so it needs no task.
-        tokio::pin!(connection);
-        tokio::pin!(exchange);
-        tokio::select! {
-            biased;
-            result = &mut exchange => result,
-            ended = &mut connection => match ended {
-                Ok(()) => exchange.await,
-                Err(error) => Err(broken(error)),
-            },
-        }
+        let response = pangolin_http::send(stream.map_err(unreachable)?, request, RESPONSE_MAX).await;
+        let (head, body) = response.map_err(|error| self.broken(error_text(&error)))?.into_parts();
+        let revision = head.headers.get(REVISION_HEADER).and_then(|v| v.to_str().ok()?.parse().ok());
+        Ok((head.status, revision, body))
     }
 
     fn read_response(

@@ -4,8 +4,6 @@ use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderName, Request, header};
-use http_body_util::Empty;
-use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
@@ -95,30 +93,16 @@ impl Visitor {
                     _ => VisitError::Tls(error_text(&error)),
                 }
             })?;
-            let broken = |error: hyper::Error| VisitError::NoResponse(error_text(&error));
-            let (mut sender, connection) =
-                hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
             let mut request = Request::get("/")
                 .header(header::HOST, &self.authority)
                 .header(header::USER_AGENT, concat!("pangolinctl/", env!("CARGO_PKG_VERSION")));
             if let Some(token) = &self.access_token {
                 request = request.header(ACCESS_TOKEN, token);
             }
-            let request = request
-                .body(Empty::<Bytes>::new())
-                .map_err(|error| VisitError::NoResponse(error.to_string()))?;
-            let response = sender.send_request(request);
-            tokio::pin!(connection);
-            tokio::pin!(response);
-            let response = tokio::select! {
-                biased;
-                response = &mut response => response,
-                ended = &mut connection => match ended {
-                    Ok(()) => response.await,
-                    Err(error) => Err(error),
-                },
-            };
-            let (head, _) = response.map_err(broken)?.into_parts();
+            let request =
+                request.body(Bytes::new()).map_err(|error| VisitError::NoResponse(error.to_string()))?;
+            let head = pangolin_http::send_for_head(stream, request, None).await;
+            let head = head.map_err(|error| VisitError::NoResponse(error_text(&error)))?;
             let node = head.headers.get(NODE).and_then(|node| node.to_str().ok()).map(str::to_owned);
             // If the operator has configured a redirect, it is the expected response.
             let from_target = head.headers.contains_key(VIA) || head.status.is_redirection();

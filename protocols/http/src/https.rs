@@ -1,0 +1,117 @@
+//! Sends requests to the HTTPS services of others, such as certificate authorities and identity providers.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http::{Request, Response, header, uri::PathAndQuery};
+use pangolin_core::error_text::error_text;
+use rustls::{
+    ClientConfig,
+    client::{WebPkiServerVerifier, danger::ServerCertVerifier as _, verify_server_name},
+    pki_types::{CertificateDer, ServerName},
+    server::ParsedCertificate,
+};
+use tokio::{net::lookup_host, time::timeout};
+
+use crate::tls::{self, Verifier};
+
+/// Timeout for a request and its response. It is long, because some services contact other hosts during a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for connecting to one address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of a response in bytes. Certificates, keys and tokens are far smaller.
+const RESPONSE_MAX: usize = 512 * 1024;
+
+/// Sends requests, each over a new connection. Does not follow redirects.
+pub struct HttpsClient {
+    tls: Arc<ClientConfig>,
+    user_agent: String,
+}
+
+/// Why there is no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HttpsError {
+    /// The settings or the URL can't be used.
+    #[error("{0}")]
+    Setup(String),
+    /// The service can't be reached, or did not respond in time. It might have processed the request.
+    #[error("can't reach {host}: {reason}")]
+    Unreachable {
+        /// Host name of the service.
+        host: String,
+        /// Problem.
+        reason: String,
+    },
+}
+
+impl HttpsClient {
+    /// Trusts the system's CA certificates and the given ones (DER).
+    ///
+    /// # Errors
+    /// A certificate is invalid, or there are none.
+    pub fn new(roots: &[Vec<u8>], user_agent: String) -> Result<Self, HttpsError> {
+        let setup = |reason: String| HttpsError::Setup(reason);
+        let given: Vec<_> = roots.iter().cloned().map(CertificateDer::from).collect();
+        let mut trusted = tls::system_roots();
+        for root in &given {
+            trusted.add(root.clone()).map_err(|error| setup(format!("invalid CA certificate: {error}")))?;
+        }
+        if trusted.is_empty() {
+            return Err(setup(
+                "this system has no trusted certificate authorities: install ca-certificates, or set the root \
+                 certificate of the service"
+                    .into(),
+            ));
+        }
+        let no_tls = |error: &dyn std::fmt::Display| setup(format!("can't set up TLS: {error}"));
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), provider).build();
+        let authorities = authorities.map_err(|error| no_tls(&error))?;
+        let verifier = Verifier::new(move |certificate, intermediates, name, now| {
+            // Also accept a server whose own certificate is trusted. In private networks, many have signed it themselves,
+            // and the usual check refuses those that are marked as an authority.
+            if given.iter().any(|trusted| trusted[..] == certificate[..]) {
+                return verify_server_name(&ParsedCertificate::try_from(certificate)?, name);
+            }
+            authorities.verify_server_cert(certificate, intermediates, name, &[], now).map(drop)
+        });
+        let tls = tls::config_with_verifier(verifier).map_err(|error| no_tls(&error))?;
+        Ok(Self { tls: Arc::new(tls), user_agent })
+    }
+
+    /// Sends a request to an `https` URL, and returns the response with any status.
+    ///
+    /// # Errors
+    /// See [`HttpsError`].
+    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpsError> {
+        let uri = request.uri();
+        let host = uri.host().unwrap_or_default().to_owned();
+        if uri.scheme_str() != Some("https") || host.is_empty() {
+            return Err(HttpsError::Setup(format!("invalid URL {uri:?}: it must start with https://")));
+        }
+        let unreachable = |reason: String| HttpsError::Unreachable { host: host.clone(), reason };
+        // Boxed, because the state of the TLS handshake would make all outer futures several kilobytes larger.
+        match timeout(REQUEST_TIMEOUT, Box::pin(self.exchange(request))).await {
+            Ok(result) => result.map_err(unreachable),
+            Err(_) => Err(unreachable(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()))),
+        }
+    }
+
+    async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+        let (mut head, body) = request.into_parts();
+        let authority = head.uri.authority().cloned().ok_or("the URL has no host")?;
+        let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
+        let name = ServerName::try_from(host.clone()).map_err(|_| format!("invalid host {host:?}"))?;
+        let addresses = lookup_host((host, authority.port_u16().unwrap_or(443))).await;
+        let addresses = addresses.map_err(|error| format!("can't resolve its name: {error}"))?.collect();
+        let stream = tls::connect(&self.tls, &name, addresses, CONNECT_TIMEOUT).await?;
+        let field = |text: &str| text.parse().map_err(|_| format!("invalid header field {text:?}"));
+        head.headers.insert(header::HOST, field(authority.as_str())?);
+        head.headers.insert(header::USER_AGENT, field(&self.user_agent)?);
+        let path = head.uri.path_and_query().cloned();
+        head.uri = path.unwrap_or(PathAndQuery::from_static("/")).into();
+        crate::send(stream, Request::from_parts(head, body), RESPONSE_MAX)
+            .await
+            .map_err(|error| error_text(&error))
+    }
+}

@@ -1,0 +1,13 @@
+//! Outgoing HTTP requests, verification of TLS servers, and backoff.
+//!
+//! Use [`HttpsClient`] to send a request to a URL. If you open the connection yourself, use [`send`] or
+//! [`send_for_head`]. Each request has its own connection: only the edge has a pool.
+
+mod backoff;
+mod exchange;
+mod https;
+pub mod tls;
+
+pub use backoff::Backoff;
+pub use exchange::{BoxConnection, Connection, ExchangeError, send, send_for_head};
+pub use https::{HttpsClient, HttpsError};
