@@ -17,7 +17,7 @@ use crate::{
         TokenId, UserId,
     },
     legacy::object::ObjectChange,
-    model::{dns::DnsChange, routing::RoutingChange, traffic::TrafficChange},
+    model::{Batch, dns::DnsChange, routing::RoutingChange, traffic::TrafficChange},
     name::{HostName, Slug},
     record::{
         AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
@@ -275,6 +275,15 @@ pub enum Body {
     NodeAuthority(Box<AuthorityChange>),
     /// Identity providers or the mail server were changed, or a provider has confirmed a user.
     Identity(Box<IdentityChange>),
+    /// Objects were created, changed or deleted.
+    Batch(Box<Batch>),
+    /// Like [`Body::Batch`], for a batch that was stored in parts by [`Body::CatalogStaged`].
+    StagedBatch {
+        /// SHA-256 of the encoded batch.
+        digest: Digest,
+        /// The feature level that the batch needs.
+        level: FeatureLevel,
+    },
 }
 
 impl Body {
@@ -319,6 +328,8 @@ impl Body {
             Self::Account(change) => change.name(),
             Self::NodeAuthority(change) => change.name(),
             Self::Identity(change) => change.name(),
+            Self::Batch(_) => "Batch",
+            Self::StagedBatch { .. } => "StagedBatch",
         }
     }
 
@@ -337,6 +348,8 @@ impl Body {
             | Self::Account(_)
             | Self::NodeAuthority(_)
             | Self::Identity(_) => feature::SECOND,
+            Self::Batch(batch) => batch.feature_level(),
+            Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,
         }
     }

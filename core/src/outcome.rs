@@ -9,6 +9,7 @@ use crate::{
         CertificateId, DomainId, Epoch, NodeId, ResourceId, Revision, RoleId, SiteId, TargetId, TokenId,
         UserId,
     },
+    model::Problem,
     name::{DnsName, Slug},
 };
 
@@ -145,6 +146,9 @@ pub enum Refusal {
     /// Only administrators of the cluster can do this.
     #[error("{0}")]
     Forbidden(String),
+    /// A batch does not fit the state.
+    #[error("{0}")]
+    Batch(Box<Problem>),
 }
 
 /// Outcome of a command.

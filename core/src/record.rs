@@ -108,7 +108,8 @@ pub enum AdminState {
 }
 
 /// Settings for the automatic management of voters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Autopilot {
     /// Milliseconds that a learner must be in contact and up to date before it becomes a voter.
     pub stable_ms: u32,
@@ -420,15 +421,19 @@ pub enum Method {
 }
 
 /// Health check of a target. The connector of the site runs it, or the nodes that reach the target directly.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct HealthCheck {
     /// Path of the HTTP request. `None`: a successful TCP connection is sufficient.
     pub path: Option<String>,
     /// Seconds between checks.
+    #[schemars(range(min = 1, max = 86_400))]
     pub interval: u32,
     /// Timeout of one check, in seconds.
+    #[schemars(range(min = 1, max = 86_400))]
     pub timeout: u32,
     /// Number of consecutive failures after which a target is unhealthy.
+    #[schemars(range(min = 1, max = 100))]
     pub unhealthy_threshold: u32,
 }
 

@@ -34,6 +34,7 @@ use pangolin_core::{
     id::{ClientId, SessionId},
     legacy::object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
     model::{
+        Batch, Key,
         dns::{AnswerPolicy, DnsChange},
         routing::{
             ClientSource, HeaderField, PathMatch, PathRule, Redirect, RoutingChange, TargetRouting,
@@ -88,7 +89,9 @@ fn variant(body: &Body) -> &'static str {
         | Body::Access(_)
         | Body::Account(_)
         | Body::NodeAuthority(_)
-        | Body::Identity(_) => body.name(),
+        | Body::Identity(_)
+        | Body::Batch(_)
+        | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
             CertificatesChange::IssuersSet(_) => "IssuersSet",
             CertificatesChange::AccountKeyMade { .. } => "AccountKeyMade",
@@ -146,7 +149,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 130;
+const VARIANTS: usize = 132;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -203,7 +206,20 @@ fn all_commands() -> Vec<Command> {
     list.extend(orders_with_domains().into_iter().zip(at..).map(|(body, at)| command(at, body)));
     let at = 1_800_000_000_000 + list.len() as u64;
     list.extend(identity().into_iter().zip(at..).map(|(body, at)| command(at, body)));
+    let at = 1_800_000_000_000 + list.len() as u64;
+    list.extend(batches().into_iter().zip(at..).map(|(body, at)| command(at, body)));
     list
+}
+
+/// Batches. Their bytes contain the names and defaults of all settings.
+fn batches() -> Vec<Body> {
+    let (empty, mut all, mut one) = (ClusterState::default(), Batch::default(), Batch::default());
+    for (key, json) in facts::full::objects(&mut all) {
+        facts::full::put(&mut all, &empty, &key, &json);
+    }
+    facts::full::put(&mut one, &empty, &Key::Org(slug("batch")), &serde_json::json!({ "name": "Batch" }));
+    let staged = Body::StagedBatch { digest: Digest([1; 32]), level: FeatureLevel(3) };
+    vec![Body::Batch(Box::new(one)), Body::Batch(Box::new(all)), staged]
 }
 
 /// An administrator uses a link, creates a second factor and signs in.

@@ -1,6 +1,9 @@
 //! Errors of the API.
 
-use pangolin_core::{NameError, Object, Refusal};
+use pangolin_core::{
+    NameError, Object, Refusal,
+    model::{Fault, InvalidSetting, Key, Problem},
+};
 use pangolin_raft::ProposeError;
 use pangolin_wire::Code;
 
@@ -79,9 +82,40 @@ impl ApiFailure {
     }
 }
 
+impl ApiFailure {
+    /// A batch was refused. `name` returns the text for an object.
+    pub(crate) fn of_problem(problem: &Problem, name: impl Fn(&Key) -> String) -> Self {
+        let (code, reason) = match problem.fault {
+            Fault::Malformed => (Code::Conflict, None),
+            Fault::Changed => (Code::Conflict, Some(CHANGED)),
+            Fault::Taken(..) => (Code::Conflict, Some("exists")),
+            Fault::InUse(_) => (Code::Conflict, Some("in_use")),
+            Fault::Limit(_) | Fault::Quota(..) => (Code::Conflict, Some("limit")),
+            Fault::Missing(_) => (Code::NotFound, None),
+            Fault::Permanent
+            | Fault::Outside(..)
+            | Fault::ControlHost(_)
+            | Fault::NodePort(_)
+            | Fault::Alias
+            | Fault::NoTransferKey(_) => (Code::Invalid, None),
+            Fault::Forbidden | Fault::ClusterName(..) | Fault::NoParentDomain(..) | Fault::PortRange(..) => {
+                (Code::Forbidden, None)
+            }
+        };
+        Self { reason, ..Self::new(code, problem.text(name)) }
+    }
+}
+
+impl From<InvalidSetting> for ApiFailure {
+    fn from(error: InvalidSetting) -> Self {
+        if error.is_limit { Self::limit(error.reason) } else { Self::invalid(error.reason) }
+    }
+}
+
 impl From<Refusal> for ApiFailure {
     fn from(refusal: Refusal) -> Self {
         let code = match &refusal {
+            Refusal::Batch(problem) => return Self::of_problem(problem, ToString::to_string),
             Refusal::NotFound(_) => Code::NotFound,
             Refusal::Invalid(_) => Code::Invalid,
             Refusal::NoCluster => Code::Behind,

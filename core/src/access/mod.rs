@@ -2,6 +2,7 @@
 //! resource and the properties of the request. There is no default access: missing or invalid data means no access.
 
 pub mod account;
+mod claims;
 mod credentials;
 pub mod identity;
 mod parse;

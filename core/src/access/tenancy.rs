@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use imbl::OrdMap;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -16,6 +17,7 @@ use crate::{
     feature,
     legacy::object::{Action, Patch},
     model::{
+        Fault, Key, Problem,
         dns::DnsChange,
         routing::RoutingChange,
         traffic::{PortKind, TrafficChange},
@@ -35,7 +37,8 @@ const RECORD_UNIT: usize = 512;
 pub const STATE_MAX: usize = 96 * 1024 * 1024;
 
 /// Limits of an organisation. Existing objects remain if a limit is reduced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Limits {
     /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields, redirects,
     /// access rules, Basic users, guests, origins, share links, access tokens and accounts at identity providers
@@ -99,6 +102,10 @@ pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Comma
     }
     let Some(org) = tenant(before, command)? else { return Ok(()) };
     check_claims(before, &org, &command.body)?;
+    if let Body::Batch(batch) = &command.body {
+        let keys = batch.changes().map(|operation| &operation.key);
+        super::claims::check((before, after), &org, keys).map_err(Refusal::Batch)?;
+    }
     let (limits, now) = (before.limits_of(&org), usage(after, &org));
     let exceeded = |now: u64, limit: u32| now > u64::from(limit);
     if !exceeded(now.objects, limits.objects)
@@ -109,15 +116,27 @@ pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Comma
         return Ok(());
     }
     let was = usage(before, &org);
-    for (what, was, now, limit) in [
-        ("objects", was.objects, now.objects, limits.objects),
-        ("open ports", was.ports, now.ports, limits.ports),
-        ("provisioning keys", was.provisioning_keys, now.provisioning_keys, limits.provisioning_keys),
-        ("certificates", was.certificates, now.certificates, limits.certificates),
+    for (field, what, was, now, limit) in [
+        ("objects", "objects", was.objects, now.objects, limits.objects),
+        ("ports", "open ports", was.ports, now.ports, limits.ports),
+        (
+            "provisioningKeys",
+            "provisioning keys",
+            was.provisioning_keys,
+            now.provisioning_keys,
+            limits.provisioning_keys,
+        ),
+        ("certificates", "certificates", was.certificates, now.certificates, limits.certificates),
     ] {
         // An organisation above its limits can still change and delete objects.
         if exceeded(now, limit) && now > was {
-            return Err(Refusal::Limit { what: format!("{what} of org {org}"), limit: u64::from(limit) });
+            let limit = u64::from(limit);
+            return Err(match command.body {
+                Body::Batch(_) => {
+                    Refusal::Batch(Problem::new(&Key::Org(org.clone()), field, Fault::Quota(org, limit)))
+                }
+                _ => Refusal::Limit { what: format!("{what} of org {org}"), limit },
+            });
         }
     }
     Ok(())
@@ -165,6 +184,8 @@ pub fn adds(body: &Body) -> bool {
             )
         }
         Body::CatalogStaged { .. } => true,
+        // Settings must remain changeable, for example to withdraw access. Their sizes have limits.
+        Body::Batch(batch) => batch.changes().any(|operation| operation.expected.is_none()),
         Body::Routing(change) => change.adds(),
         Body::Access(change) => change.adds(),
         Body::Account(change) => change.adds(),
@@ -220,6 +241,7 @@ fn tenant(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refus
                 | Body::Account(_)
                 | Body::Identity(_)
                 | Body::Object(_)
+                | Body::Batch(_)
         ) =>
         {
             Err(Refusal::Forbidden(format!("the API key {id} was deleted")))
@@ -295,7 +317,42 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         Body::Routing(change) if matches!(**change, RoutingChange::ProxySet { .. }) => {
             Err(Refusal::Forbidden("only administrators of the cluster can trust proxies".to_owned()))
         }
-        _ => Ok(()),
+        // `apply` checks a batch when it knows the resulting state.
+        Body::Batch(_) | Body::StagedBatch { .. } | Body::CatalogStaged { .. } => Ok(()),
+        // These claim no names or ports.
+        Body::Catalog(_)
+        | Body::Object(_)
+        | Body::Routing(_)
+        | Body::Tunnels(_)
+        | Body::Access(_)
+        | Body::Account(_)
+        | Body::Identity(_) => Ok(()),
+        // Organisations can't request these.
+        Body::ClusterCreated(_)
+        | Body::LeaderStarted { .. }
+        | Body::TokenCreated(_)
+        | Body::TokenRevoked(_)
+        | Body::NodeAdmitted(_)
+        | Body::NodeChanged { .. }
+        | Body::NodeAdmin { .. }
+        | Body::NodeVerdict { .. }
+        | Body::NodeRemoved(_)
+        | Body::SitePlaced { .. }
+        | Body::ConnectorRegistered { .. }
+        | Body::CertificateIssued(_)
+        | Body::SettingsChanged(_)
+        | Body::FeatureLevelRaised(_)
+        | Body::Upgrade(_)
+        | Body::RecoveryKeyChanged(_)
+        | Body::CatalogReplaced { .. }
+        | Body::LineageBegun(_)
+        | Body::NodePromoted(_)
+        | Body::AutopilotChanged(_)
+        | Body::Disbanded { .. }
+        | Body::LeadershipHanded { .. }
+        | Body::Keyring(_)
+        | Body::LimitsSet(_)
+        | Body::NodeAuthority(_) => Ok(()),
     }
 }
 
@@ -313,19 +370,22 @@ fn check_port(state: &ClusterState, org: &Slug, kind: PortKind) -> Result<(), Re
 }
 
 /// Names that the cluster itself needs: its zone, its control host and its nodes.
-struct OwnNames(Vec<HostName>);
+pub(super) struct OwnNames(Vec<HostName>);
 
 impl OwnNames {
-    fn of(state: &ClusterState) -> Self {
+    pub(super) fn of(state: &ClusterState) -> Self {
         let Some(settings) = state.settings() else { return Self(Vec::new()) };
         let nodes =
             state.nodes().values().filter_map(|node| settings.zone.child(node.spec.name.as_str()).ok());
         Self([settings.zone.clone(), settings.control_host.clone()].into_iter().chain(nodes).collect())
     }
 
-    /// Refuses names that could redirect one of the cluster's own names, or that could be used to get a certificate for
-    /// it.
     fn check(&self, name: &HostName, kind: Option<RecordKind>) -> Result<(), Refusal> {
+        self.claimed_by(name, kind).map_or(Ok(()), |own| Err(forbidden(name, own)))
+    }
+
+    /// Returns the name of the cluster that `name` could redirect, or for which it could be used to get a certificate.
+    pub(super) fn claimed_by(&self, name: &HostName, kind: Option<RecordKind>) -> Option<&HostName> {
         let text = name.as_str();
         let proof = text.strip_prefix(PROOF).and_then(|rest| rest.strip_prefix('.'));
         // Without a specific record, a wildcard record answers the challenge.
@@ -333,10 +393,7 @@ impl OwnNames {
         let proof = proof.or_else(|| text.strip_prefix("*.").filter(|_| proves));
         // The owner of a parent domain can delegate all names below it.
         let claimed = |own: &&HostName| own.is_within(name) || proof == Some(own.as_str());
-        match self.0.iter().find(claimed) {
-            Some(own) => Err(forbidden(name, own)),
-            None => Ok(()),
-        }
+        self.0.iter().find(claimed)
     }
 
     /// Refuses certificates that clients of the cluster itself could receive.

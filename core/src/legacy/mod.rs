@@ -3,3 +3,4 @@
 
 pub mod object;
 pub(crate) mod rules;
+pub(crate) mod tables;

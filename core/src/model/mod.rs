@@ -1,6 +1,55 @@
 //! Settings of each kind of object.
+//!
+//! One type per kind, such as [`TargetSpec`], contains everything that an operator can set. A [`Batch`] changes settings,
+//! and [`ClusterState::get`](crate::ClusterState::get) reads them. Tags, history, restore, undo and export follow from
+//! these types through their [`Shape`], so they never list fields.
+//!
+//! To add a setting, add a field with a default and `#[schemars(extend("x-level" = N))]`, where `N` is the feature level of
+//! the next release. It is stored by name. A released default never changes.
 
+mod access;
+mod batch;
+mod cluster;
 pub mod dns;
+mod domain;
+mod invalid;
+mod issuer;
+mod key;
+mod org;
+mod port;
+mod problem;
+mod provider;
+mod resource;
 pub mod routing;
 mod schemas;
+mod secret;
+mod shape;
+mod site;
+mod spec;
+mod target;
 pub mod traffic;
+mod user;
+
+pub use access::{AccessSpec, UsersSpec};
+pub use batch::{Action, BATCH_MAX, Batch, Operation, is_new_id};
+pub use cluster::{CapacitySpec, ClusterSpec};
+pub use domain::{DomainSpec, RecordSetSpec, ZoneSpec};
+pub use invalid::InvalidSetting;
+pub use issuer::{ExternalAccountSpec, IssuerSpec};
+pub use key::{Key, Kind};
+pub use org::OrgSpec;
+pub use port::{PortName, PortSpec, ProxyVersion};
+pub use problem::{Fault, Problem};
+pub use provider::{MailCredentials, MailSpec, ProviderSpec};
+pub use resource::{RedirectSpec, ResourceSpec};
+pub use secret::{Der, STORED, Secret};
+pub use shape::{FieldChange, Form, Shape};
+pub use site::SiteSpec;
+pub use spec::{OfKind, Settings, Spec};
+pub use target::TargetSpec;
+pub use user::{ApiKeySpec, RoleSpec, UserSpec};
+
+/// The default of `enabled`.
+fn enabled() -> bool {
+    true
+}

@@ -143,7 +143,7 @@ impl PathRule {
 ///
 /// # Errors
 /// The path is invalid or too long.
-fn typed_path(text: &str) -> Result<String, Refusal> {
+pub(super) fn typed_path(text: &str) -> Result<String, Refusal> {
     let invalid = |reason: &str| {
         let shown: String = text.chars().take(100).collect();
         Refusal::Invalid(format!("invalid path {shown:?}: {reason}"))
@@ -299,7 +299,7 @@ impl TargetRoutingPatch {
 }
 
 /// Checks the value of a `Host` field: a name or an address, with an optional port.
-fn host_header(text: &str) -> Result<String, Refusal> {
+pub(super) fn host_header(text: &str) -> Result<String, Refusal> {
     let text = text.trim();
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
@@ -315,7 +315,7 @@ fn host_header(text: &str) -> Result<String, Refusal> {
     }
 }
 
-fn server_name(text: &str) -> Result<HostName, Refusal> {
+pub(super) fn server_name(text: &str) -> Result<HostName, Refusal> {
     let name = host_name(text).map_err(|error| Refusal::Invalid(format!("TLS server name: {error}")))?;
     match name.is_wildcard() {
         true => Err(Refusal::Invalid(format!("invalid TLS server name {name}: use a name without *"))),

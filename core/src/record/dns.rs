@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::name::HostName;
+use crate::name::{HostName, unescape};
 
 /// One value of a DNS record set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -56,6 +56,34 @@ impl RecordData {
             return Self::Txt(text);
         }
         Self::Strings(divided.into_iter().map(<[u8]>::to_vec).collect())
+    }
+
+    /// Reads a value exactly as it is printed. The zone files of users need the parser of the DNS server.
+    #[must_use]
+    pub fn from_printed(kind: RecordKind, text: &str) -> Option<Self> {
+        let words: Vec<&str> = text.split(' ').collect();
+        Some(match (kind, words.as_slice()) {
+            (RecordKind::A, _) => Self::A(text.parse().ok()?),
+            (RecordKind::Aaaa, _) => Self::Aaaa(text.parse().ok()?),
+            (RecordKind::Txt, _) => Self::from_strings(&unquoted(text)?),
+            (RecordKind::Cname, _) => Self::Cname(text.parse().ok()?),
+            (RecordKind::Ns, _) => Self::Ns(text.parse().ok()?),
+            (RecordKind::Mx, ["0", "."]) => Self::NullMx,
+            (RecordKind::Mx, [preference, host]) => Self::Mx(preference.parse().ok()?, host.parse().ok()?),
+            (RecordKind::Srv, [priority, weight, port, host]) => {
+                let (priority, weight, port) =
+                    (priority.parse().ok()?, weight.parse().ok()?, port.parse().ok()?);
+                match *host {
+                    "." => Self::NullSrv(priority, weight, port),
+                    host => Self::Srv(priority, weight, port, host.parse().ok()?),
+                }
+            }
+            (RecordKind::Caa, [flags, tag, value @ ..]) => {
+                Self::Caa(flags.parse().ok()?, (*tag).to_owned(), unquoted(&value.join(" "))?.concat())
+            }
+            (RecordKind::Other(number), ["\\#", _, data]) => Self::Other(number, hex::decode(data).ok()?),
+            _ => return None,
+        })
     }
 
     /// Returns the character strings of a TXT value, or `None` for other types.
@@ -145,6 +173,26 @@ fn quoted(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
         }
     }
     f.write_str("\"")
+}
+
+/// Reads character strings that [`quoted`] has written, separated by spaces.
+fn unquoted(text: &str) -> Option<Vec<Vec<u8>>> {
+    let (mut rest, mut strings) = (text.as_bytes(), Vec::new());
+    while !rest.is_empty() {
+        rest = rest.trim_ascii_start().strip_prefix(b"\"")?;
+        let mut string = Vec::new();
+        loop {
+            let (byte, after) = rest.split_first()?;
+            rest = after;
+            match byte {
+                b'"' => break,
+                b'\\' => string.push(unescape(&mut rest)?),
+                _ => string.push(*byte),
+            }
+        }
+        strings.push(string);
+    }
+    Some(strings)
 }
 
 /// A record type.

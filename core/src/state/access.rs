@@ -224,7 +224,7 @@ fn has_control(text: &str) -> bool {
 }
 
 /// Returns whether a browser could send this text as `Origin`: in lower case, without a path.
-fn is_origin(text: &str) -> bool {
+pub(crate) fn is_origin(text: &str) -> bool {
     let is_valid = |part: &str| {
         let known = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"+-._:[]".contains(&b);
         !part.is_empty() && part.bytes().all(known)

@@ -18,10 +18,10 @@ use crate::{
 /// Name of the administrator role that every organisation has.
 pub(super) const ADMINISTRATORS: &str = "Admin";
 /// Host number of the first site address in the tunnel network. Nodes use the addresses before it.
-pub(super) const SITE_FIRST: u32 = 256;
+pub(crate) const SITE_FIRST: u32 = 256;
 const _: () = assert!(SITE_FIRST > NODES_MAX);
 /// First port on which connectors listen inside the tunnel.
-pub(super) const TUNNEL_PORT_FIRST: u16 = 40_000;
+pub(crate) const TUNNEL_PORT_FIRST: u16 = 40_000;
 /// Maximum number of values in a record set.
 pub(super) const RECORD_DATA_MAX: usize = 64;
 /// Maximum length of a TXT value, in bytes. It fits into a DNS answer over TCP.
@@ -301,7 +301,7 @@ impl ClusterState {
 
     /// Returns the given short name if it is free, or one that is derived from the display name. A number is appended
     /// if necessary.
-    fn nice_id(
+    pub(crate) fn nice_id(
         &self,
         what: &str,
         given: Option<&Slug>,
@@ -409,7 +409,7 @@ impl ClusterState {
     }
 
     /// Removes the placement and the connector of a removed site. Its epochs are never used again.
-    pub(super) fn forget_site(&mut self, id: SiteId) {
+    pub(crate) fn forget_site(&mut self, id: SiteId) {
         if let Some(placement) = self.placements.remove(&id) {
             self.epoch_floor = self.epoch_floor.max(placement.epoch);
         }
@@ -425,7 +425,7 @@ impl ClusterState {
     }
 
     /// Marks the configuration of a site's connector as changed.
-    fn touch_site(&mut self, id: SiteId) {
+    pub(crate) fn touch_site(&mut self, id: SiteId) {
         let index = self.revision.index;
         if let Some(site) = self.sites.get_mut(&id) {
             site.config_version = index;
@@ -599,7 +599,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    fn remove_target(&mut self, id: TargetId) -> Applied {
+    pub(crate) fn remove_target(&mut self, id: TargetId) -> Applied {
         let target = self.targets.remove(&id).ok_or(Refusal::NotFound(Object::Target(id)))?;
         self.index.remove_target(&target);
         self.traffic.shares.remove(&id);

@@ -8,6 +8,7 @@ mod dns;
 mod issuance;
 mod keyring;
 mod routing;
+pub(super) mod settings;
 mod tenancy;
 mod traffic;
 mod tunnels;
@@ -42,14 +43,21 @@ impl ClusterState {
         }
         changes.cluster();
         changes.nodes();
-        changes.users_and_orgs();
+        // The order is part of the stored decisions.
+        match changes.has_labels() {
+            true => changes.users_and_orgs(),
+            false => changes.settings(),
+        }
         changes.sites();
         changes.published();
+        changes.certificates();
         changes.dns();
         changes.issuance();
         changes.keyring();
-        changes.traffic();
-        changes.routing();
+        if changes.has_labels() {
+            changes.traffic();
+            changes.routing();
+        }
         changes.access();
         changes.credentials();
         changes.identity();
@@ -68,6 +76,7 @@ impl ClusterState {
                 ChangeKind::LineageBegun { lineage: begun.lineage, from: begun.from }
             }
             Body::CatalogReplaced { from, .. } => ChangeKind::Restored { from: *from },
+            Body::Batch(batch) => ChangeKind::Restored { from: batch.restores? },
             _ => return None,
         };
         Some(Change { subject: Subject::cluster(), what })
@@ -180,6 +189,11 @@ impl Edits {
 }
 
 impl Changes<'_> {
+    /// Returns whether changes of settings have the English labels of earlier versions, instead of the names of fields.
+    fn has_labels(&self) -> bool {
+        self.before.feature_level < feature::THIRD
+    }
+
     fn push(&mut self, subject: Subject, what: ChangeKind) {
         self.found.push(|| Change { subject, what });
     }
@@ -231,7 +245,9 @@ impl Changes<'_> {
         };
         let (old, new) = (stage(&before.upgrade), stage(&after.upgrade));
         self.edited(Subject::cluster(), Edits::default().text("upgrade", &old, &new));
-        self.edited(Subject::cluster(), autopilot_edits(&before.autopilot, &after.autopilot));
+        if self.has_labels() {
+            self.edited(Subject::cluster(), autopilot_edits(&before.autopilot, &after.autopilot));
+        }
         let has_next = |state: &ClusterState| state.authority_replacement.next.is_some();
         let next = Edits::default().flag(
             "new authority for connections between nodes",
@@ -286,7 +302,9 @@ impl Changes<'_> {
 
     fn sites(&mut self) {
         let (before, after) = (self.before, self.after);
-        self.records(|state| &state.sites);
+        if self.has_labels() {
+            self.records(|state| &state.sites);
+        }
         for Difference { key, old, new } in differences(&before.placements, &after.placements) {
             // The placement of a removed site is removed with it, which is not reported separately.
             if let (Some(site), Some(new)) = (after.sites.get(key), new) {
@@ -302,6 +320,9 @@ impl Changes<'_> {
     }
 
     fn published(&mut self) {
+        if !self.has_labels() {
+            return;
+        }
         let (before, after) = (self.before, self.after);
         self.records(|state| &state.domains);
         self.records(|state| &state.resources);
@@ -312,6 +333,10 @@ impl Changes<'_> {
             let subject = Subject { object: Object::RecordSet(name.clone()), name: String::new(), org };
             self.push(subject, record_set_edit(*kind, old, new));
         }
+    }
+
+    fn certificates(&mut self) {
+        let (before, after) = (self.before, self.after);
         for Difference { key, old, new } in differences(&before.certificates, &after.certificates) {
             let what = match new {
                 // Only the encryption of the private key has changed.

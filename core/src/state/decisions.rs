@@ -161,7 +161,7 @@ impl Decisions {
         let edits_it = |decision: &&Arc<Decision>| {
             decision.changes.iter().any(|change| match &change.what {
                 ChangeKind::Edited(edits) if change.subject.object == *object => {
-                    edits.iter().any(|edit| fields.contains(&edit.field.as_str()))
+                    edits.iter().any(|edit| edit.is_about(fields))
                 }
                 _ => false,
             })

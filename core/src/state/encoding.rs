@@ -15,7 +15,7 @@ macro_rules! sections {
     ($($tag:literal $part:ident)*) => {
         pub(super) fn encode(state: &ClusterState) -> Result<Vec<u8>, CodecError> {
             // Names every field, so a new field without a section does not compile.
-            let ClusterState { index: _, $($part),* } = state;
+            let ClusterState { index: _, specs: _, $($part),* } = state;
             let mut writer = SectionsWriter::new(state.feature_level);
             $(if !is_default($part) {
                 writer.put($tag, $part)?;
@@ -33,6 +33,7 @@ macro_rules! sections {
                 }
             }
             state.rebuild_index();
+            state.update_specs(&ClusterState::default());
             Ok(state)
         }
     };
@@ -83,4 +84,5 @@ sections! {
     62 accounts
     63 authority_replacement
     64 identity
+    65 named_fields
 }

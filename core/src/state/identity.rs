@@ -154,7 +154,7 @@ impl ClusterState {
     }
 
     /// Ends all sessions of a provider, and takes back the roles that it has assigned.
-    fn forget_provider(&mut self, id: &Slug) {
+    pub(crate) fn forget_provider(&mut self, id: &Slug) {
         self.end_provider_sessions(|session| session.provider == *id);
         let own: Vec<_> =
             self.identity.subjects.keys().filter(|(provider, _)| provider == id).cloned().collect();
@@ -302,7 +302,7 @@ impl ClusterState {
 }
 
 /// Returns whether a text is an email address in lower case, or `*@DOMAIN`.
-fn is_guest(text: &str) -> bool {
+pub(crate) fn is_guest(text: &str) -> bool {
     let is_valid =
         |part: &str| !part.is_empty() && !part.contains(|c: char| c.is_whitespace() || c.is_control());
     let parts = text.rsplit_once('@').filter(|(local, _)| *local == "*" || !local.contains('*'));

@@ -14,7 +14,7 @@ use crate::{
 
 /// Indexes of records by properties other than their ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Index {
+pub(crate) struct Index {
     emails: OrdMap<String, UserId>,
     roles: OrdMap<(Slug, String), RoleId>,
     sites: OrdMap<(Slug, Slug), SiteId>,
@@ -46,34 +46,34 @@ impl Index {
         index
     }
 
-    pub(super) fn add_user(&mut self, user: &User) {
+    pub(crate) fn add_user(&mut self, user: &User) {
         self.emails.insert(user.email.clone(), user.id);
     }
 
-    pub(super) fn remove_user(&mut self, user: &User) {
+    pub(crate) fn remove_user(&mut self, user: &User) {
         self.emails.remove(&user.email);
     }
 
-    pub(super) fn add_role(&mut self, role: &Role) {
+    pub(crate) fn add_role(&mut self, role: &Role) {
         self.roles.insert((role.org.clone(), role.name.clone()), role.id);
     }
 
-    pub(super) fn remove_role(&mut self, role: &Role) {
+    pub(crate) fn remove_role(&mut self, role: &Role) {
         self.roles.remove(&(role.org.clone(), role.name.clone()));
     }
 
-    pub(super) fn add_site(&mut self, site: &Site) {
+    pub(crate) fn add_site(&mut self, site: &Site) {
         self.sites.insert((site.org.clone(), site.nice_id.clone()), site.id);
         self.connectors.insert(site.connector_id.clone(), site.id);
     }
 
-    pub(super) fn remove_site(&mut self, site: &Site) {
+    pub(crate) fn remove_site(&mut self, site: &Site) {
         self.sites.remove(&(site.org.clone(), site.nice_id.clone()));
         self.connectors.remove(&site.connector_id);
     }
 
     /// Replaces or removes the tunnel key of a site's connector.
-    pub(super) fn move_tunnel_key(
+    pub(crate) fn move_tunnel_key(
         &mut self,
         site: SiteId,
         before: Option<TunnelKey>,
@@ -87,65 +87,65 @@ impl Index {
         }
     }
 
-    pub(super) fn add_resource(&mut self, resource: &Resource) {
+    pub(crate) fn add_resource(&mut self, resource: &Resource) {
         self.hosts.insert(resource.host.clone(), resource.id);
         self.nice_ids.insert((resource.org.clone(), resource.nice_id.clone()), resource.id);
     }
 
-    pub(super) fn remove_resource(&mut self, resource: &Resource) {
+    pub(crate) fn remove_resource(&mut self, resource: &Resource) {
         self.hosts.remove(&resource.host);
         self.nice_ids.remove(&(resource.org.clone(), resource.nice_id.clone()));
     }
 
-    pub(super) fn add_target(&mut self, target: &Target) {
+    pub(crate) fn add_target(&mut self, target: &Target) {
         self.of_resource.insert((target.resource, target.id));
         self.at_site.insert((target.site, target.id));
         self.ports.insert((target.site, target.tunnel_port), target.id);
     }
 
-    pub(super) fn remove_target(&mut self, target: &Target) {
+    pub(crate) fn remove_target(&mut self, target: &Target) {
         self.of_resource.remove(&(target.resource, target.id));
         self.at_site.remove(&(target.site, target.id));
         self.ports.remove(&(target.site, target.tunnel_port));
     }
 
     /// Returns the user with this e-mail address, in lower case.
-    pub(super) fn user_of(&self, email: &str) -> Option<UserId> {
+    pub(crate) fn user_of(&self, email: &str) -> Option<UserId> {
         self.emails.get(email).copied()
     }
 
     /// Returns the role of an organisation with this name.
-    pub(super) fn role_called(&self, org: &Slug, name: &str) -> Option<RoleId> {
+    pub(crate) fn role_called(&self, org: &Slug, name: &str) -> Option<RoleId> {
         self.roles.get(&(org.clone(), name.to_owned())).copied()
     }
 
     /// Returns the site of an organisation with this short name.
-    pub(super) fn site_called(&self, org: &Slug, nice_id: &Slug) -> Option<SiteId> {
+    pub(crate) fn site_called(&self, org: &Slug, nice_id: &Slug) -> Option<SiteId> {
         self.sites.get(&(org.clone(), nice_id.clone())).copied()
     }
 
     /// Returns the site whose connector uses this ID.
-    pub(super) fn site_of_connector(&self, connector_id: &str) -> Option<SiteId> {
+    pub(crate) fn site_of_connector(&self, connector_id: &str) -> Option<SiteId> {
         self.connectors.get(connector_id).copied()
     }
 
     /// Returns the site whose connector has this WireGuard key.
-    pub(super) fn site_of_tunnel_key(&self, key: TunnelKey) -> Option<SiteId> {
+    pub(crate) fn site_of_tunnel_key(&self, key: TunnelKey) -> Option<SiteId> {
         self.tunnel_keys.get(&key).copied()
     }
 
     /// Returns the resource with exactly this host name.
-    pub(super) fn resource_at(&self, host: &HostName) -> Option<ResourceId> {
+    pub(crate) fn resource_at(&self, host: &HostName) -> Option<ResourceId> {
         self.hosts.get(host).copied()
     }
 
     /// Returns the resource of an organisation with this short name.
-    pub(super) fn resource_called(&self, org: &Slug, nice_id: &Slug) -> Option<ResourceId> {
+    pub(crate) fn resource_called(&self, org: &Slug, nice_id: &Slug) -> Option<ResourceId> {
         self.nice_ids.get(&(org.clone(), nice_id.clone())).copied()
     }
 
     /// Returns the lowest port from `first` that no target of the site uses.
-    pub(super) fn free_port(&self, site: SiteId, first: u16) -> Option<u16> {
+    pub(crate) fn free_port(&self, site: SiteId, first: u16) -> Option<u16> {
         let taken = self.ports.range((site, first)..=(site, u16::MAX));
         let mut taken = taken.map(|((_, port), _)| *port).peekable();
         (first..=u16::MAX).find(|port| taken.next_if_eq(port).is_none())
@@ -186,7 +186,7 @@ impl ClusterState {
     }
 
     /// Rebuilds all indexes.
-    pub(super) fn rebuild_index(&mut self) {
+    pub(crate) fn rebuild_index(&mut self) {
         self.index = Index::of(self);
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 /// Maximum number of accounts. Accounts of removed issuers are kept for revocations.
 const ACCOUNTS_MAX: usize = 64;
 
-fn check_issuer(issuer: &Issuer) -> Result<(), Refusal> {
+pub(crate) fn check_issuer(issuer: &Issuer) -> Result<(), Refusal> {
     check_url(&issuer.directory)?;
     check_texts("contacts", issuer.contacts.iter())?;
     check_texts("CAA names", issuer.caa.iter())?;
@@ -83,7 +83,12 @@ impl ClusterState {
     pub(super) fn set_issuers(&mut self, issuers: Vec<Issuer>) -> Applied {
         check_issuers(&issuers)?;
         self.issuance.issuers = issuers;
-        // The new settings might solve the problems of parked certificates.
+        self.resume_parked_certificates();
+        Ok(None)
+    }
+
+    /// New settings of issuers might solve the problems of parked certificates.
+    pub(crate) fn resume_parked_certificates(&mut self) {
         let parked: Vec<CertificateId> = self
             .issuance
             .renewals
@@ -97,7 +102,6 @@ impl ClusterState {
                 renewal.not_before = Timestamp::default();
             }
         }
-        Ok(None)
     }
 
     pub(super) fn create_account(&mut self, directory: &str, key: &Sealed) -> Applied {

@@ -5,6 +5,7 @@
 
 mod access;
 mod accounts;
+mod batch;
 mod catalog;
 mod certificates;
 mod changes;
@@ -21,31 +22,41 @@ mod naming;
 mod node_authority;
 mod nodes;
 mod object;
+mod relations;
 mod requests;
 mod restore;
 mod rollover;
 mod routing;
 mod sites;
+mod specs;
 mod traffic;
 mod tunnels;
 mod upgrade;
 
 use std::net::Ipv4Addr;
 
+pub(crate) use access::is_origin;
 pub use access::{
     ACCESS_KEYS_MAX, ACCESS_RULE_MAX, ACCESS_RULES_MAX, BASIC_USER_MAX, BASIC_USERS_MAX, ORIGINS_MAX,
     RESOURCE_KEYS_MAX,
 };
 pub use accounts::{ACCOUNT_LINKS_MAX, DEVICE_MAX, RECOVERY_CODES_MAX, SIGN_IN_LIST_MAX, USER_SESSIONS_MAX};
 pub use catalog::check_record_set;
+pub(crate) use catalog::{SITE_FIRST, TUNNEL_PORT_FIRST};
+pub use changes::settings::edits;
 pub(crate) use changes::url;
 pub use decisions::{Decisions, PER_KIND_MAX, PER_TOPIC_MAX, RECENT_MAX};
+pub(crate) use identity::is_guest;
 pub use identity::{CLAIM_ROLES_MAX, GUESTS_MAX, PROVIDERS_MAX};
 use imbl::{OrdMap, OrdSet};
 use index::Index;
+pub(crate) use issuers::check_issuer;
 pub use lineage::begin_index;
+pub(crate) use nodes::{DOWN_TIME_MIN_S, STABLE_MAX_MS};
 pub use requests::{REQUEST_LIFETIME, REQUESTS_MAX};
 pub use restore::{CATALOG_MAX, Catalog, STAGED_PART_MAX};
+use specs::NamedFields;
+pub use specs::SpecChange;
 
 use crate::{
     access::{
@@ -62,13 +73,14 @@ use crate::{
         tunnels::{Invitations, TunnelSettings},
     },
     codec::CodecError,
-    command::{Body, Command, Fence},
+    command::{Actor, Body, Cause, Command, Fence},
     feature::FeatureLevel,
     id::{
         CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
         TokenId, UserId,
     },
     model::{
+        Batch, Key, Spec,
         dns::Dns,
         routing::{Proxies, Routing},
         traffic::Traffic,
@@ -96,15 +108,15 @@ pub struct ClusterState {
     leadership: Option<Leadership>,
     nodes: OrdMap<NodeId, Node>,
     tokens: OrdMap<TokenId, JoinToken>,
-    orgs: OrdMap<Slug, Org>,
-    users: OrdMap<UserId, User>,
-    roles: OrdMap<RoleId, Role>,
-    api_keys: OrdMap<String, ApiKey>,
-    sites: OrdMap<SiteId, Site>,
-    domains: OrdMap<DomainId, Domain>,
-    resources: OrdMap<ResourceId, Resource>,
-    targets: OrdMap<TargetId, Target>,
-    record_sets: OrdMap<(DnsName, RecordKind), RecordSet>,
+    pub(crate) orgs: OrdMap<Slug, Org>,
+    pub(crate) users: OrdMap<UserId, User>,
+    pub(crate) roles: OrdMap<RoleId, Role>,
+    pub(crate) api_keys: OrdMap<String, ApiKey>,
+    pub(crate) sites: OrdMap<SiteId, Site>,
+    pub(crate) domains: OrdMap<DomainId, Domain>,
+    pub(crate) resources: OrdMap<ResourceId, Resource>,
+    pub(crate) targets: OrdMap<TargetId, Target>,
+    pub(crate) record_sets: OrdMap<(DnsName, RecordKind), RecordSet>,
     placements: OrdMap<SiteId, Placement>,
     connectors: OrdMap<SiteId, Connector>,
     certificates: OrdMap<CertificateId, Certificate>,
@@ -115,27 +127,30 @@ pub struct ClusterState {
     /// The highest epoch of removed sites. A site that is restored from a backup starts above it.
     epoch_floor: Epoch,
     staged: Option<Staged>,
-    autopilot: Autopilot,
+    pub(crate) autopilot: Autopilot,
     decisions: Decisions,
-    dns: Dns,
-    issuance: Issuance,
+    pub(crate) dns: Dns,
+    pub(crate) issuance: Issuance,
     keys: Keys,
-    traffic: Traffic,
-    rollovers: Rollovers,
-    tunnels: TunnelSettings,
-    tenancy: Tenancy,
+    pub(crate) traffic: Traffic,
+    pub(crate) rollovers: Rollovers,
+    pub(crate) tunnels: TunnelSettings,
+    pub(crate) tenancy: Tenancy,
     set_aside: SetAside,
     /// Targets of local sites that were created before the current rules for addresses that nodes can reach directly.
-    former_targets: OrdSet<TargetId>,
-    routing: Routing,
-    proxies: Proxies,
+    pub(crate) former_targets: OrdSet<TargetId>,
+    pub(crate) routing: Routing,
+    pub(crate) proxies: Proxies,
     invitations: Invitations,
-    accesses: Accesses,
-    accounts: Accounts,
+    pub(crate) accesses: Accesses,
+    pub(crate) accounts: Accounts,
     authority_replacement: AuthorityReplacement,
-    identity: Identity,
+    pub(crate) identity: Identity,
+    named_fields: NamedFields,
+    /// Derived from the tables and `named_fields`.
+    specs: OrdMap<Key, Spec>,
     /// Derived from the records.
-    index: Index,
+    pub(crate) index: Index,
 }
 
 macro_rules! readers {
@@ -337,19 +352,45 @@ impl ClusterState {
                 return Outcome::Refused(Refusal::Forgotten { serial: request.serial });
             }
         }
-        // The command changes a (cheap) copy, so a refused command has no partial effect.
-        let mut next = self.clone();
-        let changed = self.check(command.fence).and_then(|()| next.change(command));
-        let allowed = changed.and_then(|made| tenancy::check(self, &next, command).map(|()| made));
-        let outcome = Outcome::from(allowed);
-        if matches!(outcome, Outcome::Done(_)) {
-            next.add_decision(command, self.changes_to(&next, &command.body));
+        let outcome = Outcome::from(self.changed_by(command).map(|(next, made)| {
             *self = next;
-        }
+            made
+        }));
         if let Some(request) = command.request {
             self.requests.remember(request, self.time, self.revision, outcome.clone());
         }
         outcome
+    }
+
+    /// Returns a changed copy of the state, so that a refused command has no partial effect. The copy is cheap.
+    fn changed_by(&self, command: &Command) -> Result<(Self, Option<crate::outcome::Object>), Refusal> {
+        self.check(command.fence)?;
+        let mut next = self.clone();
+        let unstaged;
+        let command = match command.body {
+            Body::StagedBatch { digest, .. } => {
+                unstaged =
+                    Command { body: Body::Batch(Box::new(self.staged_batch(digest)?)), ..command.clone() };
+                next.staged = None;
+                &unstaged
+            }
+            _ => command,
+        };
+        let made = next.change(command)?;
+        next.update_specs(self);
+        tenancy::check(self, &next, command)?;
+        next.add_decision(command, self.changes_to(&next, &command.body));
+        Ok((next, made))
+    }
+
+    /// Returns the state after a batch of an actor, without proposing it.
+    ///
+    /// # Errors
+    /// The batch would be refused.
+    pub fn preview(&self, batch: &Batch, actor: Actor) -> Result<Self, Refusal> {
+        let (cause, body) = (Cause::new(actor, ""), Body::Batch(Box::new(batch.clone())));
+        let command = Command { request: None, at: self.time, cause, fence: Fence::None, body };
+        self.changed_by(&command).map(|(next, _)| next)
     }
 
     fn check(&self, fence: Fence) -> Result<(), Refusal> {
@@ -417,6 +458,8 @@ impl ClusterState {
             Body::Account(change) => self.change_account(change),
             Body::NodeAuthority(change) => self.change_node_authority(change),
             Body::Identity(change) => self.change_identity(change),
+            Body::Batch(batch) => self.apply_batch(batch),
+            Body::StagedBatch { digest, .. } => self.apply_batch(&self.staged_batch(*digest)?),
         }
     }
 
@@ -451,7 +494,7 @@ impl ClusterState {
 }
 
 /// Removes entries that are not to be kept. [`OrdMap`] has no such method.
-fn retain<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, keep: impl Fn(&K, &V) -> bool) {
+pub(crate) fn retain<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, keep: impl Fn(&K, &V) -> bool) {
     let gone: Vec<K> =
         map.iter().filter(|(key, value)| !keep(key, value)).map(|(key, _)| key.clone()).collect();
     for key in gone {

@@ -26,9 +26,9 @@ pub(super) const PUBLIC_ADDRESSES_MAX: usize = 16;
 /// If a node goes down within this time after it came up, it counts as flapping.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// Maximum time for which a learner is observed before it votes, in ms: ten minutes.
-const STABLE_MAX_MS: u32 = 600_000;
+pub(crate) const STABLE_MAX_MS: u32 = 600_000;
 /// Minimum time for the removal or replacement of a node that is down, in seconds. It might only be restarting.
-const DOWN_TIME_MIN_S: u32 = 5;
+pub(crate) const DOWN_TIME_MIN_S: u32 = 5;
 /// Maximum number of names to try for a node whose name another node gets.
 const RENAMES_MAX: usize = 16;
 /// Maximum prefix length of the tunnel network, so that it has enough addresses for nodes and some sites.

@@ -7,7 +7,9 @@ use super::{Applied, ClusterState};
 use crate::{
     codec,
     command::Command,
+    feature,
     legacy::object::{Action, ObjectChange},
+    model::{Key, Spec},
     outcome::{Object, Refusal},
     record::{Digest, Site},
 };
@@ -18,6 +20,9 @@ impl ClusterState {
     /// affect the tag.
     #[must_use]
     pub fn tag(&self, object: &Object) -> Option<Digest> {
+        if self.feature_level >= feature::THIRD {
+            return self.spec(&Key::of(object)?).map(Spec::tag);
+        }
         match object {
             Object::Org(id) => tag_of(self.orgs.get(id)?),
             Object::User(id) => tag_of(self.users.get(id)?),

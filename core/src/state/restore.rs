@@ -178,6 +178,16 @@ pub(super) struct Staged {
     size: usize,
 }
 
+impl Staged {
+    /// Returns all parts together.
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        self.parts.iter().fold(Vec::with_capacity(self.size), |mut all, part| {
+            all.extend_from_slice(part);
+            all
+        })
+    }
+}
+
 fn invalid(reason: impl Into<String>) -> Refusal {
     Refusal::Invalid(reason.into())
 }
@@ -230,10 +240,7 @@ impl ClusterState {
         let staged = self.staged.take().filter(complete);
         let staged =
             staged.ok_or_else(|| invalid("the catalog was not brought in completely: begin again"))?;
-        let bytes = staged.parts.iter().fold(Vec::with_capacity(staged.size), |mut all, part| {
-            all.extend_from_slice(part);
-            all
-        });
+        let bytes = staged.bytes();
         if sha2::Sha256::digest(&bytes)[..] != digest.0 {
             return Err(invalid("the catalog that was brought in is not the one announced"));
         }

@@ -103,7 +103,7 @@ impl ClusterState {
     }
 
     /// Removes the settings of a resource.
-    pub(super) fn forget_routing_of(&mut self, resource: ResourceId) {
+    pub(crate) fn forget_routing_of(&mut self, resource: ResourceId) {
         self.routing.headers.remove(&resource);
         let paths: Vec<PathRule> =
             self.routing.redirects_of(resource).map(|(path, _)| path.clone()).collect();

@@ -97,7 +97,7 @@ impl ClusterState {
     }
 
     /// Returns the name of the node's own service on a port, if there is one.
-    fn own_listener(&self, kind: PortKind) -> Option<String> {
+    pub(super) fn own_listener(&self, kind: PortKind) -> Option<String> {
         let of_all = |what: &str| format!("the nodes keep it for {what}");
         let of_one = |what: &str, used: &dyn Fn(&crate::record::NodeSpec) -> bool| {
             let node = self.nodes.values().find(|node| used(&node.spec))?;
@@ -117,7 +117,7 @@ impl ClusterState {
     }
 
     /// Removes the settings of a removed resource.
-    pub(super) fn forget_traffic_of(&mut self, resource: ResourceId) {
+    pub(crate) fn forget_traffic_of(&mut self, resource: ResourceId) {
         self.traffic.balancing.remove(&resource);
         let kinds: Vec<PortKind> = self.traffic.ports_of(resource).map(|(kind, _)| kind).collect();
         for kind in kinds {

@@ -19,6 +19,8 @@ use crate::{
 
 /// Maximum number of changes that a decision lists. Further changes are only counted.
 pub const CHANGES_MAX: usize = 16;
+/// Maximum number of fields that a change of settings lists.
+pub const EDITS_MAX: usize = 32;
 /// Maximum length of a stored reason, in bytes. The text can come from a client.
 pub const REASON_MAX: usize = 512;
 /// Maximum number of earlier decisions that are listed as causes.
@@ -164,6 +166,17 @@ pub struct Edit {
     pub before: String,
     /// New value.
     pub after: String,
+}
+
+impl Edit {
+    /// Returns whether it changes one of these fields, or a part of one.
+    #[must_use]
+    pub fn is_about(&self, fields: &[&str]) -> bool {
+        let contains = |field: &&str| {
+            self.field.strip_prefix(field).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        fields.iter().any(contains)
+    }
 }
 
 /// Aspects of an object that change independently. The decision log keeps the latest decisions of each one.

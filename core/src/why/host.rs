@@ -78,7 +78,7 @@ fn published(history: &History<'_>, resource: &Resource, name: &HostName) -> Fac
     let state = if resource.enabled { "enabled" } else { "disabled: neither in DNS nor routed" };
     let text =
         format!("resource {} of org {} (id {}){by}, {state}", resource.nice_id, resource.org, resource.id);
-    history.fact(text, [history.edit(&object, &["enabled", "host"]), history.creation(&object)])
+    history.fact(text, [history.edit(&object, &["enabled", "fullDomain", "host"]), history.creation(&object)])
 }
 
 /// A wildcard matches all names below it in DNS (RFC 4592), but only one label at the edge, as in certificates.

@@ -89,7 +89,7 @@ fn capacity(history: &History<'_>, id: NodeId) -> Option<Fact> {
         .map(|most| format!(", at most {most} while other nodes have free capacity"))
         .unwrap_or_default();
     let text = format!("home node for sites with weight {weight}{most}");
-    Some(history.fact(text, [history.edit(&Object::Node(id), &["weight", "capacity"])]))
+    Some(history.fact(text, [history.edit(&Object::Node(id), &["weight", "sites", "capacity"])]))
 }
 
 fn sites(history: &History<'_>, id: NodeId) -> Fact {

@@ -35,7 +35,7 @@ fn local(history: &History<'_>, site: &Site) -> Option<Fact> {
     let names: Vec<String> = nodes.iter().map(|id| history.node(*id).to_string()).collect();
     let who = if names.is_empty() { "every node".to_owned() } else { names.join(", ") };
     let text = format!("local: {who} can reach its targets without a tunnel");
-    Some(history.fact(text, [history.edit(&Object::Site(site.id), &["reached by"])]))
+    Some(history.fact(text, [history.edit(&Object::Site(site.id), &["local", "reached by"])]))
 }
 
 /// Explains the home node and standbys of a site.

@@ -1,6 +1,8 @@
 //! Sample data for the tests of this crate. Generated data uses only few names and numbers, so that commands affect
 //! each other.
 
+pub(crate) mod full;
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use pangolin_core::{

@@ -80,6 +80,7 @@ pub struct HeaderField {
     /// Name in lower case.
     pub name: String,
     /// New value. An empty value removes the field.
+    #[schemars(extend("x-confidential" = true))]
     pub value: String,
 }
 

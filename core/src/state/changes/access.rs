@@ -15,22 +15,27 @@ impl Changes<'_> {
         let (before, after) = (&self.before.accesses, &self.after.accesses);
         let none = AccessSettings::public();
         let mut found = Vec::new();
-        for change in differences(&before.settings, &after.settings) {
-            let (old, new) = (change.old.unwrap_or(&none), change.new.unwrap_or(&none));
-            found.push((*change.key, edits(old, new)));
-        }
-        for change in differences(&self.before.accounts.resources, &self.after.accounts.resources) {
-            let text = |sign_in: Option<&SignIn>, state: &ClusterState| {
-                sign_in.map(|sign_in| users_of(sign_in, state)).unwrap_or_default()
-            };
-            let (old, new) = (text(change.old, self.before), text(change.new, self.after));
-            found.push((*change.key, Edits::default().text("users", &old, &new)));
-        }
-        for change in differences(&self.before.identity.guests, &self.after.identity.guests) {
-            let text = |guests: Option<&BTreeSet<String>>| {
-                guests.into_iter().flatten().cloned().collect::<Vec<_>>().join(", ")
-            };
-            found.push((*change.key, Edits::default().text("guests", &text(change.old), &text(change.new))));
+        if self.has_labels() {
+            for change in differences(&before.settings, &after.settings) {
+                let (old, new) = (change.old.unwrap_or(&none), change.new.unwrap_or(&none));
+                found.push((*change.key, edits(old, new)));
+            }
+            for change in differences(&self.before.accounts.resources, &self.after.accounts.resources) {
+                let text = |sign_in: Option<&SignIn>, state: &ClusterState| {
+                    sign_in.map(|sign_in| users_of(sign_in, state)).unwrap_or_default()
+                };
+                let (old, new) = (text(change.old, self.before), text(change.new, self.after));
+                found.push((*change.key, Edits::default().text("users", &old, &new)));
+            }
+            for change in differences(&self.before.identity.guests, &self.after.identity.guests) {
+                let text = |guests: Option<&BTreeSet<String>>| {
+                    guests.into_iter().flatten().cloned().collect::<Vec<_>>().join(", ")
+                };
+                found.push((
+                    *change.key,
+                    Edits::default().text("guests", &text(change.old), &text(change.new)),
+                ));
+            }
         }
         for change in differences(&before.keys, &after.keys) {
             let Some(key) = change.old.xor(change.new) else { continue };

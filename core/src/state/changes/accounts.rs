@@ -18,14 +18,16 @@ impl Changes<'_> {
             let user = self.after.users.get(change.key).map(|user| user.subject(self.after));
             found.push((user, credential_edits(change.old, change.new)));
         }
-        for change in differences(&before.orgs, &after.orgs) {
-            let org = self.after.orgs.get(change.key).map(|org| org.subject(self.after));
-            let rules = |rules: Option<&SignInRules>| rules.copied().unwrap_or_default();
-            let (old, new) = (rules(change.old), rules(change.new));
-            let edits = Edits::default()
-                .flag("second factor required", old.second_factor, new.second_factor)
-                .optional("session limit in seconds", &old.session_limit, &new.session_limit);
-            found.push((org, edits));
+        if self.has_labels() {
+            for change in differences(&before.orgs, &after.orgs) {
+                let org = self.after.orgs.get(change.key).map(|org| org.subject(self.after));
+                let rules = |rules: Option<&SignInRules>| rules.copied().unwrap_or_default();
+                let (old, new) = (rules(change.old), rules(change.new));
+                let edits = Edits::default()
+                    .flag("second factor required", old.second_factor, new.second_factor)
+                    .optional("session limit in seconds", &old.session_limit, &new.session_limit);
+                found.push((org, edits));
+            }
         }
         for (subject, edits) in found {
             self.edited(subject, edits);
@@ -33,6 +35,9 @@ impl Changes<'_> {
     }
 
     pub(super) fn identity(&mut self) {
+        if !self.has_labels() {
+            return;
+        }
         let (before, after) = (&self.before.identity, &self.after.identity);
         let mut edits = Edits::default();
         for change in differences(&before.providers, &after.providers) {

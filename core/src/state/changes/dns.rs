@@ -41,29 +41,35 @@ impl Changes<'_> {
         if before == after {
             return;
         }
-        for Difference { key, .. } in differences(&before.policies, &after.policies) {
-            // The policy of a removed resource is removed with it, which is not reported separately.
-            if let Some(resource) = self.after.resources.get(key) {
-                let edits = Edits::default().text("answers", &before.policy(*key), &after.policy(*key));
-                self.edited(resource.subject(self.after), edits);
+        if self.has_labels() {
+            for Difference { key, .. } in differences(&before.policies, &after.policies) {
+                // The policy of a removed resource is removed with it, which is not reported separately.
+                if let Some(resource) = self.after.resources.get(key) {
+                    let edits = Edits::default().text("answers", &before.policy(*key), &after.policy(*key));
+                    self.edited(resource.subject(self.after), edits);
+                }
             }
-        }
-        for Difference { key, old, new } in differences(&before.regions, &after.regions) {
-            let edits = Edits::default().optional(&format!("region of {key}"), &old.cloned(), &new.cloned());
-            self.edited(Subject::cluster(), edits);
-        }
-        for Difference { key, old, new } in differences(&before.zone_keys, &after.zone_keys) {
-            let edits = Edits::default().flag(&format!("{key} is signed"), is_set(old), is_set(new));
-            let edits = if is_set(old) && is_set(new) {
-                edits.changed_secret(&format!("key of {key}"))
-            } else {
-                edits
-            };
-            self.edited(self.zone(key), edits);
+            for Difference { key, old, new } in differences(&before.regions, &after.regions) {
+                let edits =
+                    Edits::default().optional(&format!("region of {key}"), &old.cloned(), &new.cloned());
+                self.edited(Subject::cluster(), edits);
+            }
+            for Difference { key, old, new } in differences(&before.zone_keys, &after.zone_keys) {
+                let edits = Edits::default().flag(&format!("{key} is signed"), is_set(old), is_set(new));
+                let edits = if is_set(old) && is_set(new) {
+                    edits.changed_secret(&format!("key of {key}"))
+                } else {
+                    edits
+                };
+                self.edited(self.zone(key), edits);
+            }
         }
         for Difference { key, old, new } in differences(&before.transfer_keys, &after.transfer_keys) {
             let edits = Edits::default().flag(&format!("transfer key {key}"), is_set(old), is_set(new));
             self.edited(Subject::cluster(), edits);
+        }
+        if !self.has_labels() {
+            return;
         }
         for Difference { key: (zone, address), old, new } in
             differences(&before.secondaries, &after.secondaries)

@@ -63,7 +63,9 @@ impl Changes<'_> {
             (true, false) => Edits::default().changed_secret("settings of the issuers"),
             _ => Edits::default().text("issuers", &was, &is),
         };
-        self.edited(Subject::cluster(), edits);
+        if self.has_labels() {
+            self.edited(Subject::cluster(), edits);
+        }
         self.accounts(old, new);
         for Difference { key: directory, old: was, new: is } in differences(&old.held, &new.held) {
             let text = |hold: &Hold| format!("until {}: {}", hold.until, hold.detail);

@@ -5,6 +5,9 @@ use crate::access::tenancy::Limits;
 
 impl Changes<'_> {
     pub(super) fn limits(&mut self) {
+        if !self.has_labels() {
+            return;
+        }
         let (before, after) = (self.before, self.after);
         for change in differences(&before.tenancy, &after.tenancy) {
             // The limits of a removed organisation are removed with it, which is not reported separately.

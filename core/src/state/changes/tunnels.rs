@@ -11,19 +11,21 @@ impl Changes<'_> {
         if before == after {
             return;
         }
-        // Settings of a removed node or site are removed with it, which is not reported separately.
-        for change in differences(&before.capacities, &after.capacities) {
-            let (old, new) = (before.capacity(*change.key), after.capacity(*change.key));
-            let edits = Edits::default()
-                .text("weight", &old.weight, &new.weight)
-                .optional("capacity", &old.sites, &new.sites);
-            let subject = self.after.nodes.get(change.key).map(|node| node.subject(self.after));
-            self.edited(subject, edits);
-        }
-        for change in differences(&before.regions, &after.regions) {
-            let edits = Edits::default().optional("region", &change.old.cloned(), &change.new.cloned());
-            let subject = self.after.sites.get(change.key).map(|site| site.subject(self.after));
-            self.edited(subject, edits);
+        if self.has_labels() {
+            // Settings of a removed node or site are removed with it, which is not reported separately.
+            for change in differences(&before.capacities, &after.capacities) {
+                let (old, new) = (before.capacity(*change.key), after.capacity(*change.key));
+                let edits = Edits::default()
+                    .text("weight", &old.weight, &new.weight)
+                    .optional("capacity", &old.sites, &new.sites);
+                let subject = self.after.nodes.get(change.key).map(|node| node.subject(self.after));
+                self.edited(subject, edits);
+            }
+            for change in differences(&before.regions, &after.regions) {
+                let edits = Edits::default().optional("region", &change.old.cloned(), &change.new.cloned());
+                let subject = self.after.sites.get(change.key).map(|site| site.subject(self.after));
+                self.edited(subject, edits);
+            }
         }
         self.records(|state| &state.tunnels.provisioning_keys);
     }

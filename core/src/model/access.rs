@@ -1,0 +1,170 @@
+//! Settings for the access of visitors to a resource.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    InvalidSetting, Secret,
+    invalid::{Checked, at_most, in_field, in_range},
+};
+use crate::{
+    access::{ISOLATED_GRACE, print_rule, rule_to_store, split_rule},
+    id::{RoleId, UserId},
+    state::{
+        ACCESS_RULE_MAX, ACCESS_RULES_MAX, BASIC_USER_MAX, BASIC_USERS_MAX, GUESTS_MAX, ORIGINS_MAX,
+        SIGN_IN_LIST_MAX, is_guest, is_origin,
+    },
+    why::decision::cut,
+};
+
+/// Who has access to a resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct AccessSpec {
+    /// Whether everyone has access, unless a rule denies it.
+    pub public: bool,
+    /// Argon2id hash of a PIN that several people share.
+    pub pin: Option<Secret<String>>,
+    /// Argon2id hash of a password that several people share.
+    pub password: Option<Secret<String>>,
+    /// Basic credentials: the Argon2id hash of the password by user name.
+    pub basic: BTreeMap<String, Secret<String>>,
+    /// Which users have access. Null: accounts give no access.
+    pub sign_in: Option<UsersSpec>,
+    /// People who get a code by mail: addresses, or `*@DOMAIN`.
+    #[schemars(length(max = GUESTS_MAX))]
+    pub guests: BTreeSet<String>,
+    /// Rules with their numbers, for example `10 deny country not DE and path /admin/*`.
+    #[schemars(length(max = ACCESS_RULES_MAX))]
+    pub rules: Vec<String>,
+    /// Origins of other sites whose scripts can use the resource, for example `https://app.example`.
+    #[schemars(length(max = ORIGINS_MAX))]
+    pub origins: Vec<String>,
+    /// Seconds for which an isolated node accepts credentials that might have been revoked. Null: unlimited.
+    pub isolated_grace_seconds: Option<u64>,
+    /// Maximum number of requests per minute of one client at one node. Null: unlimited.
+    #[schemars(range(min = 1))]
+    pub requests_per_minute: Option<u32>,
+}
+
+/// Which users have access after signing in. Administrators of the organisation and of the cluster always do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct UsersSpec {
+    /// All members of the organisation.
+    pub members: bool,
+    /// These users, who can also belong to other organisations.
+    pub users: BTreeSet<UserId>,
+    /// All users with one of these roles.
+    pub roles: BTreeSet<RoleId>,
+    /// Whether a second factor is required.
+    pub second_factor: bool,
+}
+
+impl Default for AccessSpec {
+    /// Nobody has access.
+    fn default() -> Self {
+        Self {
+            public: false,
+            pin: None,
+            password: None,
+            basic: BTreeMap::new(),
+            sign_in: None,
+            guests: BTreeSet::new(),
+            rules: Vec::new(),
+            origins: Vec::new(),
+            isolated_grace_seconds: Some(ISOLATED_GRACE.as_secs()),
+            requests_per_minute: None,
+        }
+    }
+}
+
+impl AccessSpec {
+    /// Returns the settings of a resource without access control.
+    #[must_use]
+    pub fn public() -> Self {
+        Self { public: true, ..Self::default() }
+    }
+
+    pub(super) fn prepare(&mut self, before: Option<&Self>) -> Checked {
+        if before == Some(self) {
+            return Ok(());
+        }
+        self.prepare_people(before)?;
+        self.prepare_rules(before.map_or(&[], |before| &before.rules))?;
+        at_most("origins", "origins of the resource", self.origins.len(), ORIGINS_MAX)?;
+        if let Some(origin) = self.origins.iter().find(|origin| !is_origin(origin)) {
+            let reason =
+                format!("invalid origin {:?}: use a form such as https://app.example.com", cut(origin, 300));
+            return Err(InvalidSetting::new("origins", reason));
+        }
+        let rate = self.requests_per_minute.unwrap_or(1);
+        in_range("requestsPerMinute", "number of requests per minute", rate, 1..=u32::MAX)
+    }
+
+    fn prepare_people(&mut self, before: Option<&Self>) -> Checked {
+        self.guests = self.guests.iter().map(|guest| guest.trim().to_lowercase()).collect();
+        if self.public && (self.sign_in.is_some() || !self.guests.is_empty()) {
+            if before.is_none_or(|before| (&before.sign_in, &before.guests) != (&self.sign_in, &self.guests))
+            {
+                return Err(InvalidSetting::new(
+                    "public",
+                    "a public resource needs no users or guests: use one of them",
+                ));
+            }
+            (self.sign_in, self.guests) = (None, BTreeSet::new());
+        }
+        let listed = self.sign_in.as_ref().map_or(0, |users| users.users.len() + users.roles.len());
+        at_most("signIn", "users and roles with access to the resource", listed, SIGN_IN_LIST_MAX)?;
+        at_most("guests", "guests of the resource", self.guests.len(), GUESTS_MAX)?;
+        if let Some(guest) = self.guests.iter().find(|guest| !is_guest(guest)) {
+            let reason = format!(
+                "invalid guest {:?}: use an email address, or *@DOMAIN for everyone there",
+                cut(guest, 254)
+            );
+            return Err(InvalidSetting::new("guests", reason));
+        }
+        at_most("basic", "users with Basic credentials of the resource", self.basic.len(), BASIC_USERS_MAX)?;
+        let is_valid = |user: &str| {
+            (1..=BASIC_USER_MAX).contains(&user.len()) && !user.contains(|c: char| c == ':' || c.is_control())
+        };
+        let Some(user) = self.basic.keys().find(|user| !is_valid(user)) else { return Ok(()) };
+        let reason = format!(
+            "invalid user name {:?}: use 1 to {BASIC_USER_MAX} bytes without colons and control characters",
+            cut(user, BASIC_USER_MAX)
+        );
+        Err(InvalidSetting::new("basic", reason))
+    }
+
+    /// Replaces new rules with the texts to store, and sorts all by their numbers.
+    fn prepare_rules(&mut self, stored: &[String]) -> Checked {
+        at_most("rules", "rules of the resource", self.rules.len(), ACCESS_RULES_MAX)?;
+        let mut rules = BTreeMap::new();
+        for (position, rule) in self.rules.iter().enumerate() {
+            let field = format!("rules[{position}]");
+            let invalid = |reason: String| InvalidSetting::new(&field, reason);
+            let (number, _, rest) = split_rule(rule).map_err(in_field(&field))?;
+            if rule.len() > ACCESS_RULE_MAX {
+                return Err(invalid(format!(
+                    "rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit"
+                )));
+            }
+            if rule.contains(char::is_control) {
+                return Err(invalid(format!("invalid rule {rule:?}: it contains a control character")));
+            }
+            // Programs send back what they have read, also rules that an earlier version has accepted.
+            let printed = Some((number, rest.to_owned()));
+            let text = match stored.iter().find(|known| *known == rule || print_rule(known) == printed) {
+                Some(known) => known.clone(),
+                None => rule_to_store(rule).map_err(in_field(&field))?.0,
+            };
+            if rules.insert(number, text).is_some() {
+                return Err(invalid(format!("there are two rules with the number {number}")));
+            }
+        }
+        self.rules = rules.into_values().collect();
+        Ok(())
+    }
+}

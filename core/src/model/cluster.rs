@@ -1,0 +1,76 @@
+//! Settings of the whole cluster, and of its nodes.
+
+use std::collections::BTreeMap;
+
+use ipnet::IpNet;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Key, Settings,
+    dns::REGION_RULES_MAX,
+    invalid::{Checked, at_most, in_range, refused},
+    port::check_network,
+    routing::{ClientSource, PROXIES_MAX, check_proxy},
+};
+use crate::{
+    cluster::tunnels::WEIGHT_MAX,
+    name::Slug,
+    record::Autopilot,
+    state::{DOWN_TIME_MIN_S, STABLE_MAX_MS},
+};
+
+/// Settings of the cluster that can change after `init`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct ClusterSpec {
+    /// Automatic management of voters.
+    pub autopilot: Autopilot,
+    /// Networks of trusted proxies, and how they report the address of the client.
+    #[schemars(with = "BTreeMap<String, ClientSource>")]
+    pub proxies: BTreeMap<IpNet, ClientSource>,
+    /// Regions of client networks. The longest prefix is used.
+    #[schemars(with = "BTreeMap<String, Slug>")]
+    pub regions: BTreeMap<IpNet, Slug>,
+}
+
+impl Settings for ClusterSpec {
+    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
+        let Autopilot { stable_ms, exchange_after_s, remove_after_s } = self.autopilot;
+        in_range("autopilot.stableMs", "delay in milliseconds", stable_ms, 0..=STABLE_MAX_MS)?;
+        for (field, delay) in
+            [("autopilot.exchangeAfterS", exchange_after_s), ("autopilot.removeAfterS", remove_after_s)]
+        {
+            in_range(field, "delay in seconds", delay.unwrap_or(u32::MAX), DOWN_TIME_MIN_S..=u32::MAX)?;
+        }
+        at_most("proxies", "networks of proxies", self.proxies.len(), PROXIES_MAX)?;
+        self.proxies.keys().try_for_each(check_proxy).map_err(refused("proxies"))?;
+        at_most("regions", "rules about regions", self.regions.len(), REGION_RULES_MAX)?;
+        self.regions.keys().try_for_each(|network| check_network("regions", network))
+    }
+}
+
+/// The capacity of a node for sites.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct CapacitySpec {
+    /// Share of the sites, relative to the weights of the other nodes.
+    #[schemars(range(min = 1, max = WEIGHT_MAX))]
+    pub weight: u16,
+    /// Maximum number of sites while other nodes have free capacity. Null: unlimited.
+    #[schemars(range(min = 1))]
+    pub sites: Option<u32>,
+}
+
+impl Default for CapacitySpec {
+    fn default() -> Self {
+        Self { weight: 1, sites: None }
+    }
+}
+
+impl Settings for CapacitySpec {
+    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
+        in_range("weight", "weight", self.weight, 1..=WEIGHT_MAX)?;
+        in_range("sites", "number of sites", self.sites.unwrap_or(1), 1..=u32::MAX)
+    }
+}

@@ -1,0 +1,160 @@
+//! Settings of an open port of a resource.
+
+use std::fmt;
+
+use ipnet::IpNet;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    InvalidSetting,
+    invalid::{Checked, in_range},
+    traffic::{CONNECTIONS_MAX, IDLE_MAX, NETWORKS_MAX, PortKind, PortRules, ProxyProtocol, UDP_IDLE_MAX},
+};
+
+/// A port as text: `25565/tcp`, `53/udp`, or `tls`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+pub struct PortName(pub PortKind);
+
+impl fmt::Display for PortName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl From<PortName> for String {
+    fn from(name: PortName) -> Self {
+        name.to_string()
+    }
+}
+
+impl TryFrom<String> for PortName {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse().map(Self)
+    }
+}
+
+/// A version of the PROXY protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ProxyVersion {
+    /// A line of text. Not for UDP.
+    V1,
+    /// Binary.
+    V2,
+}
+
+/// Allowed clients and limits of a port.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct PortSpec {
+    /// Sends the client's address to the target, before each connection or datagram.
+    pub proxy_protocol: Option<ProxyVersion>,
+    /// Networks of allowed clients. Empty: all.
+    #[schemars(with = "Vec<String>", length(max = NETWORKS_MAX))]
+    pub allow: Vec<IpNet>,
+    /// Networks of denied clients, even if `allow` contains them.
+    #[schemars(with = "Vec<String>", length(max = NETWORKS_MAX))]
+    pub deny: Vec<IpNet>,
+    /// Maximum number of simultaneous connections or UDP flows per node.
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    pub connections: u32,
+    /// Maximum number of them from one IPv4 address or one IPv6 /64 network.
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    pub per_source: u32,
+    /// Seconds without data after which a connection is closed. Null: an hour, or a minute for UDP.
+    #[schemars(range(min = 1, max = IDLE_MAX))]
+    pub idle_seconds: Option<u32>,
+}
+
+impl Default for PortSpec {
+    fn default() -> Self {
+        Self::of(PortKind::Tls, &PortRules::usual(PortKind::Tls))
+    }
+}
+
+impl PortSpec {
+    /// Returns the settings that result in these rules.
+    #[must_use]
+    pub fn of(kind: PortKind, rules: &PortRules) -> Self {
+        let PortRules { proxy_protocol, allow, deny, connections, per_source, idle } = rules.clone();
+        let version =
+            |protocol| if protocol == ProxyProtocol::V1 { ProxyVersion::V1 } else { ProxyVersion::V2 };
+        let idle_seconds = (idle != PortRules::usual(kind).idle).then_some(idle);
+        Self {
+            proxy_protocol: proxy_protocol.map(version),
+            allow,
+            deny,
+            connections,
+            per_source,
+            idle_seconds,
+        }
+    }
+
+    /// Returns the rules for the edge.
+    #[must_use]
+    pub fn rules(&self, kind: PortKind) -> PortRules {
+        let protocol = |version| match (version, kind) {
+            (ProxyVersion::V1, _) => ProxyProtocol::V1,
+            (ProxyVersion::V2, PortKind::Udp(_)) => ProxyProtocol::V2Datagrams,
+            (ProxyVersion::V2, _) => ProxyProtocol::V2,
+        };
+        PortRules {
+            proxy_protocol: self.proxy_protocol.map(protocol),
+            allow: self.allow.clone(),
+            deny: self.deny.clone(),
+            connections: self.connections,
+            per_source: self.per_source,
+            idle: self.idle_seconds.unwrap_or(PortRules::usual(kind).idle),
+        }
+    }
+
+    pub(super) fn prepare(&mut self, kind: PortKind, before: Option<&Self>) -> Checked {
+        self.idle_seconds = self.idle_seconds.filter(|idle| *idle != PortRules::usual(kind).idle);
+        if before == Some(self) {
+            return Ok(());
+        }
+        if let PortKind::Tcp(port) | PortKind::Udp(port) = kind {
+            in_range("", "port", port, 1..=u16::MAX)?;
+        }
+        if matches!((kind, self.proxy_protocol), (PortKind::Udp(_), Some(ProxyVersion::V1))) {
+            return Err(InvalidSetting::new(
+                "proxyProtocol",
+                "version 1 of the PROXY protocol has no UDP: use v2",
+            ));
+        }
+        for (field, networks) in [("allow", &self.allow), ("deny", &self.deny)] {
+            if networks.len() > NETWORKS_MAX {
+                return Err(InvalidSetting::new(
+                    field,
+                    format!("too many networks: the limit is {NETWORKS_MAX}"),
+                ));
+            }
+            networks.iter().try_for_each(|network| check_network(field, network))?;
+        }
+        in_range("connections", "number of connections", self.connections, 1..=CONNECTIONS_MAX)?;
+        in_range(
+            "perSource",
+            "number of connections from one source",
+            self.per_source,
+            1..=self.connections,
+        )?;
+        let idle = self.idle_seconds.unwrap_or(1);
+        let is_new = before.is_none_or(|before| before.idle_seconds != self.idle_seconds);
+        if matches!(kind, PortKind::Udp(_)) && is_new && u64::from(idle) > UDP_IDLE_MAX.as_secs() {
+            let reason = format!("invalid idleSeconds: use {} s at most for UDP", UDP_IDLE_MAX.as_secs());
+            return Err(InvalidSetting::new("idleSeconds", reason));
+        }
+        in_range("idleSeconds", "idle time", idle, 1..=IDLE_MAX)
+    }
+}
+
+pub(super) fn check_network(field: &str, network: &IpNet) -> Checked {
+    if *network == network.trunc() {
+        return Ok(());
+    }
+    Err(InvalidSetting::new(field, format!("{network} has bits after its prefix: write {}", network.trunc())))
+}

@@ -1,0 +1,111 @@
+//! Settings of identity providers and of the mail server.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Der, Key, Secret, Settings,
+    invalid::{Checked, at_most, text},
+};
+use crate::{
+    access::identity::{ClaimRole, MailEncryption},
+    name::Slug,
+    record::Sealed,
+    state::CLAIM_ROLES_MAX,
+};
+
+/// An identity provider with OpenID Connect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ProviderSpec {
+    /// Display name, for the sign-in page.
+    pub name: String,
+    /// URL of the issuer.
+    pub issuer: String,
+    /// ID of the cluster at the provider.
+    pub client_id: String,
+    /// Encrypted secret of the cluster at the provider.
+    #[serde(default)]
+    pub client_secret: Option<Secret<Sealed>>,
+    /// Certificates of authorities that are trusted in addition to those of the system.
+    #[serde(default)]
+    pub roots: Vec<Der>,
+    /// Domains whose email addresses the provider can confirm. `*`: all.
+    #[serde(default)]
+    pub domains: BTreeSet<String>,
+    /// Organisation of new users. Null: the provider creates no accounts.
+    #[serde(default)]
+    pub org_id: Option<Slug>,
+    /// Whether the provider verifies all email addresses, even if it does not say so.
+    #[serde(default)]
+    pub emails_verified: bool,
+    /// Whether the provider requires a second factor from everyone.
+    #[serde(default)]
+    pub second_factor: bool,
+    /// Roles of users with certain claims.
+    #[serde(default)]
+    #[schemars(length(max = CLAIM_ROLES_MAX))]
+    pub roles: Vec<ClaimRole>,
+}
+
+impl Settings for ProviderSpec {
+    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
+        text("name", &self.name)?;
+        text("issuer", &self.issuer)?;
+        text("clientId", &self.client_id)?;
+        self.domains.iter().try_for_each(|domain| text("domains", domain))?;
+        at_most("roles", "roles of an identity provider", self.roles.len(), CLAIM_ROLES_MAX)?;
+        self.roles
+            .iter()
+            .flat_map(|role| [&role.claim, &role.value])
+            .try_for_each(|value| text("roles", value))
+    }
+}
+
+/// A server that accepts mail from the cluster (SMTP).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct MailSpec {
+    /// Host name or address.
+    pub host: String,
+    /// Port.
+    pub port: u16,
+    /// Encryption of the connection.
+    pub encryption: MailEncryption,
+    /// User name and password.
+    #[serde(default)]
+    pub credentials: Option<MailCredentials>,
+    /// Certificates of authorities that are trusted in addition to those of the system.
+    #[serde(default)]
+    pub roots: Vec<Der>,
+    /// The sender, such as `Lab <lab@example.com>`.
+    pub from: String,
+}
+
+/// The cluster's account at the mail server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MailCredentials {
+    /// User name.
+    pub user: String,
+    /// Encrypted password.
+    pub password: Secret<Sealed>,
+}
+
+impl MailSpec {
+    /// Returns a server with the defaults.
+    #[must_use]
+    pub fn new(host: String, port: u16, encryption: MailEncryption, from: String) -> Self {
+        Self { host, port, encryption, credentials: None, roots: Vec::new(), from }
+    }
+}
+
+impl Settings for MailSpec {
+    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
+        text("host", &self.host)?;
+        text("from", &self.from)?;
+        self.credentials.iter().try_for_each(|credentials| text("credentials.user", &credentials.user))
+    }
+}

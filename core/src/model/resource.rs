@@ -1,0 +1,174 @@
+//! Settings of a resource.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    AccessSpec, InvalidSetting, Key, PortName, PortSpec, Settings,
+    dns::AnswerPolicy,
+    invalid::{Checked, at_most, fixed, in_field, refused, title},
+    routing::{HeaderField, PATHS_MAX, PathMatch, PathRule, Redirect, header_fields},
+    traffic::{Balancing, PORTS_MAX},
+};
+use crate::{
+    id::DomainId,
+    name::{HostName, Slug},
+    typed::check_short_name,
+};
+
+/// A service that is published under a host name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ResourceSpec {
+    /// Owner.
+    pub org_id: Slug,
+    /// Short name, unique in the organisation. Null: derive it from the display name.
+    #[serde(default)]
+    pub nice_id: Option<Slug>,
+    /// Display name.
+    pub name: String,
+    /// The domain that contains the host name.
+    pub domain_id: DomainId,
+    /// Host name, unique in the cluster. A wildcard matches one label.
+    pub full_domain: HostName,
+    /// A disabled resource is neither in DNS nor routed.
+    #[serde(default = "super::enabled")]
+    pub enabled: bool,
+    /// Which nodes are in DNS answers.
+    #[serde(default)]
+    pub answers: AnswerPolicy,
+    /// How one of several healthy targets is chosen.
+    #[serde(default)]
+    pub balancing: Balancing,
+    /// Who has access. By default, nobody.
+    #[serde(default)]
+    pub access: AccessSpec,
+    /// Open ports besides HTTPS, such as `25565/tcp`, `53/udp` or `tls`.
+    #[serde(default)]
+    pub ports: BTreeMap<PortName, PortSpec>,
+    /// Header fields that the edge sets in requests to targets.
+    #[serde(default)]
+    pub request_headers: Vec<HeaderField>,
+    /// Header fields that the edge sets in responses to visitors.
+    #[serde(default)]
+    pub response_headers: Vec<HeaderField>,
+    /// Redirects, at most one for each path.
+    #[serde(default)]
+    pub redirects: Vec<RedirectSpec>,
+    /// The manifest to which the resource and its targets belong.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub manifest: Option<Slug>,
+}
+
+/// A redirect of a resource, or of some of its paths.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RedirectSpec {
+    /// Path of the requests.
+    #[serde(default = "root")]
+    pub path: String,
+    /// Whether the paths below it are included.
+    #[serde(default)]
+    pub path_match_type: PathMatch,
+    /// New address: a URL with `http://` or `https://`, or a path on the same host.
+    pub to: String,
+    /// Status code: 301, 302, 307 or 308.
+    #[serde(default = "found")]
+    pub status: u16,
+    /// Whether to append the query, and the rest of the path.
+    #[serde(default)]
+    pub keep_path: bool,
+}
+
+fn root() -> String {
+    "/".to_owned()
+}
+
+fn found() -> u16 {
+    302
+}
+
+impl RedirectSpec {
+    /// Returns the settings of a redirect.
+    #[must_use]
+    pub fn of(rule: &PathRule, redirect: &Redirect) -> Self {
+        let Redirect { to, status, keep_path } = redirect.clone();
+        Self { path: rule.path.clone(), path_match_type: rule.kind, to, status, keep_path }
+    }
+
+    /// Returns the paths of the requests.
+    #[must_use]
+    pub fn rule(&self) -> PathRule {
+        PathRule { kind: self.path_match_type, path: self.path.clone() }
+    }
+
+    /// Returns the response to these requests.
+    #[must_use]
+    pub fn redirect(&self) -> Redirect {
+        Redirect { to: self.to.clone(), status: self.status, keep_path: self.keep_path }
+    }
+}
+
+impl ResourceSpec {
+    /// Returns a resource with the defaults, to which nobody has access.
+    #[must_use]
+    pub fn new(org_id: Slug, domain_id: DomainId, full_domain: HostName) -> Self {
+        Self {
+            org_id,
+            nice_id: None,
+            name: full_domain.to_string(),
+            domain_id,
+            full_domain,
+            enabled: true,
+            answers: AnswerPolicy::default(),
+            balancing: Balancing::default(),
+            access: AccessSpec::default(),
+            ports: BTreeMap::new(),
+            request_headers: Vec::new(),
+            response_headers: Vec::new(),
+            redirects: Vec::new(),
+            manifest: None,
+        }
+    }
+
+    fn prepare_redirects(&mut self) -> Checked {
+        at_most("redirects", "paths of a resource", self.redirects.len(), PATHS_MAX)?;
+        for (position, redirect) in self.redirects.iter_mut().enumerate() {
+            let field = format!("redirects[{position}]");
+            redirect.path =
+                PathRule::new(redirect.path_match_type, &redirect.path).map_err(refused(&field))?.path;
+            redirect.redirect().check().map_err(refused(&field))?;
+        }
+        self.redirects.sort_by_cached_key(RedirectSpec::rule);
+        match self.redirects.windows(2).find(|pair| pair[0].rule() == pair[1].rule()) {
+            Some(pair) => {
+                Err(InvalidSetting::new("redirects", format!("{} has two redirects", pair[0].rule())))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Settings for ResourceSpec {
+    fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
+        fixed("orgId", &self.org_id, before.map(|before| &before.org_id))?;
+        if let Some(name) =
+            self.nice_id.as_ref().filter(|_| before.is_none_or(|old| old.nice_id != self.nice_id))
+        {
+            check_short_name("resource", name).map_err(in_field("niceId"))?;
+        }
+        title(&mut self.name)?;
+        self.access.prepare(before.map(|before| &before.access)).map_err(|error| error.within("access"))?;
+        at_most("ports", "open ports", self.ports.len(), PORTS_MAX)?;
+        for (name, port) in &mut self.ports {
+            let before = before.and_then(|before| before.ports.get(name));
+            port.prepare(name.0, before).map_err(|error| error.within(&format!("ports.{name}")))?;
+        }
+        self.request_headers = header_fields(&self.request_headers).map_err(refused("requestHeaders"))?;
+        self.response_headers = header_fields(&self.response_headers).map_err(refused("responseHeaders"))?;
+        self.prepare_redirects()
+    }
+}

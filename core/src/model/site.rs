@@ -1,0 +1,82 @@
+//! Settings of a site.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    InvalidSetting, Key, Secret, Settings,
+    invalid::{Checked, fixed, in_field, title},
+};
+use crate::{id::NodeId, name::Slug, record::Digest, typed::check_short_name};
+
+/// Length of the ID of a connector.
+const CONNECTOR_ID_LEN: usize = 15;
+
+/// A private network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SiteSpec {
+    /// Owner.
+    pub org_id: Slug,
+    /// Short name, unique in the organisation. Null: derive it from the display name.
+    #[serde(default)]
+    pub nice_id: Option<Slug>,
+    /// Display name.
+    pub name: String,
+    /// A disabled site has no tunnel.
+    #[serde(default = "super::enabled")]
+    pub enabled: bool,
+    /// Region. Nodes of this region are preferred for the tunnel.
+    #[serde(default)]
+    pub region: Option<Slug>,
+    /// Nodes that reach the targets without a connector. Empty: all data nodes. Null: the site has a connector. Only
+    /// administrators of the cluster can change this.
+    #[serde(default)]
+    pub local: Option<BTreeSet<NodeId>>,
+    /// Public half of the connector's credentials: 15 letters and digits.
+    pub connector_id: String,
+    /// SHA-256 of the secret half. Null: no connector can sign in.
+    #[serde(default)]
+    pub connector_secret: Option<Secret<Digest>>,
+    /// The manifest to which the site belongs.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub manifest: Option<Slug>,
+}
+
+impl SiteSpec {
+    /// Returns a site with the defaults.
+    #[must_use]
+    pub fn new(org_id: Slug, name: String, connector_id: String) -> Self {
+        Self {
+            org_id,
+            nice_id: None,
+            name,
+            enabled: true,
+            region: None,
+            local: None,
+            connector_id,
+            connector_secret: None,
+            manifest: None,
+        }
+    }
+}
+
+impl Settings for SiteSpec {
+    fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
+        fixed("orgId", &self.org_id, before.map(|before| &before.org_id))?;
+        if let Some(name) =
+            self.nice_id.as_ref().filter(|_| before.is_none_or(|old| old.nice_id != self.nice_id))
+        {
+            check_short_name("site", name).map_err(in_field("niceId"))?;
+        }
+        let id = &self.connector_id;
+        if id.len() != CONNECTOR_ID_LEN || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            let reason = format!("invalid id of the connector: use {CONNECTOR_ID_LEN} letters and digits");
+            return Err(InvalidSetting::new("connectorId", reason));
+        }
+        title(&mut self.name)
+    }
+}

@@ -1,0 +1,176 @@
+//! Settings of a target.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    InvalidSetting, Key, Settings,
+    invalid::{Checked, fixed, in_field, in_range, refused},
+    routing::{PATH_MAX, PathMatch, PathRule, host_header, server_name, typed_path},
+    traffic::WEIGHT_MAX,
+};
+use crate::{
+    id::{ResourceId, SiteId},
+    name::HostName,
+    record::{HealthCheck, Method},
+    typed::target_address,
+    why::decision::cut,
+};
+
+/// An address in a site to which a resource sends requests.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TargetSpec {
+    /// The resource of this target.
+    pub resource_id: ResourceId,
+    /// The site in which it is.
+    pub site_id: SiteId,
+    /// Protocol.
+    #[serde(default = "http")]
+    pub method: Method,
+    /// Host name or address as seen from the site.
+    pub ip: String,
+    /// Port of the service.
+    #[schemars(range(min = 1))]
+    pub port: u16,
+    /// A disabled target gets no traffic.
+    #[serde(default = "super::enabled")]
+    pub enabled: bool,
+    /// Health check. Null: the target always counts as healthy.
+    #[serde(default)]
+    pub health_check: Option<HealthCheck>,
+    /// Share of the traffic, relative to the weights of the other targets.
+    #[serde(default = "one")]
+    #[schemars(range(min = 1, max = WEIGHT_MAX))]
+    pub weight: u16,
+    /// Targets get traffic only if none with a lower number is available. 0 is for normal operation, 1 for backups.
+    #[serde(default)]
+    pub priority: u8,
+    /// Path of the requests that the target receives. Null: all that no other target receives by path.
+    #[serde(default)]
+    pub path: Option<String>,
+    /// Whether the paths below `path` are included. By default, they are.
+    #[serde(default)]
+    pub path_match_type: Option<PathMatch>,
+    /// Replacement for `path` in requests. `/` removes a prefix.
+    #[serde(default)]
+    pub rewrite_path: Option<String>,
+    /// Value of the `Host` field, with an optional port. Null: the value from the client.
+    #[serde(default)]
+    pub host_header: Option<String>,
+    /// Server name of the TLS connection to the target. Null: its host name.
+    #[serde(default)]
+    pub tls_server_name: Option<String>,
+}
+
+fn http() -> Method {
+    Method::Http
+}
+
+fn one() -> u16 {
+    1
+}
+
+impl TargetSpec {
+    /// Returns a target with the defaults.
+    #[must_use]
+    pub fn new(resource_id: ResourceId, site_id: SiteId, ip: String, port: u16) -> Self {
+        Self {
+            resource_id,
+            site_id,
+            method: http(),
+            ip,
+            port,
+            enabled: true,
+            health_check: None,
+            weight: one(),
+            priority: 0,
+            path: None,
+            path_match_type: None,
+            rewrite_path: None,
+            host_header: None,
+            tls_server_name: None,
+        }
+    }
+
+    /// Returns the paths of the requests that the target receives.
+    #[must_use]
+    pub fn rule(&self) -> Option<PathRule> {
+        Some(PathRule { kind: self.path_match_type.unwrap_or_default(), path: self.path.clone()? })
+    }
+
+    /// Returns the server name for TLS, if one is set.
+    #[must_use]
+    pub fn server_name(&self) -> Option<HostName> {
+        self.tls_server_name.as_ref()?.parse().ok()
+    }
+
+    fn prepare_paths(&mut self, before: Option<&Self>) -> Checked {
+        let Some(path) = &self.path else {
+            // These fields are removed with the path, but can't be set without one.
+            if self
+                .path_match_type
+                .take()
+                .is_some_and(|kind| before.is_none_or(|old| old.path_match_type != Some(kind)))
+            {
+                return Err(InvalidSetting::new(
+                    "pathMatchType",
+                    "a path match needs a path: set it as well",
+                ));
+            }
+            if self
+                .rewrite_path
+                .take()
+                .is_some_and(|path| before.is_none_or(|old| old.rewrite_path != Some(path)))
+            {
+                return Err(InvalidSetting::new(
+                    "rewritePath",
+                    "a path can only be rewritten if the target has one",
+                ));
+            }
+            return Ok(());
+        };
+        let rule = PathRule::new(self.path_match_type.unwrap_or_default(), path).map_err(refused("path"))?;
+        (self.path, self.path_match_type) = (Some(rule.path), Some(rule.kind));
+        self.rewrite_path =
+            self.rewrite_path.as_deref().map(typed_path).transpose().map_err(refused("rewritePath"))?;
+        Ok(())
+    }
+}
+
+impl Settings for TargetSpec {
+    fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
+        fixed("resourceId", &self.resource_id, before.map(|before| &before.resource_id))?;
+        if before.is_none_or(|before| before.ip != self.ip) {
+            self.ip = target_address(&self.ip).map_err(in_field("ip"))?;
+        }
+        in_range("port", "port", self.port, 1..=u16::MAX)?;
+        in_range("weight", "weight", self.weight, 1..=WEIGHT_MAX)?;
+        self.health_check.iter().try_for_each(check_health).map_err(|error| error.within("healthCheck"))?;
+        self.prepare_paths(before)?;
+        self.host_header =
+            self.host_header.as_deref().map(host_header).transpose().map_err(refused("hostHeader"))?;
+        let name =
+            self.tls_server_name.as_deref().map(server_name).transpose().map_err(refused("tlsServerName"))?;
+        self.tls_server_name = name.map(String::from);
+        Ok(())
+    }
+}
+
+fn check_health(check: &HealthCheck) -> Checked {
+    let is_valid = |path: &str| {
+        path.starts_with('/')
+            && path.len() <= PATH_MAX
+            && !path.contains(|c: char| c.is_control() || c == ' ')
+    };
+    if let Some(path) = check.path.as_deref().filter(|path| !is_valid(path)) {
+        let reason = format!(
+            "invalid path {:?} to check: begin it with /, and use at most {PATH_MAX} bytes without spaces",
+            cut(path, 100)
+        );
+        return Err(InvalidSetting::new("path", reason));
+    }
+    in_range("interval", "interval of the health check", check.interval, 1..=86_400)?;
+    in_range("timeout", "timeout of the health check", check.timeout, 1..=86_400)?;
+    in_range("unhealthyThreshold", "threshold of the health check", check.unhealthy_threshold, 1..=100)
+}

@@ -1,0 +1,224 @@
+//! Applies a batch: assigns IDs, stores and deletes objects, and removes what belonged to deleted ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use super::{Applied, ClusterState, catalog::ADMINISTRATORS, retain};
+use crate::{
+    codec,
+    id::RoleId,
+    legacy::tables::Allocator,
+    model::{Action, BATCH_MAX, Batch, Fault, Key, Kind, Operation, Problem, RoleSpec, Spec, is_new_id},
+    outcome::Refusal,
+    record::{Digest, KeyScope},
+    time::Timestamp,
+};
+
+/// The changes of a batch, with the final IDs.
+#[derive(Default)]
+pub(super) struct Resolved {
+    /// New settings, and the creation time if the object does not exist.
+    pub(super) puts: BTreeMap<Key, (Spec, Option<Timestamp>)>,
+    pub(super) deletes: BTreeSet<Key>,
+    /// Whether the settings come from an earlier state.
+    pub(super) is_restore: bool,
+}
+
+impl ClusterState {
+    /// Returns the staged batch with this digest.
+    pub(super) fn staged_batch(&self, digest: Digest) -> Result<Batch, Refusal> {
+        let bytes = self
+            .staged
+            .as_ref()
+            .map(super::Staged::bytes)
+            .filter(|bytes| Sha256::digest(bytes)[..] == digest.0);
+        let batch = bytes.and_then(|bytes| codec::decode(&bytes, BATCH_MAX).ok());
+        batch.ok_or_else(|| Refusal::Batch(Problem::new(&Key::Cluster, "", Fault::Malformed)))
+    }
+
+    pub(super) fn apply_batch(&mut self, batch: &Batch) -> Applied {
+        let before = self.clone();
+        let ids = self.assign_ids(batch).map_err(Refusal::Batch)?;
+        let changed = self.resolve(batch, &ids).and_then(|resolved| self.change_objects(&before, &resolved));
+        changed.map_err(|problem| Refusal::Batch(with_temporary_ids(problem, &ids)))?;
+        let created = batch.changes().find(|operation| operation.expected.is_none());
+        Ok(created.map(|operation| ids.get(&operation.key).unwrap_or(&operation.key).object()))
+    }
+
+    /// Checks the tags, and returns the final keys of objects with temporary IDs.
+    fn assign_ids(&mut self, batch: &Batch) -> Result<BTreeMap<Key, Key>, Box<Problem>> {
+        let mut seen = BTreeSet::new();
+        for Operation { key, expected, action } in &batch.operations {
+            let fault = match (self.spec(key).map(Spec::tag), action, key) {
+                _ if !seen.insert(key) => Fault::Malformed,
+                (tag, ..) if tag != *expected => Fault::Changed,
+                (None, Action::Delete, _) | (None, Action::Put { .. }, Key::Node(_)) => {
+                    Fault::Missing(key.clone())
+                }
+                (_, Action::Delete, Key::Cluster | Key::Node(_)) => Fault::Permanent,
+                _ => continue,
+            };
+            return Err(Problem::new(key, "", fault));
+        }
+        let created = || {
+            batch.changes().filter(|operation| operation.expected.is_none()).map(|operation| &operation.key)
+        };
+        let given = created().filter_map(Key::id).filter(|id| !is_new_id(*id));
+        self.sequence = given.fold(self.sequence, u64::max);
+        let temporary = created().filter(|key| key.id().is_some_and(is_new_id));
+        Ok(temporary.filter_map(|key| Some((key.clone(), key.kind().key(self.next_number())?))).collect())
+    }
+
+    fn resolve(&mut self, batch: &Batch, ids: &BTreeMap<Key, Key>) -> Result<Resolved, Box<Problem>> {
+        let mut resolved = Resolved { is_restore: batch.restores.is_some(), ..Resolved::default() };
+        for Operation { key, action, .. } in batch.changes() {
+            let key = ids.get(key).unwrap_or(key).clone();
+            let Action::Put { settings, created } = action else {
+                resolved.deletes.insert(key);
+                continue;
+            };
+            let mut json: Value = serde_json::from_str(settings).unwrap_or_default();
+            key.kind().shape().visit_references(&mut json, &mut |_, other, id| {
+                if let Some(assigned) = ids.get(&other).and_then(Key::id) {
+                    *id = assigned.into();
+                }
+                true
+            });
+            let spec =
+                Spec::from_json(key.kind(), &json).map_err(|_| Problem::new(&key, "", Fault::Malformed))?;
+            resolved.puts.insert(key, (spec, *created));
+        }
+        self.add_roles_of_administrators(&mut resolved);
+        Ok(resolved)
+    }
+
+    /// A new organisation gets a role for administrators, unless the batch contains one.
+    fn add_roles_of_administrators(&mut self, resolved: &mut Resolved) {
+        let mut new = BTreeSet::new();
+        // Organisations are sorted before roles.
+        for (key, (spec, _)) in &resolved.puts {
+            match (key, spec) {
+                (Key::Org(org), _) if !self.orgs.contains_key(org) => drop(new.insert(org.clone())),
+                (_, Spec::Role(role)) if role.administrators => drop(new.remove(&role.org_id)),
+                _ => {}
+            }
+        }
+        for org in new {
+            let role = RoleSpec { administrators: true, ..RoleSpec::new(org, ADMINISTRATORS.to_owned()) };
+            resolved.puts.insert(Key::Role(RoleId(self.next_number())), (role.into(), None));
+        }
+    }
+
+    fn change_objects(&mut self, before: &Self, resolved: &Resolved) -> Result<(), Box<Problem>> {
+        for key in resolved.puts.keys().chain(&resolved.deletes) {
+            self.release_names(key);
+        }
+        // This also frees the positions of issuers.
+        let issuers = resolved.puts.keys().filter(|key| key.kind() == Kind::Issuer);
+        for key in resolved.deletes.iter().chain(issuers) {
+            self.erase_from_tables(key);
+        }
+        let mut allocator = Allocator::for_objects(resolved.puts.len());
+        let mut puts: Vec<_> = resolved.puts.iter().collect();
+        // Issuers are inserted from the first to the last. Derived short names must not displace given ones.
+        puts.sort_by_key(|(key, (spec, _))| match spec {
+            Spec::Issuer(issuer) => (key.kind(), issuer.position),
+            Spec::Site(site) => (key.kind(), usize::from(site.nice_id.is_none())),
+            Spec::Resource(resource) => (key.kind(), usize::from(resource.nice_id.is_none())),
+            _ => (key.kind(), 0),
+        });
+        for (key, (spec, created)) in puts {
+            let created = before.created_at(key).or(*created).unwrap_or(self.time);
+            let written = self.write_tables(key, spec, created, &mut allocator);
+            written.map_err(|(field, fault)| Problem::new(key, field, fault))?;
+            self.write_named_fields(key, spec);
+        }
+        self.check_relations(before, resolved)?;
+        self.remove_dependents(resolved);
+        Ok(())
+    }
+
+    /// Removes the objects, credentials and references that belong to deleted objects.
+    fn remove_dependents(&mut self, resolved: &Resolved) {
+        let kinds: BTreeSet<Kind> = resolved.deletes.iter().map(Key::kind).collect();
+        for key in &resolved.deletes {
+            match key {
+                Key::Resource(id) => {
+                    let targets: Vec<Key> =
+                        self.targets_of(*id).map(|target| Key::Target(target.id)).collect();
+                    targets.iter().for_each(|target| self.erase_from_tables(target));
+                }
+                // A user that a restore removes keeps the password, so that another restore can undo it.
+                Key::User(id) if !resolved.is_restore => drop(self.accounts.credentials.remove(id)),
+                _ => {}
+            }
+        }
+        if kinds.contains(&Kind::Org) {
+            self.remove_dependents_of_orgs();
+        }
+        if kinds.contains(&Kind::Org) || kinds.contains(&Kind::Role) {
+            self.remove_unknown_memberships();
+        }
+        let Self { users, resources, accounts, accesses, .. } = self;
+        if kinds.contains(&Kind::User) {
+            retain(&mut accounts.sessions, |(user, _), _| users.contains_key(user));
+            retain(&mut accounts.links, |_, link| link.user.is_none_or(|user| users.contains_key(&user)));
+        }
+        if kinds.contains(&Kind::Resource) {
+            retain(&mut accesses.keys, |_, key| resources.contains_key(&key.resource));
+        }
+        if [Kind::Org, Kind::Role, Kind::User].iter().any(|kind| kinds.contains(kind)) {
+            self.tidy_sign_in();
+        }
+        if kinds.contains(&Kind::Domain) {
+            self.tidy_dns();
+        }
+    }
+
+    fn remove_dependents_of_orgs(&mut self) {
+        let roles = self.roles.values().filter(|role| !self.orgs.contains_key(&role.org));
+        for role in roles.map(|role| Key::Role(role.id)).collect::<Vec<_>>() {
+            self.release_names(&role);
+            self.erase_from_tables(&role);
+        }
+        let orgs = &self.orgs;
+        retain(
+            &mut self.api_keys,
+            |_, key| !matches!(&key.scope, KeyScope::Org(org) if !orgs.contains_key(org)),
+        );
+        self.tidy_tunnels();
+    }
+
+    fn remove_unknown_memberships(&mut self) {
+        for (id, mut user) in self.users.clone() {
+            let known = user.memberships.iter().filter(|(org, _)| self.orgs.contains_key(*org)).map(
+                |(org, roles)| {
+                    let roles = roles.iter().filter(|role| self.roles.contains_key(*role));
+                    (org.clone(), roles.copied().collect::<imbl::OrdSet<RoleId>>())
+                },
+            );
+            let known = known.collect();
+            if user.memberships != known {
+                user.memberships = known;
+                self.users.insert(id, user);
+            }
+        }
+    }
+}
+
+/// Names new objects as the batch does, because a refused batch assigns no IDs.
+fn with_temporary_ids(mut problem: Box<Problem>, ids: &BTreeMap<Key, Key>) -> Box<Problem> {
+    let Problem { key, fault, .. } = &mut *problem;
+    let other = match fault {
+        Fault::Missing(other) | Fault::Taken(_, other) | Fault::InUse(other) => Some(other),
+        _ => None,
+    };
+    for key in std::iter::once(key).chain(other) {
+        if let Some((temporary, _)) = ids.iter().find(|(_, assigned)| *assigned == key) {
+            *key = temporary.clone();
+        }
+    }
+    problem
+}

@@ -1,0 +1,164 @@
+//! Changes of settings, from feature level 3 on: the name of each field, and its values before and after.
+
+use serde_json::Value;
+
+use super::{Changes, Record};
+use crate::{
+    model::{FieldChange, Form, Key, Shape, Spec},
+    state::{ClusterState, SpecChange},
+    why::decision::{Change, ChangeKind, EDITS_MAX, Edit, Subject, VALUE_MAX, cut},
+};
+
+impl Changes<'_> {
+    pub(super) fn settings(&mut self) {
+        let (before, after) = (self.before, self.after);
+        for change in before.spec_changes(after) {
+            let SpecChange { key, before: old, after: new } = change;
+            let prefix = prefix(key);
+            let exists = old.is_some() && new.is_some();
+            // Nodes that join or leave are reported already.
+            if matches!(key, Key::Cluster | Key::Node(_)) && !exists {
+                continue;
+            }
+            if self.found.is_full() {
+                self.found.more = self.found.more.saturating_add(1);
+                continue;
+            }
+            let subject = subject(key, if new.is_some() { after } else { before });
+            if prefix.is_none() && !exists {
+                self.push(subject.clone(), if new.is_some() { ChangeKind::Made } else { ChangeKind::Gone });
+                if new.is_none() {
+                    continue;
+                }
+            }
+            let mut edits = edits(change, before, after);
+            edits.truncate(EDITS_MAX);
+            if !edits.is_empty() {
+                self.found.push(|| Change { subject, what: ChangeKind::Edited(edits) });
+            }
+        }
+    }
+}
+
+/// Returns the name in front of the fields of an object that is only a part of its subject.
+fn prefix(key: &Key) -> Option<String> {
+    Some(match key {
+        Key::Zone(zone) => format!("zones.{zone}"),
+        Key::RecordSet(_, kind) => kind.to_string(),
+        Key::Issuer(name) => format!("issuers.{name}"),
+        Key::Provider(name) => format!("providers.{name}"),
+        Key::Mail => "mail".to_owned(),
+        _ => return None,
+    })
+}
+
+fn subject(key: &Key, state: &ClusterState) -> Subject {
+    fn of(record: Option<&impl Record>, state: &ClusterState) -> Option<Subject> {
+        record.map(|record| record.subject(state))
+    }
+    let subject = match key {
+        Key::Node(id) => of(state.nodes.get(id), state),
+        Key::Org(id) => of(state.orgs.get(id), state),
+        Key::Role(id) => of(state.roles.get(id), state),
+        Key::User(id) => of(state.users.get(id), state),
+        Key::ApiKey(id) => of(state.api_keys.get(id), state),
+        Key::Site(id) => of(state.sites.get(id), state),
+        Key::Domain(id) => of(state.domains.get(id), state),
+        Key::Zone(zone) => of(state.domains.values().find(|domain| domain.name == *zone), state),
+        Key::RecordSet(..) => {
+            Some(Subject { object: key.object(), name: String::new(), org: state.owner(key).cloned() })
+        }
+        Key::Resource(id) => of(state.resources.get(id), state),
+        Key::Target(id) => of(state.targets.get(id), state),
+        Key::Cluster | Key::Issuer(_) | Key::Provider(_) | Key::Mail => None,
+    };
+    subject.unwrap_or_else(Subject::cluster)
+}
+
+/// Returns the changed fields of an object. References are shown by name, and secrets are not shown. For an object that is
+/// created or deleted, these are the fields that differ from their defaults.
+#[must_use]
+pub fn edits(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -> Vec<Edit> {
+    let prefix = prefix(change.key);
+    // The subject of a new object contains its required fields.
+    let fields =
+        |spec: &Spec| set_fields(&[], spec.kind().shape(), spec.without_defaults(), prefix.is_some());
+    let changes = match (change.before, change.after) {
+        (Some(old), Some(new)) => old.changes_to(new),
+        (None, Some(new)) => fields(new),
+        (Some(old), None) => {
+            fields(old).into_iter().map(|set| FieldChange { before: set.after, after: None, ..set }).collect()
+        }
+        (None, None) => Vec::new(),
+    };
+    let edit = |FieldChange { path, shape, before: old, after: new }| {
+        let field = prefix.iter().cloned().chain::<Vec<String>>(path).collect::<Vec<_>>().join(".");
+        let (before, after) = texts(shown(shape, old, before), shown(shape, new, after));
+        Edit { field: cut(&field, 4 * VALUE_MAX), before, after }
+    };
+    changes.into_iter().map(edit).collect()
+}
+
+/// Returns the fields of a value without defaults, as changes from nothing.
+fn set_fields<'a>(
+    path: &[String],
+    shape: &'a Shape,
+    value: Value,
+    with_required: bool,
+) -> Vec<FieldChange<'a>> {
+    match (&shape.form, value) {
+        (Form::Object(_) | Form::Map(_), Value::Object(fields)) if path.is_empty() || !fields.is_empty() => {
+            let below = |(name, value): (String, Value)| {
+                let shape = shape.field(&name).filter(|shape| with_required || shape.default.is_some())?;
+                Some(set_fields(&[path, &[name]].concat(), shape, value, true))
+            };
+            fields.into_iter().filter_map(below).flatten().collect()
+        }
+        (_, value) => vec![FieldChange { path: path.to_vec(), shape, before: None, after: Some(value) }],
+    }
+}
+
+/// Returns a value without defaults and secrets, and with names instead of IDs.
+fn shown(shape: &Shape, value: Option<Value>, state: &ClusterState) -> Value {
+    let mut value = value.unwrap_or_default();
+    // An empty list means something else than null.
+    if shape.is_nullable && value.as_array().is_some_and(Vec::is_empty) {
+        return "[]".into();
+    }
+    shape.remove_defaults(&mut value);
+    shape.hide(&mut value, &|form| matches!(form, Form::Secret | Form::Confidential));
+    shape.visit_references(&mut value, &mut |_, key, id| {
+        *id = state.name_of(&key).unwrap_or_else(|| key.to_string()).into();
+        true
+    });
+    value.sort_all_objects();
+    value
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(", "),
+        other => other.to_string(),
+    }
+}
+
+/// Returns two values as texts. Both are empty if only hidden parts differ. Of long lists, only the entries that differ are
+/// shown.
+fn texts(before: Value, after: Value) -> (String, String) {
+    let (old, new) = (text(&before), text(&after));
+    let (old, new) = match (before, after) {
+        _ if old == new => Default::default(),
+        (Value::Array(before), Value::Array(after)) if old.len().max(new.len()) > VALUE_MAX => {
+            let only = |list: &[Value], other: &[Value]| {
+                let own = list.iter().filter(|item| !other.contains(item)).cloned();
+                let common = list.iter().any(|item| other.contains(item)).then(|| "…".into());
+                text(&own.chain(common).collect())
+            };
+            (only(&before, &after), only(&after, &before))
+        }
+        _ => (old, new),
+    };
+    (cut(&old, VALUE_MAX), cut(&new, VALUE_MAX))
+}

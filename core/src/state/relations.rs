@@ -1,0 +1,280 @@
+//! Checks that the objects of a batch fit each other and the rest of the state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ClusterState, PROVIDERS_MAX, batch::Resolved};
+use crate::{
+    certificates::ISSUERS_MAX,
+    id::{ResourceId, RoleId},
+    model::{
+        Fault, Key, Kind, Problem, ResourceSpec, Spec, ZoneSpec, dns::SECONDARIES_MAX, routing::PATHS_MAX,
+        traffic::PORTS_MAX,
+    },
+    name::{DnsName, HostName, Slug},
+    plan::apexes,
+    record::{Domain, RecordKind, Resource, Target},
+};
+
+type Checked = Result<(), Box<Problem>>;
+
+fn require(key: &Key, field: &str, holds: bool, fault: impl FnOnce() -> Fault) -> Checked {
+    if holds { Ok(()) } else { Err(Problem::new(key, field, fault())) }
+}
+
+fn at_most(key: &Key, field: &str, count: usize, limit: usize) -> Checked {
+    require(key, field, count <= limit, || Fault::Limit(limit as u64))
+}
+
+/// Returns a name and all names above it.
+fn with_parents(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(name).chain(name.match_indices('.').map(|(at, _)| &name[at + 1..]))
+}
+
+impl ClusterState {
+    /// Checks the tables after a batch was written to those of `before`.
+    pub(super) fn check_relations(&self, before: &Self, resolved: &Resolved) -> Checked {
+        self.check_deletions(before, resolved)?;
+        let kinds: BTreeSet<Kind> = resolved.puts.keys().map(Key::kind).collect();
+        let mut zones = BTreeSet::new();
+        if kinds.contains(&Kind::RecordSet) {
+            zones.extend(self.domains.values().map(|domain| domain.name.as_str()));
+            zones.extend(self.settings.iter().map(|settings| settings.zone.as_str()));
+        }
+        let mut with_paths = BTreeMap::new();
+        for (key, (spec, _)) in &resolved.puts {
+            self.check_references(key, spec, before.spec(key))?;
+            match (key, spec) {
+                (_, Spec::User(user)) => {
+                    for (org, roles) in &user.memberships {
+                        self.check_org(key, "memberships", org)?;
+                        self.check_roles(key, "memberships", org, roles)?;
+                    }
+                }
+                (Key::Zone(zone), Spec::Zone(spec)) => self.check_zone(key, zone, spec)?,
+                // The record sets of a deleted domain remain, so a backup can contain some outside of all zones.
+                (Key::RecordSet(name, _), _) => {
+                    let is_served = with_parents(name.as_str()).any(|zone| zones.contains(zone));
+                    let is_known = resolved.is_restore || before.spec(key).is_some();
+                    require(key, "", is_served || is_known, || Fault::Outside(name.to_string(), None))?;
+                    self.check_alias(key, name)?;
+                }
+                (Key::Resource(id), Spec::Resource(spec)) => {
+                    self.resources
+                        .get(id)
+                        .into_iter()
+                        .try_for_each(|resource| self.check_domain_of(resource))?;
+                    self.check_resource(key, spec, before.get(key), resolved.is_restore)?;
+                    with_paths.insert(*id, (key, "redirects"));
+                }
+                (Key::Target(id), Spec::Target(spec)) => {
+                    self.targets.get(id).into_iter().try_for_each(|target| self.check_site_of(target))?;
+                    with_paths.insert(spec.resource_id, (key, "path"));
+                }
+                (Key::Issuer(name), Spec::Issuer(spec)) => {
+                    let issuers = &self.issuance.issuers;
+                    at_most(key, "", issuers.len(), ISSUERS_MAX)?;
+                    if let Some(other) =
+                        issuers.iter().find(|other| other.name != *name && other.directory == spec.directory)
+                    {
+                        let fault = Fault::Taken(spec.directory.clone(), Key::Issuer(other.name.clone()));
+                        return Err(Problem::new(key, "directory", fault));
+                    }
+                }
+                (_, Spec::Provider(spec)) => {
+                    at_most(key, "", self.identity.providers.len(), PROVIDERS_MAX)?;
+                    spec.org_id.iter().try_for_each(|org| self.check_org(key, "orgId", org))?;
+                }
+                _ => {}
+            }
+        }
+        with_paths
+            .into_iter()
+            .try_for_each(|(id, (key, field))| at_most(key, field, self.count_paths(id), PATHS_MAX))?;
+        if kinds.contains(&Kind::Domain) {
+            self.check_domains(before)?;
+        }
+        if kinds.contains(&Kind::Role) || resolved.deletes.iter().any(|key| key.kind() == Kind::Role) {
+            self.check_roles_of_administrators(before, resolved)?;
+        }
+        // Only a restore from another history gives an existing object another owner or domain name.
+        let is_moved = |(key, (spec, _)): (&Key, &(Spec, _))| match (before.spec(key), spec) {
+            (Some(Spec::Domain(old)), Spec::Domain(new)) if old.base_domain != new.base_domain => true,
+            (old, _) => old.is_some_and(|old| old.org() != spec.org()),
+        };
+        if resolved.puts.iter().any(is_moved) {
+            self.resources.values().try_for_each(|resource| self.check_domain_of(resource))?;
+            let mut targets =
+                self.targets.values().filter(|target| self.resources.contains_key(&target.resource));
+            targets.try_for_each(|target| self.check_site_of(target))?;
+        }
+        Ok(())
+    }
+
+    fn exists(&self, key: &Key) -> bool {
+        match key {
+            Key::Node(id) => self.nodes.contains_key(id),
+            Key::Role(id) => self.roles.contains_key(id),
+            Key::User(id) => self.users.contains_key(id),
+            Key::Site(id) => self.sites.contains_key(id),
+            Key::Domain(id) => self.domains.contains_key(id),
+            Key::Resource(id) => self.resources.contains_key(id),
+            _ => self.read_tables(key).is_some(),
+        }
+    }
+
+    fn check_references(&self, key: &Key, spec: &Spec, before: Option<&Spec>) -> Checked {
+        spec.org().into_iter().try_for_each(|org| self.check_org(key, "orgId", org))?;
+        for reference in spec.references().into_iter().filter(|(_, other)| !self.exists(other)) {
+            // A site keeps the nodes that have left: without any, all nodes would reach it.
+            let is_kept = reference.1.kind() == Kind::Node
+                && before.is_some_and(|old| old.references().contains(&reference));
+            require(key, &reference.0, is_kept, || Fault::Missing(reference.1.clone()))?;
+        }
+        Ok(())
+    }
+
+    fn check_org(&self, key: &Key, field: &str, org: &Slug) -> Checked {
+        require(key, field, self.orgs.contains_key(org), || Fault::Missing(Key::Org(org.clone())))
+    }
+
+    fn check_roles(&self, key: &Key, field: &str, org: &Slug, roles: &BTreeSet<RoleId>) -> Checked {
+        let is_own = |id| self.roles.get(id).is_some_and(|role| role.org == *org);
+        roles.iter().try_for_each(|id| require(key, field, is_own(id), || Fault::Missing(Key::Role(*id))))
+    }
+
+    fn check_roles_of_administrators(&self, before: &Self, resolved: &Resolved) -> Checked {
+        let mut counts: BTreeMap<&Slug, usize> = BTreeMap::new();
+        for role in self.roles.values().filter(|role| role.administrators) {
+            *counts.entry(&role.org).or_default() += 1;
+        }
+        for key in resolved.puts.keys().chain(&resolved.deletes) {
+            let Key::Role(id) = key else { continue };
+            for role in self.roles.get(id).into_iter().chain(before.roles.get(id)) {
+                let is_valid = !self.orgs.contains_key(&role.org) || counts.get(&role.org) == Some(&1);
+                require(key, "administrators", is_valid, || Fault::Permanent)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no remaining object needs a deleted one.
+    fn check_deletions(&self, before: &Self, resolved: &Resolved) -> Checked {
+        let in_use =
+            |key: Key, by: Key| require(&key, "", !resolved.deletes.contains(&key), || Fault::InUse(by));
+        for key in &resolved.deletes {
+            let Key::Site(id) = key else { continue };
+            let mut targets =
+                self.targets_at(*id).filter(|target| self.resources.contains_key(&target.resource));
+            targets.try_for_each(|target| in_use(key.clone(), Key::Target(target.id)))?;
+        }
+        let is_container =
+            |key: &Key| matches!(key.kind(), Kind::Org | Kind::Domain) && before.spec(key).is_some();
+        if resolved.deletes.iter().any(is_container) {
+            self.sites
+                .values()
+                .try_for_each(|site| in_use(Key::Org(site.org.clone()), Key::Site(site.id)))?;
+            for resource in self.resources.values() {
+                in_use(Key::Org(resource.org.clone()), Key::Resource(resource.id))?;
+                in_use(Key::Domain(resource.domain), Key::Resource(resource.id))?;
+            }
+            self.domains
+                .values()
+                .try_for_each(|domain| in_use(Key::Org(domain.org.clone()), Key::Domain(domain.id)))?;
+        }
+        Ok(())
+    }
+
+    /// Checks that new domains do not overlap with those of other organisations.
+    fn check_domains(&self, before: &Self) -> Checked {
+        let is_new = |domain: &Domain| before.domains.get(&domain.id) != Some(domain);
+        let overlap = |one: &Domain, other: &Domain| {
+            let (new, by) = if is_new(one) { (one, other) } else { (other, one) };
+            let fault = || Fault::Taken(new.name.to_string(), Key::Domain(by.id));
+            require(&Key::Domain(new.id), "baseDomain", !is_new(new), fault)
+        };
+        let mut names: BTreeMap<&str, &Domain> = BTreeMap::new();
+        for domain in self.domains.values() {
+            names.insert(domain.name.as_str(), domain).map_or(Ok(()), |other| overlap(domain, other))?;
+        }
+        for domain in self.domains.values() {
+            let above = with_parents(domain.name.as_str()).filter_map(|name| names.get(name));
+            above.filter(|other| other.org != domain.org).try_for_each(|other| overlap(domain, other))?;
+            let name = &domain.name;
+            let hides = self
+                .settings
+                .as_ref()
+                .is_some_and(|own| own.control_host.is_within(name) && own.zone != *name);
+            require(&Key::Domain(domain.id), "baseDomain", !(hides && is_new(domain)), || {
+                Fault::ControlHost(name.clone())
+            })?;
+        }
+        Ok(())
+    }
+
+    fn check_zone(&self, key: &Key, zone: &HostName, spec: &ZoneSpec) -> Checked {
+        require(key, "", apexes(self).contains(&zone), || Fault::Missing(key.clone()))?;
+        at_most(key, "secondaries", self.dns.secondaries.len(), SECONDARIES_MAX)?;
+        spec.secondaries.values().try_for_each(|name| {
+            require(key, "secondaries", self.dns.transfer_keys.contains_key(name), || {
+                Fault::NoTransferKey(name.clone())
+            })
+        })
+    }
+
+    fn check_alias(&self, key: &Key, name: &DnsName) -> Checked {
+        let of_name = (name.clone(), RecordKind::A)..=(name.clone(), RecordKind::Other(u16::MAX));
+        let has_alias = self.record_sets.contains_key(&(name.clone(), RecordKind::Cname));
+        require(key, "", !has_alias || self.record_sets.range(of_name).count() == 1, || Fault::Alias)
+    }
+
+    fn check_domain_of(&self, resource: &Resource) -> Checked {
+        let key = Key::Resource(resource.id);
+        let domain = self.domains.get(&resource.domain).filter(|domain| domain.org == resource.org);
+        let domain = domain
+            .ok_or_else(|| Problem::new(&key, "domainId", Fault::Missing(Key::Domain(resource.domain))))?;
+        let outside = || Fault::Outside(resource.host.to_string(), Some(domain.name.clone()));
+        require(&key, "fullDomain", resource.host.is_within(&domain.name), outside)
+    }
+
+    fn check_site_of(&self, target: &Target) -> Checked {
+        let owner = self.resources.get(&target.resource).map(|resource| &resource.org);
+        let is_own = self.sites.get(&target.site).is_some_and(|site| Some(&site.org) == owner);
+        require(&Key::Target(target.id), "siteId", is_own, || Fault::Missing(Key::Site(target.site)))
+    }
+
+    fn check_resource(
+        &self,
+        key: &Key,
+        spec: &ResourceSpec,
+        before: Option<&ResourceSpec>,
+        is_restore: bool,
+    ) -> Checked {
+        let host = &spec.full_domain;
+        if let Some(settings) =
+            self.settings.as_ref().filter(|_| before.is_none_or(|old| old.full_domain != *host))
+        {
+            let label =
+                host.as_str().strip_suffix(settings.zone.as_str()).and_then(|label| label.strip_suffix('.'));
+            let node = self.nodes.values().find(|node| label == Some(node.spec.name.as_str()));
+            let holder = node
+                .map(|node| Key::Node(node.id))
+                .or((settings.control_host == *host).then_some(Key::Cluster));
+            if let Some(by) = holder {
+                return Err(Problem::new(key, "fullDomain", Fault::Taken(host.to_string(), by)));
+            }
+        }
+        for port in spec.ports.keys().filter(|port| before.is_none_or(|old| !old.ports.contains_key(port))) {
+            at_most(key, "ports", self.traffic.ports.len(), PORTS_MAX)?;
+            require(key, "ports", is_restore || self.own_listener(port.0).is_none(), || {
+                Fault::NodePort(port.to_string())
+            })?;
+        }
+        let users = spec.access.sign_in.as_ref();
+        users.map_or(Ok(()), |users| self.check_roles(key, "access.signIn.roles", &spec.org_id, &users.roles))
+    }
+
+    fn count_paths(&self, resource: ResourceId) -> usize {
+        let paths = self.targets_of(resource).filter_map(|target| self.routing.path(target.id));
+        paths.chain(self.routing.redirects_of(resource).map(|(path, _)| path)).collect::<BTreeSet<_>>().len()
+    }
+}

@@ -1,0 +1,182 @@
+//! A cluster with objects of every kind, in which every setting differs from its default.
+
+use pangolin_core::{
+    Body, ClusterState, NodeId, Object, Refusal, feature,
+    model::{Batch, Form, Key, Kind, Shape, Spec, dns::DnsChange},
+    record::RecordKind,
+};
+use serde_json::{Value, json};
+
+use super::{applied, beginning, command, host, sealed, slug, upgrade};
+
+/// Proposes a batch as an operator.
+pub(crate) fn commit(state: &mut ClusterState, batch: Batch) -> Result<Option<Object>, Refusal> {
+    let bodies = batch.into_bodies().expect("a batch of limited length");
+    let mut outcomes = bodies.into_iter().map(|body| {
+        let (index, at) = (state.revision().index + 1, state.time().0 + 1);
+        state.apply(index, &command(at, body)).into_result()
+    });
+    outcomes.try_fold(None, |_, outcome| outcome)
+}
+
+/// Adds an object to a batch, as the API does.
+pub(crate) fn put(batch: &mut Batch, state: &ClusterState, key: &Key, json: &Value) {
+    let mut spec = Spec::from_json(key.kind(), json).unwrap_or_else(|error| panic!("{key}: {error:?}"));
+    spec.prepare(key, state.spec(key)).unwrap_or_else(|error| panic!("{key}: {error:?}"));
+    batch.put(state, key.clone(), &spec);
+}
+
+/// Returns the cluster of [`beginning`] at the newest feature level, with a key for zone transfers.
+pub(crate) fn small_cluster() -> ClusterState {
+    let mut state = applied(&beginning());
+    upgrade(&mut state, feature::NEWEST);
+    let key = DnsChange::TransferKeySet { name: host("transfer"), secret: Some(sealed()) };
+    state.apply(state.revision().index + 1, &command(100, Body::Dns(Box::new(key))));
+    state
+}
+
+/// Returns objects for [`small_cluster`], with the temporary IDs of `batch`. They belong to the organisation `full`.
+pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
+    let [role, user, site, domain, resource, open, target] = [(); 7].map(|()| batch.new_id());
+    let key = |kind: Kind, id| kind.key(id).expect("a kind with IDs");
+    let (hash, digest, rate) = ("$argon2id$hash", [7; 32], json!({ "burst": 1, "every_ms": 2 }));
+    let fields = json!([{ "name": "x-one", "value": "confidential" }]);
+    let zone_key = json!({ "public": vec![1; 64], "private": sealed(), "made_at": 5 });
+    vec![
+        (
+            Key::Cluster,
+            json!({
+                "autopilot": { "stableMs": 1, "exchangeAfterS": null, "removeAfterS": 600 },
+                "proxies": { "192.0.2.0/24": "proxy-protocol" }, "regions": { "198.51.100.0/24": "eu" },
+            }),
+        ),
+        (Key::Node(NodeId(1)), json!({ "weight": 2, "sites": 9 })),
+        (
+            Key::Org(slug("full")),
+            json!({
+                "name": "Full", "secondFactor": true, "sessionLimitSeconds": 3600,
+                "limits": { "objects": 900, "ports": 5, "provisioningKeys": 1, "certificates": 9, "firstPort": 2000, "lastPort": 3000 },
+            }),
+        ),
+        (key(Kind::Role, role), json!({ "orgId": "full", "name": "staff" })),
+        (
+            key(Kind::User, user),
+            json!({
+                "email": "ada@example.com", "name": "Ada", "administrator": true, "memberships": { "full": [role] },
+            }),
+        ),
+        (
+            Key::ApiKey("FULLFULLFULLKEY".to_owned()),
+            json!({ "name": "robot", "orgId": "full", "secret": digest }),
+        ),
+        (
+            key(Kind::Site, site),
+            json!({
+                "orgId": "full", "niceId": "rack", "name": "The rack", "enabled": false, "region": "eu", "local": [1],
+                "connectorId": "fullfullfullful", "connectorSecret": digest, "manifest": "all",
+            }),
+        ),
+        (
+            key(Kind::Domain, domain),
+            json!({ "orgId": "full", "baseDomain": "full.example", "manifest": "all" }),
+        ),
+        (Key::Zone(host("full.example")), json!({ "secondaries": { "192.0.2.53:53": "transfer" } })),
+        (Key::Zone(host("demo.test")), json!({ "signingKey": zone_key })),
+        (
+            Key::RecordSet(host("full.example").into(), RecordKind::Mx),
+            json!({
+                "ttl": 60, "values": ["10 mx.full.example.", "20 mx.example.org."], "manifest": "all",
+            }),
+        ),
+        (
+            key(Kind::Resource, resource),
+            json!({
+                "orgId": "full", "niceId": "wiki", "name": "Our wiki", "domainId": domain, "fullDomain": "wiki.full.example",
+                "enabled": false, "answers": "nearest", "balancing": "cookie", "manifest": "all",
+                "access": {
+                    "pin": hash, "password": hash, "basic": { "ci": hash }, "guests": ["*@example.org"],
+                    "signIn": { "members": true, "users": [user], "roles": [role], "secondFactor": true },
+                    "rules": ["10 deny path /admin/*"], "origins": ["https://app.example"],
+                    "isolatedGraceSeconds": null, "requestsPerMinute": 60,
+                },
+                "ports": { "2053/udp": {
+                    "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,
+                    "perSource": 2, "idleSeconds": 30,
+                } },
+                "requestHeaders": fields, "responseHeaders": fields,
+                "redirects": [{ "path": "/old", "pathMatchType": "exact", "to": "/new", "status": 308, "keepPath": true }],
+            }),
+        ),
+        (
+            key(Kind::Resource, open),
+            json!({
+                "orgId": "full", "niceId": "open", "name": "Open", "domainId": domain, "fullDomain": "open.full.example",
+                "access": { "public": true }, "manifest": "all",
+            }),
+        ),
+        (
+            key(Kind::Target, target),
+            json!({
+                "resourceId": resource, "siteId": site, "method": "https", "ip": "10.0.0.5", "port": 8443, "enabled": false,
+                "healthCheck": { "path": "/health", "interval": 7, "timeout": 2, "unhealthyThreshold": 1 },
+                "weight": 3, "priority": 1, "path": "/app", "pathMatchType": "prefix", "rewritePath": "/",
+                "hostHeader": "inner.example", "tlsServerName": "inner.example",
+            }),
+        ),
+        (Key::Issuer(slug("first")), json!({ "directory": "https://first.test/directory" })),
+        (
+            Key::Issuer(slug("backup")),
+            json!({
+                "position": 1, "directory": "https://ca.test/directory", "roots": ["AQID"], "contacts": ["mailto:ops@example.com"],
+                "profile": "short", "externalAccount": { "keyId": "one", "key": sealed() }, "caa": ["ca.test"],
+                "rates": { "orders": rate, "zone": rate, "set": rate, "failures": rate },
+            }),
+        ),
+        (
+            Key::Provider(slug("sso")),
+            json!({
+                "name": "SSO", "issuer": "https://sso.test", "clientId": "cluster", "clientSecret": sealed(), "roots": ["AQID"],
+                "domains": ["example.com"], "orgId": "full", "emailsVerified": true, "secondFactor": true,
+                "roles": [{ "claim": "groups", "value": "staff", "role": role }],
+            }),
+        ),
+        (
+            Key::Mail,
+            json!({
+                "host": "mail.test", "port": 465, "encryption": "tls", "credentials": { "user": "cluster", "password": sealed() },
+                "roots": ["AQID"], "from": "lab@example.com",
+            }),
+        ),
+    ]
+}
+
+/// Switches on the options that are stored by name, so that a new one is tested without a change of this file.
+fn set_named_options(shape: &Shape, value: &mut Value) {
+    let (Form::Object(fields), Value::Object(values)) = (&shape.form, value) else { return };
+    for (name, field) in fields {
+        match (field.level, &field.default, values.get_mut(name)) {
+            (_, _, Some(inner)) => set_named_options(field, inner),
+            (Some(_), Some(Value::Bool(default)), None) => {
+                drop(values.insert(name.clone(), (!default).into()))
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns [`small_cluster`] with all [`objects`].
+pub(crate) fn full_cluster() -> ClusterState {
+    let (mut state, mut batch) = (small_cluster(), Batch::default());
+    for (key, mut json) in objects(&mut batch) {
+        set_named_options(key.kind().shape(), &mut json);
+        put(&mut batch, &state, &key, &json);
+    }
+    commit(&mut state, batch).expect("accepted");
+    state
+}
+
+/// Returns the key of the object of a kind with this name.
+pub(crate) fn find(state: &ClusterState, kind: Kind, name: &str) -> Key {
+    let has_name = |key: &&Key| key.kind() == kind && state.name_of(key).as_deref() == Some(name);
+    state.specs().keys().rev().find(has_name).unwrap_or_else(|| panic!("no {kind:?} {name}")).clone()
+}
