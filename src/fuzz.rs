@@ -12,11 +12,10 @@ use pangolin_core::{ClusterId, NodeId, plan::PeerPlan};
 use pangolin_peer::keys::{AuthorityKey, Keyring, NodeIdentity, NodeKey};
 
 use crate::{
-    accounts,
     admin::requests,
     config::Config,
     connectors::endpoints,
-    gate, history,
+    history,
     membership::{self, Invitation},
     reconcile::keyring,
     relay::{datagrams, protocol, published_services},
@@ -122,12 +121,6 @@ pub fn between_nodes(bytes: &[u8]) {
     challenge_records::fuzz(bytes);
 }
 
-/// Cookies and forms that visitors of services, and people with an account, send.
-pub fn visitor(bytes: &[u8]) {
-    gate::fuzz(bytes);
-    accounts::fuzz(bytes);
-}
-
 /// Requests and responses of `join`, and the file that marks a recovery.
 pub fn joining(bytes: &[u8]) {
     membership::fuzz(bytes);
@@ -172,7 +165,6 @@ mod tests {
                 identity_file(bytes, dir.path()).expect("the file is written");
                 between_nodes(bytes);
                 joining(bytes);
-                visitor(bytes);
                 between_nodes(&[&[codec::FORMAT], bytes].concat());
             }
         }

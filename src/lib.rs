@@ -1,6 +1,5 @@
 //! `pangolind`, the program of a node. It connects the parts, which are crates of their own. `node.rs` starts them.
 
-pub mod accounts;
 pub mod admin;
 pub mod backup;
 pub mod clock;
@@ -10,12 +9,10 @@ pub mod context;
 pub mod export;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
-pub mod gate;
 pub mod health;
 pub mod history;
 pub mod keys;
 pub mod leader;
-pub(crate) mod mail;
 pub mod membership;
 pub mod metrics;
 pub mod node;

@@ -20,7 +20,8 @@ use old_lineage::detect_new_lineage;
 use pangolin_api::Api;
 use pangolin_core::{ClusterState, error_text::error_text, plan::plan, record::NodeRole};
 use pangolin_dns::{DnsServer, GeoFiles};
-use pangolin_edge::BoundEdge;
+use pangolin_edge::{BoundEdge, ClientPlace, PlaceQuery};
+use pangolin_pages::{accounts::AccountPages, gate::NodeGate};
 use pangolin_peer::{BoundPeers, Service};
 use pangolin_raft::{Cluster, RaftConfig, Timing};
 use pangolin_storage::{postgres::Postgres, valkey::Valkey};
@@ -41,7 +42,6 @@ use watchdog::{notify_ready, watchdog};
 use witness::start_witness;
 
 use crate::{
-    accounts::AccountPages,
     admin::{
         backend::ApiBackend, new_members::NewMembers, requests::AdminHandler, socket::LocalSocket,
         zones::Zones,
@@ -56,7 +56,6 @@ use crate::{
     },
     context::NodeContext,
     export::{PostgresExport, ServiceStatus, ValkeyExport},
-    gate::{NodeGate, assertions::Assertions, passwords::Passwords, records::AccessRecords},
     health::{
         checks::{CheckResults, Checks},
         targets::TargetStates,
@@ -387,16 +386,17 @@ async fn start_layers(
     };
     let direct = DirectDialer { tunnel: tunnel.clone(), local_sites };
     let dialer = NodeDialer { ctx: core.ctx.clone(), direct: direct.clone(), plan: edge_plan.clone() };
-    let passwords = Arc::new(Passwords::start()?);
-    let records = Arc::new(AccessRecords::new(core.backend.journal.clone()));
-    let verification = (passwords, Arc::new(Assertions::new(keyring.clone())), records);
-    let accounts = AccountPages::new(core.ctx.cluster.clone(), keyring.clone(), verification.clone());
-    let host = ControlHost { control: control.clone(), accounts: Arc::new(accounts), api };
+    let (journal, geo) = (core.backend.journal.clone(), dns.clone());
+    let locate = Box::new(move |client, query: PlaceQuery| {
+        let (country, asn) = geo.locate(client, (query.country, query.asn));
+        ClientPlace { country, asn }
+    });
+    let (contact, note) = (core.config.state_dir.join("contact"), move |event| journal.note(event));
+    let gate = Arc::new(NodeGate::new(core.ctx.cluster.clone(), keyring.watch(), contact, note, locate)?);
+    tasks.spawn("gate", gate.clone().run(shutdown.clone()));
+    let host = ControlHost { control: control.clone(), accounts: Arc::new(AccountPages::new(&gate)), api };
     certify_addresses(&mut edge, core, &keyring.now(), first);
-    let contact = core.config.state_dir.join("contact");
-    let gate =
-        NodeGate::start(core.ctx.cluster.clone(), keyring.clone(), verification, dns.clone(), contact, tasks);
-    let (edge, edge_task) = edge.start(Arc::new(dialer), Arc::new(host), Arc::new(gate));
+    let (edge, edge_task) = edge.start(Arc::new(dialer), Arc::new(host), gate);
     let results = CheckResults::default();
     core.backend.targets.serve(edge.clone(), results.clone());
     let relay = RelayHandler { direct: direct.clone(), cluster: core.ctx.cluster.clone() };

@@ -1,15 +1,13 @@
 //! The associated data (AAD) of encrypted secrets. It binds a secret to its purpose, so that it can't be decrypted in another
 //! place.
 
-use pangolin_core::{ClusterState, HostName, Slug, TokenId, UserId, cluster::keyring::SealedPlace};
+use pangolin_core::{ClusterState, HostName, TokenId, cluster::keyring::SealedPlace};
+use pangolin_pages::seal::{MAIL_SERVER, identity_provider, totp};
 
 /// The nodes' certificate authority.
 pub const AUTHORITY: &str = "authority";
 /// The internal certificate issuer.
 pub const ISSUER: &str = "issuer";
-
-/// The password for the mail server.
-pub const MAIL_SERVER: &str = "mail server";
 
 /// The secret of a join token.
 #[must_use]
@@ -39,18 +37,6 @@ pub fn account(directory: &str) -> String {
 #[must_use]
 pub fn external_account(directory: &str) -> String {
     format!("external account|{directory}")
-}
-
-/// The secret of a user's authenticator app.
-#[must_use]
-pub fn totp(user: UserId) -> String {
-    format!("totp|{user}")
-}
-
-/// The client secret at an identity provider.
-#[must_use]
-pub fn identity_provider(id: &Slug) -> String {
-    format!("identity provider|{id}")
 }
 
 /// The private key of a certificate for these names.

@@ -1,4 +1,4 @@
-//! The state directory of a node. It contains the Raft store, the identity of the node, and its keys.
+//! The state directory of a node. It contains the Raft store, and the keys and certificates of the node.
 //!
 //! ```text
 //! identity.json   IDs and certificates, known nodes      keyring      key-encryption keys of the cluster
@@ -11,7 +11,7 @@
 //! diverged        the state of this node differed from that of the majority: it must not start
 //! ```
 
-mod identity;
+mod keys;
 
 use std::{
     io,
@@ -20,7 +20,7 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-pub use identity::Member;
+pub use keys::Member;
 use pangolin_core::{NodeId, record::RecoveryPublic};
 use pangolin_peer::keys::{
     KeyringError, NodeKey,

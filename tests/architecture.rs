@@ -18,7 +18,17 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("pangolin-edge", &["pangolin-core", "pangolin-http", "pangolin-peer"]),
     ("pangolin-acme", &["pangolin-http"]),
     ("pangolin-identity", &["pangolin-core", "pangolin-http"]),
-    ("pangolin-pages", &[]),
+    (
+        "pangolin-pages",
+        &[
+            "pangolin-core",
+            "pangolin-wire",
+            "pangolin-peer",
+            "pangolin-raft",
+            "pangolin-edge",
+            "pangolin-identity",
+        ],
+    ),
     (
         "pangolin-api",
         &["pangolin-core", "pangolin-wire", "pangolin-identity", "pangolin-storage", "pangolin-raft"],

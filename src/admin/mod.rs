@@ -2,13 +2,13 @@
 
 pub mod backend;
 mod certificates;
-mod identity;
 mod join_tokens;
 mod keyring;
 mod leadership;
 mod members;
 pub mod new_members;
 pub mod requests;
+mod sign_in_services;
 pub mod socket;
 mod status;
 mod upgrade;

@@ -16,6 +16,7 @@ use pangolin_core::{
     record::{Digest, TunnelKey},
 };
 use pangolin_edge::{EdgeBody, LocalService};
+use pangolin_pages::accounts::AccountPages;
 use pangolin_raft::Proposal;
 use pangolin_tunnel::control::{
     ControlService, ProvisionError, Provisioned, RegisterError, RemoteAddress, SiteControl,
@@ -24,7 +25,7 @@ use pangolin_wire::{Issuer, check_secret, random_id, random_secret};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-use crate::{accounts::AccountPages, clock, context::NodeContext};
+use crate::{clock, context::NodeContext};
 
 /// A connector opens its tunnels within this time after its registration.
 const STARTING: Duration = Duration::from_secs(5);

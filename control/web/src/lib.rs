@@ -1,8 +1,14 @@
-//! Every HTML page. All text is escaped. Only passkeys and the fragments of addresses need scripts.
+//! Every HTML page: the [`gate`] on the hosts of services, and the pages for [`accounts`] on the control host.
 
-pub mod account;
-mod layout;
-mod style;
-pub mod visitor;
+pub mod accounts;
+#[cfg(any(test, fuzzing))]
+pub mod fuzz;
+pub mod gate;
+mod keys;
+pub mod mail;
+pub mod seal;
+pub mod templates;
 
-pub use style::security_policy;
+mod clock {
+    pub(crate) use pangolin_peer::{steady_now as steady, wall_now as now};
+}

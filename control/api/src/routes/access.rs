@@ -28,7 +28,7 @@ use crate::{
 /// Number of digits of a PIN. Shorter ones are too easy to guess.
 const PIN_DIGITS: std::ops::RangeInclusive<usize> = 6..=12;
 /// Fewest characters of a password that a person has chosen.
-const PASSWORD_MIN: usize = 8;
+const PASSWORD_MIN: usize = password::LENGTH_MIN;
 
 pub(super) fn routes(routes: &mut RouteTable) {
     routes.get("/resource/{resourceId}/access", show);

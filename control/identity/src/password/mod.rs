@@ -15,6 +15,8 @@ pub use pool::Caller;
 use pool::POOL;
 use zeroize::Zeroizing;
 
+/// Fewest characters of a password that a person has chosen.
+pub const LENGTH_MIN: usize = 8;
 /// Longest password, in bytes. Hashing takes longer for longer ones.
 pub const LENGTH_MAX: usize = 256;
 

@@ -23,7 +23,6 @@ use pangolin_core::{
 };
 use pangolin_edge::EdgeBody;
 use pangolin_identity::oidc::{Attempt, ClaimProblem, Claims, OidcClient, OidcError, OidcSettings};
-use pangolin_pages::account;
 use pangolin_peer::keys::Keyring;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -43,6 +42,7 @@ use crate::{
         users::browser_digest,
     },
     seal,
+    templates::account,
 };
 
 /// Begins a sign-in. Followed by the name of the provider.
@@ -124,7 +124,7 @@ impl Providers {
 ///
 /// # Errors
 /// The secret can't be decrypted.
-pub(crate) fn settings_of(
+pub fn settings_of(
     keyring: &Keyring,
     id: &Slug,
     provider: &IdentityProvider,
@@ -137,7 +137,7 @@ pub(crate) fn settings_of(
         client_id: provider.client_id.clone(),
         client_secret: secret.map(|secret| String::from_utf8_lossy(&secret).into_owned()),
         roots: provider.roots.clone(),
-        user_agent: format!("pangolind/{}", crate::VERSION),
+        user_agent: concat!("pangolind/", env!("CARGO_PKG_VERSION")).to_owned(),
     })
 }
 

@@ -7,7 +7,7 @@ mod device;
 mod link;
 mod long_path;
 mod passkey;
-pub(crate) mod provider;
+mod provider;
 mod provider_logout;
 mod request;
 mod reset;
@@ -24,16 +24,17 @@ use pangolin_core::{
     command::Actor, id::ClientId,
 };
 use pangolin_edge::EdgeBody;
-use pangolin_pages::visitor::Message;
 use pangolin_raft::{Cluster, Proposal};
 use passkey::SIGN_IN_PASSKEY;
 use provider::Providers;
+pub use provider::settings_of;
 use request::PageRequest;
 use reset::Mailed;
 use tracing::info;
 
 use crate::{
     gate::{
+        NodeGate,
         assertions::{Assertions, KEYS_PATH},
         passwords::Passwords,
         records::AccessRecords,
@@ -41,12 +42,11 @@ use crate::{
         visit::{CODES, SignedVisits},
     },
     keys::Keys,
+    templates::visitor::Message,
 };
 
 /// How long a change can take to show on this node.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Fewest characters of a password.
-const PASSWORD_MIN: usize = 8;
 
 const SIGN_IN: &str = "/sign-in";
 const SIGN_IN_CODE: &str = "/sign-in/code";
@@ -81,13 +81,11 @@ enum Problem {
 }
 
 impl AccountPages {
-    /// Prepares the pages.
+    /// Prepares the pages. They share the limits for wrong attempts with the gate.
     #[must_use]
-    pub(crate) fn new(
-        cluster: Cluster,
-        keys: Keys,
-        (passwords, assertions, records): (Arc<Passwords>, Arc<Assertions>, Arc<AccessRecords>),
-    ) -> Self {
+    pub fn new(gate: &NodeGate) -> Self {
+        let (cluster, keys, passwords) = (gate.cluster.clone(), gate.keys.clone(), gate.passwords.clone());
+        let (assertions, records) = (gate.assertions.clone(), gate.records.clone());
         let (codes, proofs) =
             (SignedVisits::new(keys.clone(), CODES), SignedVisits::new(keys.clone(), "entered passwords"));
         let (providers, mailed) = (Providers::default(), Mailed::default());

@@ -11,11 +11,12 @@ use pangolin_core::{
     record::Sealed,
 };
 use pangolin_identity::{mail::Mail, oidc::OidcClient};
+use pangolin_pages::{accounts::settings_of, mail};
 use pangolin_wire::Code;
 use tokio::time::timeout;
 
 use super::{backend::ApiBackend, keyring::require_keys};
-use crate::{accounts::provider::settings_of, mail, seal};
+use crate::seal;
 
 /// How long a service can take to respond: less than a client of the API waits.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);

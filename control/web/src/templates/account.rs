@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use qrcode::{Color, QrCode};
 
-use crate::{layout::page, style::script};
+use super::{layout::page, style::script};
 
 /// Fields that a form sends back unchanged.
 pub type Hidden<'a> = &'a [(&'a str, String)];
@@ -428,7 +428,7 @@ pub fn no_access(host: &str, email: &str, sign_out: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::style::{FRAGMENT_SCRIPT, SCRIPT};
+    use crate::templates::style::{FRAGMENT_SCRIPT, SCRIPT};
 
     #[test]
     fn text_is_escaped_wherever_it_is_inserted() {

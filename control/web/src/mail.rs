@@ -13,7 +13,7 @@ use crate::seal;
 ///
 /// # Errors
 /// The password can't be decrypted, or the server does not accept the message.
-pub(crate) async fn send(
+pub async fn send(
     state: &ClusterState,
     keyring: &Keyring,
     server: &MailServer,

@@ -16,7 +16,7 @@ mod tests;
 pub(crate) mod users;
 pub(crate) mod visit;
 
-use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use assertions::Assertions;
 use bytes::Bytes;
@@ -26,50 +26,77 @@ use futures_util::future::BoxFuture;
 use guests::GUEST_CODES;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use pangolin_core::{ResourceId, Timestamp, access::Pass};
-use pangolin_dns::DnsServer;
 use pangolin_edge::{
     ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH,
     SessionState, SignedInUser, UserVisit, Visit, Visitor,
 };
-use pangolin_pages::visitor::Message;
+use pangolin_peer::keys::Keyring;
 use pangolin_raft::Cluster;
+use pangolin_wire::JournalEvent;
 use passwords::{Attempt, Passwords};
 use records::AccessRecords;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use visit::{CODES, COOKIES, LIFETIME, Scope, SignedVisits};
 
-use crate::{clock, keys::Keys, tasks::Tasks};
+use crate::{clock, keys::Keys, templates::visitor::Message};
+
+/// Returns the location of a client.
+type Locate = Box<dyn Fn(IpAddr, PlaceQuery) -> ClientPlace + Send + Sync>;
 
 /// Verifies visitors, with the keys and the state of this node.
 pub struct NodeGate {
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     cookies: SignedVisits,
     codes: SignedVisits,
     guest_codes: SignedVisits,
-    keys: Keys,
-    passwords: Arc<Passwords>,
-    contact: Arc<Contact>,
-    /// Has the database that says where clients are.
-    dns: DnsServer,
-    assertions: Arc<Assertions>,
-    records: Arc<AccessRecords>,
+    pub(crate) keys: Keys,
+    pub(crate) passwords: Arc<Passwords>,
+    contact: Contact,
+    locate: Locate,
+    pub(crate) assertions: Arc<Assertions>,
+    pub(crate) records: Arc<AccessRecords>,
 }
 
 impl NodeGate {
-    /// Starts its tasks. `contact` is the file with the time of the last contact with the leader.
-    pub(crate) fn start(
+    /// Creates the gate. `contact` is the file with the time of the last contact with the leader. `note` adds an event to
+    /// the journal.
+    ///
+    /// # Errors
+    /// The system provides no random bytes.
+    pub fn new(
         cluster: Cluster,
-        keys: Keys,
-        (passwords, assertions, records): (Arc<Passwords>, Arc<Assertions>, Arc<AccessRecords>),
-        dns: DnsServer,
+        keyring: watch::Receiver<Arc<Keyring>>,
         contact: PathBuf,
-        tasks: &mut Tasks,
-    ) -> Self {
-        let contact = Contact::open(cluster.clone(), contact);
-        tasks.spawn("contact", Arc::clone(&contact).run(tasks.shutdown()));
-        tasks.spawn("refusals", Arc::clone(&records).run(tasks.shutdown()));
+        note: impl Fn(JournalEvent) + Send + Sync + 'static,
+        locate: Locate,
+    ) -> std::io::Result<Self> {
+        let (keys, contact) = (Keys(keyring), Contact::open(cluster.clone(), contact));
+        let (passwords, records) = (Arc::new(Passwords::start()?), Arc::new(AccessRecords::new(note)));
+        let assertions = Arc::new(Assertions::new(keys.clone()));
         let [cookies, codes, guest_codes] =
             [COOKIES, CODES, GUEST_CODES].map(|purpose| SignedVisits::new(keys.clone(), purpose));
-        Self { cluster, cookies, codes, guest_codes, keys, passwords, contact, dns, assertions, records }
+        Ok(Self {
+            cluster,
+            cookies,
+            codes,
+            guest_codes,
+            keys,
+            passwords,
+            contact,
+            locate,
+            assertions,
+            records,
+        })
+    }
+
+    /// Measures the time without a leader, and records repeated refusals, until shutdown.
+    ///
+    /// # Errors
+    /// None.
+    pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
+        tokio::join!(self.contact.run(&shutdown), self.records.run(&shutdown));
+        Ok(())
     }
 
     /// Describes an attempt to enter a secret of a service. `wrong` is the reason to record if it fails.
@@ -151,8 +178,7 @@ impl Gate for NodeGate {
     }
 
     fn place(&self, client: IpAddr, query: PlaceQuery) -> ClientPlace {
-        let (country, asn) = self.dns.locate(client, (query.country, query.asn));
-        ClientPlace { country, asn }
+        (self.locate)(client, query)
     }
 
     fn isolated(&self) -> Duration {

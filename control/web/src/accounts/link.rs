@@ -11,10 +11,10 @@ use pangolin_core::{
     typed::mail_address,
 };
 use pangolin_edge::EdgeBody;
-use pangolin_pages::account::ChoosePassword;
+use pangolin_identity::password::LENGTH_MIN;
 
-use super::{AccountPages, PASSWORD_MIN, Problem, SET_PASSWORD, message, request::PageRequest, unavailable};
-use crate::{clock, gate::response::html};
+use super::{AccountPages, Problem, SET_PASSWORD, message, request::PageRequest, unavailable};
+use crate::{clock, gate::response::html, templates::account::ChoosePassword};
 
 /// Returns the ID and the link with this text, if it is still valid.
 fn find(state: &ClusterState, text: &str) -> Option<(String, AccountLink)> {
@@ -37,7 +37,7 @@ impl AccountPages {
         let known = user.and_then(|user| state.users().get(&user));
         let form = |error: Option<&str>| {
             let email = known.map(|user| user.email.as_str());
-            let page = ChoosePassword { email, action: &request.path, password_min: PASSWORD_MIN, error };
+            let page = ChoosePassword { email, action: &request.path, password_min: LENGTH_MIN, error };
             html(if error.is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }, page.page())
         };
         if !is_post {

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use crate::layout::page;
+use super::layout::page;
 
 /// Asks for a PIN, a shared password, or the email address of a guest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -147,7 +147,7 @@ impl Message<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::style::{FRAGMENT_SCRIPT, STYLE};
+    use crate::templates::style::{FRAGMENT_SCRIPT, STYLE};
 
     #[test]
     fn text_is_escaped_wherever_it_is_inserted() {
@@ -195,6 +195,6 @@ mod tests {
         let page = SignIn::default().page();
         let (_, rest) = page.split_once("<style>").expect("a style");
         assert_eq!(rest.split_once("</style>").expect("its end").0, STYLE);
-        assert!(crate::security_policy().contains("style-src 'sha256-"));
+        assert!(crate::templates::security_policy().contains("style-src 'sha256-"));
     }
 }

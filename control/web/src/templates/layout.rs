@@ -2,7 +2,7 @@
 
 use maud::{DOCTYPE, Markup, html};
 
-use crate::style::{FRAGMENT_SCRIPT, STYLE};
+use super::style::{FRAGMENT_SCRIPT, STYLE};
 
 /// Returns a complete page.
 pub(crate) fn page(title: &str, content: &Markup) -> String {

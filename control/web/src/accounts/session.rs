@@ -10,7 +10,6 @@ use pangolin_core::{
     id::SessionId,
 };
 use pangolin_edge::{EdgeBody, SessionState, UserVisit, Visit};
-use pangolin_pages::account;
 use pangolin_wire::random_secret;
 
 use super::{
@@ -24,6 +23,7 @@ use crate::{
         users::{self, ENTER_PATH},
         visit::{LIFETIME, Scope},
     },
+    templates::account,
 };
 
 /// How long a visitor has to follow the redirect to a service.

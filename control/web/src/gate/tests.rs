@@ -1,6 +1,6 @@
 //! Tests the access control of the only node of a cluster, without the edge.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::{net::Ipv4Addr, time::SystemTime};
 
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
@@ -16,15 +16,17 @@ use pangolin_core::{
     outcome::Object,
     plan::plan,
     record::Digest,
+    samples,
 };
-use pangolin_dns::DnsConfig;
 use pangolin_identity::password;
-use pangolin_peer::BoundPeers;
+use pangolin_peer::{
+    BoundPeers,
+    keys::{AuthorityKey, NodeIdentity, NodeKey},
+};
 use pangolin_raft::{Proposal, RaftConfig};
 use tokio::{runtime::Handle, time::timeout};
 
 use super::*;
-use crate::{history::Journal, membership::a_host, reports::Reports, state_dir::StateDir};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const HOST: &str = "wiki.lab.example";
@@ -32,7 +34,6 @@ const LINK: &str = "aaaaaaaaaaaaaaa.0123456789012345678901234567890123456789";
 
 struct Lab {
     _dir: tempfile::TempDir,
-    _tasks: Tasks,
     gate: NodeGate,
     host: HostName,
     resource: ResourceId,
@@ -58,27 +59,25 @@ impl Page {
 
 impl Lab {
     async fn start() -> Self {
-        let (dir, config) = a_host();
-        let state_dir = StateDir::new(&config.state_dir);
-        let member = state_dir.load().expect("a member");
-        let (node, created) = (member.identity.node, member.bootstrap.expect("the first node"));
-        let keys = Keys::new(member.keyring.expect("a keyring"), state_dir.keyring_file());
+        let (dir, created) =
+            (tempfile::tempdir().expect("a directory"), samples::cluster_created("lab.example"));
+        let (authority, key) =
+            (AuthorityKey::create("lab").expect("an authority"), NodeKey::generate().expect("a key"));
+        let (cluster, node, request) = (created.id, created.node, key.csr_der().expect("a request"));
+        let certificate = authority.sign_node(&request, cluster, node, SystemTime::now()).expect("signed");
+        let (authority, other_authorities) = (authority.certificate().to_vec(), vec![]);
+        let identity =
+            NodeIdentity { cluster, lineage: 1, node, authority, other_authorities, certificate, key };
         let bound = BoundPeers::bind((Ipv4Addr::LOCALHOST, 0).into()).await.expect("a port");
-        let (peers, _peers_task) = bound.start(member.identity, &Handle::current());
-        let cluster = Cluster::start(RaftConfig::new(node, &config.state_dir), peers).await.expect("started");
+        let (peers, _peers_task) = bound.start(identity, &Handle::current());
+        let cluster = Cluster::start(RaftConfig::new(node, dir.path()), peers).await.expect("started");
         cluster.bootstrap().await.expect("a group of one");
-        let dns = DnsConfig { listen: vec![(Ipv4Addr::LOCALHOST, 0).into()], ..DnsConfig::default() };
-        let (dns, _dns_task) = DnsServer::bind(dns).expect("a port");
-        let mut tasks = Tasks::new(Handle::current());
-        let contact = dir.path().join("contact");
-        let passwords = Arc::new(Passwords::start().expect("a key"));
-        let (journal, _journal_task) = Journal::new(dir.path(), node, cluster.watch(), Reports::default());
-        let assertions = Arc::new(Assertions::new(keys.clone()));
-        let verification = (passwords, assertions, Arc::new(AccessRecords::new(journal)));
-        let gate = NodeGate::start(cluster, keys, verification, dns, contact, &mut tasks);
+        let (_, keyring) = watch::channel(Arc::new(Keyring::create().expect("a keyring")));
+        let (contact, locate) = (dir.path().join("contact"), Box::new(|_, _| ClientPlace::default()));
+        let gate = NodeGate::new(cluster, keyring, contact, drop, locate).expect("a gate");
         let host = HOST.parse().expect("a host");
-        let mut lab = Self { _dir: dir, _tasks: tasks, gate, host, resource: ResourceId(0) };
-        lab.change(Body::ClusterCreated(created)).await;
+        let mut lab = Self { _dir: dir, gate, host, resource: ResourceId(0) };
+        lab.change(Body::ClusterCreated(Box::new(created))).await;
         lab.publish().await;
         lab
     }

@@ -184,11 +184,10 @@ impl Passwords {
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
-    use pangolin_core::{ClusterState, NodeId, ResourceId};
-    use tokio::sync::watch;
+    use pangolin_core::ResourceId;
 
     use super::*;
-    use crate::{gate::failures::digest_of, history::Journal, reports::Reports};
+    use crate::gate::failures::digest_of;
 
     const PIN: Protected = Protected::Resource(ResourceId(1));
 
@@ -200,11 +199,9 @@ mod tests {
 
     impl Lab {
         fn new() -> Self {
-            let (_, states) = watch::channel(Arc::new(ClusterState::default()));
-            let (journal, _) = Journal::new("unused".as_ref(), NodeId(1), states, Reports::default());
             let (passwords, hash) =
                 (Passwords::start().expect("a key"), password::hash("right").expect("a hash"));
-            Self { passwords, records: AccessRecords::new(journal), hash }
+            Self { passwords, records: AccessRecords::new(drop), hash }
         }
 
         async fn check(&self, protected: Protected, client: u8, password: &str) -> PasswordCheck {

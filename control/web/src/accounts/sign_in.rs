@@ -13,7 +13,6 @@ use pangolin_core::{
 };
 use pangolin_edge::{EdgeBody, PasswordCheck, UserVisit, Visit};
 use pangolin_identity::{recovery, totp};
-use pangolin_pages::account;
 
 use super::{
     AccountPages, Problem, RESET, SIGN_IN, SIGN_IN_CODE,
@@ -31,6 +30,7 @@ use crate::{
         visit::Scope,
     },
     seal,
+    templates::account,
 };
 
 /// How long people can take to enter the code after the password.

@@ -17,7 +17,6 @@ use pangolin_core::{
 };
 use pangolin_edge::{EdgeBody, UserVisit, Visit};
 use pangolin_identity::passkey::{self, Expected};
-use pangolin_pages::account::PasskeyForm;
 
 use super::{
     ACCOUNT, AccountPages, Problem,
@@ -26,7 +25,7 @@ use super::{
     settings::Failure,
     sign_in::control_host,
 };
-use crate::{clock, gate::visit::Scope};
+use crate::{clock, gate::visit::Scope, templates::account::PasskeyForm};
 
 /// Signs in with a passkey.
 pub(super) const SIGN_IN_PASSKEY: &str = "/sign-in/passkey";

@@ -16,7 +16,6 @@ use pangolin_core::{
 };
 use pangolin_edge::EdgeBody;
 use pangolin_identity::mail::Mail;
-use pangolin_pages::account::ResetPassword;
 use pangolin_wire::{random_id, random_secret};
 use parking_lot::Mutex;
 use tracing::warn;
@@ -29,6 +28,7 @@ use crate::{
         response::{html, retry_after},
     },
     mail,
+    templates::account::ResetPassword,
 };
 
 /// Shortest time between two messages for an account, so that nobody gets many.

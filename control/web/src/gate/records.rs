@@ -4,10 +4,8 @@
 
 use std::{
     collections::HashMap,
-    convert::Infallible,
     hash::{BuildHasher as _, Hash, RandomState},
     net::IpAddr,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -17,7 +15,6 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::failures::network_of;
-use crate::history::Journal;
 
 /// Shortest time between two records of the same refusal.
 const RECORD_INTERVAL: Duration = Duration::from_secs(60);
@@ -45,19 +42,19 @@ pub(crate) fn printable(text: &str) -> String {
 
 /// Adds sign-ins and refusals to the journal.
 pub(crate) struct AccessRecords {
-    journal: Journal,
+    note: Box<dyn Fn(JournalEvent) + Send + Sync>,
     repeats: Mutex<Repeats>,
 }
 
 impl AccessRecords {
-    pub(crate) fn new(journal: Journal) -> Self {
-        Self { journal, repeats: Mutex::default() }
+    pub(crate) fn new(note: impl Fn(JournalEvent) + Send + Sync + 'static) -> Self {
+        Self { note: Box::new(note), repeats: Mutex::default() }
     }
 
     /// Records that a user has signed in.
     pub(crate) fn signed_in(&self, user: &str, remote: IpAddr, how: &str) {
         let record = SignInRecord { user: printable(user), remote, how: printable(how) };
-        self.journal.note(JournalEvent::SignedIn(record));
+        (self.note)(JournalEvent::SignedIn(record));
     }
 
     /// Records a failed sign-in. Those with the same `topic` are counted together, so clients must not be able to invent
@@ -77,22 +74,19 @@ impl AccessRecords {
     fn refusal(&self, topic: impl Hash, remote: IpAddr, event: JournalEvent) {
         let first = self.repeats.lock().add(Instant::now(), topic, remote, event);
         if let Some(event) = first {
-            self.journal.note(event);
+            (self.note)(event);
         }
     }
 
     /// Records the counts of repeated refusals, until shutdown.
-    ///
-    /// # Errors
-    /// None.
-    pub(super) async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
+    pub(super) async fn run(&self, shutdown: &CancellationToken) {
         loop {
             let is_last = shutdown.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_none();
             let age = if is_last { Duration::ZERO } else { RECORD_INTERVAL };
             let due = self.repeats.lock().take_due(Instant::now(), age);
-            due.into_iter().for_each(|event| self.journal.note(event));
+            due.into_iter().for_each(&self.note);
             if is_last {
-                return Ok(());
+                return;
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Measures the time since the last contact with the leader. It continues after a restart of the node.
 
-use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use pangolin_core::Timestamp;
 use pangolin_raft::Cluster;
@@ -34,11 +34,11 @@ struct Lost {
 impl Contact {
     /// Continues with the time in the file, if there is one.
     #[must_use]
-    pub(super) fn open(cluster: Cluster, file: PathBuf) -> Arc<Self> {
+    pub(super) fn open(cluster: Cluster, file: PathBuf) -> Self {
         let stored = std::fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok());
         let before = stored.map_or(Duration::ZERO, |stored| clock::now().since(Timestamp(stored)));
         let lost = Mutex::new(Lost { before, at: Some(clock::steady()) });
-        Arc::new(Self { cluster, file, lost })
+        Self { cluster, file, lost }
     }
 
     /// Returns the time since the last contact. Zero while there is contact.
@@ -49,10 +49,7 @@ impl Contact {
     }
 
     /// Runs until shutdown.
-    ///
-    /// # Errors
-    /// None.
-    pub(super) async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
+    pub(super) async fn run(&self, shutdown: &CancellationToken) {
         let mut stored = None;
         loop {
             let (has_contact, now) = (self.cluster.status().has_leader_contact(), clock::steady());
@@ -72,7 +69,7 @@ impl Contact {
                 stored = Some(now);
             }
             tokio::select! {
-                () = shutdown.cancelled() => return Ok(()),
+                () = shutdown.cancelled() => return,
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
         }

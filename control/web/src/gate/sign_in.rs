@@ -6,7 +6,6 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use pangolin_core::access::PlannedAccess;
 use pangolin_edge::{EdgeBody, PasswordCheck, SIGN_IN_PATH, Visit, Visitor};
-use pangolin_pages::visitor::{Message, SignIn};
 
 use super::{
     NodeGate,
@@ -17,6 +16,7 @@ use super::{
     users,
     visit::LIFETIME,
 };
+use crate::templates::visitor::{Message, SignIn};
 
 /// Longest email address, in characters.
 const EMAIL_MAX: usize = 254;

@@ -10,7 +10,6 @@ use http::{Request, Response, StatusCode};
 use pangolin_core::{Timestamp, access::includes_guest};
 use pangolin_edge::{EdgeBody, SIGN_IN_PATH, Visit, Visitor};
 use pangolin_identity::mail::Mail;
-use pangolin_pages::visitor::{GuestCode, Message};
 use tracing::warn;
 
 use super::{
@@ -21,7 +20,10 @@ use super::{
     users::{browser, browser_digest},
     visit::Scope,
 };
-use crate::{clock, mail};
+use crate::{
+    clock, mail,
+    templates::visitor::{GuestCode, Message},
+};
 
 /// Label from which the keys of the codes are derived.
 pub(super) const GUEST_CODES: &str = "codes for guests";

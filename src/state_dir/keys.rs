@@ -1,4 +1,4 @@
-//! The identity of a node: `identity.json`, and the keys that belong to it.
+//! The keys of a node, and `identity.json` with its IDs and certificates.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 

@@ -14,14 +14,13 @@ use pangolin_core::{
 };
 use pangolin_edge::EdgeBody;
 use pangolin_identity::{
-    password::{self, Caller},
+    password::{self, Caller, LENGTH_MIN},
     recovery, totp,
 };
-use pangolin_pages::account::{self, Account, NewSecondFactor};
 use pangolin_wire::Moment;
 
 use super::{
-    ACCOUNT, AccountPages, PASSWORD_MIN, Problem, SECOND_FACTOR, SIGN_IN, message,
+    ACCOUNT, AccountPages, Problem, SECOND_FACTOR, SIGN_IN, message,
     request::{Destination, Login, PageRequest},
     session::{NewSession, new_id},
     unavailable,
@@ -33,6 +32,7 @@ use crate::{
         response::{html, see_other, with_cookies},
     },
     seal,
+    templates::account::{self, Account, NewSecondFactor},
 };
 
 /// Number of recovery codes.
@@ -103,7 +103,7 @@ impl AccountPages {
             passkeys: &passkeys,
             new_passkey: new_passkey.as_ref(),
             has_password: accounts.credentials.get(&login.user.id).is_some_and(Credentials::has_password),
-            password_min: PASSWORD_MIN,
+            password_min: LENGTH_MIN,
             done: done.ok().filter(|text| !text.is_empty()),
             error: done.err(),
         };
@@ -136,8 +136,8 @@ impl AccountPages {
     /// The password is too short or too long, or this node is busy.
     pub(super) async fn hash_new_password(&self, request: &PageRequest) -> Result<String, String> {
         let text = request.form.get("password");
-        if text.chars().count() < PASSWORD_MIN {
-            return Err(format!("The password is too short: use at least {PASSWORD_MIN} characters."));
+        if text.chars().count() < LENGTH_MIN {
+            return Err(format!("The password is too short: use at least {LENGTH_MIN} characters."));
         }
         password::create(Caller::Network(network_of(request.peer)), text)
             .await

@@ -15,14 +15,13 @@ use pangolin_core::{
     access::account::{SignInRules, roles_in},
 };
 use pangolin_edge::{EdgeBody, SessionState, SignedInUser, UserVisit, Visit, Visitor, cookie_values};
-use pangolin_pages::visitor::Message;
 
 use super::{
     NodeGate,
     response::{message, refused, return_path, see_other},
     visit::Scope,
 };
-use crate::clock;
+use crate::{clock, templates::visitor::Message};
 
 /// Begins a sign-in with an account.
 pub(super) const START_PATH: &str = "/.pangolin/account";

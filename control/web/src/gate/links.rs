@@ -11,7 +11,6 @@ use pangolin_core::{
     id::ClientId,
 };
 use pangolin_edge::{EdgeBody, Visit, Visitor};
-use pangolin_pages::visitor::Message;
 use pangolin_raft::Proposal;
 use tracing::info;
 
@@ -19,7 +18,7 @@ use super::{
     NodeGate,
     response::{is_same_origin, message, other_site, refused},
 };
-use crate::clock;
+use crate::{clock, templates::visitor::Message};
 
 /// How long the use of a link can take to show on this node.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);

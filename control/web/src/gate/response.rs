@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
 use pangolin_edge::{EdgeBody, OWN_PATHS, Visitor};
-use pangolin_pages::{security_policy, visitor::Message};
+
+use crate::templates::{security_policy, visitor::Message};
 
 /// Longest path with its query to which a visitor returns after signing in, in bytes. Encoded, it fits into addresses and
 /// forms.

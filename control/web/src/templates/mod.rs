@@ -1,0 +1,8 @@
+//! The HTML of every page. All text is escaped. Only passkeys and the fragments of addresses need scripts.
+
+pub mod account;
+mod layout;
+mod style;
+pub mod visitor;
+
+pub use style::security_policy;
