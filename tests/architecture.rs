@@ -59,7 +59,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 /// The crate that connects all parts.
 const NODE: &str = "pangolin-node";
 
-/// Each wrapped library, and the only crate that uses it.
+/// Each wrapped library, and a crate that can use it. No other crate can.
 const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("openraft", "pangolin-raft"),
     ("sled", "pangolin-storage"),
@@ -77,6 +77,8 @@ const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("smoltcp", "pangolin-tunnel"),
     ("x25519-dalek", "pangolin-tunnel"),
     ("warp", "pangolin-api"),
+    ("warp", "pangolin-pages"),
+    ("maud", "pangolin-pages"),
     ("rustls-acme", "pangolin-acme"),
     ("oauth2", "pangolin-identity"),
     ("jsonwebtoken", "pangolin-identity"),
@@ -129,13 +131,13 @@ fn every_listed_crate_exists() {
 }
 
 #[test]
-fn only_one_crate_uses_a_wrapped_library() {
+fn only_its_wrappers_use_a_wrapped_library() {
     let (_, packages) = workspace();
     let mut wrong = Vec::new();
     for (library, wrapper) in WRAPPED_LIBRARIES {
-        for (name, package) in packages.iter().filter(|(name, _)| name != wrapper) {
-            if needs(package).contains(library) {
-                wrong.push(format!("{name} uses {library}, which only {wrapper} can use"));
+        for (name, package) in &packages {
+            if needs(package).contains(library) && !WRAPPED_LIBRARIES.contains(&(*library, name.as_str())) {
+                wrong.push(format!("{name} uses {library}, which {wrapper} wraps"));
             }
         }
     }

@@ -50,6 +50,7 @@ pub(super) fn edge_config(config: &Config) -> EdgeConfig {
         http: config.http.clone(),
         node_name: config.name.to_string(),
         limits: config.edge_limits.clone(),
+        render_page: pangolin_pages::templates::error_page,
     }
 }
 

@@ -1,6 +1,8 @@
 //! Every HTML page: the [`gate`] on the hosts of services, and the pages for [`accounts`] on the control host.
 
 pub mod accounts;
+mod cookies;
+mod form;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod gate;
@@ -8,6 +10,9 @@ mod keys;
 pub mod mail;
 pub mod seal;
 pub mod templates;
+
+/// How long a change can take to show on this node.
+const APPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 mod clock {
     pub(crate) use pangolin_peer::{steady_now as steady, wall_now as now};

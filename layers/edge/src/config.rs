@@ -2,6 +2,8 @@
 
 use std::{net::SocketAddr, time::Duration};
 
+use crate::page::RenderPage;
+
 /// Addresses, limits and name of an edge.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
@@ -13,6 +15,8 @@ pub struct EdgeConfig {
     pub limits: Limits,
     /// Name of the node, sent in the header field `X-Pangolin-Node`.
     pub node_name: String,
+    /// Renders error pages.
+    pub render_page: RenderPage,
 }
 
 /// Limits of an edge. Bodies are streamed and have no size limit.

@@ -17,6 +17,7 @@ use crate::{
     headers,
     limits::ConnectionLimiter,
     local_service::LocalService,
+    page::RenderPage,
     snapshot::Snapshot,
     upstream::Connector,
 };
@@ -32,6 +33,7 @@ pub(crate) struct EdgeContext {
     pub(crate) counters: Arc<Counters>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
     pub(crate) limits: Limits,
+    pub(crate) render_page: RenderPage,
     pub(crate) node_name: String,
     pub(crate) node_header: HeaderValue,
     pub(crate) tls: Arc<ServerConfig>,

@@ -149,6 +149,7 @@ impl BoundEdge {
             counters: Arc::default(),
             limiter: ConnectionLimiter::new(limits.connections, limits.connections_per_address),
             limits,
+            render_page: self.config.render_page,
             node_name: self.config.node_name,
             node_header: self.node_header,
             tls: Arc::new(self.tls),

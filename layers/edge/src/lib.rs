@@ -73,6 +73,7 @@ pub use gate::{
 };
 pub use limits::client_network;
 pub use local_service::LocalService;
+pub use page::{Page, RenderPage};
 pub use pool::TargetProblem;
 pub use recent::RecentMap;
 pub use request_body::BodyError;

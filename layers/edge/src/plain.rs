@@ -29,18 +29,18 @@ pub(crate) fn answer<B>(
     let host = match host_of(request, context.limits.header_count) {
         // Browsers do not send such requests, but health checks of load balancers do.
         Err(Refusal::NoHost) if request.version() == Version::HTTP_10 => {
-            return show(context, &page::NODE_RUNS, id);
+            return page::response(context, &page::NODE_RUNS, id);
         }
         host => host,
     };
     if let Ok(host) = &host {
         if is_address(&host.name) {
-            return show(context, &page::NODE_RUNS, id);
+            return page::response(context, &page::NODE_RUNS, id);
         }
         let snapshot = context.snapshot.load();
         // Before the first plan, all names are unknown.
         if snapshot.revision != Revision::default() && !snapshot.knows(&host.name) {
-            return show(context, &page::NOT_PUBLISHED, id);
+            return page::response(context, &page::NOT_PUBLISHED, id);
         }
     }
     match host.and_then(|host| location(request, &host, https_port)) {
@@ -64,11 +64,7 @@ pub(crate) fn own_page<B>(
     if is_ping(request) {
         return Some(pong());
     }
-    is_address(&host.name).then(|| show(context, &page::NODE_RUNS, id))
-}
-
-fn show(context: &EdgeContext, page: &page::Page, id: &HeaderValue) -> Response<EdgeBody> {
-    page::response(page, &context.node_name, id.to_str().unwrap_or_default())
+    is_address(&host.name).then(|| page::response(context, &page::NODE_RUNS, id))
 }
 
 /// Returns whether a visitor has used an address of the node. Certificates do not contain these.

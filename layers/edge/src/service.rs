@@ -343,7 +343,7 @@ impl ClientConnection {
                 } else {
                     tracing::info!(request, host = host.name, status, reason, "request rejected");
                 }
-                page::response(&page, &self.context.node_name, request)
+                page::response(&self.context, &page, &id)
             }
         };
         finish(response)

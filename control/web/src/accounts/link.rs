@@ -10,7 +10,6 @@ use pangolin_core::{
     },
     typed::mail_address,
 };
-use pangolin_edge::EdgeBody;
 use pangolin_identity::password::LENGTH_MIN;
 
 use super::{AccountPages, Problem, SET_PASSWORD, message, request::PageRequest, unavailable};
@@ -26,7 +25,7 @@ fn find(state: &ClusterState, text: &str) -> Option<(String, AccountLink)> {
 
 impl AccountPages {
     /// Shows the form of a link, or sets the password.
-    pub(super) async fn set_password(&self, request: &PageRequest, is_post: bool) -> Response<EdgeBody> {
+    pub(super) async fn set_password(&self, request: &PageRequest, is_post: bool) -> Response<String> {
         let text = request.path.strip_prefix(SET_PASSWORD).unwrap_or_default();
         let Some((id, AccountLink { user, .. })) = self.cluster.find(|state| find(state, text)).await else {
             let text =

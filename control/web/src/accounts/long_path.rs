@@ -4,12 +4,12 @@
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::HeaderMap;
-use pangolin_edge::cookie_values;
 
-use crate::gate::response::PATH_MAX;
+use crate::{
+    cookies::{self, PATH},
+    gate::response::PATH_MAX,
+};
 
-/// Name of the cookies, followed by a number. The next long path in the same browser replaces them.
-const NAME: &str = "__Host-pangolin_path";
 /// Bytes of the path in each cookie. Browsers accept 4,096 bytes for the name and the encoded value.
 const PART: usize = 3000;
 const PARTS_MAX: usize = PATH_MAX.div_ceil(PART);
@@ -19,16 +19,14 @@ pub(super) fn set_cookies(path: &str, seconds: u64) -> impl Iterator<Item = Stri
     let mut parts = path.as_bytes().chunks(PART);
     (0..PARTS_MAX).map(move |number| {
         let (value, age) = parts.next().map_or((&[][..], 0), |part| (part, seconds));
-        let value = BASE64_URL_SAFE_NO_PAD.encode(value);
-        format!("{NAME}{number}={value}; Path=/; Max-Age={age}; Secure; HttpOnly; SameSite=Lax")
+        cookies::write(&format!("{PATH}{number}"), &BASE64_URL_SAFE_NO_PAD.encode(value), Some(age))
     })
 }
 
 /// Returns the path in the cookies of a request. It is empty if there is none.
 pub(super) fn read(headers: &HeaderMap) -> String {
-    let part = |number| {
-        BASE64_URL_SAFE_NO_PAD.decode(cookie_values(headers, &format!("{NAME}{number}")).next()?).ok()
-    };
+    let part =
+        |number| BASE64_URL_SAFE_NO_PAD.decode(cookies::read(headers, &format!("{PATH}{number}"))?).ok();
     String::from_utf8((0..PARTS_MAX).map_while(part).flatten().collect()).unwrap_or_default()
 }
 

@@ -11,13 +11,14 @@ mod provider;
 mod provider_logout;
 mod request;
 mod reset;
+mod routes;
 mod session;
 mod settings;
 mod sign_in;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc};
 
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use pangolin_core::{
     Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId, access::account::AccountChange,
@@ -25,28 +26,26 @@ use pangolin_core::{
 };
 use pangolin_edge::EdgeBody;
 use pangolin_raft::{Cluster, Proposal};
-use passkey::SIGN_IN_PASSKEY;
 use provider::Providers;
 pub use provider::settings_of;
 use request::PageRequest;
 use reset::Mailed;
+use tower::Service as _;
 use tracing::info;
 
 use crate::{
+    APPLY_TIMEOUT,
     gate::{
         NodeGate,
         assertions::{Assertions, KEYS_PATH},
         passwords::Passwords,
         records::AccessRecords,
-        response::{html, see_other},
+        response::html,
         visit::{CODES, SignedVisits},
     },
     keys::Keys,
     templates::visitor::Message,
 };
-
-/// How long a change can take to show on this node.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 const SIGN_IN: &str = "/sign-in";
 const SIGN_IN_CODE: &str = "/sign-in/code";
@@ -71,6 +70,7 @@ pub struct AccountPages {
     mailed: Mailed,
     assertions: Arc<Assertions>,
     records: Arc<AccessRecords>,
+    routes: routes::Route,
 }
 
 /// Why a change was not made.
@@ -88,8 +88,8 @@ impl AccountPages {
         let (assertions, records) = (gate.assertions.clone(), gate.records.clone());
         let (codes, proofs) =
             (SignedVisits::new(keys.clone(), CODES), SignedVisits::new(keys.clone(), "entered passwords"));
-        let (providers, mailed) = (Providers::default(), Mailed::default());
-        Self { cluster, keys, passwords, codes, proofs, providers, mailed, assertions, records }
+        let (providers, mailed, routes) = (Providers::default(), Mailed::default(), routes::all());
+        Self { cluster, keys, passwords, codes, proofs, providers, mailed, assertions, records, routes }
     }
 
     /// Returns whether a path belongs to these pages.
@@ -110,51 +110,17 @@ impl AccountPages {
         request: Request<Incoming>,
         peer: SocketAddr,
     ) -> Response<EdgeBody> {
+        let mut routed = Request::new(String::new());
+        (*routed.method_mut(), *routed.uri_mut()) = (request.method().clone(), request.uri().clone());
         let request = match PageRequest::read(request, peer, &self.cluster).await {
             Ok(request) => request,
-            Err((status, text)) => return message(status, "This request is not possible", text),
-        };
-        let is_post = match request.method {
-            Method::GET | Method::HEAD => false,
-            // An identity provider sends this, not a browser.
-            Method::POST if request.path.starts_with(provider_logout::LOGOUT) => {
-                return self.provider_logout(&request).await;
-            }
-            Method::POST if request.is_same_origin => true,
-            Method::POST => {
-                let text = "Open the address again, and send the form from there.";
-                return message(StatusCode::FORBIDDEN, "The form was not sent from this page", text);
-            }
-            _ => {
-                return message(
-                    StatusCode::METHOD_NOT_ALLOWED,
-                    "This request is not possible",
-                    "Use GET or POST.",
-                );
+            Err((status, text)) => {
+                return message(status, "This request is not possible", text).map(EdgeBody::full);
             }
         };
-        if is_post {
-            // The user might have sent the last form, for example with a new password, to another node.
-            self.cluster.catch_up(self.cluster.state().revision()).await;
-        }
-        match (is_post, request.path.as_str()) {
-            (false, SIGN_IN) => self.show_sign_in(&request),
-            (true, SIGN_IN) => self.sign_in(&request).await,
-            (true, SIGN_IN_CODE) => self.check_code(&request).await,
-            (true, SIGN_IN_PASSKEY) => self.sign_in_with_passkey(&request).await,
-            (true, SIGN_OUT) => self.sign_out(&request).await,
-            (is_post, RESET) => self.reset(&request, is_post),
-            (false, path) if path.starts_with(provider::START) || path.starts_with(provider::RETURN) => {
-                self.provider_page(&request).await
-            }
-            (false, KEYS_PATH) => json(self.assertions.public_keys()),
-            (_, path) if path.starts_with(SET_PASSWORD) => self.set_password(&request, is_post).await,
-            (_, path) if path.starts_with(ACCOUNT) => match &request.login {
-                Some(login) => self.account(&request, login, is_post).await,
-                None => see_other(&request.address(SIGN_IN), None),
-            },
-            _ => message(StatusCode::NOT_FOUND, "There is no such page", "Check the address."),
-        }
+        routed.extensions_mut().insert::<routes::Call>((Arc::clone(self), Arc::new(request)));
+        let Ok(response) = warp::service(self.routes.clone()).call(routed).await;
+        response.map(EdgeBody::new)
     }
 
     /// Makes a change in the name of a user, and waits until this node has applied it.
@@ -193,20 +159,20 @@ impl AccountPages {
 }
 
 /// Public keys, which anyone can read.
-fn json(text: String) -> Response<EdgeBody> {
-    let mut response = Response::new(EdgeBody::full(text));
+fn json(text: String) -> Response<String> {
+    let mut response = Response::new(text);
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("public, max-age=300"));
     response
 }
 
-fn message(status: StatusCode, title: &str, text: &str) -> Response<EdgeBody> {
+fn message(status: StatusCode, title: &str, text: &str) -> Response<String> {
     html(status, Message { title, text, ..Message::default() }.page())
 }
 
 /// The page while no change is possible.
-fn unavailable() -> Response<EdgeBody> {
+fn unavailable() -> Response<String> {
     let text = "The servers of this cluster can't agree on changes at the moment. People who are signed in keep their \
                 access for a limited time, usually one hour. Try again in a minute.";
     message(StatusCode::SERVICE_UNAVAILABLE, "You can't sign in right now", text)

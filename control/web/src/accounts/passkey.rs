@@ -15,7 +15,7 @@ use pangolin_core::{
     },
     id::SessionId,
 };
-use pangolin_edge::{EdgeBody, UserVisit, Visit};
+use pangolin_edge::{UserVisit, Visit};
 use pangolin_identity::passkey::{self, Expected};
 
 use super::{
@@ -138,7 +138,7 @@ impl AccountPages {
     }
 
     /// Signs in with a passkey.
-    pub(super) async fn sign_in_with_passkey(&self, request: &PageRequest) -> Response<EdgeBody> {
+    pub(super) async fn sign_in_with_passkey(&self, request: &PageRequest) -> Response<String> {
         let destination = Destination::read(&request.form);
         let destination = destination.as_ref();
         let state = self.cluster.state();

@@ -21,7 +21,6 @@ use pangolin_core::{
     id::SessionId,
     record::Sealed,
 };
-use pangolin_edge::EdgeBody;
 use pangolin_identity::oidc::{Attempt, ClaimProblem, Claims, OidcClient, OidcError, OidcSettings};
 use pangolin_peer::keys::Keyring;
 use parking_lot::Mutex;
@@ -172,7 +171,7 @@ impl AccountPages {
     }
 
     /// Responds to a request for one of the pages for identity providers.
-    pub(super) async fn provider_page(&self, request: &PageRequest) -> Response<EdgeBody> {
+    pub(super) async fn provider_page(&self, request: &PageRequest) -> Response<String> {
         let start = request.path.strip_prefix(START);
         let name = start.or_else(|| request.path.strip_prefix(RETURN)).unwrap_or_default();
         let Some((id, provider)) = self.provider(name).await else {
@@ -202,7 +201,7 @@ impl AccountPages {
         request: &PageRequest,
         (id, provider): (&Slug, &IdentityProvider),
         client: &OidcClient,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let (browser, cookie) = request.browser();
         let destination = Destination::read(&request.form);
         let long = destination.as_ref().map(|to| to.path.as_str()).filter(|path| path.len() > STATE_PATH_MAX);
@@ -240,7 +239,7 @@ impl AccountPages {
         request: &PageRequest,
         (id, provider): (&Slug, &IdentityProvider),
         client: &OidcClient,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let (browser, _) = request.browser();
         let begun = Begun::decrypt(&self.keys.now(), request.form.get("state")).filter(|begun| {
             begun.provider == *id && begun.until > clock::now() && begun.browser == browser_digest(&browser)
@@ -268,7 +267,7 @@ impl AccountPages {
         (id, provider): (&Slug, &IdentityProvider),
         (client, attempt): (&OidcClient, &Attempt),
         destination: Option<&Destination>,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let refusal = request.form.get("error");
         if !refusal.is_empty() {
             self.providers.warn(id, "an identity provider has refused a sign-in", refusal);

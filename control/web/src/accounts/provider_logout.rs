@@ -7,7 +7,6 @@ use pangolin_core::{
     Body,
     access::identity::{IdentityChange, ProviderSession},
 };
-use pangolin_edge::EdgeBody;
 
 use super::{AccountPages, message, provider::settings_of, request::PageRequest, unavailable};
 
@@ -18,7 +17,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(7);
 
 impl AccountPages {
     /// Ends the sessions that a provider names in a signed request.
-    pub(super) async fn provider_logout(&self, request: &PageRequest) -> Response<EdgeBody> {
+    pub(super) async fn provider_logout(&self, request: &PageRequest) -> Response<String> {
         let name = request.path.strip_prefix(LOGOUT).unwrap_or_default();
         let Some((id, provider)) = self.provider(name).await else {
             return message(

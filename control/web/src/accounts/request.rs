@@ -1,7 +1,6 @@
 //! Requests to the account pages: their form, the login cookie, and the service to which a visitor returns.
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
@@ -12,51 +11,30 @@ use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use pangolin_core::{HostName, access::principal, id::SessionId, record::User};
-use pangolin_edge::{UserVisit, cookie_values};
+use pangolin_edge::UserVisit;
 use pangolin_raft::Cluster;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{APPLY_TIMEOUT, device, long_path};
+use super::{device, long_path};
 use crate::{
-    clock,
+    APPLY_TIMEOUT, clock,
+    cookies::{self, LOGIN},
+    form::{Form, is_same_origin},
     gate::{
-        response::{PATH_MAX, is_same_origin, return_path},
-        users::{browser, port_of},
+        response::{PATH_MAX, return_path},
+        users::port_of,
         visit::LIFETIME,
     },
 };
 
-/// Name of the login cookie. Browsers send it only to the control host.
-const LOGIN: &str = "__Host-pangolin_login";
 /// Maximum size of a form, in bytes: its longest field is a path, which the encoding can make three times as long.
 const FORM_MAX: usize = 4 * PATH_MAX;
 /// How long a client can take to send a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The fields of a form, or of the query. Of several with the same name, the last one counts.
-#[derive(Debug, Default)]
-pub(super) struct Form(BTreeMap<String, String>);
-
-impl Form {
-    fn read(text: &[u8]) -> Self {
-        Self(form_urlencoded::parse(text).into_owned().collect())
-    }
-
-    /// Returns a field. Missing fields are empty.
-    pub(super) fn get(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", String::as_str)
-    }
-
-    /// Returns the fields as a query, with one more.
-    pub(super) fn query_with(&self, name: &str, value: &str) -> String {
-        Serializer::new(String::new()).extend_pairs(&self.0).append_pair(name, value).finish()
-    }
-}
-
 /// A request to one of the pages.
 pub(super) struct PageRequest {
-    pub(super) method: Method,
     pub(super) path: String,
     /// The control host as the client wrote it, with the port.
     authority: String,
@@ -93,7 +71,6 @@ impl PageRequest {
         let (head, body) = request.into_parts();
         let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let authority = text(header::HOST).to_owned();
-        let query = head.uri.query().unwrap_or_default();
         let form = match head.method {
             Method::POST => {
                 let body = timeout(FORM_TIMEOUT, Limited::new(body, FORM_MAX).collect()).await;
@@ -104,7 +81,7 @@ impl PageRequest {
                 })?;
                 Form::read(&body.to_bytes())
             }
-            _ => Form::read(query.as_bytes()),
+            _ => Form::of_query(&head.uri),
         };
         Ok(Self {
             path: head.uri.path().to_owned(),
@@ -113,8 +90,7 @@ impl PageRequest {
             device: device::name(text(header::USER_AGENT)),
             login: login(cluster, &head.headers).await,
             long_path: long_path::read(&head.headers),
-            browser: browser(&head.headers),
-            method: head.method,
+            browser: cookies::browser(&head.headers),
             authority,
             form,
         })
@@ -139,20 +115,12 @@ impl PageRequest {
 /// Writes the login cookie, `USER-SESSION-REVISION-SECRET`.
 pub(super) fn login_cookie(visit: &UserVisit, secret: &str) -> String {
     let UserVisit { user, session, revision } = visit;
-    let age = LIFETIME.as_secs();
-    format!(
-        "{LOGIN}={user}-{session}-{revision}-{secret}; Path=/; Max-Age={age}; Secure; HttpOnly; SameSite=Lax"
-    )
-}
-
-/// Removes the login cookie.
-pub(super) fn ended_cookie() -> String {
-    format!("{LOGIN}=; Path=/; Max-Age=0; Secure; HttpOnly; SameSite=Lax")
+    cookies::write(LOGIN, &format!("{user}-{session}-{revision}-{secret}"), Some(LIFETIME.as_secs()))
 }
 
 /// Finds the session of a login cookie. If it is so new that this node does not know it yet, this waits for it.
 async fn login(cluster: &Cluster, headers: &HeaderMap) -> Option<Login> {
-    let value = cookie_values(headers, LOGIN).next()?;
+    let value = cookies::read(headers, LOGIN)?;
     let mut parts = value.splitn(4, '-');
     let (user, id, revision) =
         (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);

@@ -14,7 +14,6 @@ use pangolin_core::{
         read_access_key,
     },
 };
-use pangolin_edge::EdgeBody;
 use pangolin_identity::mail::Mail;
 use pangolin_wire::{random_id, random_secret};
 use parking_lot::Mutex;
@@ -60,7 +59,7 @@ fn invited_until(state: &ClusterState, user: UserId) -> Option<Timestamp> {
 
 impl AccountPages {
     /// Asks for the email address, or sends the link.
-    pub(super) fn reset(self: &Arc<Self>, request: &PageRequest, is_post: bool) -> Response<EdgeBody> {
+    pub(super) fn reset(self: &Arc<Self>, request: &PageRequest, is_post: bool) -> Response<String> {
         if !is_post {
             return html(StatusCode::OK, ResetPassword { action: RESET }.page());
         }

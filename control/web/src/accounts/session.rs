@@ -9,15 +9,15 @@ use pangolin_core::{
     },
     id::SessionId,
 };
-use pangolin_edge::{EdgeBody, SessionState, UserVisit, Visit};
+use pangolin_edge::{SessionState, UserVisit, Visit};
 use pangolin_wire::random_secret;
 
 use super::{
     ACCOUNT, AccountPages, Problem, SECOND_FACTOR, SIGN_IN, SIGN_OUT,
-    request::{self, Destination, Login, PageRequest, login_cookie},
+    request::{Destination, Login, PageRequest, login_cookie},
 };
 use crate::{
-    clock,
+    clock, cookies,
     gate::{
         response::{html, see_other},
         users::{self, ENTER_PATH},
@@ -71,7 +71,7 @@ impl AccountPages {
         (user, id): (UserId, SessionId),
         second_factor: Option<SecondFactor>,
         destination: Option<&Destination>,
-    ) -> Result<Response<EdgeBody>, Problem> {
+    ) -> Result<Response<String>, Problem> {
         let new = NewSession::new(request);
         let mut result = Err(Problem::Unavailable);
         for _ in 0..ATTEMPTS {
@@ -115,7 +115,7 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
         destination: Option<&Destination>,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let state = self.cluster.state();
         let found = destination.and_then(|to| Some((to, state.resource_for(&to.host)?)));
         let Some((to, resource)) = found else { return see_other(&request.address(ACCOUNT), None) };
@@ -151,7 +151,7 @@ impl AccountPages {
     }
 
     /// Ends the session of the request.
-    pub(super) async fn sign_out(&self, request: &PageRequest) -> Response<EdgeBody> {
+    pub(super) async fn sign_out(&self, request: &PageRequest) -> Response<String> {
         if let Some(Login { user, id, .. }) = &request.login {
             let change = AccountChange::SessionsEnded { user: user.id, id: Some(*id) };
             if self.change(Some(user.id), "signed out", change).await.is_err() {
@@ -160,6 +160,6 @@ impl AccountPages {
                 return super::message(StatusCode::SERVICE_UNAVAILABLE, "You can't sign out right now", text);
             }
         }
-        see_other(&request.address(SIGN_IN), Some(&request::ended_cookie()))
+        see_other(&request.address(SIGN_IN), Some(&cookies::write(cookies::LOGIN, "", Some(0))))
     }
 }

@@ -12,7 +12,6 @@ use pangolin_core::{
         principal,
     },
 };
-use pangolin_edge::EdgeBody;
 use pangolin_identity::{
     password::{self, Caller, LENGTH_MIN},
     recovery, totp,
@@ -20,7 +19,7 @@ use pangolin_identity::{
 use pangolin_wire::Moment;
 
 use super::{
-    ACCOUNT, AccountPages, Problem, SECOND_FACTOR, SIGN_IN, message,
+    ACCOUNT, AccountPages, Problem, SECOND_FACTOR, SIGN_IN,
     request::{Destination, Login, PageRequest},
     session::{NewSession, new_id},
     unavailable,
@@ -39,38 +38,26 @@ use crate::{
 const RECOVERY_CODES: usize = 10;
 
 impl AccountPages {
-    /// Responds to a request of a signed-in user.
-    pub(super) async fn account(
+    /// Shows the account page with the result of an action.
+    pub(super) async fn show_after(
         &self,
         request: &PageRequest,
         login: &Login,
-        is_post: bool,
-    ) -> Response<EdgeBody> {
-        let action = request.path.strip_prefix(ACCOUNT).unwrap_or_default();
-        let done = match (is_post, action) {
-            (false, "" | "/") => return self.show_account(request, login, Ok("")),
-            (false, "/second-factor") => return self.show_new_factor(request, login, None),
-            (true, "/second-factor") => return self.set_second_factor(request, login).await,
-            (true, "/end-session") => self.end_session(request, login).await,
-            (true, "/passkey") => self.add_passkey(request, login).await,
-            (true, "/remove-passkey") => self.remove_passkey(request, login).await,
-            (true, "/password") => self.change_password(request, login).await,
-            (true, "/remove-second-factor") => return self.remove_second_factor(request, login).await,
-            _ => return message(StatusCode::NOT_FOUND, "There is no such page", "Check the address."),
-        };
-        match done {
+        action: impl Future<Output = Result<&'static str, Failure>>,
+    ) -> Response<String> {
+        match action.await {
             Ok(done) => self.show_account(request, login, Ok(done)),
             Err(Failure::Text(error)) => self.show_account(request, login, Err(&error)),
             Err(Failure::Unavailable) => unavailable(),
         }
     }
 
-    fn show_account(
+    pub(super) fn show_account(
         &self,
         request: &PageRequest,
         login: &Login,
         done: Result<&str, &str>,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let state = self.cluster.state();
         let accounts = state.accounts();
         let own = accounts.sessions.iter().filter(|((user, _), _)| *user == login.user.id);
@@ -110,7 +97,11 @@ impl AccountPages {
         html(if done.is_ok() { StatusCode::OK } else { StatusCode::BAD_REQUEST }, page.page())
     }
 
-    async fn end_session(&self, request: &PageRequest, login: &Login) -> Result<&'static str, Failure> {
+    pub(super) async fn end_session(
+        &self,
+        request: &PageRequest,
+        login: &Login,
+    ) -> Result<&'static str, Failure> {
         let id =
             request.form.get("session").parse().map_err(|_| Failure::text("There is no such session."))?;
         let change = AccountChange::SessionsEnded { user: login.user.id, id: Some(id) };
@@ -118,7 +109,11 @@ impl AccountPages {
         Ok("The session was ended.")
     }
 
-    async fn change_password(&self, request: &PageRequest, login: &Login) -> Result<&'static str, Failure> {
+    pub(super) async fn change_password(
+        &self,
+        request: &PageRequest,
+        login: &Login,
+    ) -> Result<&'static str, Failure> {
         let state = self.cluster.state();
         let credentials = state.accounts().credentials.get(&login.user.id);
         let current = request.form.get("current");
@@ -145,12 +140,12 @@ impl AccountPages {
     }
 
     /// Shows a new secret, or the one of the form after a wrong code.
-    fn show_new_factor(
+    pub(super) fn show_new_factor(
         &self,
         request: &PageRequest,
         login: &Login,
         error: Option<&str>,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let known = totp::read_secret(request.form.get("secret")).filter(|_| error.is_some());
         let secret = known.map_or_else(|| random::<{ totp::SECRET_LEN }>().map(|bytes| bytes.to_vec()), Some);
         let Some(secret) = secret else { return unavailable() };
@@ -169,7 +164,7 @@ impl AccountPages {
         html(if error.is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }, page.page())
     }
 
-    async fn set_second_factor(&self, request: &PageRequest, login: &Login) -> Response<EdgeBody> {
+    pub(super) async fn set_second_factor(&self, request: &PageRequest, login: &Login) -> Response<String> {
         let user = login.user.id;
         if has_second_factor(&self.cluster.state(), login) {
             let error = "You already have a second factor. Remove it first.";
@@ -203,7 +198,11 @@ impl AccountPages {
         )
     }
 
-    async fn remove_second_factor(&self, request: &PageRequest, login: &Login) -> Response<EdgeBody> {
+    pub(super) async fn remove_second_factor(
+        &self,
+        request: &PageRequest,
+        login: &Login,
+    ) -> Response<String> {
         let (state, user) = (self.cluster.state(), login.user.id);
         if let Err(error) = self.second_factor(&state, user, request) {
             return self.show_account(request, login, Err(&error));

@@ -11,7 +11,7 @@ use pangolin_core::{
     },
     id::SessionId,
 };
-use pangolin_edge::{EdgeBody, PasswordCheck, UserVisit, Visit};
+use pangolin_edge::{PasswordCheck, UserVisit, Visit};
 use pangolin_identity::{recovery, totp};
 
 use super::{
@@ -41,7 +41,7 @@ const CODE_USED: &str = "This code was already used. Wait for the next one.";
 
 impl AccountPages {
     /// Shows the form, or continues if the user is signed in.
-    pub(super) fn show_sign_in(&self, request: &PageRequest) -> Response<EdgeBody> {
+    pub(super) fn show_sign_in(&self, request: &PageRequest) -> Response<String> {
         let destination = Destination::read(&request.form);
         match &request.login {
             Some(login) => self.continue_to(request, login, destination.as_ref()),
@@ -55,7 +55,7 @@ impl AccountPages {
         request: &PageRequest,
         destination: Option<&Destination>,
         error: Option<&str>,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         // Only hosts of this cluster are named.
         let state = self.cluster.state();
         let destination = destination.filter(|to| state.resource_for(&to.host).is_some());
@@ -104,7 +104,7 @@ impl AccountPages {
     }
 
     /// Signs in with an email address and a password.
-    pub(super) async fn sign_in(&self, request: &PageRequest) -> Response<EdgeBody> {
+    pub(super) async fn sign_in(&self, request: &PageRequest) -> Response<String> {
         let destination = Destination::read(&request.form);
         let (email, password) = (request.form.get("email"), request.form.get("password"));
         let state = self.cluster.state();
@@ -126,7 +126,7 @@ impl AccountPages {
         request: &PageRequest,
         user: UserId,
         destination: Option<&Destination>,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         self.after_first_factor(request, (user, new_id()), None, destination).await
     }
 
@@ -137,7 +137,7 @@ impl AccountPages {
         (user, session): (UserId, SessionId),
         second_factor: Option<SecondFactor>,
         destination: Option<&Destination>,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let state = self.cluster.state();
         let has_code = state.accounts().credentials.get(&user).is_some_and(|known| known.totp.is_some());
         if has_code && second_factor.is_none() {
@@ -159,7 +159,7 @@ impl AccountPages {
     }
 
     /// Checks the code of the second factor.
-    pub(super) async fn check_code(&self, request: &PageRequest) -> Response<EdgeBody> {
+    pub(super) async fn check_code(&self, request: &PageRequest) -> Response<String> {
         let destination = Destination::read(&request.form);
         let destination = destination.as_ref();
         let proof = request.form.get("proof");
@@ -236,7 +236,7 @@ pub(super) fn proof_scope(control_host: &HostName) -> Scope<'_> {
     Scope { host: control_host, resource: ResourceId(0), browser: None }
 }
 
-fn ask_code(destination: Option<&Destination>, proof: String, error: Option<&str>) -> Response<EdgeBody> {
+fn ask_code(destination: Option<&Destination>, proof: String, error: Option<&str>) -> Response<String> {
     let mut hidden = Destination::fields(destination);
     hidden.push(("proof", proof));
     let page = account::SecondFactor { action: SIGN_IN_CODE, hidden: &hidden, error }.page();

@@ -2,15 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use arc_swap::ArcSwap;
 use http::HeaderValue;
 use pangolin_core::{ClusterState, HostName, ResourceId, id::SessionId};
 use pangolin_edge::{RecentMap, SignedInUser, UserVisit, Visitor};
 use pangolin_identity::assertion::{Assertion, AssertionKey, public_keys};
-use pangolin_peer::keys::Keyring;
 use parking_lot::Mutex;
 
-use crate::{clock, keys::Keys};
+use crate::{
+    clock,
+    keys::{DerivedKeys, Keys},
+};
 
 /// Path of the public keys on the control host.
 pub(crate) const KEYS_PATH: &str = "/.well-known/jwks.json";
@@ -23,12 +24,6 @@ const SENT_AGAIN: Duration = Duration::from_secs(60);
 /// Assertions that are remembered: about 10 MB.
 const REMEMBERED: usize = 1 << 14;
 
-struct Derived {
-    from: Arc<Keyring>,
-    /// The first one signs.
-    keys: Vec<AssertionKey>,
-}
-
 struct Signed {
     host: HostName,
     user: SignedInUser,
@@ -38,35 +33,19 @@ struct Signed {
 
 /// Signs assertions, with keys that all nodes derive from the keyring.
 pub(crate) struct Assertions {
-    keys: Keys,
-    derived: ArcSwap<Derived>,
+    keys: DerivedKeys<AssertionKey>,
     signed: Mutex<RecentMap<(SessionId, ResourceId), Option<Arc<Signed>>>>,
-}
-
-fn derive(from: Arc<Keyring>) -> Derived {
-    let keys = from.derive(PURPOSE).iter().filter_map(|secret| AssertionKey::new(secret)).collect();
-    Derived { from, keys }
 }
 
 impl Assertions {
     pub(crate) fn new(keys: Keys) -> Self {
-        let derived = ArcSwap::from_pointee(derive(keys.now()));
-        Self { keys, derived, signed: Mutex::new(RecentMap::new(REMEMBERED)) }
-    }
-
-    fn derived(&self) -> Arc<Derived> {
-        let (now, derived) = (self.keys.now(), self.derived.load_full());
-        if Arc::ptr_eq(&derived.from, &now) {
-            return derived;
-        }
-        let derived = Arc::new(derive(now));
-        self.derived.store(Arc::clone(&derived));
-        derived
+        let keys = DerivedKeys::new(keys, PURPOSE, AssertionKey::new);
+        Self { keys, signed: Mutex::new(RecentMap::new(REMEMBERED)) }
     }
 
     /// Returns the public keys as a JSON Web Key Set.
     pub(crate) fn public_keys(&self) -> String {
-        public_keys(self.derived().keys.iter())
+        public_keys(self.keys.now().iter())
     }
 
     /// Returns an assertion about a user for the service that a visitor uses.
@@ -91,7 +70,7 @@ impl Assertions {
             return Some(known.value.clone());
         }
         let control_host = &state.settings()?.control_host;
-        let token = self.derived().keys.first()?.sign(&Assertion {
+        let token = self.keys.now().first()?.sign(&Assertion {
             iss: &format!("https://{control_host}"),
             aud: &format!("https://{host}"),
             sub: &subject,

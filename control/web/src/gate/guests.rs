@@ -8,7 +8,7 @@ use aws_lc_rs::{constant_time::verify_slices_are_equal, digest};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use pangolin_core::{Timestamp, access::includes_guest};
-use pangolin_edge::{EdgeBody, SIGN_IN_PATH, Visit, Visitor};
+use pangolin_edge::{SIGN_IN_PATH, Visit, Visitor};
 use pangolin_identity::mail::Mail;
 use tracing::warn;
 
@@ -17,13 +17,10 @@ use super::{
     failures::Protected,
     records::printable,
     response::{html, message, retry_after, wait_text, with_cookies},
-    users::{browser, browser_digest},
+    users::browser_digest,
     visit::Scope,
 };
-use crate::{
-    clock, mail,
-    templates::visitor::{GuestCode, Message},
-};
+use crate::{clock, cookies::browser, mail, templates::visitor::GuestCode};
 
 /// Label from which the keys of the codes are derived.
 pub(super) const GUEST_CODES: &str = "codes for guests";
@@ -45,12 +42,11 @@ impl NodeGate {
         visitor: &Visitor<'_>,
         request: &Request<Bytes>,
         (email, path): (&str, &str),
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let state = self.cluster.state();
         let Some(server) = state.identity().mail.clone() else {
             let text = "This cluster can't send mail at the moment. Tell the owner of the service.";
-            let message = Message { title: "No code was sent", text, ..Message::default() };
-            return self::message(visitor, StatusCode::SERVICE_UNAVAILABLE, message);
+            return message(visitor, StatusCode::SERVICE_UNAVAILABLE, "No code was sent", text);
         };
         if let Err(wait) = self.passwords.count_mail(Protected::GuestCodes(visitor.resource), visitor.source)
         {
@@ -82,7 +78,7 @@ impl NodeGate {
         request: &Request<Bytes>,
         (email, path): (&str, &str),
         code: &str,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let code: String = code.chars().filter(char::is_ascii_digit).collect();
         let (browser, _) = browser(request.headers());
         let is_right = |until: &Timestamp| {
@@ -119,12 +115,12 @@ fn code_page(
     status: StatusCode,
     (email, path): (&str, &str),
     error: Option<&str>,
-) -> Response<EdgeBody> {
+) -> Response<String> {
     let host = visitor.host.as_str();
     html(status, GuestCode { host, action: SIGN_IN_PATH, path, email, error }.page())
 }
 
-fn wait_page(visitor: &Visitor<'_>, form: (&str, &str), wait: Duration) -> Response<EdgeBody> {
+fn wait_page(visitor: &Visitor<'_>, form: (&str, &str), wait: Duration) -> Response<String> {
     let text = wait_text(wait);
     retry_after(code_page(visitor, StatusCode::TOO_MANY_REQUESTS, form, Some(&text)), wait)
 }

@@ -1,7 +1,5 @@
 //! Share links: opening one signs a browser in.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use pangolin_core::{
@@ -10,18 +8,15 @@ use pangolin_core::{
     command::Actor,
     id::ClientId,
 };
-use pangolin_edge::{EdgeBody, Visit, Visitor};
+use pangolin_edge::{Visit, Visitor};
 use pangolin_raft::Proposal;
 use tracing::info;
 
 use super::{
     NodeGate,
-    response::{is_same_origin, message, other_site, refused},
+    response::{html, message, other_site, refused},
 };
-use crate::{clock, templates::visitor::Message};
-
-/// How long the use of a link can take to show on this node.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::{APPLY_TIMEOUT, clock, form::is_same_origin, templates::visitor::Message};
 
 /// Returns the ID and the key of a link, if its text is correct and it has not expired.
 fn find(state: &ClusterState, resource: ResourceId, text: &str) -> Option<(String, AccessKey)> {
@@ -51,12 +46,11 @@ impl NodeGate {
         former: Option<Visit>,
         request: &Request<Bytes>,
         text: &str,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let found = self.cluster.find(|state| find(state, visitor.resource, text)).await;
         let Some((id, key)) = found else {
             let text = "It was revoked, has expired, or is incomplete. Ask for a new one.";
-            let message = Message { title: "This link is not valid", text, ..Message::default() };
-            return self::message(visitor, StatusCode::NOT_FOUND, message);
+            return message(visitor, StatusCode::NOT_FOUND, "This link is not valid", text);
         };
         let visit = Visit::Link(id.clone());
         if key.uses_left.is_none() || former.as_ref() == Some(&visit) {
@@ -68,8 +62,11 @@ impl NodeGate {
         if *request.method() != Method::POST {
             let title = format!("Open {}", visitor.host);
             let text = "This link works only a limited number of times. It then works in this browser until it expires.";
-            let message = Message { title: &title, text, button: Some("Open"), ..Message::default() };
-            return self::message(visitor, StatusCode::OK, message);
+            let (button, request_id) = (Some("Open"), visitor.request_id);
+            return html(
+                StatusCode::OK,
+                Message { title: &title, text, sign_in: None, button, request_id }.page(),
+            );
         }
         if !is_same_origin(visitor.authority, request.headers()) {
             return other_site(visitor);
@@ -102,8 +99,7 @@ impl NodeGate {
     }
 }
 
-fn used_up(visitor: &Visitor<'_>) -> Response<EdgeBody> {
+fn used_up(visitor: &Visitor<'_>) -> Response<String> {
     let text = "It was opened as often as possible. Ask for a new one.";
-    let message = Message { title: "This link was already used", text, ..Message::default() };
-    self::message(visitor, StatusCode::FORBIDDEN, message)
+    message(visitor, StatusCode::FORBIDDEN, "This link was already used", text)
 }

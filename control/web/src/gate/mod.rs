@@ -39,7 +39,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use visit::{CODES, COOKIES, LIFETIME, Scope, SignedVisits};
 
-use crate::{clock, keys::Keys, templates::visitor::Message};
+use crate::{clock, cookies, form::Form, keys::Keys};
 
 /// Returns the location of a client.
 type Locate = Box<dyn Fn(IpAddr, PlaceQuery) -> ClientPlace + Send + Sync>;
@@ -117,12 +117,13 @@ impl NodeGate {
         visit: &Visit,
         until: Option<Timestamp>,
         path: &str,
-    ) -> Response<EdgeBody> {
+    ) -> Response<String> {
         let now = clock::now();
         let latest = Timestamp(now.0.saturating_add(LIFETIME.as_millis() as u64));
         let until = until.map_or(latest, |until| until.min(latest));
         let value = self.cookies.sign(scope(visitor), visit, until);
-        response::redirect(visitor, path, Some(&visit::set_cookie(&value, now, until)))
+        let cookie = cookies::write(cookies::VISIT, &value, Some(until.since(now).as_secs()));
+        response::redirect(visitor, path, Some(&cookie))
     }
 }
 
@@ -208,9 +209,9 @@ impl Gate for NodeGate {
         Box::pin(async move {
             let path = visitor.path.split_once('?').map_or(visitor.path, |(path, _)| path);
             let link = path.strip_prefix(OWN_PATHS).and_then(|path| path.strip_prefix("link/"));
-            match (request.method(), link) {
+            let response = match (request.method(), link) {
                 (&Method::GET | &Method::HEAD, None) if path == SIGN_IN_PATH => {
-                    sign_in::show(visitor, request.uri().query())
+                    sign_in::show(visitor, &Form::of_query(request.uri()))
                 }
                 (&Method::POST, None) if path == SIGN_IN_PATH => self.sign_in(visitor, &request).await,
                 (&Method::GET | &Method::HEAD, None) if path == users::START_PATH => {
@@ -223,21 +224,19 @@ impl Gate for NodeGate {
                     self.open_link(visitor, visit, &request, link).await
                 }
                 _ => {
-                    let message = Message {
-                        title: "There is no such page",
-                        text: "Check the address. This part of it belongs to the cluster, not to the service.",
-                        ..Message::default()
-                    };
-                    response::message(visitor, StatusCode::NOT_FOUND, message)
+                    let text =
+                        "Check the address. This part of it belongs to the cluster, not to the service.";
+                    response::message(visitor, StatusCode::NOT_FOUND, "There is no such page", text)
                 }
-            }
+            };
+            response.map(EdgeBody::full)
         })
     }
 
     fn page(&self, visitor: &Visitor<'_>, status: StatusCode) -> Response<EdgeBody> {
         match status {
-            StatusCode::UNAUTHORIZED => sign_in::required(visitor),
-            _ => response::refused(visitor, status),
+            StatusCode::UNAUTHORIZED => sign_in::required(visitor).map(EdgeBody::full),
+            _ => response::refused(visitor, status).map(EdgeBody::full),
         }
     }
 }

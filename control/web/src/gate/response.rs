@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
-use pangolin_edge::{EdgeBody, OWN_PATHS, Visitor};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
+use pangolin_edge::{OWN_PATHS, Visitor};
 
 use crate::templates::{security_policy, visitor::Message};
 
@@ -11,11 +11,9 @@ use crate::templates::{security_policy, visitor::Message};
 /// forms.
 pub(crate) const PATH_MAX: usize = 16 * 1024;
 
-const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
-
 /// Returns a page.
-pub(crate) fn html(status: StatusCode, page: String) -> Response<EdgeBody> {
-    let mut response = Response::new(EdgeBody::full(page));
+pub(crate) fn html(status: StatusCode, page: String) -> Response<String> {
+    let mut response = Response::new(page);
     *response.status_mut() = status;
     let headers = response.headers_mut();
     for (name, value) in [
@@ -36,12 +34,17 @@ fn keep_private(headers: &mut HeaderMap) {
 }
 
 /// Returns a message, with the ID of the request.
-pub(super) fn message(visitor: &Visitor<'_>, status: StatusCode, message: Message<'_>) -> Response<EdgeBody> {
-    html(status, Message { request_id: visitor.request_id, ..message }.page())
+pub(super) fn message(
+    visitor: &Visitor<'_>,
+    status: StatusCode,
+    title: &str,
+    text: &str,
+) -> Response<String> {
+    html(status, Message { title, text, request_id: visitor.request_id, ..Message::default() }.page())
 }
 
 /// Returns the message for a status without access.
-pub(super) fn refused(visitor: &Visitor<'_>, status: StatusCode) -> Response<EdgeBody> {
+pub(super) fn refused(visitor: &Visitor<'_>, status: StatusCode) -> Response<String> {
     let denied = format!("You don't have access to {}", visitor.host);
     let (title, text) = match status {
         StatusCode::FORBIDDEN => {
@@ -58,23 +61,23 @@ pub(super) fn refused(visitor: &Visitor<'_>, status: StatusCode) -> Response<Edg
             "This server is busy or can't reach the others. Try again shortly.",
         ),
     };
-    message(visitor, status, Message { title, text, ..Message::default() })
+    message(visitor, status, title, text)
 }
 
 /// Tells a client when it can try again.
-pub(crate) fn retry_after(mut response: Response<EdgeBody>, wait: Duration) -> Response<EdgeBody> {
+pub(crate) fn retry_after(mut response: Response<String>, wait: Duration) -> Response<String> {
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(wait.as_secs().max(1)));
     response
 }
 
 /// Redirects to a path of the same host, whatever the path contains.
-pub(super) fn redirect(visitor: &Visitor<'_>, path: &str, cookie: Option<&str>) -> Response<EdgeBody> {
+pub(super) fn redirect(visitor: &Visitor<'_>, path: &str, cookie: Option<&str>) -> Response<String> {
     see_other(&format!("https://{}{}", visitor.authority, return_path(path)), cookie)
 }
 
 /// Redirects to an address, with GET.
-pub(crate) fn see_other(location: &str, cookie: Option<&str>) -> Response<EdgeBody> {
-    let mut response = Response::new(EdgeBody::empty());
+pub(crate) fn see_other(location: &str, cookie: Option<&str>) -> Response<String> {
+    let mut response = Response::new(String::new());
     *response.status_mut() = StatusCode::SEE_OTHER;
     let headers = response.headers_mut();
     for (name, value) in [(header::LOCATION, Some(location)), (header::SET_COOKIE, cookie)] {
@@ -86,9 +89,9 @@ pub(crate) fn see_other(location: &str, cookie: Option<&str>) -> Response<EdgeBo
 
 /// Adds values of `Set-Cookie` to a response.
 pub(crate) fn with_cookies(
-    mut response: Response<EdgeBody>,
+    mut response: Response<String>,
     cookies: impl IntoIterator<Item = String>,
-) -> Response<EdgeBody> {
+) -> Response<String> {
     for cookie in cookies.into_iter().filter_map(|cookie| cookie.try_into().ok()) {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }
@@ -103,25 +106,10 @@ pub(crate) fn return_path(path: &str) -> &str {
     if is_valid && path.len() <= PATH_MAX && path.is_ascii() && !is_own { path } else { "/" }
 }
 
-/// Whether a form was sent by a page of the same host.
-pub(crate) fn is_same_origin(authority: &str, headers: &HeaderMap) -> bool {
-    match headers.get(header::ORIGIN) {
-        Some(origin) => {
-            let host = origin.as_bytes().strip_prefix(b"https://");
-            host.is_some_and(|host| host.eq_ignore_ascii_case(authority.as_bytes()))
-        }
-        None => headers.get(FETCH_SITE).is_some_and(|site| site == "same-origin"),
-    }
-}
-
 /// Refuses a form of another site.
-pub(super) fn other_site(visitor: &Visitor<'_>) -> Response<EdgeBody> {
-    let message = Message {
-        title: "The form was not sent from this page",
-        text: "Open the address of the service and try again.",
-        ..Message::default()
-    };
-    self::message(visitor, StatusCode::FORBIDDEN, message)
+pub(super) fn other_site(visitor: &Visitor<'_>) -> Response<String> {
+    let text = "Open the address of the service and try again.";
+    message(visitor, StatusCode::FORBIDDEN, "The form was not sent from this page", text)
 }
 
 /// The message for a visitor who has to wait, in whole minutes.

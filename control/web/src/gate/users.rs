@@ -9,28 +9,24 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use form_urlencoded::Serializer;
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use pangolin_core::{
     ClusterState, ResourceId,
     access::account::{SignInRules, roles_in},
 };
-use pangolin_edge::{EdgeBody, SessionState, SignedInUser, UserVisit, Visit, Visitor, cookie_values};
+use pangolin_edge::{SessionState, SignedInUser, UserVisit, Visit, Visitor};
 
 use super::{
     NodeGate,
     response::{message, refused, return_path, see_other},
     visit::Scope,
 };
-use crate::{clock, templates::visitor::Message};
+use crate::{APPLY_TIMEOUT, clock, cookies, form::Form};
 
 /// Begins a sign-in with an account.
 pub(super) const START_PATH: &str = "/.pangolin/account";
 /// Ends it: the control host sends people back to this path.
 pub(crate) const ENTER_PATH: &str = "/.pangolin/enter";
-/// The cookie that tells browsers apart. All tabs share it.
-const BROWSER: &str = "__Host-pangolin_browser";
-/// How long a new session can take to reach this node.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the state of a session for a service.
 pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVisit) -> SessionState {
@@ -67,48 +63,9 @@ pub(super) fn start_address(visitor: &Visitor<'_>, path: &str) -> String {
     format!("https://{}{START_PATH}?{query}", visitor.authority)
 }
 
-/// Returns the value of the browser cookie. If there is none, also returns a new cookie.
-pub(crate) fn browser(headers: &HeaderMap) -> (String, Option<String>) {
-    match browser_of(headers) {
-        Some(browser) => (browser.to_owned(), None),
-        None => {
-            let browser = uuid::Uuid::new_v4().simple().to_string();
-            let cookie = format!("{BROWSER}={browser}; Path=/; Secure; HttpOnly; SameSite=Lax");
-            (browser, Some(cookie))
-        }
-    }
-}
-
-/// Returns the value of the browser cookie.
-fn browser_of(headers: &HeaderMap) -> Option<&str> {
-    cookie_values(headers, BROWSER).next()
-}
-
 /// Returns the digest of a browser cookie, which addresses contain instead of the cookie.
 pub(crate) fn browser_digest(cookie: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, cookie.as_bytes()))
-}
-
-/// The fields of a query.
-struct Query {
-    path: String,
-    code: String,
-    again: bool,
-}
-
-impl Query {
-    fn of(request: &Request<Bytes>) -> Self {
-        let mut read = Self { path: String::new(), code: String::new(), again: false };
-        for (name, value) in form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()) {
-            match &*name {
-                "path" => read.path = value.into_owned(),
-                "code" => read.code = value.into_owned(),
-                "again" => read.again = true,
-                _ => {}
-            }
-        }
-        read
-    }
 }
 
 impl NodeGate {
@@ -119,21 +76,17 @@ impl NodeGate {
     }
 
     /// Sends a visitor to the control host.
-    pub(super) fn begin_sign_in(
-        &self,
-        visitor: &Visitor<'_>,
-        request: &Request<Bytes>,
-    ) -> Response<EdgeBody> {
-        let Query { path, again, .. } = Query::of(request);
+    pub(super) fn begin_sign_in(&self, visitor: &Visitor<'_>, request: &Request<Bytes>) -> Response<String> {
+        let form = Form::of_query(request.uri());
         let state = self.cluster.state();
         let Some(settings) = state.settings() else {
             return refused(visitor, StatusCode::SERVICE_UNAVAILABLE);
         };
-        let (browser, cookie) = browser(request.headers());
+        let (browser, cookie) = cookies::browser(request.headers());
         let mut query = Serializer::new(String::new());
-        query.append_pair("host", visitor.host.as_str()).append_pair("path", return_path(&path));
+        query.append_pair("host", visitor.host.as_str()).append_pair("path", return_path(form.get("path")));
         query.append_pair("browser", &browser_digest(&browser));
-        if again {
+        if form.find("again").is_some() {
             query.append_pair("again", "1");
         }
         let (host, port) = (&settings.control_host, port_of(visitor.authority));
@@ -145,25 +98,25 @@ impl NodeGate {
         &self,
         visitor: &Visitor<'_>,
         request: &Request<Bytes>,
-    ) -> Response<EdgeBody> {
-        let Query { path, code, again } = Query::of(request);
-        let browser = browser_of(request.headers()).map(browser_digest);
+    ) -> Response<String> {
+        let form = Form::of_query(request.uri());
+        let path = form.get("path");
+        let browser = cookies::read(request.headers(), cookies::BROWSER).map(browser_digest);
         let scope = Scope { host: visitor.host, resource: visitor.resource, browser: browser.as_deref() };
-        let visit = self.codes.read(scope, clock::now(), &code).filter(|_| browser.is_some());
+        let visit = self.codes.read(scope, clock::now(), form.get("code")).filter(|_| browser.is_some());
         let Some(Visit::User(visit)) = visit else {
             // A code expires after a minute, and another tab can have replaced the cookie. So this is tried once more.
-            if !again {
-                return see_other(&format!("{}&again=1", start_address(visitor, &path)), None);
+            if form.find("again").is_none() {
+                return see_other(&format!("{}&again=1", start_address(visitor, path)), None);
             }
             let text = "Your browser did not send the cookie that this needs. Allow cookies for this address, then open it again.";
-            let message = Message { title: "You could not be signed in", text, ..Message::default() };
-            return self::message(visitor, StatusCode::BAD_REQUEST, message);
+            return message(visitor, StatusCode::BAD_REQUEST, "You could not be signed in", text);
         };
         self.wait_for_session(&visit).await;
         match session(&self.cluster.state(), visitor.resource, &visit) {
-            SessionState::Open(user) => self.enter(visitor, &Visit::User(visit), Some(user.until), &path),
+            SessionState::Open(user) => self.enter(visitor, &Visit::User(visit), Some(user.until), path),
             SessionState::NotHereYet => refused(visitor, StatusCode::SERVICE_UNAVAILABLE),
-            SessionState::Ended => see_other(&start_address(visitor, &path), None),
+            SessionState::Ended => see_other(&start_address(visitor, path), None),
         }
     }
 }

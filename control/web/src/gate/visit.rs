@@ -5,19 +5,15 @@
 //! valid until the old key is retired. A sign-in code has the same form. It brings the session of a user from the control host
 //! to the host of the service, within a minute and only in one browser.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use pangolin_core::{HostName, ResourceId, Revision, Timestamp};
 use pangolin_edge::{UserVisit, Visit};
-use pangolin_peer::keys::Keyring;
 
-use crate::keys::Keys;
+use crate::keys::{DerivedKeys, Keys};
 
-/// Name of the cookie. Browsers accept the prefix only from HTTPS, for this host alone.
-const NAME: &str = "__Host-pangolin_visit";
 /// How long visitors stay signed in.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 /// Label from which the keys of visit cookies are derived.
@@ -34,56 +30,22 @@ pub(crate) struct Scope<'a> {
 }
 
 /// Signs visits, and reads signed ones.
-pub(crate) struct SignedVisits {
-    keys: Keys,
-    purpose: &'static str,
-    derived: ArcSwap<Derived>,
-}
-
-struct Derived {
-    from: Arc<Keyring>,
-    /// The first one signs, all are accepted.
-    keys: Vec<hmac::Key>,
-}
-
-impl Derived {
-    fn new(from: Arc<Keyring>, purpose: &str) -> Self {
-        let keys = from.derive(purpose).iter().map(|key| hmac::Key::new(hmac::HMAC_SHA256, &**key)).collect();
-        Self { from, keys }
-    }
-}
+pub(crate) struct SignedVisits(DerivedKeys<hmac::Key>);
 
 impl SignedVisits {
     pub(crate) fn new(keys: Keys, purpose: &'static str) -> Self {
-        let derived = ArcSwap::from_pointee(Derived::new(keys.now(), purpose));
-        Self { keys, purpose, derived }
-    }
-
-    fn derived(&self) -> Arc<Derived> {
-        let (now, derived) = (self.keys.now(), self.derived.load_full());
-        if Arc::ptr_eq(&derived.from, &now) {
-            return derived;
-        }
-        let derived = Arc::new(Derived::new(now, self.purpose));
-        self.derived.store(Arc::clone(&derived));
-        derived
+        Self(DerivedKeys::new(keys, purpose, |secret| Some(hmac::Key::new(hmac::HMAC_SHA256, secret))))
     }
 
     /// Signs a visit that is valid until this time.
     pub(crate) fn sign(&self, scope: Scope<'_>, visit: &Visit, until: Timestamp) -> String {
-        self.derived().keys.first().map(|key| write(key, scope, visit, until)).unwrap_or_default()
+        self.0.now().first().map(|key| write(key, scope, visit, until)).unwrap_or_default()
     }
 
     /// Reads a signed visit; none if it is forged, has expired, or belongs elsewhere.
     pub(crate) fn read(&self, scope: Scope<'_>, now: Timestamp, value: &str) -> Option<Visit> {
-        read(&self.derived().keys, scope, now, value)
+        read(&self.0.now(), scope, now, value)
     }
-}
-
-/// Returns the value of `Set-Cookie` for a signed visit.
-pub(super) fn set_cookie(value: &str, now: Timestamp, until: Timestamp) -> String {
-    let age = until.since(now).as_secs();
-    format!("{NAME}={value}; Path=/; Max-Age={age}; Secure; HttpOnly; SameSite=Lax")
 }
 
 /// Returns the signed data: the content, and where it is valid.

@@ -5,4 +5,5 @@ mod layout;
 mod style;
 pub mod visitor;
 
+pub use layout::error_page;
 pub use style::security_policy;

@@ -9,6 +9,10 @@ use sha2::{Digest as _, Sha256};
 /// Colours and sizes are those of the dashboard.
 pub(crate) const STYLE: &str = include_str!("style.css");
 
+/// The style of the edge's pages.
+pub(crate) const ERROR_STYLE: &str = "body{font:1rem/1.5 system-ui,sans-serif;max-width:36rem;margin:15vh auto;padding:0 1rem}\
+    small{color:#666}@media(prefers-color-scheme:dark){body{background:#111;color:#ddd}}";
+
 /// Passkeys need a script.
 pub(crate) const SCRIPT: &str = include_str!("passkey.js");
 

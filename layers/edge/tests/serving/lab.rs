@@ -414,7 +414,7 @@ impl Lab {
 
     pub(crate) fn with(limits: Limits) -> Self {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let config = EdgeConfig { https: vec![any], http: vec![any], limits, node_name: "n1".into() };
+        let config = EdgeConfig { http: vec![any], limits, ..config(any) };
         let mut bound = BoundEdge::bind(config).expect("an edge");
         let own = make_certificate(&["127.0.0.1"]);
         bound.set_own_certificate(&[own.chain], &own.key).expect("a certificate");
@@ -631,4 +631,15 @@ pub(crate) async fn wait_until(what: &str, condition: impl Fn() -> bool) {
         }
     });
     assert!(waited.await.is_ok(), "not within {TIMEOUT:?}: {what}");
+}
+
+/// The configuration of an edge that serves only HTTPS, with pages as plain text.
+pub(crate) fn config(address: SocketAddr) -> EdgeConfig {
+    EdgeConfig {
+        https: vec![address],
+        http: Vec::new(),
+        limits: Limits::default(),
+        node_name: "n1".into(),
+        render_page: |page, node, id| format!("{} {} {node} {id}", page.title, page.text),
+    }
 }

@@ -10,16 +10,12 @@ use std::{
 };
 
 use pangolin_core::{TargetId, plan::RouteTarget, record::Method};
-use pangolin_edge::{BoundEdge, EdgeConfig, EdgeError, Limits, Via};
+use pangolin_edge::{BoundEdge, EdgeError, Limits, Via};
 use tokio::net::TcpStream;
 
-use crate::lab::{CONTROL, Lab, Target, TargetProtocol, empty, in_time, name, wait_until};
+use crate::lab::{CONTROL, Lab, Target, TargetProtocol, config, empty, in_time, name, wait_until};
 
 const HOST: &str = "app.test.example";
-
-fn config(address: SocketAddr) -> EdgeConfig {
-    EdgeConfig { https: vec![address], http: Vec::new(), limits: Limits::default(), node_name: "n1".into() }
-}
 
 #[test]
 fn binding_errors_contain_the_address() {

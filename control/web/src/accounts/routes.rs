@@ -1,0 +1,116 @@
+//! The routes of the account pages, as warp filters. The first one that matches responds.
+
+use std::{future::ready, sync::Arc};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{Response, StatusCode};
+use warp::{Filter as _, filters::BoxedFilter, path::FullPath};
+
+use self::Handler::{Public, User};
+use super::{
+    ACCOUNT, AccountPages, RESET, SECOND_FACTOR, SET_PASSWORD, SIGN_IN, SIGN_IN_CODE, SIGN_OUT, json,
+    message,
+    passkey::SIGN_IN_PASSKEY,
+    provider::{RETURN, START},
+    provider_logout::LOGOUT,
+    request::{Login, PageRequest},
+};
+use crate::gate::{assertions::KEYS_PATH, response::see_other};
+
+/// The pages, and a request to them. The filters find this in the extensions of the request.
+pub(super) type Call = (Arc<AccountPages>, Arc<PageRequest>);
+pub(super) type Route = BoxedFilter<(Response<String>,)>;
+type Reply<'a> = BoxFuture<'a, Response<String>>;
+
+#[derive(Clone, Copy)]
+enum Handler {
+    Public(for<'a> fn(&'a Arc<AccountPages>, &'a PageRequest) -> Reply<'a>),
+    /// Anyone without a session is redirected to the sign-in page.
+    User(for<'a> fn(&'a AccountPages, &'a PageRequest, &'a Login) -> Reply<'a>),
+}
+
+pub(super) fn all() -> Route {
+    // An identity provider sends this, not a browser. So it is the only form without the check of its origin.
+    let logout = warp::post().and(below(LOGOUT)).and(warp::ext::get());
+    let logout = logout.then(|(pages, request): Call| async move { pages.provider_logout(&request).await });
+    let other_method =
+        || message(StatusCode::METHOD_NOT_ALLOWED, "This request is not possible", "Use GET or POST.");
+    let show_account = User(|p, r, login| ready(p.show_account(r, login, Ok(""))).boxed());
+    let routes = [
+        get(at(SIGN_IN), Public(|p, r| ready(p.show_sign_in(r)).boxed())),
+        post(at(SIGN_IN), Public(|p, r| p.sign_in(r).boxed())),
+        post(at(SIGN_IN_CODE), Public(|p, r| p.check_code(r).boxed())),
+        post(at(SIGN_IN_PASSKEY), Public(|p, r| p.sign_in_with_passkey(r).boxed())),
+        post(at(SIGN_OUT), Public(|p, r| p.sign_out(r).boxed())),
+        get(at(RESET), Public(|p, r| ready(p.reset(r, false)).boxed())),
+        post(at(RESET), Public(|p, r| ready(p.reset(r, true)).boxed())),
+        get(below(START), Public(|p, r| p.provider_page(r).boxed())),
+        get(below(RETURN), Public(|p, r| p.provider_page(r).boxed())),
+        get(at(KEYS_PATH), Public(|p, _| ready(json(p.assertions.public_keys())).boxed())),
+        get(below(SET_PASSWORD), Public(|p, r| p.set_password(r, false).boxed())),
+        post(below(SET_PASSWORD), Public(|p, r| p.set_password(r, true).boxed())),
+        get(at(ACCOUNT), show_account),
+        get(at("/account/"), show_account),
+        get(at(SECOND_FACTOR), User(|p, r, login| ready(p.show_new_factor(r, login, None)).boxed())),
+        post(at(SECOND_FACTOR), User(|p, r, login| p.set_second_factor(r, login).boxed())),
+        post(at("/account/remove-second-factor"), User(|p, r, l| p.remove_second_factor(r, l).boxed())),
+        post(at("/account/end-session"), User(|p, r, l| p.show_after(r, l, p.end_session(r, l)).boxed())),
+        post(at("/account/passkey"), User(|p, r, l| p.show_after(r, l, p.add_passkey(r, l)).boxed())),
+        post(
+            at("/account/remove-passkey"),
+            User(|p, r, l| p.show_after(r, l, p.remove_passkey(r, l)).boxed()),
+        ),
+        post(at("/account/password"), User(|p, r, l| p.show_after(r, l, p.change_password(r, l)).boxed())),
+        get(below(ACCOUNT), User(|_, _, _| not_found())),
+        post(below(ACCOUNT), User(|_, _, _| not_found())),
+        get(below("/"), Public(|_, _| not_found())),
+        post(below("/"), Public(|_, _| not_found())),
+        warp::any().map(other_method).boxed(),
+    ];
+    routes.into_iter().fold(logout.boxed(), |earlier, route| earlier.or(route).unify().boxed())
+}
+
+/// Matches exactly this path. `warp::path!` would also match it with a slash at its end.
+fn at(path: &'static str) -> BoxedFilter<()> {
+    path_filter(move |full| full == path)
+}
+
+fn below(prefix: &'static str) -> BoxedFilter<()> {
+    path_filter(move |full| full.starts_with(prefix))
+}
+
+fn path_filter(matches: impl Fn(&str) -> bool + Copy + Send + Sync + 'static) -> BoxedFilter<()> {
+    let check = move |path: FullPath| ready(matches(path.as_str()).then_some(()).ok_or_else(warp::reject));
+    warp::path::full().and_then(check).untuple_one().boxed()
+}
+
+fn get(path: BoxedFilter<()>, handler: Handler) -> Route {
+    let call = warp::get().or(warp::head()).unify().and(path).and(warp::ext::get());
+    call.then(move |call| respond(call, handler)).boxed()
+}
+
+/// Accepts a form only from one of these pages.
+fn post(path: BoxedFilter<()>, handler: Handler) -> Route {
+    let checked = move |(pages, request): Call| async move {
+        if !request.is_same_origin {
+            let text = "Open the address again, and send the form from there.";
+            return message(StatusCode::FORBIDDEN, "The form was not sent from this page", text);
+        }
+        // The user might have sent the last form, for example with a new password, to another node.
+        pages.cluster.catch_up(pages.cluster.state().revision()).await;
+        respond((pages, request), handler).await
+    };
+    warp::post().and(path).and(warp::ext::get()).then(checked).boxed()
+}
+
+async fn respond((pages, request): Call, handler: Handler) -> Response<String> {
+    match (handler, &request.login) {
+        (Public(handler), _) => handler(&pages, &request).await,
+        (User(handler), Some(login)) => handler(&pages, &request, login).await,
+        (User(_), None) => see_other(&request.address(SIGN_IN), None),
+    }
+}
+
+fn not_found() -> Reply<'static> {
+    ready(message(StatusCode::NOT_FOUND, "There is no such page", "Check the address.")).boxed()
+}
