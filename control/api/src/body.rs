@@ -1,12 +1,17 @@
-//! Limits for the size of request bodies, and for the time to receive them.
+//! Request bodies: limits for their size and for the time to receive them, and their parser.
 
 use std::time::Duration;
 
-use http::{HeaderValue, Method, header, request::Parts};
-use pangolin_core::{ClusterState, access::principal, model::dns::ZONE_FILE_MAX};
-use pangolin_wire::REQUEST_BODY_MAX;
+use http::{HeaderMap, HeaderValue, header};
+use pangolin_core::{ClusterState, access::principal};
+use pangolin_wire::{JsonObject, REQUEST_BODY_MAX};
+use serde::de::DeserializeOwned;
+use serde_json::error::Category;
 
-use crate::caller::{Caller, Credentials};
+use crate::{
+    caller::{Caller, Credentials},
+    failure::ApiFailure,
+};
 
 /// Limits for the body of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,26 +20,73 @@ pub(crate) struct BodyLimits {
     pub(crate) time: Duration,
 }
 
-/// For all other requests.
 const DEFAULT_LIMITS: BodyLimits = BodyLimits { bytes: REQUEST_BODY_MAX, time: Duration::from_secs(10) };
-/// For zone files. JSON needs more bytes than the file, for example for quotation marks and line ends.
-const ZONE_FILE_LIMITS: BodyLimits = BodyLimits { bytes: 2 * ZONE_FILE_MAX, time: Duration::from_secs(60) };
+/// Time to receive the body for an endpoint that declares a larger limit.
+const LARGE_BODY_TIME: Duration = Duration::from_secs(60);
 
-/// The limits for a request. Only authenticated callers can send large bodies.
-pub(crate) fn limits(state: &ClusterState, head: &Parts, caller: &Caller) -> BodyLimits {
-    let path = head.uri.path().trim_end_matches('/');
-    if head.method != Method::POST || !path.contains("/dns/zone/") || !path.ends_with("/import") {
-        return DEFAULT_LIMITS;
+/// The limits for a request to an endpoint that accepts `bytes`. Only authenticated callers can send large bodies.
+pub(crate) fn limits(bytes: usize, state: &ClusterState, headers: &HeaderMap, caller: &Caller) -> BodyLimits {
+    if bytes <= REQUEST_BODY_MAX {
+        return BodyLimits { bytes, ..DEFAULT_LIMITS };
     }
     let known = match &caller.credentials {
         Credentials::LocalOperator(_) => true,
         Credentials::Bearer => {
-            let value = head.headers.get(header::AUTHORIZATION).map(HeaderValue::to_str);
+            let value = headers.get(header::AUTHORIZATION).map(HeaderValue::to_str);
             let key = value.and_then(Result::ok).and_then(|text| text.split_once(' '));
             key.is_some_and(|(_, key)| principal::principal_of_key(state, key.trim()).is_some())
         }
     };
-    if known { ZONE_FILE_LIMITS } else { DEFAULT_LIMITS }
+    if known { BodyLimits { bytes, time: LARGE_BODY_TIME } } else { DEFAULT_LIMITS }
+}
+
+/// Removes a byte-order mark.
+fn without_mark(body: &[u8]) -> &[u8] {
+    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
+}
+
+/// Rejects an empty body: an empty file or variable in a script must not reset any settings.
+pub(crate) fn reject_empty(body: &[u8]) -> Result<(), ApiFailure> {
+    if without_mark(body).is_empty() {
+        return Err(ApiFailure::invalid("missing request body: nothing was changed")
+            .hint("Send a JSON object. To use the defaults of all fields, send {}."));
+    }
+    Ok(())
+}
+
+/// Parses the body of a request. An empty body is the same as an empty object.
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiFailure> {
+    let body = without_mark(body);
+    let body: &[u8] = if body.is_empty() { b"{}" } else { body };
+    // The position of an error is only determined if there is one, because tracking positions is slower than parsing.
+    if let Ok(JsonObject(value)) = serde_json::from_slice(body) {
+        return Ok(value);
+    }
+    let json = &mut serde_json::Deserializer::from_slice(body);
+    let JsonObject(value) = serde_path_to_error::deserialize(&mut *json).map_err(invalid_json)?;
+    json.end().map_err(|error| {
+        ApiFailure::invalid(format!("the request body contains more than one JSON value: {error}"))
+    })?;
+    Ok(value)
+}
+
+fn invalid_json(error: serde_path_to_error::Error<serde_json::Error>) -> ApiFailure {
+    let (path, error) = (error.path().to_string(), error.into_inner());
+    if error.classify() != Category::Data {
+        return ApiFailure::invalid(format!("the request body is not valid JSON: {error}"));
+    }
+    let text = error.to_string();
+    // For these errors, the path ends at the object that should contain the field once.
+    let named = ["missing field `", "duplicate field `"].iter().find_map(|start| text.strip_prefix(start));
+    let named = named.and_then(|rest| rest.split('`').next());
+    let (message, field) = match path.as_str() {
+        "." => (format!("invalid request: {text}"), named.map(str::to_owned)),
+        path => {
+            let field = named.map_or_else(|| path.to_owned(), |name| format!("{path}.{name}"));
+            (format!("invalid request at {path}: {text}"), Some(field))
+        }
+    };
+    ApiFailure { field, ..ApiFailure::invalid(message) }
 }
 
 #[cfg(test)]
@@ -42,24 +94,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_known_callers_can_send_a_large_zone_file() {
+    fn only_known_callers_can_send_a_large_body() {
         let operator = || Credentials::LocalOperator("root".to_owned());
-        for (method, path, credentials, limits) in [
-            (Method::POST, "/api/v1/dns/zone/z.test/import", operator(), ZONE_FILE_LIMITS),
-            (Method::POST, "/api/v1/dns/zone/z.test/import/", operator(), ZONE_FILE_LIMITS),
-            (Method::POST, "/api/v1/dns/zone/z.test/import", Credentials::Bearer, DEFAULT_LIMITS),
-            (Method::PUT, "/api/v1/dns/zone/z.test/import", operator(), DEFAULT_LIMITS),
-            (Method::POST, "/api/v1/certificate/import", operator(), DEFAULT_LIMITS),
+        let large = BodyLimits { bytes: 2 * REQUEST_BODY_MAX, time: LARGE_BODY_TIME };
+        let headers =
+            HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_static("Bearer unknown.key"))]);
+        for (bytes, credentials, expected) in [
+            (large.bytes, operator(), large),
+            (large.bytes, Credentials::Bearer, DEFAULT_LIMITS),
+            (REQUEST_BODY_MAX, operator(), DEFAULT_LIMITS),
         ] {
-            let request = http::Request::builder().method(method).uri(path);
-            let request =
-                request.header(header::AUTHORIZATION, "Bearer unknown.key").body(()).expect("a request");
             let caller = Caller { credentials, remote: None };
-            assert_eq!(
-                super::limits(&ClusterState::default(), &request.into_parts().0, &caller),
-                limits,
-                "{path}"
-            );
+            assert_eq!(limits(bytes, &ClusterState::default(), &headers, &caller), expected);
         }
+    }
+
+    #[test]
+    fn errors_name_the_field() {
+        for (body, field) in [
+            (r#"{"siteId": 1, "ip": "a", "port": 70000}"#, Some("port")),
+            (r#"{"siteId": 1, "ip": "a"}"#, Some("port")),
+            (r#"{"siteId": 1, "siteId": 2}"#, Some("siteId")),
+            (r#"{"healthCheck": {"interval": "x"}}"#, Some("healthCheck.interval")),
+            (r#"{"healthCheck": {"intervall": 5}}"#, Some("healthCheck.intervall")),
+            (r#"{"colour": 1}"#, Some("colour")),
+            (r#"{"port": "#, None),
+            ("[]", None),
+        ] {
+            let failure = parse::<pangolin_wire::CreateTarget>(body.as_bytes()).expect_err(body);
+            assert_eq!(failure.field.as_deref(), field, "{body}");
+        }
+        let failure = parse::<pangolin_wire::SetHeaders>(br#"{"requestHeaders": [{"value": "x"}]}"#);
+        assert_eq!(failure.expect_err("no name").field.as_deref(), Some("requestHeaders[0].name"));
     }
 }

@@ -1,6 +1,6 @@
 //! An authenticated request, with the state that is used for its response.
 
-use std::{str::FromStr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
@@ -15,8 +15,7 @@ use pangolin_core::{
     record::{Digest, KeyScope},
 };
 use pangolin_raft::{Cluster, Proposal};
-use pangolin_wire::{ApiWrite, Code, JsonObject};
-use serde::de::DeserializeOwned;
+use pangolin_wire::{ApiWrite, Code};
 use uuid::Uuid;
 
 use crate::{
@@ -77,8 +76,9 @@ pub(crate) struct Call {
     pub(crate) app: Arc<App>,
     pub(crate) principal: Principal,
     pub(crate) state: Arc<ClusterState>,
-    request: Arc<ApiRequest>,
-    parameters: Vec<(&'static str, String)>,
+    pub(crate) request: Arc<ApiRequest>,
+    /// Names and texts of the parameters in the path.
+    pub(crate) parameters: Vec<(&'static str, String)>,
     /// The object in the path, if it has an `ETag`.
     pub(crate) object: Option<Object>,
 }
@@ -151,47 +151,9 @@ impl Call {
             .hint("Use an API key with the scope cluster, or the local socket of a node."))
     }
 
-    /// Parses a parameter of the path.
-    pub(crate) fn parameter<T: FromStr<Err: std::fmt::Display>>(
-        &self,
-        name: &'static str,
-    ) -> Result<T, ApiFailure> {
-        let text = self.parameters.iter().find(|(known, _)| *known == name);
-        let text = text.map(|(_, text)| text.as_str()).unwrap_or_default();
-        text.parse().map_err(|error| ApiFailure::invalid(format!("invalid {name} {text:?}: {error}")))
-    }
-
-    /// Parses the body, which must not be empty: an empty file or variable in a script must not reset any settings.
-    pub(crate) fn body<T: DeserializeOwned>(&self) -> Result<T, ApiFailure> {
-        let body = read_body(&self.request.body)?;
-        if without_mark(&self.request.body).is_empty() {
-            return Err(ApiFailure::invalid("missing request body: nothing was changed")
-                .hint("Send a JSON object. To use the defaults of all fields, send {}."));
-        }
-        Ok(body)
-    }
-
-    /// Parses a body whose fields are only options of an action that the path names. An empty body is the same as an
-    /// empty object.
-    pub(crate) fn optional_body<T: DeserializeOwned>(&self) -> Result<T, ApiFailure> {
-        read_body(&self.request.body)
-    }
-
-    /// Returns the values of these query parameters, and rejects all others.
-    pub(crate) fn query<const N: usize>(
-        &self,
-        known: [&'static str; N],
-    ) -> Result<[Option<String>; N], ApiFailure> {
-        let mut found = [const { None }; N];
-        for (name, value) in form_urlencoded::parse(self.request.query.as_bytes()) {
-            let Some(position) = known.iter().position(|known| *known == name) else {
-                let name = name.chars().take(PATH_MAX).collect::<String>();
-                let known = known.join(", ");
-                return Err(ApiFailure::invalid(format!("unknown query parameter {name:?}: use {known}")));
-            };
-            found[position] = Some(value.into_owned());
-        }
-        Ok(found)
+    /// The decoded names and values in the query.
+    pub(crate) fn query_pairs(&self) -> Vec<(String, String)> {
+        form_urlencoded::parse(self.request.query.as_bytes()).into_owned().collect()
     }
 
     /// The id of the request in the log.
@@ -470,34 +432,4 @@ fn unauthorized(message: &str) -> ApiFailure {
     ApiFailure::new(Code::Unauthorized, message).hint(
         "Send the header `Authorization: Bearer ID.SECRET`. To create a key, run `pangolinctl key create`.",
     )
-}
-
-/// Removes a byte-order mark.
-fn without_mark(body: &[u8]) -> &[u8] {
-    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
-}
-
-/// Parses the body of a request. An empty body is the same as an empty object.
-pub(crate) fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiFailure> {
-    let body = without_mark(body);
-    let body: &[u8] = if body.is_empty() { b"{}" } else { body };
-    // The position of an error is only determined if there is one, because tracking positions is slower than parsing.
-    if let Ok(JsonObject(value)) = serde_json::from_slice(body) {
-        return Ok(value);
-    }
-    let json = &mut serde_json::Deserializer::from_slice(body);
-    let JsonObject(value) = serde_path_to_error::deserialize(&mut *json).map_err(|error| {
-        let (path, error) = (error.path().to_string(), error.inner());
-        ApiFailure::invalid(match (error.classify(), path.as_str()) {
-            (serde_json::error::Category::Data, ".") => format!("invalid request: {error}"),
-            (serde_json::error::Category::Data, path) => {
-                format!("invalid request at {path}: {error}")
-            }
-            _ => format!("the request body is not valid JSON: {error}"),
-        })
-    })?;
-    json.end().map_err(|error| {
-        ApiFailure::invalid(format!("the request body contains more than one JSON value: {error}"))
-    })?;
-    Ok(value)
 }

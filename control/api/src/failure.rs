@@ -5,7 +5,7 @@ use pangolin_core::{
     model::{Fault, InvalidSetting, Key, Problem},
 };
 use pangolin_raft::ProposeError;
-use pangolin_wire::Code;
+use pangolin_wire::{Code, endpoints::ParameterError};
 
 /// The `reason` of a conflict with a concurrent change to the same object.
 pub(crate) const CHANGED: &str = "changed";
@@ -18,6 +18,8 @@ pub struct ApiFailure {
     pub code: Code,
     /// Reason, if the code can have several.
     pub reason: Option<&'static str>,
+    /// The invalid parameter or header, or the path of the invalid field in the body.
+    pub field: Option<String>,
     /// What is wrong, and where.
     pub message: String,
     /// What to do.
@@ -27,13 +29,20 @@ pub struct ApiFailure {
 impl ApiFailure {
     /// An error without a hint.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, reason: None, message: message.into(), hint: None }
+        Self { code, reason: None, field: None, message: message.into(), hint: None }
     }
 
     /// Adds what to do.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
+        self
+    }
+
+    /// Names the invalid parameter or header, or the path of the invalid field, such as `healthCheck.interval`.
+    #[must_use]
+    pub fn field(mut self, field: impl Into<String>) -> Self {
+        self.field = Some(field.into());
         self
     }
 
@@ -148,6 +157,12 @@ impl From<Refusal> for ApiFailure {
 impl From<NameError> for ApiFailure {
     fn from(error: NameError) -> Self {
         Self::invalid(error.to_string())
+    }
+}
+
+impl From<ParameterError> for ApiFailure {
+    fn from(error: ParameterError) -> Self {
+        Self::invalid(error.message).field(error.name)
     }
 }
 

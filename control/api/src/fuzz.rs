@@ -3,12 +3,12 @@
 
 use pangolin_wire as wire;
 
-use crate::call::read_body;
+use crate::body;
 
 /// Parses the body of a request as each type of request.
 pub fn bodies(bytes: &[u8]) {
     macro_rules! all {
-        ($($request:ident),+ $(,)?) => { $(let _ = read_body::<wire::$request>(bytes);)+ };
+        ($($request:ident),+ $(,)?) => { $(let _ = body::parse::<wire::$request>(bytes);)+ };
     }
     all!(
         AddRecord,

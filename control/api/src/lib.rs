@@ -4,9 +4,10 @@
 //! its local socket: anyone who can open the socket is an operator. Reads use the state of this node. Writes are
 //! proposed to the leader, and get a response when this node has applied them.
 //!
-//! Path of a request: [`Api::call`] reads the body, with a size limit and a timeout. The route table finds the route.
-//! [`call::Call`] authenticates the caller, and waits for the revision that the client requires. Then the handler
-//! runs, an `async fn(Call) -> Result<ApiResponse, ApiFailure>`.
+//! Path of a request: the route table finds the route. [`Api::call`] reads the body, with a size limit and a timeout.
+//! [`call::Call`] authenticates the caller, and waits for the revision that the client requires. [`permission`] checks
+//! the declared permission. Then the handler runs, an `async fn(CallTo<E>) -> Reply<E>` for the endpoint `E`.
+//! To add a route, see [`pangolin_wire::endpoints`].
 //!
 //! Not here: sockets and TLS (the edge, `src/`), the effect of changes (`pangolin-core`), and replication
 //! (`pangolin-raft`).
@@ -14,15 +15,19 @@
 mod backups;
 mod body;
 mod call;
+mod call_to;
 mod caller;
 mod certificates;
+mod dispatch;
 mod failure;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod identity;
 mod keyring;
 mod node_port;
+mod openapi;
 mod pagination;
+mod permission;
 mod response;
 mod route_table;
 mod routes;

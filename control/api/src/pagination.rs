@@ -1,30 +1,36 @@
 //! Pages of lists.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use pangolin_wire::{PAGE_MAX, Pagination};
+use pangolin_wire::{
+    PAGE_MAX, Pagination,
+    endpoints::{Endpoint, OffsetQuery, PageQuery},
+};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{call::Call, failure::ApiFailure};
+use crate::{call_to::CallTo, failure::ApiFailure};
 
 /// The page that a query requests.
-struct PageQuery<K> {
+struct Window<K> {
     limit: usize,
     offset: usize,
     /// Key of the last entry on the previous page.
     after: Option<K>,
 }
 
-impl Call {
+impl<E: Endpoint<Query = OffsetQuery>> CallTo<E> {
     /// Returns the requested page, by offset only: for lists that are not sorted by key.
     pub(crate) fn page<T>(
         &self,
         entries: impl Iterator<Item = T>,
     ) -> Result<(Vec<T>, Pagination), ApiFailure> {
-        let (limit, offset) = self.limit_and_number("offset")?;
+        let OffsetQuery { limit, offset } = self.query()?;
+        let limit = page_size(limit)?;
         let offset = offset.map_or(0, |offset| usize::try_from(offset).unwrap_or(usize::MAX));
-        Ok(paginate::<_, (), _>(entries, PageQuery { limit, offset, after: None }, None, |entry| entry))
+        Ok(paginate::<_, (), _>(entries, Window { limit, offset, after: None }, None, |entry| entry))
     }
+}
 
+impl<E: Endpoint<Query = PageQuery>> CallTo<E> {
     /// Returns the requested page, by offset or cursor. The entries must be sorted by key: a page starts after the last
     /// entry of the previous one, even if entries were created or deleted in the meantime.
     pub(crate) fn list<S, K, T>(
@@ -36,45 +42,34 @@ impl Call {
     where
         K: Ord + Serialize + DeserializeOwned,
     {
-        let [limit, offset, cursor] = self.query(["limit", "offset", "cursor"])?;
+        let PageQuery { limit, offset, cursor } = self.query()?;
         if offset.is_some() && cursor.is_some() {
-            return Err(ApiFailure::invalid("use either offset or cursor, not both"));
+            return Err(ApiFailure::invalid("use either offset or cursor, not both").field("offset"));
         }
-        let offset = offset.map(|text| number("offset", &text)).transpose()?.unwrap_or(0);
-        let query = PageQuery {
-            limit: page_size(limit.map(|text| number("limit", &text)).transpose()?)?,
-            offset: usize::try_from(offset).unwrap_or(usize::MAX),
+        let query = Window {
+            limit: page_size(limit)?,
+            offset: usize::try_from(offset.unwrap_or(0)).unwrap_or(usize::MAX),
             after: cursor.map(|text| read_cursor(&text)).transpose()?,
         };
         Ok(paginate(entries, query, Some(&key), render))
     }
-
-    /// The requested page size, and the number in the query parameter `other`.
-    pub(crate) fn limit_and_number(&self, other: &'static str) -> Result<(usize, Option<u64>), ApiFailure> {
-        let [limit, found] = self.query(["limit", other])?;
-        let limit = page_size(limit.map(|text| number("limit", &text)).transpose()?)?;
-        Ok((limit, found.map(|text| number(other, &text)).transpose()?))
-    }
 }
 
-fn number(name: &str, text: &str) -> Result<u64, ApiFailure> {
-    text.parse().map_err(|_| ApiFailure::invalid(format!("invalid {name} {text:?}: use a number")))
-}
-
-fn page_size(limit: Option<u64>) -> Result<usize, ApiFailure> {
+/// Checks the query parameter `limit`.
+pub(crate) fn page_size(limit: Option<u64>) -> Result<usize, ApiFailure> {
     match limit.map_or(Ok(PAGE_MAX), usize::try_from) {
         Ok(limit @ 1..=PAGE_MAX) => Ok(limit),
-        _ => Err(ApiFailure::invalid(format!("invalid limit: use 1 to {PAGE_MAX}"))),
+        _ => Err(ApiFailure::invalid(format!("invalid limit: use 1 to {PAGE_MAX}")).field("limit")),
     }
 }
 
 fn paginate<S, K: Ord + Serialize, T>(
     entries: impl Iterator<Item = S>,
-    query: PageQuery<K>,
+    query: Window<K>,
     key: Option<&dyn Fn(&S) -> K>,
     render: impl Fn(S) -> T,
 ) -> (Vec<T>, Pagination) {
-    let PageQuery { limit, mut offset, after } = query;
+    let Window { limit, mut offset, after } = query;
     let (mut total, mut page, mut last) = (0, Vec::new(), None);
     for entry in entries {
         let known = after.as_ref().zip(key).is_some_and(|(after, key)| key(&entry) <= *after);
@@ -99,6 +94,7 @@ fn read_cursor<K: DeserializeOwned>(text: &str) -> Result<K, ApiFailure> {
     let key = BASE64_URL_SAFE_NO_PAD.decode(text).ok();
     key.and_then(|key| serde_json::from_slice(&key).ok()).ok_or_else(|| {
         ApiFailure::invalid("the cursor does not belong to this list")
+            .field("cursor")
             .hint("Use the value of pagination.next from the previous page.")
     })
 }
@@ -110,7 +106,7 @@ mod tests {
     fn pages(mut entries: Vec<u32>, limit: usize, deleted: &[u32]) -> Vec<Vec<u32>> {
         let (mut pages, mut after) = (Vec::new(), None);
         loop {
-            let query = PageQuery { limit, offset: 0, after: after.take() };
+            let query = Window { limit, offset: 0, after: after.take() };
             let (page, shown) =
                 paginate(entries.iter().copied(), query, Some(&|entry: &u32| *entry), |entry| entry);
             assert_eq!(shown.total, entries.len());

@@ -1,235 +1,198 @@
-//! Finds the route of a request, and calls its handler.
+//! The routes of the API: each declared endpoint with its handler, and the warp filters that find them.
 //!
-//! All routes are boxed filters of the same type, to keep the types of warp small. Handlers return errors as values.
+//! All filters are boxed, to keep the types of warp small. They only select a route, because the route determines the
+//! limit of the body, and because errors are values here, not rejections.
 
-use std::{future::Future, sync::Arc};
-
-use futures_util::{FutureExt as _, future::BoxFuture};
-use http::{HeaderValue, Method};
-use pangolin_wire::{BASE_PATH, Code};
-use warp::{Filter, Rejection, filters::BoxedFilter, reply::Response};
-
-use crate::{
-    call::{ApiRequest, App, Audit, Call},
-    failure::ApiFailure,
-    response::{ApiResponse, respond},
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    sync::{Arc, OnceLock},
 };
 
-/// A filter that responds to the requests for one route. [`RouteTable::find`] has selected it.
-type Route = BoxedFilter<(Response,)>;
-type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Result<ApiResponse, ApiFailure>> + Send + Sync>;
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{HeaderValue, Method, Request, Uri};
+use http_body_util::Empty;
+use pangolin_wire::{
+    BASE_PATH, Code,
+    endpoints::{Declaration, Endpoint, GetOpenApi},
+};
+use tower::Service as _;
+use warp::{Filter, filters::BoxedFilter, reply::Response};
 
-/// The parameters in the path of a request, in the order of the pattern.
-#[derive(Clone, Debug)]
-pub(crate) struct PathParameters(Vec<String>);
+use crate::{
+    call::{App, Call},
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    openapi::{self, Shape},
+    response::EncodedResponse,
+};
+
+/// The methods of routes, in the order of the header `Allow`.
+static METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::POST, Method::DELETE];
+
+pub(crate) type Encoded = Result<EncodedResponse, ApiFailure>;
+pub(crate) type CallHandler = dyn Fn(Call) -> BoxFuture<'static, Encoded> + Send + Sync;
+
+/// Computes the response of a route.
+pub(crate) enum Handler {
+    /// Runs without credentials.
+    Public(Box<dyn Fn(&RouteTable) -> Encoded + Send + Sync>),
+    /// Runs after the check of credentials and permission.
+    Authenticated(Box<CallHandler>),
+}
+
+/// An endpoint with its handler.
+pub(crate) struct Route {
+    pub(crate) declaration: Declaration,
+    pub(crate) handler: Handler,
+    shape: Shape,
+}
+
+/// The route of a request, and the parameters in its path.
+#[derive(Clone)]
+pub(crate) struct Matched {
+    pub(crate) route: Arc<Route>,
+    pub(crate) parameters: Vec<(&'static str, String)>,
+}
+
+/// Collects the routes.
+#[derive(Default)]
+pub(crate) struct Routes(Vec<Arc<Route>>);
+
+impl Routes {
+    /// Adds the handler of the endpoint that its argument names.
+    pub(crate) fn add<E, F>(&mut self, handler: fn(CallTo<E>) -> F)
+    where
+        E: Endpoint,
+        F: Future<Output = Reply<E>> + Send + 'static,
+    {
+        self.push::<E>(Handler::Authenticated(Box::new(move |call| {
+            async move { handler(CallTo::new(call)?).await?.encode(E::DECLARATION.status) }.boxed()
+        })));
+    }
+
+    /// Adds the handler of an endpoint that needs no credentials.
+    pub(crate) fn add_public<E: Endpoint>(&mut self, handler: fn(&App) -> Reply<E>) {
+        self.push::<E>(Handler::Public(Box::new(move |table| {
+            handler(&table.app)?.encode(E::DECLARATION.status)
+        })));
+    }
+
+    fn push<E: Endpoint>(&mut self, handler: Handler) {
+        self.0.push(Arc::new(Route { declaration: E::DECLARATION, handler, shape: Shape::of::<E>() }));
+    }
+}
 
 /// The routes of the API, and their filters.
 pub(crate) struct RouteTable {
-    app: Arc<App>,
-    pub(crate) routes: Vec<(Method, &'static str)>,
-    /// One filter for each route.
-    filters: Vec<Route>,
+    pub(crate) app: Arc<App>,
+    pub(crate) routes: Vec<Arc<Route>>,
+    /// One filter for each method and first segment. warp tries alternatives one after the other, each with its own
+    /// future. For all routes, this would take longer than the rest of a small request.
+    groups: BTreeMap<&'static str, Vec<(&'static Method, BoxedFilter<(Response,)>)>>,
+    /// The OpenAPI document, after the first request for it.
+    document: OnceLock<Bytes>,
 }
 
 impl RouteTable {
-    pub(crate) fn new(app: App) -> Self {
-        Self { app: Arc::new(app), routes: Vec::new(), filters: Vec::new() }
-    }
-
-    /// `GET` without credentials.
-    pub(crate) fn get_public(&mut self, path: &'static str, respond: fn(&App, &ApiRequest) -> Response) {
-        let app = self.app.clone();
-        let route = matched_request().map(move |_, request: Arc<ApiRequest>| respond(&app, &request));
-        self.routes.push((Method::GET, path));
-        self.filters.push(route.boxed());
-    }
-
-    /// `GET` reads.
-    pub(crate) fn get<F, R>(&mut self, path: &'static str, handler: F)
-    where
-        F: Fn(Call) -> R + Send + Sync + 'static,
-        R: Future<Output = Result<ApiResponse, ApiFailure>> + Send + 'static,
-    {
-        self.add(Method::GET, path, handler);
-    }
-
-    /// `PUT` creates.
-    pub(crate) fn put<F, R>(&mut self, path: &'static str, handler: F)
-    where
-        F: Fn(Call) -> R + Send + Sync + 'static,
-        R: Future<Output = Result<ApiResponse, ApiFailure>> + Send + 'static,
-    {
-        self.add(Method::PUT, path, handler);
-    }
-
-    /// `POST` updates.
-    pub(crate) fn post<F, R>(&mut self, path: &'static str, handler: F)
-    where
-        F: Fn(Call) -> R + Send + Sync + 'static,
-        R: Future<Output = Result<ApiResponse, ApiFailure>> + Send + 'static,
-    {
-        self.add(Method::POST, path, handler);
-    }
-
-    /// `DELETE` removes.
-    pub(crate) fn delete<F, R>(&mut self, path: &'static str, handler: F)
-    where
-        F: Fn(Call) -> R + Send + Sync + 'static,
-        R: Future<Output = Result<ApiResponse, ApiFailure>> + Send + 'static,
-    {
-        self.add(Method::DELETE, path, handler);
-    }
-
-    fn add<F, R>(&mut self, method: Method, path: &'static str, handler: F)
-    where
-        F: Fn(Call) -> R + Send + Sync + 'static,
-        R: Future<Output = Result<ApiResponse, ApiFailure>> + Send + 'static,
-    {
-        let handler: Handler = Arc::new(move |call| handler(call).boxed());
-        let app = self.app.clone();
-        let route = matched_request().then(move |parameters, request| {
-            handle_request(app.clone(), handler.clone(), path, parameters, request)
-        });
-        self.routes.push((method, path));
-        self.filters.push(route.boxed());
-    }
-
-    /// Finds the route of a request. warp would try the filters one after the other, each with its own future, which takes
-    /// longer than the rest of a small request.
-    pub(crate) fn find(&self, method: &Method, path: &str) -> Result<(Route, PathParameters), ApiFailure> {
-        let mut has_other_method = false;
-        let path = path.strip_prefix(BASE_PATH).unwrap_or_default();
-        for ((known, pattern), filter) in self.routes.iter().zip(&self.filters) {
-            match match_path(pattern, path) {
-                Some(parameters) if known == method => {
-                    return Ok((filter.clone(), PathParameters(parameters)));
-                }
-                Some(_) => has_other_method = true,
-                None => {}
-            }
+    pub(crate) fn new(app: App, mut routes: Routes) -> Self {
+        routes.push::<GetOpenApi>(Handler::Public(Box::new(|table| Ok(table.document()))));
+        let Routes(routes) = routes;
+        let mut ordered = routes.clone();
+        // `/node/journal` must be tried before `/node/{nodeId}`.
+        ordered.sort_by_key(|route| route.declaration.parameter_names().count());
+        let mut groups = BTreeMap::new();
+        for first in routes.iter().map(|route| first_segment(route.declaration.path)) {
+            let group = |method| Some((method, group_filter(&ordered, method, first)?));
+            groups.entry(first).or_insert_with(|| METHODS.iter().filter_map(group).collect());
         }
-        Err(if has_other_method {
-            ApiFailure::new(Code::MethodNotAllowed, "this route does not support this method").hint(
-                "PUT creates, POST updates, GET reads, DELETE deletes. The header Allow lists the supported methods.",
-            )
-        } else {
-            ApiFailure::new(Code::NotFound, "unknown route")
-                .hint(format!("All routes start with {BASE_PATH}."))
-        })
+        Self { app: Arc::new(app), routes, groups, document: OnceLock::new() }
+    }
+
+    /// Finds the route of a request. One slash at the end of the path is ignored.
+    pub(crate) async fn find(&self, method: &Method, uri: &Uri) -> Option<Matched> {
+        let group = self.groups.get(first_segment(uri.path().strip_prefix(BASE_PATH)?))?;
+        let (_, filter) = group.iter().find(|(known, _)| *known == method)?;
+        let mut request = Request::new(Empty::<Bytes>::new());
+        *request.uri_mut() = uri.clone();
+        let Ok(mut response) = warp::service(filter.clone()).call(request).await;
+        response.extensions_mut().remove()
     }
 
     /// The methods that a path supports; none if there is no such path.
-    pub(crate) fn allowed(&self, path: &str) -> Option<HeaderValue> {
-        let path = path.strip_prefix(BASE_PATH)?;
-        let matching = self.routes.iter().filter(|(_, pattern)| match_path(pattern, path).is_some());
-        let mut methods: Vec<&str> = matching.map(|(method, _)| method.as_str()).collect();
-        methods.dedup();
-        if let Some(position) = methods.iter().position(|method| *method == "GET") {
-            methods.insert(position + 1, "HEAD");
+    pub(crate) async fn allowed(&self, uri: &Uri) -> Option<HeaderValue> {
+        let mut methods = Vec::new();
+        for method in &METHODS {
+            if self.find(method, uri).await.is_some() {
+                methods.push(if method == Method::GET { "GET, HEAD" } else { method.as_str() });
+            }
         }
         HeaderValue::from_str(&methods.join(", ")).ok().filter(|_| !methods.is_empty())
     }
-}
 
-/// Returns the parameters of a path if it matches the pattern. One slash at its end is ignored.
-fn match_path(pattern: &str, path: &str) -> Option<Vec<String>> {
-    let mut found = Vec::new();
-    let mut path = path.strip_suffix('/').unwrap_or(path).split('/');
-    for want in pattern.split('/') {
-        let have = path.next()?;
-        match want.starts_with('{') {
-            true if have.is_empty() => return None,
-            true => found.push(have.to_owned()),
-            false if want != have => return None,
-            false => {}
+    /// The error for a request without a route.
+    pub(crate) async fn no_route(&self, uri: &Uri) -> ApiFailure {
+        match self.allowed(uri).await {
+            Some(_) => ApiFailure::new(Code::MethodNotAllowed, "this route does not support this method").hint(
+                "PUT creates, POST updates, GET reads, DELETE deletes. The header Allow lists the supported methods.",
+            ),
+            None => ApiFailure::new(Code::NotFound, "unknown route")
+                .hint(format!("All routes start with {BASE_PATH}. {BASE_PATH}/openapi.json lists them.")),
         }
     }
-    path.next().is_none().then_some(found)
-}
 
-async fn handle_request(
-    app: Arc<App>,
-    handler: Handler,
-    path: &'static str,
-    PathParameters(parameters): PathParameters,
-    request: Arc<ApiRequest>,
-) -> Response {
-    let name = request.uuid;
-    let parameters: Vec<_> = parameter_names(path).zip(parameters).collect();
-    let mut audit = None;
-    let seen = app.cluster.state().revision();
-    let mut result = call_handler(&app, &handler, path, &parameters, &request, &mut audit).await;
-    // Another node might have acknowledged a change that this node has not applied yet.
-    if let Err(failure) = &result
-        && failure.depends_on_state()
-        && app.cluster.state().outcome_of(request.id).is_none()
-        && app.cluster.catch_up(seen).await
-    {
-        result = call_handler(&app, &handler, path, &parameters, &request, &mut audit).await;
-    }
-    if let Some(audit) = audit {
-        audit.finish(match &result {
-            Ok(answer) => answer.status().as_u16(),
-            Err(failure) => failure.code.status(),
+    fn document(&self) -> EncodedResponse {
+        let document = self.document.get_or_init(|| {
+            let operations = self.routes.iter().map(|route| (&route.declaration, &route.shape));
+            openapi::document(operations).to_string().into()
         });
+        EncodedResponse::bare(self.app.cluster.state().revision(), document.clone())
     }
-    if let Err(failure) = &result
-        && failure.code == Code::Internal
-    {
-        tracing::warn!(request = %name, path, %failure, "API request failed");
-    }
-    respond(result, name)
 }
 
-/// Calls the handler with this node's current state.
-async fn call_handler(
-    app: &Arc<App>,
-    handler: &Handler,
-    path: &'static str,
-    parameters: &[(&'static str, String)],
-    request: &Arc<ApiRequest>,
-    audit: &mut Option<Audit>,
-) -> Result<ApiResponse, ApiFailure> {
-    let call = Call::authenticate(app.clone(), request.clone(), path, parameters.to_vec()).await?;
-    if audit.is_none() {
-        *audit = call.audit();
+fn first_segment(path: &str) -> &str {
+    path.split('/').nth(1).unwrap_or_default()
+}
+
+/// The filter for all routes with this method and first segment. Its response only contains [`Matched`].
+fn group_filter(
+    routes: &[Arc<Route>],
+    method: &Method,
+    first: &'static str,
+) -> Option<BoxedFilter<(Response,)>> {
+    let is_in_group = |route: &&Arc<Route>| {
+        route.declaration.method == method && first_segment(route.declaration.path) == first
+    };
+    let alternatives = routes.iter().filter(is_in_group).map(route_filter);
+    let alternatives = alternatives.reduce(|earlier, next| earlier.or(next).unify().boxed())?;
+    let segments = BASE_PATH.split('/').skip(1).chain([first]);
+    let prefix =
+        segments.fold(warp::any().boxed(), |filter, segment| filter.and(warp::path(segment)).boxed());
+    let filter = prefix.and(alternatives).map(|matched: Matched| {
+        let mut response = Response::default();
+        response.extensions_mut().insert(matched);
+        response
+    });
+    Some(filter.boxed())
+}
+
+/// The filter for the path of a route after its first segment.
+fn route_filter(route: &Arc<Route>) -> BoxedFilter<(Matched,)> {
+    let mut filter = warp::any().map(Vec::new).boxed();
+    let mut names = route.declaration.parameter_names();
+    for segment in route.declaration.path.split('/').skip(2) {
+        filter = match segment.starts_with('{').then(|| names.next()).flatten() {
+            None => filter.and(warp::path(segment)).boxed(),
+            Some(name) => {
+                let push = move |mut found: Vec<(&'static str, String)>, text: String| {
+                    found.push((name, text));
+                    found
+                };
+                filter.and(warp::path::param()).map(push).boxed()
+            }
+        };
     }
-    let shown = call.object.as_ref().filter(|_| request.method.is_safe());
-    let tag = shown.and_then(|object| call.state.tag(object));
-    Ok(handler(call).await?.with_tag(tag))
-}
-
-/// The names of the parameters in a path.
-fn parameter_names(path: &'static str) -> impl Iterator<Item = &'static str> {
-    path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'))
-}
-
-/// The parameters and the request, which [`crate::Api::call`] has added after it has found the route.
-fn matched_request() -> impl Filter<Extract = (PathParameters, Arc<ApiRequest>), Error = Rejection> + Clone {
-    warp::ext::get::<PathParameters>().and(warp::ext::get::<Arc<ApiRequest>>())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patterns_match_whole_paths_and_return_the_parameters() {
-        let found = |pattern, path| match_path(pattern, path).map(|found| found.join(","));
-        let cases = [
-            ("/orgs", "/orgs", Some("")),
-            ("/orgs", "/orgs/", Some("")),
-            ("/orgs", "/orgs//", None),
-            ("/orgs", "/org", None),
-            ("/orgs", "orgs", None),
-            ("/orgs", "/orgs/x", None),
-            ("/org/{orgId}", "/org/lab", Some("lab")),
-            ("/org/{orgId}", "/org/", None),
-            ("/org/{orgId}/site/{niceId}", "/org/lab/site/a%20b", Some("lab,a%20b")),
-            ("/org/{orgId}/site/{niceId}", "/org//site/x", None),
-        ];
-        for (pattern, path, wanted) in cases {
-            assert_eq!(found(pattern, path).as_deref(), wanted, "{pattern} {path}");
-        }
-    }
+    let route = route.clone();
+    filter.and(warp::path::end()).map(move |parameters| Matched { route: route.clone(), parameters }).boxed()
 }

@@ -7,15 +7,18 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header
 use http_body_util::{BodyExt as _, Empty, combinators::UnsyncBoxBody};
 use pangolin_core::{RequestId, id::ClientId};
 use pangolin_raft::Cluster;
-use pangolin_wire::{Code, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER};
+use pangolin_wire::{
+    Code, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,
+    endpoints::{Declaration, Options},
+};
 use sha2::{Digest as _, Sha256};
-use tower::Service as _;
 use uuid::Uuid;
 
 use crate::{
     body::{self, BodyLimits},
     call::{ApiRequest, Freshness},
     caller::Caller,
+    dispatch::dispatch,
     failure::ApiFailure,
     node_port::NodePort,
     response,
@@ -48,10 +51,9 @@ impl Api {
         Self { route_table: Arc::new(routes::create_table(cluster.clone(), node)), cluster }
     }
 
-    /// Method and path of every route, for documentation and tests. Parameters are in braces.
-    #[must_use]
-    pub fn routes(&self) -> &[(http::Method, &'static str)] {
-        &self.route_table.routes
+    /// The declarations of all routes.
+    pub fn routes(&self) -> impl Iterator<Item = &Declaration> {
+        self.route_table.routes.iter().map(|route| &route.declaration)
     }
 
     /// Handles a request.
@@ -72,38 +74,30 @@ impl Api {
             Ok(None) => (Uuid::new_v4(), Ok(())),
             Err(failure) => (Uuid::new_v4(), Err(failure)),
         };
-        let api_request = async {
+        let result = async {
             checked?;
             let freshness = freshness(&head.headers)?;
-            let body = receive_body(body, body::limits(&self.cluster.state(), &head, &caller)).await?;
-            Ok(ApiRequest {
+            let matched = self.route_table.find(&head.method, &head.uri).await;
+            let options =
+                matched.as_ref().map_or(Options::DEFAULT, |matched| matched.route.declaration.options);
+            let limits = body::limits(options.body_max, &self.cluster.state(), &head.headers, &caller);
+            let body = receive_body(body, limits).await?;
+            let Some(matched) = matched else { return Err(self.route_table.no_route(&head.uri).await) };
+            let request = ApiRequest {
                 caller,
                 authorization: head.headers.get(header::AUTHORIZATION).cloned(),
                 if_match: head.headers.get(header::IF_MATCH).cloned(),
                 freshness,
                 uuid: request_id,
-                id: log_request_id(request_id, &head, &body),
+                id: log_request_id(request_id, &head, if options.secret_body { &[] } else { &body }),
                 method: head.method.clone(),
                 path: head.uri.path().to_owned(),
                 query: head.uri.query().unwrap_or_default().to_owned(),
                 body,
-            })
+            };
+            dispatch(&self.route_table, &matched, request).await
         };
-        let response = match api_request.await.and_then(|request| {
-            let (route, parameters) = self.route_table.find(&head.method, head.uri.path())?;
-            Ok((route, parameters, request))
-        }) {
-            Err(failure) => response::respond(Err(failure), request_id),
-            Ok((route, parameters, api_request)) => {
-                let mut request = Request::new(Empty::<Bytes>::new());
-                request.extensions_mut().insert(parameters);
-                request.extensions_mut().insert(Arc::new(api_request));
-                match warp::service(route).call(request).await {
-                    Ok(response) => response,
-                    Err(never) => match never {},
-                }
-            }
-        };
+        let response = response::respond(result.await, request_id);
         let mut response = response.map(|body| match without_body {
             true => Empty::new().map_err(|never| match never {}).boxed_unsync(),
             false => body.map_err(|error| -> Box<dyn Error + Send + Sync> { Box::new(error) }).boxed_unsync(),
@@ -112,7 +106,7 @@ impl Api {
             response.headers_mut().insert(REQUEST_ID_HEADER, value);
         }
         if response.status() == StatusCode::METHOD_NOT_ALLOWED
-            && let Some(allowed) = self.route_table.allowed(head.uri.path())
+            && let Some(allowed) = self.route_table.allowed(&head.uri).await
         {
             response.headers_mut().insert(header::ALLOW, allowed);
         }
@@ -126,12 +120,10 @@ impl Api {
 
 /// The id of the request in the log, derived from the id that the client has sent, the request and the credentials. So
 /// if the id is reused for another request, or by another caller, the response is not that of the first request.
+///
+/// The state stores this digest, so `body` must not contain a PIN or password, which could be guessed much faster from
+/// it than from their real hash.
 fn log_request_id(id: Uuid, head: &http::request::Parts, body: &[u8]) -> RequestId {
-    // The state stores this digest, so it excludes bodies with a PIN or password, which could be guessed much faster from
-    // it than from their real hash.
-    let path = head.uri.path().trim_end_matches('/');
-    let is_secret = path.ends_with("/access") || path.ends_with("/mail-server");
-    let body = if is_secret { &[][..] } else { body };
     let mut content = Sha256::new();
     let key = head.headers.get(header::AUTHORIZATION).map_or(&[][..], HeaderValue::as_bytes);
     for part in [id.as_bytes(), head.method.as_str().as_bytes(), head.uri.path().as_bytes(), key, body] {
@@ -149,6 +141,7 @@ fn request_id(headers: &HeaderMap) -> Result<Option<Uuid>, ApiFailure> {
     match id {
         Some(id) => Ok(Some(id)),
         None => Err(ApiFailure::invalid("invalid header Pangolin-Request-Id: use a UUID")
+            .field("Pangolin-Request-Id")
             .hint("Create a new random UUID for each request, and use the same one to repeat it.")),
     }
 }
@@ -164,6 +157,7 @@ fn freshness(headers: &HeaderMap) -> Result<Freshness, ApiFailure> {
     }
     text.parse().map(Freshness::AtLeast).map_err(|error| {
         ApiFailure::invalid(format!("invalid header Pangolin-Min-Revision {text:?}: {error}, or \"latest\""))
+            .field("Pangolin-Min-Revision")
     })
 }
 

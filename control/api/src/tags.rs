@@ -1,6 +1,6 @@
 //! `ETag` and `If-Match`: a client can change an object on condition that it has not changed since the client read it.
 
-use std::{fmt::Write as _, str::FromStr};
+use std::fmt::Write as _;
 
 use http::HeaderValue;
 use pangolin_core::{ClusterState, Object, record::Digest};
@@ -8,25 +8,34 @@ use pangolin_wire::Code;
 
 use crate::failure::ApiFailure;
 
+/// Converts the text of a parameter to the object that it names.
+type ParseObject = fn(&str) -> Option<Object>;
+
+/// The parser for the last parameter of a path, if this kind of object has an `ETag`.
+fn parser(pattern: &str) -> Option<ParseObject> {
+    // Access settings are part of the `ETag` of their resource.
+    let last = pattern.strip_suffix("/access").unwrap_or(pattern).rsplit('/').next()?;
+    Some(match last {
+        "{orgId}" => |text| text.parse().ok().map(Object::Org),
+        "{userId}" => |text| text.parse().ok().map(Object::User),
+        "{roleId}" => |text| text.parse().ok().map(Object::Role),
+        "{apiKeyId}" => |text| text.parse().ok().map(Object::ApiKey),
+        "{siteId}" => |text| text.parse().ok().map(Object::Site),
+        "{domainId}" => |text| text.parse().ok().map(Object::Domain),
+        "{resourceId}" => |text| text.parse().ok().map(Object::Resource),
+        "{targetId}" => |text| text.parse().ok().map(Object::Target),
+        _ => return None,
+    })
+}
+
+/// Whether a path names an object with an `ETag`.
+pub(crate) fn is_supported(pattern: &str) -> bool {
+    parser(pattern).is_some()
+}
+
 /// The object in a path, if this kind of object has an `ETag`.
 pub(crate) fn object(pattern: &str, parameters: &[(&'static str, String)]) -> Option<Object> {
-    fn of<T: FromStr>(text: &str, object: fn(T) -> Object) -> Option<Object> {
-        text.parse().ok().map(object)
-    }
-    // Access settings are part of the `ETag` of their resource.
-    let has_tag = pattern.ends_with('}') || pattern.ends_with("/access");
-    let (name, text) = parameters.last().filter(|_| has_tag)?;
-    match *name {
-        "orgId" => of(text, Object::Org),
-        "userId" => of(text, Object::User),
-        "roleId" => of(text, Object::Role),
-        "apiKeyId" => of(text, Object::ApiKey),
-        "siteId" => of(text, Object::Site),
-        "domainId" => of(text, Object::Domain),
-        "resourceId" => of(text, Object::Resource),
-        "targetId" => of(text, Object::Target),
-        _ => None,
-    }
+    parser(pattern)?(&parameters.last()?.1)
 }
 
 /// A value for the `ETag` header.
@@ -56,6 +65,7 @@ pub(crate) fn condition(
     }
     let object = object.ok_or_else(|| {
         ApiFailure::invalid("this request does not support the header If-Match")
+            .field("If-Match")
             .hint("Use it with POST and DELETE on paths for which GET returns an ETag.")
     })?;
     let tag = state.tag(object).ok_or_else(|| ApiFailure::not_found(object))?;

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use imbl::OrdMap;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{model::dns::ZoneKey, name::HostName, record::Sealed, time::Timestamp};
@@ -63,7 +64,7 @@ impl KnownParentRecords {
 }
 
 /// The key that remains after a rollover.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeptKey {
     /// The next key: the rollover is complete.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::{
-    id::{CertificateId, DomainId, Epoch, NodeId, ResourceId, RoleId, SiteId, TargetId, UserId},
+    id::{CertificateId, DomainId, Epoch, NodeId, ResourceId, RoleId, SiteId, TargetId, TokenId, UserId},
     name::{DnsName, HOST_NAME_MAX, HostName, SLUG_MAX, Slug},
     time::Timestamp,
 };
@@ -38,6 +38,7 @@ schemas! {
     ResourceId => { "type": "integer", "minimum": 0, "x-reference": "resource" };
     TargetId => { "type": "integer", "minimum": 0, "x-reference": "target" };
     CertificateId => { "type": "integer", "minimum": 0 };
+    TokenId => { "type": "string", "pattern": "^[0-9a-fA-F]{16}$" };
     Epoch => { "type": "integer", "minimum": 0 };
     Timestamp => { "type": "integer", "minimum": 0 };
     Slug => { "type": "string", "pattern": "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$", "maxLength": SLUG_MAX };

@@ -151,7 +151,7 @@ impl FromStr for PortKind {
 }
 
 /// Versions of the PROXY protocol, which sends the client's address to the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ProxyProtocol {
     /// Version 1, a line of text.

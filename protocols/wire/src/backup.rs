@@ -1,12 +1,13 @@
 //! Backups of a node, and how to restore them.
 
 use pangolin_core::{NodeId, Revision};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Moment, Pagination, cluster::optional_revision, text};
 
 /// Content of a backup file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum BackupKind {
     /// The whole state.
@@ -16,7 +17,7 @@ pub enum BackupKind {
 }
 
 /// A backup file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backup {
     /// Its name in the node's backup directory.
@@ -29,6 +30,7 @@ pub struct Backup {
     pub first: Option<u64>,
     /// The last revision in it.
     #[serde(with = "text")]
+    #[schemars(with = "String")]
     pub revision: Revision,
     /// Log time of this revision.
     pub time: Moment,
@@ -41,7 +43,7 @@ pub struct Backup {
 }
 
 /// Response to `GET /node/backups`: the backups of the node that responds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupList {
     /// The backups: first the states, then the segments of the log, each in order.
@@ -55,7 +57,7 @@ pub struct BackupList {
 }
 
 /// Response to `POST /node/backups/verify`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VerifiedBackups {
     /// Number of states that were decrypted and decoded, and match their hash.
@@ -70,7 +72,7 @@ pub struct VerifiedBackups {
 }
 
 /// Request body of `POST /cluster/restore`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RestoreCatalog {
     /// A log index, `LINEAGE.INDEX`, or a time; none = the newest backup.
@@ -79,11 +81,12 @@ pub struct RestoreCatalog {
 }
 
 /// Response to `POST /cluster/restore`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoredCatalog {
     /// The revision of the restored catalog; none in the response to a repeated request.
     #[serde(default, with = "optional_revision")]
+    #[schemars(with = "Option<String>")]
     pub from: Option<Revision>,
     /// Log time of this revision.
     pub time: Option<Moment>,
@@ -96,11 +99,12 @@ pub struct RestoredCatalog {
     pub users_with_fewer_rights: Vec<String>,
     /// Revision of a backup of the previous catalog. To return to it, use `restore --at`.
     #[serde(default, with = "optional_revision")]
+    #[schemars(with = "Option<String>")]
     pub undo: Option<Revision>,
 }
 
 /// Request body of `POST /cluster/recovery-key`. An empty one creates a key and activates it immediately.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ChangeRecoveryKey {
     /// Create a key, but do not activate it: the previous one stays active.
@@ -112,7 +116,7 @@ pub struct ChangeRecoveryKey {
 }
 
 /// Response to `POST /cluster/recovery-key` with `activate`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ActiveRecoveryKey {
     /// Its fingerprint.
@@ -123,7 +127,7 @@ pub struct ActiveRecoveryKey {
 }
 
 /// Response to `POST /cluster/recovery-key`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NewRecoveryKey {
     /// The key, which is shown only once.
@@ -136,6 +140,16 @@ pub struct NewRecoveryKey {
     /// Why the node has no backup for this key yet; none = it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+}
+
+/// The result of a change of the recovery key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum ChangedRecoveryKey {
+    /// A key was created.
+    Created(NewRecoveryKey),
+    /// The key in the request was activated.
+    Activated(ActiveRecoveryKey),
 }
 
 impl std::fmt::Debug for NewRecoveryKey {

@@ -14,6 +14,7 @@ use pangolin_core::{
     },
     record::{KeyScope, Method},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
@@ -622,7 +623,7 @@ request! {
 }
 
 /// Kinds of sites.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SiteKind {
     /// A private network with a connector.

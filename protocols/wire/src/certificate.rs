@@ -6,12 +6,13 @@ use pangolin_core::{
     CertificateId, HostName, Slug,
     certificates::{CertificateStatus, Phase},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Moment, Pagination, catalog::nullable};
 
 /// A certificate that exists or is required.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
     /// Its id; none if the cluster has not started to obtain it.
@@ -41,7 +42,7 @@ pub struct Certificate {
 }
 
 /// State of an order.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OrderStatus {
     /// The issuer's name.
@@ -57,7 +58,7 @@ pub struct OrderStatus {
 }
 
 /// Response to `GET /certificates`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CertificateList {
     /// The certificates, by their names.
@@ -67,7 +68,7 @@ pub struct CertificateList {
 }
 
 /// Response to `PUT /certificate`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ImportedCertificate {
     /// The certificate.
@@ -79,7 +80,7 @@ pub struct ImportedCertificate {
 }
 
 /// Request body of `PUT /certificate`: imports a certificate. `Debug` does not print its key.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ImportCertificate {
     /// The certificate and those of its issuers in any order, PEM.
@@ -95,7 +96,7 @@ impl fmt::Debug for ImportCertificate {
 }
 
 /// Request body of `POST /certificate/{certificateId}/revoke`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RevokeCertificate {
     /// Reason code (RFC 5280 §5.3.1): 0 unspecified, 1 key compromise, 3 affiliation changed, 4 superseded, 5 cessation
@@ -105,7 +106,7 @@ pub struct RevokeCertificate {
 }
 
 /// A public issuer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CertificateIssuer {
     /// Its name.
@@ -133,7 +134,7 @@ pub struct CertificateIssuer {
 }
 
 /// Response to `GET /certificate-issuers`, in the order in which they are used.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct IssuerList {
     /// The issuers; an empty list = the internal issuer creates all certificates.
@@ -143,7 +144,7 @@ pub struct IssuerList {
 }
 
 /// Rate limits for requests to an issuer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum IssuerRates {
     /// No limits.
@@ -160,7 +161,7 @@ pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Request body of `PUT /certificate-issuer`: adds an issuer, or changes the given settings of an existing one. `Debug`
 /// does not print the key.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetIssuer {
     /// Its name.

@@ -10,16 +10,18 @@ use pangolin_core::{
     record,
     record::{AdminState, NodeHealth, NodeRole, UpgradeStep},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Moment, Pagination, catalog::nullable, text};
 
 /// Response to `GET /health`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Health {
     /// The revision that this node has applied.
     #[serde(with = "text")]
+    #[schemars(with = "String")]
     pub revision: Revision,
     /// The leader that this node knows of.
     pub leader: Option<NodeId>,
@@ -35,11 +37,12 @@ pub struct Health {
 }
 
 /// Hash of a node's state at one revision.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Checkpoint {
     /// The revision.
     #[serde(with = "text")]
+    #[schemars(with = "String")]
     pub revision: Revision,
     /// SHA-256 of the encoded state, in hexadecimal.
     pub digest: String,
@@ -53,11 +56,12 @@ impl From<StateHash> for Checkpoint {
 }
 
 /// Response to `GET /cluster/status`. It is identical on every node, because the leader provides it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
     /// Id of the cluster, in hexadecimal.
     #[serde(with = "text")]
+    #[schemars(with = "String")]
     pub cluster_id: ClusterId,
     /// Its name.
     pub name: Slug,
@@ -71,6 +75,7 @@ pub struct ClusterStatus {
     pub quorum: QuorumStatus,
     /// The revision that the leader has applied.
     #[serde(with = "text")]
+    #[schemars(with = "String")]
     pub revision: Revision,
     /// The nodes, by id.
     pub nodes: Vec<NodeStatus>,
@@ -94,7 +99,7 @@ pub struct ClusterStatus {
 }
 
 /// A rolling upgrade in progress.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeStatus {
     /// When it started.
@@ -110,7 +115,7 @@ pub struct UpgradeStatus {
 }
 
 /// A node in a rolling upgrade.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeNodeStatus {
     /// Id.
@@ -124,7 +129,7 @@ pub struct UpgradeNodeStatus {
 }
 
 /// Request body of `POST /cluster/upgrade`: one step of an upgrade.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "action", rename_all = "camelCase", deny_unknown_fields)]
 pub enum UpgradeAction {
     /// Start an upgrade.
@@ -149,7 +154,7 @@ pub enum UpgradeAction {
 }
 
 /// The current leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaderStatus {
     /// Its id.
@@ -163,7 +168,7 @@ pub struct LeaderStatus {
 }
 
 /// State of the quorum.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QuorumStatus {
     /// Number of voters.
@@ -195,7 +200,7 @@ impl QuorumStatus {
 }
 
 /// Role of a node in Raft.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RaftPart {
     /// The node is the leader.
@@ -222,7 +227,7 @@ impl RaftPart {
 }
 
 /// One node in the status.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
     /// Id.
@@ -253,6 +258,7 @@ pub struct NodeStatus {
     pub serving: Option<bool>,
     /// The revision that it has applied; none without a recent report.
     #[serde(default, with = "optional_revision")]
+    #[schemars(with = "Option<String>")]
     pub applied: Option<Revision>,
     /// Number of log entries that it is behind the leader; none without a recent report.
     pub lag: Option<u64>,
@@ -261,7 +267,7 @@ pub struct NodeStatus {
 }
 
 /// One site in the status.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteStatus {
     /// Id.
@@ -286,7 +292,7 @@ pub struct SiteStatus {
 }
 
 /// A node, as stored in the state of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Node {
     /// Id.
@@ -330,7 +336,7 @@ pub struct Node {
 }
 
 /// Response to `GET /nodes`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeList {
     /// The nodes, by id.
     pub nodes: Vec<Node>,
@@ -339,7 +345,7 @@ pub struct NodeList {
 }
 
 /// Request body of `PUT /cluster/token`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CreateToken {
     /// Role of the new node; data by default.
@@ -351,7 +357,7 @@ pub struct CreateToken {
 }
 
 /// Request body of `PUT /node/{nodeId}/replacement`: creates a join token for a host that replaces the node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ReplaceNode {
     /// Lifetime of the token in seconds; [`TOKEN_LIFETIME_DEFAULT`] by default.
@@ -360,7 +366,7 @@ pub struct ReplaceNode {
 }
 
 /// Request body of `POST /cluster/disband`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Disband {
     /// Name of the cluster, as a confirmation.
@@ -368,7 +374,7 @@ pub struct Disband {
 }
 
 /// Response of `/cluster/autopilot`: settings for automatic changes of the membership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Autopilot {
     /// Milliseconds for which a learner must be in contact and up to date before it becomes a voter.
@@ -390,7 +396,7 @@ impl From<record::Autopilot> for Autopilot {
 }
 
 /// Request body of `POST /cluster/autopilot`: changes only the given settings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UpdateAutopilot {
     /// Milliseconds for which a learner must be in contact and up to date before it becomes a voter.
@@ -420,11 +426,12 @@ pub const TOKEN_LIFETIME_DEFAULT: u64 = 3600;
 pub const TOKEN_LIFETIME_MAX: u64 = 7 * 24 * 3600;
 
 /// Response to `PUT /cluster/token`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CreatedToken {
     /// Id: the public half of the token.
     #[serde(with = "text", rename = "tokenId")]
+    #[schemars(with = "String")]
     pub id: TokenId,
     /// The whole token, for `pangolinctl join`. Shown only once: none if a node that no longer knows it responds to a
     /// repeated request.
@@ -440,11 +447,12 @@ impl std::fmt::Debug for CreatedToken {
 }
 
 /// A join token without its secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Token {
     /// Id: the public half of the token.
     #[serde(with = "text")]
+    #[schemars(with = "String")]
     pub token_id: TokenId,
     /// Role of the new node.
     pub role: NodeRole,
@@ -459,7 +467,7 @@ pub struct Token {
 }
 
 /// Response to `GET /cluster/tokens`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenList {
     /// The tokens, newest first.
     pub tokens: Vec<Token>,
@@ -468,7 +476,7 @@ pub struct TokenList {
 }
 
 /// Request body of `POST /cluster/leave`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Leave {
     /// The node that leaves; none = the node that receives the request.
@@ -477,7 +485,7 @@ pub struct Leave {
 }
 
 /// Request body of `POST /cluster/leader/transfer`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TransferLeader {
     /// The next leader; none = the best voter.
@@ -486,7 +494,7 @@ pub struct TransferLeader {
 }
 
 /// Response to `POST /cluster/leader/transfer`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TransferredLeader {
     /// The new leader.
@@ -494,7 +502,7 @@ pub struct TransferredLeader {
 }
 
 /// Request body of `POST /node/{nodeId}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UpdateNode {
     /// The new administrative state.
@@ -502,7 +510,7 @@ pub struct UpdateNode {
 }
 
 /// Response to `GET /cluster/settings`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Settings {
     /// The cluster's DNS zone.
@@ -510,13 +518,14 @@ pub struct Settings {
     /// Host name of the API and of the connectors' control channel.
     pub control_host: HostName,
     /// Addresses inside the tunnels.
+    #[schemars(with = "crate::shape::Network")]
     pub tunnel_network: Ipv4Net,
     /// TTL of DNS addresses that depend on health, in seconds.
     pub ttl: u32,
 }
 
 /// Response to `GET /cluster/issuer`: the certificate authority of the cluster's internal issuer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Issuer {
     /// Its certificate, PEM (RFC 7468).
     pub pem: String,

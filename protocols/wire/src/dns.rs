@@ -110,6 +110,7 @@ response! {
     /// A rule that assigns a region to clients.
     RegionRule {
         /// Network of the clients.
+        #[schemars(with = "crate::shape::Network")]
         network: IpNet,
         /// Their region.
         region: Slug,
@@ -199,6 +200,7 @@ request! {
     /// Request body of `POST /dns/region`.
     SetRegion {
         /// Network of the clients.
+        #[schemars(with = "crate::shape::Network")]
         network: IpNet,
         /// Their region; none removes the rule.
         region: Option<Slug>,

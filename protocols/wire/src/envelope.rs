@@ -1,5 +1,6 @@
 //! The common envelope of all responses.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -7,7 +8,7 @@ use uuid::Uuid;
 pub const PAGE_MAX: usize = 1000;
 
 /// Kind of error, for programs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
     /// The request is invalid (400).
@@ -79,7 +80,7 @@ impl Code {
 }
 
 /// The envelope of a response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Envelope<T> {
     /// The data; null in errors, and if there is none.
@@ -98,6 +99,9 @@ pub struct Envelope<T> {
     /// Reason, if the code can have several: `exists`, `in_use`, `limit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The invalid parameter or header, or the path of the invalid field in the body, such as `healthCheck.interval`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub field: Option<String>,
     /// Id of the request. To repeat the request, send the same id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<Uuid>,
@@ -121,6 +125,7 @@ impl<T> Envelope<T> {
             status,
             code: None,
             reason: None,
+            field: None,
             request_id: None,
             hint: None,
             warnings: Vec::new(),
@@ -130,7 +135,7 @@ impl<T> Envelope<T> {
     /// The envelope of an error.
     #[must_use]
     pub fn failure(failure: Failure) -> Self {
-        let Failure { status, code, reason, message, hint, request_id } = failure;
+        let Failure { status, code, reason, field, message, hint, request_id } = failure;
         let (code, warnings) = (Some(code), Vec::new());
         Self {
             data: None,
@@ -140,6 +145,7 @@ impl<T> Envelope<T> {
             status,
             code,
             reason,
+            field,
             request_id,
             hint,
             warnings,
@@ -157,6 +163,8 @@ pub struct Failure {
     pub code: Code,
     /// Reason, if the code can have several.
     pub reason: Option<String>,
+    /// The invalid parameter, header or field.
+    pub field: Option<String>,
     /// What is wrong, and where.
     pub message: String,
     /// What to do.
@@ -166,7 +174,7 @@ pub struct Failure {
 }
 
 /// Position of a page in a list.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pagination {
     /// Number of entries in the list.
     pub total: usize,

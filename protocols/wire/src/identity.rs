@@ -3,6 +3,7 @@
 use std::fmt;
 
 use pangolin_core::{RoleId, Slug, access::identity::MailEncryption};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -11,7 +12,7 @@ use crate::{
 };
 
 /// Users whose claim has this value get this role when they sign in.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RoleOfClaim {
     /// Name of the claim, such as `groups`. Dots lead into objects.
@@ -72,7 +73,7 @@ response! {
 
 /// Request body of `PUT /identity-provider`: adds a provider, or changes the given settings. The `Debug` output does not
 /// contain the secret.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetIdentityProvider {
     /// Its name. Part of the redirect address.
@@ -121,7 +122,7 @@ impl fmt::Debug for SetIdentityProvider {
 }
 
 /// Request body of `PUT /mail-server`. Replaces all settings. The `Debug` output does not contain the password.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetMailServer {
     /// Host name or address.

@@ -14,6 +14,7 @@ use pangolin_core::{
     record::{AdminState, NodeHealth},
     why::decision::{Change, ChangeKind, NodeName, Subject},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -326,7 +327,7 @@ impl JournalEntry {
 }
 
 /// An entry, as clients read it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JournalLine {
     /// Its number in this node's journal. To continue, send the last one as `after`.
@@ -335,6 +336,7 @@ pub struct JournalLine {
     pub at: Moment,
     /// The revision with this change.
     #[serde(default, with = "optional_revision")]
+    #[schemars(with = "Option<String>")]
     pub revision: Option<Revision>,
     /// Description for people.
     pub what: String,
@@ -375,7 +377,7 @@ impl JournalLine {
 }
 
 /// Response to `GET /node/journal`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JournalPage {
     /// The node to which the journal belongs.

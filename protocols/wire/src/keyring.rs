@@ -1,11 +1,12 @@
 //! Encryption keys: their status, and an encrypted copy of the keyring.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Moment;
 
 /// Use of a key-encryption key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyUse {
     /// The nodes are fetching it.
@@ -19,7 +20,7 @@ pub enum KeyUse {
 }
 
 /// A key-encryption key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyStatus {
     /// Its number.
@@ -34,7 +35,7 @@ pub struct KeyStatus {
 }
 
 /// Response to `GET /cluster/keyring`, `POST /cluster/keyring/rotate`, `/retire` and `/replace-authority`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyringStatus {
     /// The keys, the newest first.
@@ -51,7 +52,7 @@ pub struct KeyringStatus {
 }
 
 /// Response to `POST /cluster/keyring/escrow`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyringEscrow {
     /// The keyring as text, encrypted to the recovery key.

@@ -1,4 +1,4 @@
-//! Types of the REST API: requests, responses and their common envelope. Also contains a small HTTP client.
+//! The REST API: its [`endpoints`], requests, responses and their common envelope. Also contains a small HTTP client.
 //!
 //! Used by `pangolin-api`, which is the server, by `pangolinctl` and by other clients. Not here: the effect of
 //! requests, and access checks (`pangolin-api`).
@@ -15,6 +15,7 @@ pub mod client;
 mod cluster;
 mod credential;
 mod dns;
+pub mod endpoints;
 mod envelope;
 mod identity;
 mod journal;

@@ -24,6 +24,7 @@ response! {
     /// A network of proxies in front of the cluster.
     Proxy {
         /// The network.
+        #[schemars(with = "crate::shape::Network")]
         network: IpNet,
         /// How its proxies send the address of the client.
         source: ClientSource,
@@ -69,6 +70,7 @@ request! {
     /// Request body of `POST /cluster/proxy`.
     TrustProxy {
         /// The network.
+        #[schemars(with = "crate::shape::Network")]
         network: IpNet,
         /// How its proxies send the address of the client.
         source: ClientSource,
@@ -77,6 +79,7 @@ request! {
     /// Request body of `POST /cluster/proxy/remove`.
     RemoveProxy {
         /// The network.
+        #[schemars(with = "crate::shape::Network")]
         network: IpNet,
     }
 

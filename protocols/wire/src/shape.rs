@@ -1,7 +1,8 @@
 //! JSON format of requests and responses.
 
-use std::{fmt, marker::PhantomData};
+use std::{borrow::Cow, fmt, marker::PhantomData};
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor, value::MapAccessDeserializer},
@@ -49,11 +50,24 @@ where
     object(from).map(Some)
 }
 
+/// The schema of an IP network, for `#[schemars(with)]`.
+pub(crate) enum Network {}
+
+impl JsonSchema for Network {
+    fn schema_name() -> Cow<'static, str> {
+        "Network".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "string", "description": "An IP network in CIDR notation.", "examples": ["192.0.2.0/24"] })
+    }
+}
+
 /// Defines types in responses: JSON in camelCase. Clients ignore unknown fields.
 macro_rules! response {
     ($($(#[$doc:meta])* $name:ident { $($(#[$fdoc:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
         #[serde(rename_all = "camelCase")]
         pub struct $name { $($(#[$fdoc])* pub $field: $type,)* }
     )*};
@@ -62,7 +76,7 @@ macro_rules! response {
 /// Defines types of request bodies: JSON in camelCase. Unknown fields are rejected, and optional ones can be missing.
 macro_rules! request {
     ($($(#[$doc:meta])* $name:ident { $($(#[$fdoc:meta])* $field:ident: $type:ty,)* })*) => {$(
-        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
         #[serde(rename_all = "camelCase", deny_unknown_fields)]
         $(#[$doc])*
         pub struct $name { $($(#[$fdoc])* pub $field: $type,)* }

@@ -8,6 +8,7 @@ use pangolin_core::{
     legacy::object::PortPatch,
     model::traffic::{Balancing, PortKind, PortRules, ProxyProtocol},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
 };
 
 /// Health of a target, best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetCondition {
     /// Its checks succeed.
@@ -52,8 +53,10 @@ response! {
         /// Version of the PROXY protocol for connections to targets; none = targets don't receive the client's address.
         proxy_protocol: Option<ProxyProtocol>,
         /// Allowed clients; empty = all.
+        #[schemars(with = "Vec<crate::shape::Network>")]
         allow: Vec<IpNet>,
         /// Denied clients.
+        #[schemars(with = "Vec<crate::shape::Network>")]
         deny: Vec<IpNet>,
         /// Most connections or UDP flows at the same time on each node.
         connections: u32,
@@ -143,9 +146,11 @@ request! {
         proxy_protocol: Option<ProxyProtocol>,
         /// Allowed clients; all by default.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        #[schemars(with = "Vec<crate::shape::Network>")]
         allow: Vec<IpNet>,
         /// Denied clients.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        #[schemars(with = "Vec<crate::shape::Network>")]
         deny: Vec<IpNet>,
         /// Most connections or UDP flows at the same time on each node; 1000 by default.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -167,9 +172,11 @@ request! {
         proxy_protocol: Option<Option<ProxyProtocol>>,
         /// Allowed clients; an empty list = all.
         #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(with = "Option<Vec<crate::shape::Network>>")]
         allow: Option<Vec<IpNet>>,
         /// Denied clients.
         #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(with = "Option<Vec<crate::shape::Network>>")]
         deny: Option<Vec<IpNet>>,
         /// Most connections or UDP flows at the same time on each node.
         #[serde(default, skip_serializing_if = "Option::is_none")]

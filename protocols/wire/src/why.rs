@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use pangolin_core::{Decision, Revision, Slug, outcome::Object, why};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{JournalLine, Moment, cluster::optional_revision, text};
 
 /// Response to `GET /why`. It is identical on all nodes that have applied the same log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
     /// Subject of the question.
@@ -20,7 +21,7 @@ pub struct Explanation {
 }
 
 /// A fact about the current state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Fact {
     /// The fact as text.
@@ -31,13 +32,14 @@ pub struct Fact {
 
 /// A decision that led to a fact. If it is not stored any more, or the caller has no access to it, only its position is
 /// known.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
     /// 0 = direct cause of the fact. Otherwise, it caused the last step before it whose depth is one less.
     pub depth: usize,
     /// Position in the log.
     #[serde(default, with = "optional_revision")]
+    #[schemars(with = "Option<String>")]
     pub revision: Option<Revision>,
     /// When, in log time.
     pub at: Option<Moment>,
@@ -54,7 +56,7 @@ pub struct Step {
 }
 
 /// Response to `GET /events`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EventPage {
     /// The decisions, oldest first.
@@ -63,9 +65,11 @@ pub struct EventPage {
     pub more: bool,
     /// To continue, send this revision as `since`. It is valid on every node.
     #[serde(with = "text")]
+    #[schemars(with = "String")]
     pub next: Revision,
     /// If set, some events between the requested revision and this one are not stored any more.
     #[serde(default, with = "optional_revision")]
+    #[schemars(with = "Option<String>")]
     pub missing_up_to: Option<Revision>,
     /// With `node`: the positions in the journals of the nodes. To continue, send it as `after`, together with `next`
     /// as `since`.
@@ -77,11 +81,12 @@ pub struct EventPage {
 }
 
 /// A decision of the cluster with its cause, or an observation of one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Event {
     /// Position in the log; none for an observation.
     #[serde(default, with = "optional_revision")]
+    #[schemars(with = "Option<String>")]
     pub revision: Option<Revision>,
     /// When, in log time.
     pub at: Moment,
@@ -105,7 +110,7 @@ pub struct Event {
 }
 
 /// An object that an event affects.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EventSubject {
     /// Kind of object: `node`, `site`, `resource` …

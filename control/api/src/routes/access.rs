@@ -14,14 +14,18 @@ use pangolin_core::{
     state::BASIC_USERS_MAX,
 };
 use pangolin_identity::password::{self, Caller, HashError};
-use pangolin_wire::{AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess};
+use pangolin_wire::{
+    AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess,
+    endpoints::{DeleteAccess, GetAccess, PostAccess, PutAccess},
+};
 
 use super::access_rules;
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
     widening::{blocked_by_second_factor, unprotected_ports},
 };
 
@@ -30,52 +34,60 @@ const PIN_DIGITS: std::ops::RangeInclusive<usize> = 6..=12;
 /// Fewest characters of a password that a person has chosen.
 const PASSWORD_MIN: usize = password::LENGTH_MIN;
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.get("/resource/{resourceId}/access", show);
-    routes.put("/resource/{resourceId}/access", replace);
-    routes.post("/resource/{resourceId}/access", update);
-    routes.delete("/resource/{resourceId}/access", remove);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(show);
+    routes.add(replace);
+    routes.add(update);
+    routes.add(remove);
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let resource = call.view().resource(call.parameter("resourceId")?)?;
+async fn show(call: CallTo<GetAccess>) -> Reply<GetAccess> {
+    let GetAccess(id) = call.path();
+    let resource = call.view().resource(id)?;
     let mut access = render(&call.state, resource);
     access.warnings.extend(call.app.node.location_warnings(&call.state, resource));
-    ApiResponse::ok(call.state.revision(), format!("access to {}", resource.host), &access)
+    Ok(ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), access))
 }
 
-async fn replace(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let wanted = read(&call, false).await?;
-    let sign_in = Some(sign_in(&call, &wanted)?.flatten());
+async fn replace(call: CallTo<PutAccess>) -> Reply<PutAccess> {
+    let PutAccess(id) = call.path();
+    let wanted = prepare(&call, id, call.body()?, false).await?;
+    let sign_in = Some(sign_in(&call, id, &wanted)?.flatten());
     let guests = Some(wanted.guests.clone().unwrap_or_default());
     let settings = |_| Some(apply_changes(&wanted, AccessSettings::default()));
-    let changed = change(&call, (sign_in, guests), false, settings).await?;
-    respond(&call, &changed, &wanted)
+    let changed = change(&call, id, (sign_in, guests), false, settings).await?;
+    respond(&call, &changed, id, &wanted)
 }
 
-async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let wanted = read(&call, true).await?;
+async fn update(call: CallTo<PostAccess>) -> Reply<PostAccess> {
+    let PostAccess(id) = call.path();
+    let wanted = prepare(&call, id, call.body()?, true).await?;
     if wanted == SetAccess::default() {
         return Err(ApiFailure::invalid(
             "nothing to change: set access, pin, password, basic, rules or others",
         ));
     }
-    let sign_in = sign_in(&call, &wanted)?;
+    let sign_in = sign_in(&call, id, &wanted)?;
     let visitors = (sign_in, wanted.guests.clone());
     let keeps_factor = matches!(wanted.sign_in, Some(Some(SetSignIn { second_factor: None, .. })));
     let changed =
-        change(&call, visitors, keeps_factor, |before| Some(apply_changes(&wanted, before))).await?;
-    respond(&call, &changed, &wanted)
+        change(&call, id, visitors, keeps_factor, |before| Some(apply_changes(&wanted, before))).await?;
+    respond(&call, &changed, id, &wanted)
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.view().resource(call.parameter("resourceId")?)?;
-    let changed = change(&call, (None, None), false, |_| None).await?;
-    respond(&call, &changed, &SetAccess { access: Some(AccessMode::Public), ..SetAccess::default() })
+async fn remove(call: CallTo<DeleteAccess>) -> Reply<DeleteAccess> {
+    let DeleteAccess(id) = call.path();
+    let changed = change(&call, id, (None, None), false, |_| None).await?;
+    respond(&call, &changed, id, &SetAccess { access: Some(AccessMode::Public), ..SetAccess::default() })
 }
 
-fn respond(call: &Call, changed: &AppliedChange, named: &SetAccess) -> Result<ApiResponse, ApiFailure> {
-    let resource = call.view_of(changed).resource(call.parameter("resourceId")?)?;
+fn respond(
+    call: &Call,
+    changed: &AppliedChange,
+    id: ResourceId,
+    named: &SetAccess,
+) -> Result<ApiResponse<ResourceAccess>, ApiFailure> {
+    let resource = call.view_of(changed).resource(id)?;
     let mut access = render(&changed.state, resource);
     let opened = call.compare(changed).of_access(resource, named);
     // Earlier clients show only the warnings in the data.
@@ -85,18 +97,18 @@ fn respond(call: &Call, changed: &AppliedChange, named: &SetAccess) -> Result<Ap
         AccessMode::Public => format!("{} is public", resource.host),
         AccessMode::Protected => format!("{} is protected", resource.host),
     };
-    Ok(ApiResponse::ok(changed.revision, message, &access)?.with_warnings(opened))
+    Ok(ApiResponse::new(changed.revision, message, access).with_warnings(opened))
 }
 
 /// Changes the current settings; none = public. `sign_in` and `guests`: the new users and guests, if they change.
 /// `keeps_factor`: the new users need a second factor if the current ones do.
 async fn change(
     call: &Call,
+    id: ResourceId,
     (sign_in, guests): (Option<Option<SignIn>>, Option<BTreeSet<String>>),
     keeps_factor: bool,
     settings: impl Fn(AccessSettings) -> Option<AccessSettings>,
 ) -> Result<AppliedChange, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
     let patch = |state: &ClusterState| {
         let settings = settings(settings_of(state, id));
         // A public resource needs neither users nor guests.
@@ -124,11 +136,11 @@ pub(super) fn user_of<'a>(call: &'a Call, org: &Slug, email: &str) -> Result<&'a
 }
 
 /// Finds the users that a request names.
-fn sign_in(call: &Call, wanted: &SetAccess) -> Result<Option<Option<SignIn>>, ApiFailure> {
+fn sign_in(call: &Call, id: ResourceId, wanted: &SetAccess) -> Result<Option<Option<SignIn>>, ApiFailure> {
     let Some(Some(SetSignIn { members, users, role_ids, second_factor })) = &wanted.sign_in else {
         return Ok(wanted.sign_in.as_ref().map(|_| None));
     };
-    let org = &call.view().resource(call.parameter("resourceId")?)?.org;
+    let org = &call.view().resource(id)?.org;
     let user = |email: &String| user_of(call, org, email).map(|user| user.id);
     Ok(Some(Some(SignIn {
         members: *members,
@@ -138,11 +150,15 @@ fn sign_in(call: &Call, wanted: &SetAccess) -> Result<Option<Option<SignIn>>, Ap
     })))
 }
 
-/// Reads the request, and replaces its secrets with hashes, and its rules with the texts to store.
-async fn read(call: &Call, keeps_other_rules: bool) -> Result<SetAccess, ApiFailure> {
-    let resource = call.view().resource(call.parameter("resourceId")?)?;
+/// Checks the request, and replaces its secrets with hashes, and its rules with the texts to store.
+async fn prepare(
+    call: &Call,
+    id: ResourceId,
+    mut wanted: SetAccess,
+    keeps_other_rules: bool,
+) -> Result<SetAccess, ApiFailure> {
+    let resource = call.view().resource(id)?;
     let stored = settings_of(&call.state, resource.id).rules;
-    let mut wanted: SetAccess = call.body()?;
     wanted.guests =
         wanted.guests.map(|guests| guests.iter().map(|guest| guest.trim().to_lowercase()).collect());
     check(&wanted).map_err(ApiFailure::invalid)?;

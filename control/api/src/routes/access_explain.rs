@@ -1,6 +1,6 @@
 //! Explains what happens to a request for a resource.
 
-use std::{net::IpAddr, time::Duration};
+use std::time::Duration;
 
 use pangolin_core::{
     ResourceId,
@@ -12,30 +12,43 @@ use pangolin_core::{
     },
     model::traffic::PortKind,
 };
-use pangolin_wire::{AccessDecision, AccessExplanation, Moment};
+use pangolin_wire::{
+    AccessDecision, AccessExplanation,
+    endpoints::{ExplainQuery, GetAccessExplanation},
+};
 
 use super::access::{now, settings_of, user_of};
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable, widening};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+    widening,
+};
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.get("/resource/{resourceId}/access/explain", explain);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(explain);
 }
 
-async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let resource = call.view().resource(call.parameter("resourceId")?)?;
-    let names = [
-        "as", "from", "path", "method", "at", "client", "origin", "key", "pin", "password", "basic", "guest",
-    ];
-    let [user, from, path, method, at, client, origin, key, pin, password, basic, guest] =
-        call.query(names)?;
-    let from =
-        from.ok_or_else(|| ApiFailure::invalid("missing query parameter from: the visitor's address"))?;
-    let client_address: IpAddr = from
-        .parse()
-        .map_err(|_| ApiFailure::invalid(format!("invalid address {from:?}: use one such as 203.0.113.7")))?;
-    let at = at.map(|at| at.parse::<Moment>()).transpose();
-    let at = at.map_err(|error| ApiFailure::invalid(error.to_string()))?;
-    let (pin, password, basic) = (flag("pin", pin)?, flag("password", password)?, flag("basic", basic)?);
+async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanation> {
+    let GetAccessExplanation(id) = call.path();
+    let resource = call.view().resource(id)?;
+    let ExplainQuery {
+        user,
+        from: client_address,
+        path,
+        method,
+        at,
+        client,
+        origin,
+        key,
+        pin,
+        password,
+        basic,
+        guest,
+    } = call.query()?;
+    let [pin, password, basic] = [pin, password, basic].map(Option::unwrap_or_default);
     let settings = settings_of(&call.state, resource.id);
     let sign_in = PlannedSignIn::of(&call.state, resource);
     let guests = call.state.identity().guests.get(&resource.id).into_iter().flatten().cloned().collect();
@@ -84,19 +97,9 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
     };
     let explanation = explanation(&policy, &request);
     let response =
-        ApiResponse::ok(call.state.revision(), format!("access to {}", resource.host), &explanation)?;
+        ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), explanation);
     Ok(response
         .with_warnings(widening::unprotected_ports(&call.state, resource, |kind| kind == PortKind::Tls)))
-}
-
-fn flag(name: &str, value: Option<String>) -> Result<bool, ApiFailure> {
-    match value.as_deref() {
-        None | Some("false") => Ok(false),
-        Some("true") => Ok(true),
-        Some(other) => {
-            Err(ApiFailure::invalid(format!("invalid value {other:?} of {name}: use true or false")))
-        }
-    }
 }
 
 fn kind(text: &str) -> Result<RequestKind, ApiFailure> {

@@ -3,32 +3,41 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    Body, ClusterState, RequestId, ResourceId,
+    Body, ClusterState, RequestId,
     access::{self, AccessChange, AccessKeyKind, read_access_key},
     id::ClientId,
     record,
 };
-use pangolin_wire::{AccessKey, AccessKeyList, AccessMode, CreateAccessKey, CreatedAccessKey, random_bytes};
+use pangolin_wire::{
+    AccessKey, AccessKeyList, AccessMode, CreateAccessKey, CreatedAccessKey,
+    endpoints::{DeleteAccessKey, GetAccessKey, GetAccessKeys, PutAccessKey},
+    random_bytes,
+};
 
 use super::{
     access::{mode, now},
     credentials::{self, Credential},
     site,
 };
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
 
 /// Default lifetime of a share link, in seconds: a week. People forget the links that they have shared.
 const LINK_LIFETIME: u64 = 7 * 86_400;
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/resource/{resourceId}/access-key", create);
-    routes.get("/resource/{resourceId}/access-keys", list);
-    routes.get("/access-key/{accessKeyId}", show);
-    routes.delete("/access-key/{accessKeyId}", remove);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show);
+    routes.add(remove);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let resource: ResourceId = call.parameter("resourceId")?;
+async fn create(call: CallTo<PutAccessKey>) -> Reply<PutAccessKey> {
+    let PutAccessKey(resource) = call.path();
     let host = &call.view().resource(resource)?.host;
     let CreateAccessKey { kind, name, lifetime_seconds, uses, access_key_id, secret } = call.body()?;
     if mode(&call.state, resource) == AccessMode::Public {
@@ -67,7 +76,7 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
     let message =
         credentials::message(&format!("{} {id} for {} created", label(kind), resource.host), key.as_ref());
     let response = CreatedAccessKey { access_key: render((&id, stored)), key, url };
-    ApiResponse::created(changed.revision, message, &response)
+    Ok(ApiResponse::new(changed.revision, message, response))
 }
 
 /// The URL that opens a resource with a share link, or a token that works in the address. A wildcard has no URL.
@@ -89,24 +98,23 @@ fn address(
     Some(format!("https://{host}{port}/.pangolin/{path}"))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
+async fn list(call: CallTo<GetAccessKeys>) -> Reply<GetAccessKeys> {
+    let GetAccessKeys(id) = call.path();
     let host = &call.view().resource(id)?.host;
     let keys = call.state.accesses().keys.iter().filter(|(_, key)| key.resource == id);
     let (access_keys, pagination) = call.list(keys, |(id, _)| (*id).clone(), render)?;
     let message = format!("share links and access tokens of {host}");
-    ApiResponse::ok(call.state.revision(), message, &AccessKeyList { access_keys, pagination })
+    Ok(ApiResponse::new(call.state.revision(), message, AccessKeyList { access_keys, pagination }))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: String = call.parameter("accessKeyId")?;
+async fn show(call: CallTo<GetAccessKey>) -> Reply<GetAccessKey> {
+    let GetAccessKey(id) = call.path();
     let key = render((&id, call.view().access_key(&id)?));
-    ApiResponse::ok(call.state.revision(), format!("share link or access token {id}"), &key)
+    Ok(ApiResponse::new(call.state.revision(), format!("share link or access token {id}"), key))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: String = call.parameter("accessKeyId")?;
-    call.check_removal(|view| view.access_key(&id).map(|_| ()))?;
+async fn remove(call: CallTo<DeleteAccessKey>) -> Reply<DeleteAccessKey> {
+    let DeleteAccessKey(id) = call.path();
     let changed = call.propose(Body::Access(Box::new(AccessChange::KeyRevoked(id.clone())))).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("share link or access token {id} deleted")))
 }

@@ -12,55 +12,58 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     CreateAccountLink, CreatedAccountLink, OrgSignIn, SetOrgSignIn, UserSession, UserSessionList,
+    endpoints::{
+        DeleteSecondFactor, DeleteUserSessions, GetOrgSignIn, GetUserSessions, PostOrgSignIn,
+        PutAdministratorLink, PutUserLink,
+    },
     random_bytes, random_id, random_secret,
 };
 
 use super::{access::now, identity, site};
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
     widening::Change,
 };
 
 /// Lifetime of a one-time link: a day is enough to read a message, and short enough for one that is forgotten.
 const LINK_LIFETIME: Duration = Duration::from_secs(86_400);
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/administrator-link", create_administrator_link);
-    routes.put("/user/{userId}/link", create_link);
-    routes.get("/user/{userId}/sessions", sessions);
-    routes.delete("/user/{userId}/sessions", end_sessions);
-    routes.delete("/user/{userId}/second-factor", remove_second_factor);
-    routes.get("/org/{orgId}/sign-in", show_rules);
-    routes.post("/org/{orgId}/sign-in", set_rules);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create_administrator_link);
+    routes.add(create_link);
+    routes.add(sessions);
+    routes.add(end_sessions);
+    routes.add(remove_second_factor);
+    routes.add(show_rules);
+    routes.add(set_rules);
 }
 
-async fn create_administrator_link(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn create_administrator_link(call: CallTo<PutAdministratorLink>) -> Reply<PutAdministratorLink> {
     let (revision, link) = link(&call, None).await?;
-    ApiResponse::created(revision, "link for a new administrator created".to_owned(), &link)
+    Ok(ApiResponse::new(revision, "link for a new administrator created".to_owned(), link))
 }
 
-async fn create_link(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id: UserId = call.parameter("userId")?;
-    let CreateAccountLink { mail } = call.optional_body()?;
+async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
+    let PutUserLink(id) = call.path();
+    let CreateAccountLink { mail } = call.body()?;
     let user = call.view().user(id)?;
     let (revision, link) = link(&call, Some(id)).await?;
     if !mail {
-        return ApiResponse::created(revision, format!("link for {} created", user.email), &link);
+        return Ok(ApiResponse::new(revision, format!("link for {} created", user.email), link));
     }
     let text = format!(
         "Hello {},\n\nyou have been invited. To choose a password, open this link by {}:\n\n{}\n",
         user.name, link.expires_at, link.url
     );
     identity::send(&call, &user.email, "Your invitation", text).await?;
-    ApiResponse::created(revision, format!("link sent to {}", user.email), &link)
+    Ok(ApiResponse::new(revision, format!("link sent to {}", user.email), link))
 }
 
 async fn link(call: &Call, user: Option<UserId>) -> Result<(Revision, CreatedAccountLink), ApiFailure> {
-    call.require_administrator()?;
     let text = format!("{}.{}", random_id(), random_secret());
     let (id, secret) = read_access_key(&text).ok_or_else(|| ApiFailure::internal("invalid secret"))?;
     let until = now() + LINK_LIFETIME;
@@ -72,9 +75,8 @@ async fn link(call: &Call, user: Option<UserId>) -> Result<(Revision, CreatedAcc
     Ok((changed.revision, CreatedAccountLink { url, expires_at: until.into() }))
 }
 
-async fn sessions(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id: UserId = call.parameter("userId")?;
+async fn sessions(call: CallTo<GetUserSessions>) -> Reply<GetUserSessions> {
+    let GetUserSessions(id) = call.path();
     let email = &call.view().user(id)?.email;
     let accounts = call.state.accounts();
     let own = accounts.sessions.iter().filter(|((user, _), session)| *user == id && session.until > now());
@@ -93,44 +95,38 @@ async fn sessions(call: Call) -> Result<ApiResponse, ApiFailure> {
         password: credentials.is_some_and(Credentials::has_password),
         second_factor: credentials.is_some_and(|known| known.totp.is_some()),
     };
-    ApiResponse::ok(call.state.revision(), format!("sessions of {email}"), &list)
+    Ok(ApiResponse::new(call.state.revision(), format!("sessions of {email}"), list))
 }
 
-async fn end_sessions(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let (user, email) = named_user(&call)?;
+async fn end_sessions(call: CallTo<DeleteUserSessions>) -> Reply<DeleteUserSessions> {
+    let DeleteUserSessions(user) = call.path();
+    let email = &call.view().user(user)?.email;
     let changed = propose(&call, AccountChange::SessionsEnded { user, id: None }).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("all sessions of {email} ended")))
 }
 
-async fn remove_second_factor(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let (user, email) = named_user(&call)?;
+async fn remove_second_factor(call: CallTo<DeleteSecondFactor>) -> Reply<DeleteSecondFactor> {
+    let DeleteSecondFactor(user) = call.path();
+    let email = &call.view().user(user)?.email;
     let change = AccountChange::SecondFactorSet { user, factor: None, session: None };
     let changed = propose(&call, change).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("second factor of {email} removed")))
-}
-
-fn named_user(call: &Call) -> Result<(UserId, String), ApiFailure> {
-    call.require_administrator()?;
-    let id: UserId = call.parameter("userId")?;
-    Ok((id, call.view().user(id)?.email.clone()))
 }
 
 async fn propose(call: &Call, change: AccountChange) -> Result<AppliedChange, ApiFailure> {
     call.propose(Body::Account(Box::new(change))).await
 }
 
-async fn show_rules(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn show_rules(call: CallTo<GetOrgSignIn>) -> Reply<GetOrgSignIn> {
+    let GetOrgSignIn(org) = call.path();
     let rules = call.state.accounts().orgs.get(&org).copied().unwrap_or_default();
     let message = format!("sign-in requirements of {org}");
     let warnings = Change { before: &call.state, after: &call.state }.of_org(&org);
-    Ok(ApiResponse::ok(call.state.revision(), message, &render(&org, rules))?.with_warnings(warnings))
+    Ok(ApiResponse::new(call.state.revision(), message, render(&org, rules)).with_warnings(warnings))
 }
 
-async fn set_rules(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn set_rules(call: CallTo<PostOrgSignIn>) -> Reply<PostOrgSignIn> {
+    let PostOrgSignIn(org) = call.path();
     let SetOrgSignIn { second_factor, session_limit_seconds } = call.body()?;
     if session_limit_seconds == Some(Some(0)) {
         return Err(ApiFailure::invalid("invalid session limit: use 1 second or more"));
@@ -143,7 +139,7 @@ async fn set_rules(call: Call) -> Result<ApiResponse, ApiFailure> {
     let changed = propose(&call, AccountChange::RulesSet { org: org.clone(), rules }).await?;
     let message = format!("sign-in requirements of {org} changed");
     let warnings = call.compare(&changed).of_org(&org);
-    Ok(ApiResponse::ok(changed.revision, message, &render(&org, rules))?.with_warnings(warnings))
+    Ok(ApiResponse::new(changed.revision, message, render(&org, rules)).with_warnings(warnings))
 }
 
 fn render(org: &Slug, rules: SignInRules) -> OrgSignIn {

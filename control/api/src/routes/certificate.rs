@@ -11,27 +11,32 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, Code, ImportedCertificate, IssuerList, Moment,
-    OrderStatus, RevokeCertificate, SetIssuer,
+    OrderStatus, RevokeCertificate,
+    endpoints::{
+        DeleteCertificate, DeleteIssuer, GetCertificate, GetCertificates, GetIssuers, PostCertificateRenew,
+        PostCertificateRevoke, PostIssuerAccountKey, PutCertificate, PutIssuer,
+    },
 };
 
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
 };
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.get("/certificates", list);
-    routes.put("/certificate", import);
-    routes.get("/certificate/{certificateId}", show);
-    routes.delete("/certificate/{certificateId}", remove);
-    routes.post("/certificate/{certificateId}/renew", renew);
-    routes.post("/certificate/{certificateId}/revoke", revoke);
-    routes.get("/certificate-issuers", issuers);
-    routes.put("/certificate-issuer", set_issuer);
-    routes.delete("/certificate-issuer/{name}", remove_issuer);
-    routes.post("/certificate-issuer/{name}/account-key", change_account_key);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list);
+    routes.add(import);
+    routes.add(show);
+    routes.add(remove);
+    routes.add(renew);
+    routes.add(revoke);
+    routes.add(issuers);
+    routes.add(set_issuer);
+    routes.add(remove_issuer);
+    routes.add(change_account_key);
 }
 
 /// Whether the caller has access to certificates for these names.
@@ -45,7 +50,7 @@ fn owner<'a>(state: &'a ClusterState, name: &HostName) -> Option<&'a pangolin_co
     holding.max_by_key(|domain| domain.name.as_str().len()).map(|domain| &domain.org)
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn list(call: CallTo<GetCertificates>) -> Reply<GetCertificates> {
     let state = &call.state;
     let kept = state.certificates().values().map(|certificate| certificate.names.clone());
     let kept_up = state.issuance().renewals.values().map(|renewal| renewal.names.clone());
@@ -53,22 +58,24 @@ async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
         certificates_wanted(state).into_iter().chain(kept).chain(kept_up).collect();
     let seen = all.into_iter().filter(|names| can_access(&call, names));
     let (certificates, pagination) = call.list(seen, Vec::clone, |names| render(state, &names))?;
-    ApiResponse::ok(state.revision(), "certificates", &CertificateList { certificates, pagination })
+    Ok(ApiResponse::new(state.revision(), "certificates", CertificateList { certificates, pagination }))
 }
 
-/// The names of a certificate, if the caller has access to it.
-fn names_of(call: &Call, id: CertificateId) -> Result<Vec<HostName>, ApiFailure> {
-    let state = &call.state;
-    let names = state.certificates().get(&id).map(|certificate| &certificate.names);
-    let names = names.or_else(|| state.issuance().renewals.get(&id).map(|renewal| &renewal.names));
-    let names = names.filter(|names| can_access(call, names));
-    names.cloned().ok_or_else(|| ApiFailure::not_found(&Object::Certificate(id)))
+impl Call {
+    /// The names of a certificate, if the caller has access to it.
+    pub(crate) fn certificate_names(&self, id: CertificateId) -> Result<Vec<HostName>, ApiFailure> {
+        let state = &self.state;
+        let names = state.certificates().get(&id).map(|certificate| &certificate.names);
+        let names = names.or_else(|| state.issuance().renewals.get(&id).map(|renewal| &renewal.names));
+        let names = names.filter(|names| can_access(self, names));
+        names.cloned().ok_or_else(|| ApiFailure::not_found(&Object::Certificate(id)))
+    }
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: CertificateId = call.parameter("certificateId")?;
-    let names = names_of(&call, id)?;
-    ApiResponse::ok(call.state.revision(), format!("certificate {id}"), &render(&call.state, &names))
+async fn show(call: CallTo<GetCertificate>) -> Reply<GetCertificate> {
+    let GetCertificate(id) = call.path();
+    let names = call.certificate_names(id)?;
+    Ok(ApiResponse::new(call.state.revision(), format!("certificate {id}"), render(&call.state, &names)))
 }
 
 fn created_id(changed: &AppliedChange) -> Result<CertificateId, ApiFailure> {
@@ -89,7 +96,7 @@ fn body(change: CertificatesChange) -> Body {
     Body::Certificates(Box::new(change))
 }
 
-async fn import(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn import(call: CallTo<PutCertificate>) -> Reply<PutCertificate> {
     let (certificate, warnings) = call.app.node.certificates().import(&call.body()?)?;
     if !can_access(&call, &certificate.names) {
         let names: Vec<&str> = certificate.names.iter().map(HostName::as_str).collect();
@@ -104,35 +111,33 @@ async fn import(call: Call) -> Result<ApiResponse, ApiFailure> {
     let changed = call.propose(body(CertificatesChange::Imported(certificate))).await?;
     let id = created_id(&changed)?;
     let imported = ImportedCertificate { certificate: render_changed(&changed, id)?, warnings };
-    ApiResponse::created(changed.revision, format!("certificate {id} imported"), &imported)
+    Ok(ApiResponse::new(changed.revision, format!("certificate {id} imported"), imported))
 }
 
-async fn renew(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: CertificateId = call.parameter("certificateId")?;
-    names_of(&call, id)?;
+async fn renew(call: CallTo<PostCertificateRenew>) -> Reply<PostCertificateRenew> {
+    let PostCertificateRenew(id) = call.path();
     let changed = call.propose(body(CertificatesChange::RenewalWanted(id))).await?;
     let message = format!("renewal of certificate {id} started");
-    ApiResponse::ok(changed.revision, message, &render_changed(&changed, id)?)
+    Ok(ApiResponse::new(changed.revision, message, render_changed(&changed, id)?))
 }
 
-async fn revoke(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: CertificateId = call.parameter("certificateId")?;
-    names_of(&call, id)?;
-    let RevokeCertificate { reason } = call.optional_body()?;
+async fn revoke(call: CallTo<PostCertificateRevoke>) -> Reply<PostCertificateRevoke> {
+    let PostCertificateRevoke(id) = call.path();
+    let RevokeCertificate { reason } = call.body()?;
     let changed = call.propose(body(CertificatesChange::RevocationWanted { id, reason })).await?;
     let message = format!("revocation of certificate {id} started; a new certificate will replace it");
-    ApiResponse::ok(changed.revision, message, &render_changed(&changed, id)?)
+    Ok(ApiResponse::new(changed.revision, message, render_changed(&changed, id)?))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: CertificateId = call.parameter("certificateId")?;
-    if call.state.outcome_of(call.request_id()).is_none() {
-        names_of(&call, id)?;
-        if call.state.issuance().sources.get(&id) != Some(&Source::Imported) {
-            return Err(ApiFailure::new(Code::Conflict, format!("certificate {id} was not imported"))
-                .hint("You can delete only imported certificates. The cluster deletes its own certificates when they \
-                       are no longer needed."));
-        }
+async fn remove(call: CallTo<DeleteCertificate>) -> Reply<DeleteCertificate> {
+    let DeleteCertificate(id) = call.path();
+    if call.state.outcome_of(call.request_id()).is_none()
+        && call.state.issuance().sources.get(&id) != Some(&Source::Imported)
+    {
+        return Err(ApiFailure::new(Code::Conflict, format!("certificate {id} was not imported")).hint(
+            "You can delete only imported certificates. The cluster deletes its own certificates when they \
+                       are no longer needed.",
+        ));
     }
     let changed = call.propose(Body::CertificateRemoved(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("certificate {id} deleted")))
@@ -174,17 +179,15 @@ fn render(state: &ClusterState, names: &[HostName]) -> Certificate {
     }
 }
 
-async fn issuers(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn issuers(call: CallTo<GetIssuers>) -> Reply<GetIssuers> {
     let state = &call.state;
     let (issuers, pagination) =
         call.page(state.issuance().issuers.iter().map(|issuer| render_issuer(state, issuer)))?;
-    ApiResponse::ok(state.revision(), "certificate issuers", &IssuerList { issuers, pagination })
+    Ok(ApiResponse::new(state.revision(), "certificate issuers", IssuerList { issuers, pagination }))
 }
 
-async fn set_issuer(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let wanted: SetIssuer = call.body()?;
+async fn set_issuer(call: CallTo<PutIssuer>) -> Reply<PutIssuer> {
+    let wanted = call.body()?;
     // Other settings stay unchanged: the command contains the version of the issuer on which it is based.
     let change = |state: &ClusterState| {
         let known = issuer_named(state, &wanted.name);
@@ -197,27 +200,25 @@ async fn set_issuer(call: Call) -> Result<ApiResponse, ApiFailure> {
     let issuer = issuer_named(state, &wanted.name).ok_or_else(|| {
         ApiFailure::new(Code::NotFound, format!("issuer {} was deleted at the same time", wanted.name))
     })?;
-    ApiResponse::created(
+    Ok(ApiResponse::new(
         changed.revision,
         format!("issuer {} set", wanted.name),
-        &render_issuer(state, issuer),
-    )
+        render_issuer(state, issuer),
+    ))
 }
 
 fn issuer_named<'a>(state: &'a ClusterState, name: &Slug) -> Option<&'a Issuer> {
     state.issuance().issuers.iter().find(|issuer| issuer.name == *name)
 }
 
-async fn remove_issuer(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let name: Slug = call.parameter("name")?;
+async fn remove_issuer(call: CallTo<DeleteIssuer>) -> Reply<DeleteIssuer> {
+    let DeleteIssuer(name) = call.path();
     let changed = call.propose(body(CertificatesChange::IssuerRemoved(name.clone()))).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("issuer {name} deleted")))
 }
 
-async fn change_account_key(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let name: Slug = call.parameter("name")?;
+async fn change_account_key(call: CallTo<PostIssuerAccountKey>) -> Reply<PostIssuerAccountKey> {
+    let PostIssuerAccountKey(name) = call.path();
     let issuer = issuer_named(&call.state, &name);
     let issuer = issuer.ok_or_else(|| ApiFailure::not_found(&Object::Issuer(name.clone())))?;
     let directory = issuer.directory.clone();

@@ -5,47 +5,49 @@ use pangolin_raft::ServerState;
 use pangolin_wire::{
     Autopilot, Checkpoint, Disband, Health, Issuer, Leave, Settings, TransferLeader, TransferredLeader,
     UpdateAutopilot, UpgradeAction,
+    endpoints::{
+        GetAutopilot, GetHealth, GetInternalIssuer, GetSettings, GetStatus, PostAutopilot, PostDisband,
+        PostLeaderTransfer, PostLeave, PostUpgrade,
+    },
 };
-use warp::reply::Response;
 
 use crate::{
-    call::{ApiRequest, App, Call},
+    call::App,
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
-    response::{ApiResponse, respond},
-    route_table::RouteTable,
+    response::ApiResponse,
+    route_table::Routes,
 };
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.get_public("/health", health);
-    routes.get("/cluster/status", status);
-    routes.get("/cluster/settings", settings);
-    routes.get("/cluster/issuer", issuer);
-    routes.get("/cluster/autopilot", autopilot);
-    routes.post("/cluster/autopilot", set_autopilot);
-    routes.post("/cluster/leave", leave);
-    routes.post("/cluster/disband", disband);
-    routes.post("/cluster/leader/transfer", transfer);
-    routes.post("/cluster/upgrade", upgrade);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add_public::<GetHealth>(health);
+    routes.add(status);
+    routes.add(settings);
+    routes.add(issuer);
+    routes.add(autopilot);
+    routes.add(set_autopilot);
+    routes.add(leave);
+    routes.add(disband);
+    routes.add(transfer);
+    routes.add(upgrade);
 }
 
 /// Reports that this node responds. Load balancers and health checks have no credentials.
-fn health(app: &App, request: &ApiRequest) -> Response {
+fn health(app: &App) -> Reply<GetHealth> {
     let revision = app.cluster.state().revision();
     let raft = app.cluster.status();
     let leads = raft.state == ServerState::Leader;
     let checkpoint = app.cluster.hashes().last().copied().map(Checkpoint::from);
     let health = Health { revision, leader: app.cluster.leader(), term: raft.term, leads, checkpoint };
-    respond(ApiResponse::ok(revision, "this node is running", &health), request.uuid)
+    Ok(ApiResponse::new(revision, "this node is running", health))
 }
 
-async fn status(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn status(call: CallTo<GetStatus>) -> Reply<GetStatus> {
     let status = call.app.node.status().await?;
-    ApiResponse::ok(call.state.revision(), status.quorum.summary.clone(), &status)
+    Ok(ApiResponse::new(call.state.revision(), status.quorum.summary.clone(), status))
 }
 
-async fn settings(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn settings(call: CallTo<GetSettings>) -> Reply<GetSettings> {
     let settings = call.state.settings().ok_or_else(|| ApiFailure::not_found(&Object::Cluster))?;
     let settings = Settings {
         zone: settings.zone.clone(),
@@ -53,25 +55,23 @@ async fn settings(call: Call) -> Result<ApiResponse, ApiFailure> {
         tunnel_network: settings.tunnel_network,
         ttl: settings.ttl,
     };
-    ApiResponse::ok(call.state.revision(), "cluster settings", &settings)
+    Ok(ApiResponse::new(call.state.revision(), "cluster settings", settings))
 }
 
 /// The certificate is not secret: every visitor receives it in the TLS handshake.
-async fn issuer(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn issuer(call: CallTo<GetInternalIssuer>) -> Reply<GetInternalIssuer> {
     let cluster = call.state.cluster().ok_or_else(|| ApiFailure::not_found(&Object::Cluster))?;
     let issuer = Issuer::new(&cluster.issuer.certificate);
-    ApiResponse::ok(call.state.revision(), "certificate of the internal issuer", &issuer)
+    Ok(ApiResponse::new(call.state.revision(), "certificate of the internal issuer", issuer))
 }
 
-async fn autopilot(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn autopilot(call: CallTo<GetAutopilot>) -> Reply<GetAutopilot> {
     let autopilot = Autopilot::from(call.state.autopilot());
-    ApiResponse::ok(call.state.revision(), "autopilot settings", &autopilot)
+    Ok(ApiResponse::new(call.state.revision(), "autopilot settings", autopilot))
 }
 
-async fn set_autopilot(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let update: UpdateAutopilot = call.body()?;
+async fn set_autopilot(call: CallTo<PostAutopilot>) -> Reply<PostAutopilot> {
+    let update = call.body()?;
     if update == UpdateAutopilot::default() {
         return Err(ApiFailure::invalid(
             "nothing to change: set stableMilliseconds, exchangeAfterSeconds or removeAfterSeconds",
@@ -79,20 +79,18 @@ async fn set_autopilot(call: Call) -> Result<ApiResponse, ApiFailure> {
     }
     let changed = call.update(Object::Cluster, update.into()).await?;
     let message = "autopilot settings updated";
-    ApiResponse::ok(changed.revision, message, &Autopilot::from(changed.state.autopilot()))
+    Ok(ApiResponse::new(changed.revision, message, Autopilot::from(changed.state.autopilot())))
 }
 
 /// Responds when only this node is left.
-async fn disband(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn disband(call: CallTo<PostDisband>) -> Reply<PostDisband> {
     let Disband { cluster } = call.body()?;
     call.app.node.disband(cluster, call.cause(), call.request_id()).await?;
     let message = "cluster disbanded: this node is all that is left";
     Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message))
 }
 
-async fn leave(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn leave(call: CallTo<PostLeave>) -> Reply<PostLeave> {
     let Leave { node_id } = call.body()?;
     if let Some(id) = node_id {
         super::node::find_or_removed(&call, id)?;
@@ -103,8 +101,7 @@ async fn leave(call: Call) -> Result<ApiResponse, ApiFailure> {
 }
 
 /// One step of a rolling upgrade. `pangolinctl upgrade run` sends the steps.
-async fn upgrade(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn upgrade(call: CallTo<PostUpgrade>) -> Reply<PostUpgrade> {
     let (change, message) = match call.body()? {
         UpgradeAction::Start => (UpgradeChange::Started { rollback: false }, "upgrade started".to_owned()),
         UpgradeAction::Rollback => (UpgradeChange::Started { rollback: true }, "rollback started".to_owned()),
@@ -125,9 +122,8 @@ async fn upgrade(call: Call) -> Result<ApiResponse, ApiFailure> {
     Ok(ApiResponse::without_data(changed.revision, message))
 }
 
-async fn transfer(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let TransferLeader { to } = call.optional_body()?;
+async fn transfer(call: CallTo<PostLeaderTransfer>) -> Reply<PostLeaderTransfer> {
+    let TransferLeader { to } = call.body()?;
     if let Some(id) = to
         && !call.state.nodes().contains_key(&id)
     {
@@ -135,5 +131,5 @@ async fn transfer(call: Call) -> Result<ApiResponse, ApiFailure> {
     }
     let node_id = call.app.node.transfer_leader(to, call.cause(), call.request_id()).await?;
     let message = format!("node {node_id} leads");
-    ApiResponse::ok(call.app.cluster.state().revision(), message, &TransferredLeader { node_id })
+    Ok(ApiResponse::new(call.app.cluster.state().revision(), message, TransferredLeader { node_id }))
 }

@@ -2,11 +2,9 @@
 
 mod import;
 
-use std::net::{IpAddr, SocketAddr};
-
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_core::{
-    Body, ClusterState, DnsName, HostName, ResourceId,
+    Body, ClusterState, DnsName, HostName,
     model::dns::DnsChange,
     plan::{DnsPlan, ZonePlan, dns_of, served_below},
     record::{self, RecordData, RecordKind},
@@ -14,31 +12,37 @@ use pangolin_core::{
 use pangolin_wire::{
     AddRecord, Code, CreateTransferKey, NewTransferKey, RecordSet, RecordSetList, RegionRule, RegionRuleList,
     RemoveRecord, Secondary, SetAnswers, SetRegion, SetSecondary, TransferKeyList, Zone, ZoneFile, ZoneList,
+    endpoints::{
+        DeleteTransferKey, DnsQuery, GetDnsAnswer, GetRecords, GetRegions, GetTransferKeys, GetZoneCheck,
+        GetZoneFile, GetZones, PostAnswers, PostRecordRemove, PostRegion, PostSecondary, PutRecord,
+        PutTransferKey, ZoneCheckQuery,
+    },
 };
 
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
 };
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/dns/record", add_record);
-    routes.post("/dns/record/remove", remove_record);
-    routes.get("/dns/zones", zones);
-    routes.get("/dns/zone/{zone}/records", records);
-    routes.get("/dns/zone/{zone}/file", file);
-    routes.get("/dns/zone/{zone}/check", check);
-    routes.post("/dns/zone/{zone}/import", import::import);
-    routes.post("/dns/zone/{zone}/secondary", set_secondary);
-    routes.get("/dns/query", query);
-    routes.get("/dns/regions", regions);
-    routes.post("/dns/region", set_region);
-    routes.get("/dns/transfer-keys", transfer_keys);
-    routes.put("/dns/transfer-key", create_transfer_key);
-    routes.delete("/dns/transfer-key/{name}", remove_transfer_key);
-    routes.post("/resource/{resourceId}/answers", set_answers);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(add_record);
+    routes.add(remove_record);
+    routes.add(zones);
+    routes.add(records);
+    routes.add(file);
+    routes.add(check);
+    routes.add(import::import);
+    routes.add(set_secondary);
+    routes.add(query);
+    routes.add(regions);
+    routes.add(set_region);
+    routes.add(transfer_keys);
+    routes.add(create_transfer_key);
+    routes.add(remove_transfer_key);
+    routes.add(set_answers);
 }
 
 impl Call {
@@ -64,12 +68,11 @@ impl Call {
         })
     }
 
-    /// The zone in the path, if the caller has access to it.
-    pub(super) fn zone(&self) -> Result<HostName, ApiFailure> {
-        let name: HostName = self.parameter("zone")?;
-        self.check_name_access(&name)?;
-        if served_below(&self.state, &name) == Some(&name) {
-            return Ok(name);
+    /// Checks that a name is a zone to which the caller has access.
+    pub(crate) fn check_zone(&self, name: &HostName) -> Result<(), ApiFailure> {
+        self.check_name_access(name)?;
+        if served_below(&self.state, name) == Some(name) {
+            return Ok(());
         }
         Err(ApiFailure::new(Code::NotFound, format!("{name} is not a zone of this cluster"))
             .hint("To list the zones, run `pangolinctl dns zones`."))
@@ -101,7 +104,7 @@ fn kind(text: &str) -> Result<RecordKind, ApiFailure> {
     text.parse().map_err(|error| ApiFailure::invalid(format!("kind: {error}")))
 }
 
-async fn add_record(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
     let AddRecord { name, kind: word, value, ttl } = call.body()?;
     call.check_name_access(&name)?;
     let kind = kind(&word)?;
@@ -112,10 +115,10 @@ async fn add_record(call: Call) -> Result<ApiResponse, ApiFailure> {
     let changed = call.change_dns(DnsChange::RecordAdded { name: name.clone(), ttl, data }).await?;
     let set = changed.state.record_sets().get(&(name.clone(), kind));
     let set = set.map(|set| render_set(&name, kind, set));
-    ApiResponse::created(changed.revision, format!("{kind} record of {name} added"), &set)
+    Ok(ApiResponse::new(changed.revision, format!("{kind} record of {name} added"), set))
 }
 
-async fn remove_record(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn remove_record(call: CallTo<PostRecordRemove>) -> Reply<PostRecordRemove> {
     let RemoveRecord { name, kind: word, value } = call.body()?;
     call.check_name_access(&name)?;
     let kind = kind(&word)?;
@@ -125,32 +128,31 @@ async fn remove_record(call: Call) -> Result<ApiResponse, ApiFailure> {
     Ok(ApiResponse::without_data(changed.revision, format!("{kind} record of {name} deleted")))
 }
 
-async fn records(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let zone = call.zone()?;
+async fn records(call: CallTo<GetRecords>) -> Reply<GetRecords> {
+    let GetRecords(zone) = call.path();
     let sets = call.state.record_sets().iter().filter(|((name, _), _)| name.is_within(&zone));
     let (record_sets, pagination) =
         call.page(sets.map(|((name, kind), set)| render_set(name, *kind, set)))?;
     let list = RecordSetList { record_sets, pagination };
-    ApiResponse::ok(call.state.revision(), format!("records of {zone}"), &list)
+    Ok(ApiResponse::new(call.state.revision(), format!("records of {zone}"), list))
 }
 
-async fn zones(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn zones(call: CallTo<GetZones>) -> Reply<GetZones> {
     let plan = call.dns_plan();
     let seen = plan.zones.iter().filter(|zone| call.check_name_access(&zone.apex).is_ok());
     let (zones, pagination) = call.page(seen.map(|zone| render(&call, zone)))?;
-    ApiResponse::ok(call.state.revision(), "zones", &ZoneList { zones, pagination })
+    Ok(ApiResponse::new(call.state.revision(), "zones", ZoneList { zones, pagination }))
 }
 
-async fn file(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let zone = call.zone()?;
+async fn file(call: CallTo<GetZoneFile>) -> Reply<GetZoneFile> {
+    let GetZoneFile(zone) = call.path();
     let text = call.app.node.dns().print_zone(&zone)?;
-    ApiResponse::ok(call.state.revision(), format!("zone {zone}"), &ZoneFile { text })
+    Ok(ApiResponse::new(call.state.revision(), format!("zone {zone}"), ZoneFile { text }))
 }
 
-async fn check(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let zone = call.zone()?;
-    let [server] = call.query(["server"])?;
-    let server: Option<SocketAddr> = parse("server", server)?;
+async fn check(call: CallTo<GetZoneCheck>) -> Reply<GetZoneCheck> {
+    let GetZoneCheck(zone) = call.path();
+    let ZoneCheckQuery { server } = call.query()?;
     // This node sends queries to the given server, so only administrators can choose it.
     if server.is_some() {
         call.require_administrator()?;
@@ -160,13 +162,13 @@ async fn check(call: Call) -> Result<ApiResponse, ApiFailure> {
         0 => format!("{zone} is delegated correctly"),
         count => format!("{count} problems found with {zone}"),
     };
-    ApiResponse::ok(call.state.revision(), message, &checked)
+    Ok(ApiResponse::new(call.state.revision(), message, checked))
 }
 
-async fn set_secondary(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn set_secondary(call: CallTo<PostSecondary>) -> Reply<PostSecondary> {
+    let PostSecondary(zone) = call.path();
     let SetSecondary { address, key } = call.body()?;
-    let zone = call.zone()?;
+    call.check_zone(&zone)?;
     let message = match &key {
         Some(key) => format!("{address} can now transfer {zone} with the key {key}"),
         None => format!("{address} can no longer transfer {zone}"),
@@ -175,27 +177,22 @@ async fn set_secondary(call: Call) -> Result<ApiResponse, ApiFailure> {
     Ok(ApiResponse::without_data(changed.revision, message))
 }
 
-async fn query(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let [name, word, client] = call.query(["name", "kind", "client"])?;
-    let name = name.ok_or_else(|| ApiFailure::invalid("missing query parameter name"))?;
-    let owner: DnsName = name.parse().map_err(|error| ApiFailure::invalid(format!("name: {error}")))?;
-    call.check_name_access(&owner)?;
+async fn query(call: CallTo<GetDnsAnswer>) -> Reply<GetDnsAnswer> {
+    let DnsQuery { name, kind: word, client } = call.query()?;
+    call.check_name_access(&name)?;
     let kind = word.as_deref().map(kind).transpose()?;
-    let client: Option<IpAddr> = parse("client", client)?;
-    let reply = call.app.node.dns().ask(owner.as_str(), kind, client)?;
-    ApiResponse::ok(call.state.revision(), format!("answer of this node for {name}"), &reply)
+    let reply = call.app.node.dns().ask(name.as_str(), kind, client)?;
+    Ok(ApiResponse::new(call.state.revision(), format!("answer of this node for {name}"), reply))
 }
 
-async fn regions(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn regions(call: CallTo<GetRegions>) -> Reply<GetRegions> {
     let rules = call.state.dns().regions.iter();
     let rules = rules.map(|(network, region)| RegionRule { network: *network, region: region.clone() });
     let (rules, pagination) = call.page(rules)?;
-    ApiResponse::ok(call.state.revision(), "client regions", &RegionRuleList { rules, pagination })
+    Ok(ApiResponse::new(call.state.revision(), "client regions", RegionRuleList { rules, pagination }))
 }
 
-async fn set_region(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn set_region(call: CallTo<PostRegion>) -> Reply<PostRegion> {
     let SetRegion { network, region } = call.body()?;
     let message = match &region {
         Some(region) => format!("clients in {network} assigned to region {region}"),
@@ -205,14 +202,12 @@ async fn set_region(call: Call) -> Result<ApiResponse, ApiFailure> {
     Ok(ApiResponse::without_data(changed.revision, message))
 }
 
-async fn transfer_keys(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn transfer_keys(call: CallTo<GetTransferKeys>) -> Reply<GetTransferKeys> {
     let (keys, pagination) = call.page(call.state.dns().transfer_keys.keys().cloned())?;
-    ApiResponse::ok(call.state.revision(), "transfer keys", &TransferKeyList { keys, pagination })
+    Ok(ApiResponse::new(call.state.revision(), "transfer keys", TransferKeyList { keys, pagination }))
 }
 
-async fn create_transfer_key(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn create_transfer_key(call: CallTo<PutTransferKey>) -> Reply<PutTransferKey> {
     let CreateTransferKey { name } = call.body()?;
     let key = call.app.node.dns().new_transfer_key(&name, call.request_id())?;
     let change = DnsChange::TransferKeySet { name: name.clone(), secret: Some(key.sealed) };
@@ -220,31 +215,21 @@ async fn create_transfer_key(call: Call) -> Result<ApiResponse, ApiFailure> {
     let message = format!("transfer key {name} created: its secret is shown only once");
     let secret = STANDARD.encode(key.shown);
     let shown = NewTransferKey { name, algorithm: "hmac-sha256".to_owned(), secret };
-    ApiResponse::created(changed.revision, message, &shown)
+    Ok(ApiResponse::new(changed.revision, message, shown))
 }
 
-async fn remove_transfer_key(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let name: HostName = call.parameter("name")?;
+async fn remove_transfer_key(call: CallTo<DeleteTransferKey>) -> Reply<DeleteTransferKey> {
+    let DeleteTransferKey(name) = call.path();
     let changed = call.change_dns(DnsChange::TransferKeySet { name: name.clone(), secret: None }).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("transfer key {name} deleted")))
 }
 
-async fn set_answers(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let (resource, SetAnswers { policy }): (ResourceId, _) = (call.parameter("resourceId")?, call.body()?);
+async fn set_answers(call: CallTo<PostAnswers>) -> Reply<PostAnswers> {
+    let PostAnswers(resource) = call.path();
+    let SetAnswers { policy } = call.body()?;
     let host = call.view().resource(resource)?.host.clone();
     let changed = call.change_dns(DnsChange::PolicySet { resource, policy }).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("answer policy of {host} set to {policy}")))
-}
-
-pub(super) fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(
-    what: &str,
-    text: Option<String>,
-) -> Result<Option<T>, ApiFailure> {
-    let read = |text: String| {
-        text.parse().map_err(|error| ApiFailure::invalid(format!("invalid {what} {text:?}: {error}")))
-    };
-    text.map(read).transpose()
 }
 
 fn render_set(name: &DnsName, kind: RecordKind, set: &record::RecordSet) -> RecordSet {

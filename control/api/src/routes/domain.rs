@@ -1,20 +1,26 @@
 //! Domains.
 
-use pangolin_core::{CatalogChange, DomainId, Object, Slug, record, typed::check_domain};
-use pangolin_wire::{CreateDomain, Domain, DomainList};
+use pangolin_core::{CatalogChange, Object, record, typed::check_domain};
+use pangolin_wire::{
+    CreateDomain, Domain, DomainList,
+    endpoints::{DeleteDomain, GetDomain, GetDomains, PutDomain},
+};
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call_to::{CallTo, Reply},
+    response::ApiResponse,
+    route_table::Routes,
+};
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/org/{orgId}/domain", create);
-    routes.get("/org/{orgId}/domains", list);
-    routes.get("/domain/{domainId}", show);
-    routes.delete("/domain/{domainId}", remove);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show);
+    routes.add(remove);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn create(call: CallTo<PutDomain>) -> Reply<PutDomain> {
+    let PutDomain(org) = call.path();
     let CreateDomain { base_domain: name } = call.body()?;
     check_domain(&name)?;
     let changed = call.change(CatalogChange::DomainCreated { id: None, org, name }).await?;
@@ -23,33 +29,31 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
         _ => None,
     })?;
     let domain = render(call.view_of(&changed).domain(id)?);
-    ApiResponse::created(
+    Ok(ApiResponse::new(
         changed.revision,
         format!("domain {} created with id {id}", domain.base_domain),
-        &domain,
-    )
+        domain,
+    ))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn list(call: CallTo<GetDomains>) -> Reply<GetDomains> {
+    let GetDomains(org) = call.path();
     let domains = call.state.domains().values().filter(|domain| domain.org == org);
     let (domains, pagination) = call.list(domains, |domain| domain.id, render)?;
-    ApiResponse::ok(
+    Ok(ApiResponse::new(
         call.state.revision(),
         format!("domains of org {org}"),
-        &DomainList { domains, pagination },
-    )
+        DomainList { domains, pagination },
+    ))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id = call.parameter("domainId")?;
-    ApiResponse::ok(call.state.revision(), format!("domain {id}"), &render(call.view().domain(id)?))
+async fn show(call: CallTo<GetDomain>) -> Reply<GetDomain> {
+    let GetDomain(id) = call.path();
+    Ok(ApiResponse::new(call.state.revision(), format!("domain {id}"), render(call.view().domain(id)?)))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: DomainId = call.parameter("domainId")?;
-    call.check_removal(|view| view.domain(id).map(|_| ()))?;
+async fn remove(call: CallTo<DeleteDomain>) -> Reply<DeleteDomain> {
+    let DeleteDomain(id) = call.path();
     let changed = call.change(CatalogChange::DomainRemoved(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")))
 }

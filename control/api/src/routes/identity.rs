@@ -12,42 +12,45 @@ use pangolin_core::{
 use pangolin_identity::mail::check_sender;
 use pangolin_wire::{
     Code, IdentityProviderInfo, IdentityProviderList, MailServerInfo, RoleOfClaim, SetIdentityProvider,
-    SetMailServer, TestMail,
+    TestMail,
+    endpoints::{
+        DeleteIdentityProvider, DeleteMailServer, GetIdentityProviders, GetMailServer, PostMailTest,
+        PutIdentityProvider, PutMailServer,
+    },
 };
 
 use super::site;
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
 };
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.get("/identity-providers", list);
-    routes.put("/identity-provider", set);
-    routes.delete("/identity-provider/{providerId}", remove);
-    routes.get("/mail-server", mail_server);
-    routes.put("/mail-server", set_mail_server);
-    routes.delete("/mail-server", remove_mail_server);
-    routes.post("/mail-server/test", test_mail);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list);
+    routes.add(set);
+    routes.add(remove);
+    routes.add(mail_server);
+    routes.add(set_mail_server);
+    routes.add(remove_mail_server);
+    routes.add(test_mail);
 }
 
 async fn propose(call: &Call, change: IdentityChange) -> Result<AppliedChange, ApiFailure> {
     call.propose(Body::Identity(Box::new(change))).await
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn list(call: CallTo<GetIdentityProviders>) -> Reply<GetIdentityProviders> {
     let providers = call.state.identity().providers.iter();
     let identity_providers = providers.map(|(id, provider)| render(&call.state, id, provider)).collect();
     let list = IdentityProviderList { identity_providers };
-    ApiResponse::ok(call.state.revision(), "identity providers", &list)
+    Ok(ApiResponse::new(call.state.revision(), "identity providers", list))
 }
 
-async fn set(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let wanted: SetIdentityProvider = call.body()?;
+async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
+    let wanted = call.body()?;
     let id = wanted.provider_id.clone();
     let latest = call.latest().await;
     let provider = merge(&call, wanted, latest.identity().providers.get(&id))?;
@@ -57,7 +60,7 @@ async fn set(call: Call) -> Result<ApiResponse, ApiFailure> {
         propose(&call, IdentityChange::ProviderSet { id: id.clone(), provider: Box::new(provider.clone()) })
             .await?;
     let provider = render(&changed.state, &id, &provider);
-    let response = ApiResponse::created(changed.revision, format!("identity provider {id} set"), &provider)?;
+    let response = ApiResponse::new(changed.revision, format!("identity provider {id} set"), provider);
     Ok(response.with_warnings(call.compare(&changed).of_provider(&id)))
 }
 
@@ -138,17 +141,15 @@ fn render(state: &ClusterState, id: &Slug, provider: &IdentityProvider) -> Ident
     }
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id: Slug = call.parameter("providerId")?;
+async fn remove(call: CallTo<DeleteIdentityProvider>) -> Reply<DeleteIdentityProvider> {
+    let DeleteIdentityProvider(id) = call.path();
     let changed = propose(&call, IdentityChange::ProviderRemoved(id.clone())).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("identity provider {id} deleted")))
 }
 
-async fn mail_server(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn mail_server(call: CallTo<GetMailServer>) -> Reply<GetMailServer> {
     let mail = call.state.identity().mail.as_ref();
-    ApiResponse::ok(call.state.revision(), "mail server", &render_mail(mail))
+    Ok(ApiResponse::new(call.state.revision(), "mail server", render_mail(mail)))
 }
 
 fn render_mail(mail: Option<&MailServer>) -> MailServerInfo {
@@ -161,9 +162,8 @@ fn render_mail(mail: Option<&MailServer>) -> MailServerInfo {
     }
 }
 
-async fn set_mail_server(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let wanted: SetMailServer = call.body()?;
+async fn set_mail_server(call: CallTo<PutMailServer>) -> Reply<PutMailServer> {
+    let wanted = call.body()?;
     check_sender(&wanted.from).map_err(ApiFailure::invalid)?;
     let credentials = match (wanted.user, wanted.password) {
         (Some(user), Some(password)) => {
@@ -181,17 +181,15 @@ async fn set_mail_server(call: Call) -> Result<ApiResponse, ApiFailure> {
         from: wanted.from,
     };
     let changed = propose(&call, IdentityChange::MailSet(Some(Box::new(server.clone())))).await?;
-    ApiResponse::ok(changed.revision, "mail server set", &render_mail(Some(&server)))
+    Ok(ApiResponse::new(changed.revision, "mail server set", render_mail(Some(&server))))
 }
 
-async fn remove_mail_server(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn remove_mail_server(call: CallTo<DeleteMailServer>) -> Reply<DeleteMailServer> {
     let changed = propose(&call, IdentityChange::MailSet(None)).await?;
     Ok(ApiResponse::without_data(changed.revision, "mail server deleted".to_owned()))
 }
 
-async fn test_mail(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn test_mail(call: CallTo<PostMailTest>) -> Reply<PostMailTest> {
     let TestMail { to } = call.body()?;
     let cluster = call.state.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
     let text = format!("The cluster {cluster} can send mail.\n");

@@ -1,19 +1,27 @@
 //! API keys.
 
 use pangolin_core::{CatalogChange, Object, record};
-use pangolin_wire::{ApiKey, ApiKeyList, Code, CreateApiKey, CreatedApiKey};
+use pangolin_wire::{
+    ApiKey, ApiKeyList, Code, CreateApiKey, CreatedApiKey,
+    endpoints::{DeleteApiKey, GetApiKey, GetApiKeys, PutApiKey},
+};
 
 use super::credentials::{self, Credential};
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/api-key", create);
-    routes.get("/api-keys", list);
-    routes.get("/api-key/{apiKeyId}", show);
-    routes.delete("/api-key/{apiKeyId}", remove);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show);
+    routes.add(remove);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn create(call: CallTo<PutApiKey>) -> Reply<PutApiKey> {
     let CreateApiKey { name, scope, api_key_id, secret } = call.body()?;
     if !call.view().can_access_scope(&scope) {
         return Err(ApiFailure::new(Code::Forbidden, "a key can't create a key with a wider scope"));
@@ -28,24 +36,23 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
     let stored = call.view_of(&changed).api_key(&id)?;
     let key = secret.if_stored_as(stored.secret).map(|secret| format!("{id}.{secret}"));
     let message = credentials::message(&format!("API key {id} created"), key.as_ref());
-    ApiResponse::created(changed.revision, message, &CreatedApiKey { api_key: render(stored), key })
+    Ok(ApiResponse::new(changed.revision, message, CreatedApiKey { api_key: render(stored), key }))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn list(call: CallTo<GetApiKeys>) -> Reply<GetApiKeys> {
     let view = call.view();
     let keys = view.state.api_keys().values().filter(|key| view.can_access_scope(&key.scope));
     let (api_keys, pagination) = call.list(keys, |key| key.id.clone(), render)?;
-    ApiResponse::ok(call.state.revision(), "API keys", &ApiKeyList { api_keys, pagination })
+    Ok(ApiResponse::new(call.state.revision(), "API keys", ApiKeyList { api_keys, pagination }))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: String = call.parameter("apiKeyId")?;
-    ApiResponse::ok(call.state.revision(), format!("API key {id}"), &render(call.view().api_key(&id)?))
+async fn show(call: CallTo<GetApiKey>) -> Reply<GetApiKey> {
+    let GetApiKey(id) = call.path();
+    Ok(ApiResponse::new(call.state.revision(), format!("API key {id}"), render(call.view().api_key(&id)?)))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: String = call.parameter("apiKeyId")?;
-    call.check_removal(|view| view.api_key(&id).map(|_| ()))?;
+async fn remove(call: CallTo<DeleteApiKey>) -> Reply<DeleteApiKey> {
+    let DeleteApiKey(id) = call.path();
     let changed = call.change(CatalogChange::ApiKeyRemoved(id.clone())).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("API key {id} deleted")))
 }

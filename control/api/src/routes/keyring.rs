@@ -10,32 +10,37 @@ use pangolin_core::{
     },
     record::NodeRole,
 };
-use pangolin_wire::{Code, KeyStatus, KeyUse, KeyringStatus, Moment};
+use pangolin_wire::{
+    Code, KeyStatus, KeyUse, KeyringStatus, Moment,
+    endpoints::{GetKeyring, PostKeyringEscrow, PostKeyringRetire, PostKeyringRotate, PostReplaceAuthority},
+};
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.get("/cluster/keyring", show);
-    routes.post("/cluster/keyring/rotate", rotate);
-    routes.post("/cluster/keyring/retire", retire);
-    routes.post("/cluster/keyring/escrow", escrow);
-    routes.post("/cluster/keyring/replace-authority", replace_authority);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(show);
+    routes.add(rotate);
+    routes.add(retire);
+    routes.add(escrow);
+    routes.add(replace_authority);
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn show(call: CallTo<GetKeyring>) -> Reply<GetKeyring> {
     respond(&call.state)
 }
 
-async fn rotate(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn rotate(call: CallTo<PostKeyringRotate>) -> Reply<PostKeyringRotate> {
     call.app.node.keyring().rotate(call.cause(), call.request_id()).await?;
     respond(&call.app.cluster.state())
 }
 
 /// Does not wait until the retention time of former keys has passed.
-async fn retire(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn retire(call: CallTo<PostKeyringRetire>) -> Reply<PostKeyringRetire> {
     let keys = call.state.keys();
     let former = keys.active_number().saturating_sub(1);
     if former <= keys.retired && call.state.outcome_of(call.request_id()).is_none() {
@@ -45,22 +50,20 @@ async fn retire(call: Call) -> Result<ApiResponse, ApiFailure> {
     respond(&changed.state)
 }
 
-async fn replace_authority(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn replace_authority(call: CallTo<PostReplaceAuthority>) -> Reply<PostReplaceAuthority> {
     call.app.node.keyring().replace_authority(call.cause(), call.request_id()).await?;
     respond(&call.app.cluster.state())
 }
 
-async fn escrow(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn escrow(call: CallTo<PostKeyringEscrow>) -> Reply<PostKeyringEscrow> {
     let escrow = call.app.node.keyring().escrow()?;
     let message = format!("keyring encrypted with the recovery key {}", escrow.recovery_key);
-    ApiResponse::ok(call.state.revision(), message, &escrow)
+    Ok(ApiResponse::new(call.state.revision(), message, escrow))
 }
 
-fn respond(state: &ClusterState) -> Result<ApiResponse, ApiFailure> {
+fn respond(state: &ClusterState) -> Result<ApiResponse<KeyringStatus>, ApiFailure> {
     let status = status(state);
-    ApiResponse::ok(state.revision(), status.standing.clone(), &status)
+    Ok(ApiResponse::new(state.revision(), status.standing.clone(), status))
 }
 
 fn status(state: &ClusterState) -> KeyringStatus {

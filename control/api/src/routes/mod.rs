@@ -32,15 +32,18 @@ use std::sync::Arc;
 
 use pangolin_raft::Cluster;
 
-use crate::{call::App, node_port::NodePort, route_table::RouteTable};
+use crate::{
+    call::App,
+    node_port::NodePort,
+    route_table::{RouteTable, Routes},
+};
 
 /// Creates all routes.
 pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTable {
-    let mut table = RouteTable::new(App { cluster, node });
-    let modules: [fn(&mut RouteTable); 25] = [
+    let mut routes = Routes::default();
+    let modules: [fn(&mut Routes); _] = [
         cluster::routes,
         token::routes,
-        // Before the nodes: otherwise `/node/{nodeId}` would match as well.
         backup::routes,
         node::routes,
         org::routes,
@@ -66,7 +69,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         identity::routes,
     ];
     for add_routes in modules {
-        add_routes(&mut table);
+        add_routes(&mut routes);
     }
-    table
+    RouteTable::new(App { cluster, node }, routes)
 }

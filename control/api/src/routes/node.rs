@@ -2,65 +2,71 @@
 
 use std::net::SocketAddr;
 
-use pangolin_core::{
-    Body, ClusterState, NodeId, Object, access::principal::Principal, record, record::AdminState,
+use pangolin_core::{Body, ClusterState, NodeId, Object, record, record::AdminState};
+use pangolin_wire::{
+    Node, NodeList, PublishService, PublishedService, ReplaceNode, UpdateNode,
+    endpoints::{
+        DeleteNode, GetJournal, GetNode, GetNodes, JournalQuery, PostNode, PostNodePromote,
+        PutNodeReplacement, PutNodeService,
+    },
 };
-use pangolin_wire::{Code, Node, NodeList, PublishService, PublishedService, ReplaceNode, UpdateNode};
 
 use crate::{
-    call::Call, failure::ApiFailure, node_port::NewToken, response::ApiResponse, route_table::RouteTable,
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    node_port::NewToken,
+    pagination::page_size,
+    response::ApiResponse,
+    route_table::Routes,
 };
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.get("/nodes", list);
-    // Before the nodes: otherwise `/node/{nodeId}` would match as well.
-    routes.get("/node/journal", journal);
-    routes.put("/node/service", publish_service);
-    routes.get("/node/{nodeId}", show);
-    routes.post("/node/{nodeId}", update);
-    routes.delete("/node/{nodeId}", remove);
-    routes.post("/node/{nodeId}/promote", promote);
-    routes.put("/node/{nodeId}/replacement", replace);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list);
+    routes.add(journal);
+    routes.add(publish_service);
+    routes.add(show);
+    routes.add(update);
+    routes.add(remove);
+    routes.add(promote);
+    routes.add(replace);
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn list(call: CallTo<GetNodes>) -> Reply<GetNodes> {
     let (nodes, pagination) =
         call.list(call.state.nodes().values(), |node| node.id, |node| render(&call.state, node))?;
-    ApiResponse::ok(call.state.revision(), "nodes", &NodeList { nodes, pagination })
+    Ok(ApiResponse::new(call.state.revision(), "nodes", NodeList { nodes, pagination }))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id = call.parameter("nodeId")?;
-    ApiResponse::ok(call.state.revision(), format!("node {id}"), &render(&call.state, find(&call.state, id)?))
+async fn show(call: CallTo<GetNode>) -> Reply<GetNode> {
+    let GetNode(id) = call.path();
+    Ok(ApiResponse::new(
+        call.state.revision(),
+        format!("node {id}"),
+        render(&call.state, find(&call.state, id)?),
+    ))
 }
 
 /// The journal of this node. Every node has its own.
-async fn journal(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let (limit, after) = call.limit_and_number("after")?;
-    let page = call.app.node.journal(None, after, limit).await?;
-    ApiResponse::ok(call.state.revision(), format!("journal of node {}", page.node_id), &page)
+async fn journal(call: CallTo<GetJournal>) -> Reply<GetJournal> {
+    let JournalQuery { limit, after } = call.query()?;
+    let page = call.app.node.journal(None, after, page_size(limit)?).await?;
+    Ok(ApiResponse::new(call.state.revision(), format!("journal of node {}", page.node_id), page))
 }
 
 /// Only operators on the host can publish addresses that only the host can reach.
-async fn publish_service(call: Call) -> Result<ApiResponse, ApiFailure> {
-    if !matches!(call.principal, Principal::Operator(_)) {
-        return Err(ApiFailure::new(Code::Forbidden, "only operators of a host can publish its services")
-            .hint("Run `pangolinctl publish --here` as root on that host."));
-    }
+async fn publish_service(call: CallTo<PutNodeService>) -> Reply<PutNodeService> {
     let PublishService { site_id: site, ip, port } = call.body()?;
     call.view().site(site)?;
     let address = SocketAddr::new(ip, port);
     let node_id = call.app.node.publish_service(site, address).await?;
     let message = format!("site {site} can lead to {address} of node {node_id}");
-    ApiResponse::ok(call.state.revision(), message, &PublishedService { node_id })
+    Ok(ApiResponse::new(call.state.revision(), message, PublishedService { node_id }))
 }
 
-async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let (node, UpdateNode { admin }) = (call.parameter("nodeId")?, call.body()?);
+async fn update(call: CallTo<PostNode>) -> Reply<PostNode> {
+    let PostNode(node) = call.path();
+    let UpdateNode { admin } = call.body()?;
     if admin == AdminState::Leaving {
         return Err(ApiFailure::invalid("a node can't be set to leaving")
             .hint("Use `pangolinctl node remove NODE`, or DELETE on this path."));
@@ -70,31 +76,29 @@ async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
         AdminState::Active => format!("node {node} is in service"),
         AdminState::Drained | AdminState::Leaving => format!("node {node} is draining"),
     };
-    ApiResponse::ok(changed.revision, message, &render(&changed.state, find(&changed.state, node)?))
+    Ok(ApiResponse::new(changed.revision, message, render(&changed.state, find(&changed.state, node)?)))
 }
 
 /// Removes the node from the cluster permanently.
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let node = call.parameter("nodeId")?;
+async fn remove(call: CallTo<DeleteNode>) -> Reply<DeleteNode> {
+    let DeleteNode(node) = call.path();
     find_or_removed(&call, node)?;
     call.app.node.leave(Some(node), call.cause(), call.request_id()).await?;
     let message = format!("node {node} has left the cluster");
     Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message))
 }
 
-async fn promote(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let node = call.parameter("nodeId")?;
+async fn promote(call: CallTo<PostNodePromote>) -> Reply<PostNodePromote> {
+    let PostNodePromote(node) = call.path();
     find(&call.state, node)?;
     call.app.node.promote(node, call.cause(), call.request_id()).await?;
     Ok(ApiResponse::without_data(call.app.cluster.state().revision(), format!("node {node} is a voter")))
 }
 
 /// Creates a join token for a host that replaces this node. The node leaves when the new one votes.
-async fn replace(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let (node, ReplaceNode { lifetime_seconds }) = (call.parameter("nodeId")?, call.optional_body()?);
+async fn replace(call: CallTo<PutNodeReplacement>) -> Reply<PutNodeReplacement> {
+    let PutNodeReplacement(node) = call.path();
+    let ReplaceNode { lifetime_seconds } = call.body()?;
     let role = find(&call.state, node)?.spec.role;
     let lifetime = super::token::lifetime(lifetime_seconds)?;
     super::token::create_token(&call, NewToken { role, lifetime, replaces: Some(node) }).await

@@ -5,22 +5,28 @@ use pangolin_core::{
     access::tenancy::{Limits, LimitsSet, usage},
     record,
 };
-use pangolin_wire::{CreateOrg, Org, OrgLimits, OrgList, OrgUsage, SetOrgLimits, UpdateOrg};
+use pangolin_wire::{
+    CreateOrg, Org, OrgLimits, OrgList, OrgUsage, UpdateOrg,
+    endpoints::{DeleteOrg, GetOrg, GetOrgLimits, GetOrgs, PostOrg, PostOrgLimits, PutOrg},
+};
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call_to::{CallTo, Reply},
+    response::ApiResponse,
+    route_table::Routes,
+};
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/org", create);
-    routes.get("/orgs", list);
-    routes.get("/org/{orgId}", show);
-    routes.post("/org/{orgId}", update);
-    routes.delete("/org/{orgId}", remove);
-    routes.get("/org/{orgId}/limits", limits);
-    routes.post("/org/{orgId}/limits", set_limits);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show);
+    routes.add(update);
+    routes.add(remove);
+    routes.add(limits);
+    routes.add(set_limits);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn create(call: CallTo<PutOrg>) -> Reply<PutOrg> {
     let CreateOrg { org_id, name } = call.body()?;
     let name = name.unwrap_or_else(|| org_id.to_string());
     let changed = call.change(CatalogChange::OrgCreated { id: org_id, name }).await?;
@@ -29,45 +35,47 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
         _ => None,
     })?;
     let org = render(call.view_of(&changed).org(&id)?);
-    ApiResponse::created(changed.revision, format!("org {id} created"), &org)
+    Ok(ApiResponse::new(changed.revision, format!("org {id} created"), org))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
+async fn list(call: CallTo<GetOrgs>) -> Reply<GetOrgs> {
     let view = call.view();
     let orgs = view.state.orgs().values().filter(|org| view.can_access(&org.id));
     let (orgs, pagination) = call.list(orgs, |org| org.id.clone(), render)?;
-    ApiResponse::ok(call.state.revision(), "orgs", &OrgList { orgs, pagination })
+    Ok(ApiResponse::new(call.state.revision(), "orgs", OrgList { orgs, pagination }))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: Slug = call.parameter("orgId")?;
-    ApiResponse::ok(call.state.revision(), format!("org {id}"), &render(call.view().org(&id)?))
+async fn show(call: CallTo<GetOrg>) -> Reply<GetOrg> {
+    let GetOrg(id) = call.path();
+    Ok(ApiResponse::new(call.state.revision(), format!("org {id}"), render(call.view().org(&id)?)))
 }
 
-async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let (id, UpdateOrg { name }) = (call.parameter::<Slug>("orgId")?, call.body()?);
+async fn update(call: CallTo<PostOrg>) -> Reply<PostOrg> {
+    let PostOrg(id) = call.path();
+    let UpdateOrg { name } = call.body()?;
     let changed = call.change(CatalogChange::OrgChanged { id: id.clone(), name }).await?;
     let org = render(call.view_of(&changed).org(&id)?);
-    ApiResponse::ok(changed.revision, format!("org {id} updated"), &org)
+    Ok(ApiResponse::new(changed.revision, format!("org {id} updated"), org))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id: Slug = call.parameter("orgId")?;
+async fn remove(call: CallTo<DeleteOrg>) -> Reply<DeleteOrg> {
+    let DeleteOrg(id) = call.path();
     let changed = call.change(CatalogChange::OrgRemoved(id.clone())).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("org {id} deleted")))
 }
 
-async fn limits(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: Slug = call.parameter("orgId")?;
-    call.view().org(&id)?;
-    ApiResponse::ok(call.state.revision(), format!("limits of org {id}"), &render_limits(&call.state, &id))
+async fn limits(call: CallTo<GetOrgLimits>) -> Reply<GetOrgLimits> {
+    let GetOrgLimits(id) = call.path();
+    Ok(ApiResponse::new(
+        call.state.revision(),
+        format!("limits of org {id}"),
+        render_limits(&call.state, &id),
+    ))
 }
 
-async fn set_limits(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let (id, wanted): (Slug, SetOrgLimits) = (call.parameter("orgId")?, call.body()?);
+async fn set_limits(call: CallTo<PostOrgLimits>) -> Reply<PostOrgLimits> {
+    let PostOrgLimits(id) = call.path();
+    let wanted = call.body()?;
     let known = call.state.limits_of(&id);
     let limits = Limits {
         objects: wanted.objects.unwrap_or(known.objects),
@@ -78,7 +86,11 @@ async fn set_limits(call: Call) -> Result<ApiResponse, ApiFailure> {
         last_port: wanted.last_port.unwrap_or(known.last_port),
     };
     let changed = call.propose(Body::LimitsSet(Box::new(LimitsSet { org: id.clone(), limits }))).await?;
-    ApiResponse::ok(changed.revision, format!("limits of org {id} set"), &render_limits(&changed.state, &id))
+    Ok(ApiResponse::new(
+        changed.revision,
+        format!("limits of org {id} set"),
+        render_limits(&changed.state, &id),
+    ))
 }
 
 fn render_limits(state: &ClusterState, org: &Slug) -> OrgLimits {

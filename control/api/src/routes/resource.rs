@@ -1,25 +1,33 @@
 //! Resources.
 
 use pangolin_core::{
-    CatalogChange, ClusterState, DomainId, HostName, Object, ResourceId, Slug, legacy::object::Patch,
+    CatalogChange, ClusterState, DomainId, HostName, Object, Slug, legacy::object::Patch,
     model::routing::HeaderFields, record, typed::check_short_name,
 };
-use pangolin_wire::{AccessMode, CreateResource, Redirect, Resource, ResourceList, UpdateResource};
+use pangolin_wire::{
+    AccessMode, CreateResource, Redirect, Resource, ResourceList, UpdateResource,
+    endpoints::{DeleteResource, GetResource, GetResources, PostResource, PutResource},
+};
 
 use super::access;
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable, view::View};
+use crate::{
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+    view::View,
+};
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/org/{orgId}/resource", create);
-    routes.get("/org/{orgId}/resources", list);
-    routes.get("/resource/{resourceId}", show);
-    routes.post("/resource/{resourceId}", update);
-    routes.delete("/resource/{resourceId}", remove);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show);
+    routes.add(update);
+    routes.add(remove);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn create(call: CallTo<PutResource>) -> Reply<PutResource> {
+    let PutResource(org) = call.path();
     let CreateResource { name, nice_id, full_domain, domain_id, subdomain, http, enabled, access } =
         call.body()?;
     nice_id.iter().try_for_each(|name| check_short_name("resource", name))?;
@@ -41,7 +49,7 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
     let message = format!("resource {} created with id {id}", resource.full_domain);
     let warning = call.compare(&changed).of_name(&resource.full_domain);
-    Ok(ApiResponse::created(changed.revision, message, &resource)?.with_warnings(warning))
+    Ok(ApiResponse::new(changed.revision, message, resource).with_warnings(warning))
 }
 
 /// The domain and the full name of a new resource.
@@ -86,37 +94,35 @@ fn domain_and_host(
     }
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn list(call: CallTo<GetResources>) -> Reply<GetResources> {
+    let GetResources(org) = call.path();
     let resources = call.state.resources().values().filter(|resource| resource.org == org);
     let render = |resource| render(&call.state, resource);
     let (resources, pagination) = call.list(resources, |resource| resource.id, render)?;
     let message = format!("resources of org {org}");
-    ApiResponse::ok(call.state.revision(), message, &ResourceList { resources, pagination })
+    Ok(ApiResponse::new(call.state.revision(), message, ResourceList { resources, pagination }))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id = call.parameter("resourceId")?;
+async fn show(call: CallTo<GetResource>) -> Reply<GetResource> {
+    let GetResource(id) = call.path();
     let resource = render(&call.state, call.view().resource(id)?);
-    ApiResponse::ok(call.state.revision(), format!("resource {id}"), &resource)
+    Ok(ApiResponse::new(call.state.revision(), format!("resource {id}"), resource))
 }
 
-async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let (id, UpdateResource { name, enabled }) = (call.parameter("resourceId")?, call.body()?);
-    call.view().resource(id)?;
+async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
+    let PostResource(id) = call.path();
+    let UpdateResource { name, enabled } = call.body()?;
     if name.is_none() && enabled.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set name or enabled"));
     }
     let changed = call.update(Object::Resource(id), Patch::Resource { name, enabled }).await?;
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
     let warning = call.compare(&changed).of_name(&resource.full_domain);
-    Ok(ApiResponse::ok(changed.revision, format!("resource {id} updated"), &resource)?.with_warnings(warning))
+    Ok(ApiResponse::new(changed.revision, format!("resource {id} updated"), resource).with_warnings(warning))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
-    call.check_removal(|view| view.resource(id).map(|_| ()))?;
+async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
+    let DeleteResource(id) = call.path();
     let changed = call.change(CatalogChange::ResourceRemoved(id)).await?;
     let warning = call.state.resources().get(&id).and_then(|old| call.compare(&changed).of_name(&old.host));
     Ok(ApiResponse::without_data(changed.revision, format!("resource {id} deleted")).with_warnings(warning))

@@ -1,20 +1,27 @@
 //! Roles of organisations.
 
-use pangolin_core::{CatalogChange, Object, RoleId, Slug, record};
-use pangolin_wire::{CreateRole, Role, RoleList};
+use pangolin_core::{CatalogChange, Object, record};
+use pangolin_wire::{
+    CreateRole, Role, RoleList,
+    endpoints::{DeleteRole, GetRole, GetRoles, PutRole},
+};
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/org/{orgId}/role", create);
-    routes.get("/org/{orgId}/roles", list);
-    routes.get("/role/{roleId}", show);
-    routes.delete("/role/{roleId}", remove);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show);
+    routes.add(remove);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn create(call: CallTo<PutRole>) -> Reply<PutRole> {
+    let PutRole(org) = call.path();
     let CreateRole { name } = call.body()?;
     if name.contains(',') {
         return Err(ApiFailure::invalid("invalid name of a role: it must not contain a comma")
@@ -26,25 +33,23 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
         _ => None,
     })?;
     let role = render(call.view_of(&changed).role(id)?);
-    ApiResponse::created(changed.revision, format!("role {} created with id {id}", role.name), &role)
+    Ok(ApiResponse::new(changed.revision, format!("role {} created with id {id}", role.name), role))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn list(call: CallTo<GetRoles>) -> Reply<GetRoles> {
+    let GetRoles(org) = call.path();
     let roles = call.state.roles().values().filter(|role| role.org == org);
     let (roles, pagination) = call.list(roles, |role| role.id, render)?;
-    ApiResponse::ok(call.state.revision(), format!("roles of org {org}"), &RoleList { roles, pagination })
+    Ok(ApiResponse::new(call.state.revision(), format!("roles of org {org}"), RoleList { roles, pagination }))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id = call.parameter("roleId")?;
-    ApiResponse::ok(call.state.revision(), format!("role {id}"), &render(call.view().role(id)?))
+async fn show(call: CallTo<GetRole>) -> Reply<GetRole> {
+    let GetRole(id) = call.path();
+    Ok(ApiResponse::new(call.state.revision(), format!("role {id}"), render(call.view().role(id)?)))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: RoleId = call.parameter("roleId")?;
-    call.check_removal(|view| view.role(id).map(|_| ()))?;
+async fn remove(call: CallTo<DeleteRole>) -> Reply<DeleteRole> {
+    let DeleteRole(id) = call.path();
     let changed = call.change(CatalogChange::RoleRemoved(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("role {id} deleted")))
 }

@@ -4,39 +4,52 @@ use pangolin_core::{
     Body, ClusterState, ResourceId, Revision,
     model::routing::{PathMatch, PathRule, Redirect, RoutingChange, header_fields},
 };
-use pangolin_wire::{Proxy, ProxyList, RemoveProxy, RemoveRedirect, SetHeaders, SetRedirect, TrustProxy};
+use pangolin_wire::{
+    Proxy, ProxyList, RemoveProxy, RemoveRedirect, Resource, SetHeaders, SetRedirect, TrustProxy,
+    endpoints::{GetProxies, PostHeaders, PostProxy, PostProxyRemove, PostRedirect, PostRedirectRemove},
+};
 
 use super::resource;
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable, widening};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+    widening,
+};
 
 /// Browsers cache permanent redirects, including those that were a mistake.
 const DEFAULT_STATUS: u16 = 302;
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.post("/resource/{resourceId}/headers", set_headers);
-    routes.post("/resource/{resourceId}/redirect", set_redirect);
-    routes.post("/resource/{resourceId}/redirect/remove", remove_redirect);
-    routes.get("/cluster/proxies", list_proxies);
-    routes.post("/cluster/proxy", trust_proxy);
-    routes.post("/cluster/proxy/remove", remove_proxy);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(set_headers);
+    routes.add(set_redirect);
+    routes.add(remove_redirect);
+    routes.add(list_proxies);
+    routes.add(trust_proxy);
+    routes.add(remove_proxy);
 }
 
-async fn set_headers(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(id)?;
+async fn set_headers(call: CallTo<PostHeaders>) -> Reply<PostHeaders> {
+    let PostHeaders(id) = call.path();
     let SetHeaders { request_headers, response_headers } = call.body()?;
     if request_headers.is_none() && response_headers.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set requestHeaders or responseHeaders"));
     }
     let request = request_headers.as_deref().map(header_fields).transpose()?;
     let response = response_headers.as_deref().map(header_fields).transpose()?;
-    change_resource(&call, RoutingChange::HeadersSet { resource: id, request, response }, "header fields set")
-        .await
+    change_resource(
+        &call,
+        id,
+        RoutingChange::HeadersSet { resource: id, request, response },
+        "header fields set",
+    )
+    .await
 }
 
-async fn set_redirect(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(id)?;
+async fn set_redirect(call: CallTo<PostRedirect>) -> Reply<PostRedirect> {
+    let PostRedirect(id) = call.path();
     let SetRedirect { path, path_match_type, to, status, keep_path } = call.body()?;
     let path = rule(path.as_deref(), path_match_type)?;
     let message = format!("redirect from {path} to {to} set");
@@ -45,19 +58,20 @@ async fn set_redirect(call: Call) -> Result<ApiResponse, ApiFailure> {
     redirect.check()?;
     change_resource(
         &call,
+        id,
         RoutingChange::RedirectSet { resource: id, path, redirect: Some(redirect) },
         &message,
     )
     .await
 }
 
-async fn remove_redirect(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(id)?;
+async fn remove_redirect(call: CallTo<PostRedirectRemove>) -> Reply<PostRedirectRemove> {
+    let PostRedirectRemove(id) = call.path();
     let RemoveRedirect { path, path_match_type } = call.body()?;
     let path = rule(path.as_deref(), path_match_type)?;
     let message = format!("redirect from {path} deleted");
-    change_resource(&call, RoutingChange::RedirectSet { resource: id, path, redirect: None }, &message).await
+    change_resource(&call, id, RoutingChange::RedirectSet { resource: id, path, redirect: None }, &message)
+        .await
 }
 
 fn rule(path: Option<&str>, kind: Option<PathMatch>) -> Result<PathRule, ApiFailure> {
@@ -67,22 +81,20 @@ fn rule(path: Option<&str>, kind: Option<PathMatch>) -> Result<PathRule, ApiFail
 /// Makes a change, and returns the resource.
 async fn change_resource(
     call: &Call,
+    id: ResourceId,
     change: RoutingChange,
     message: &str,
-) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
+) -> Result<ApiResponse<Resource>, ApiFailure> {
     let changed = call.propose(Body::Routing(Box::new(change))).await?;
     let resource = resource::render(&changed.state, call.view_of(&changed).resource(id)?);
-    ApiResponse::ok(changed.revision, format!("{}: {message}", resource.full_domain), &resource)
+    Ok(ApiResponse::new(changed.revision, format!("{}: {message}", resource.full_domain), resource))
 }
 
-async fn list_proxies(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn list_proxies(call: CallTo<GetProxies>) -> Reply<GetProxies> {
     proxies(&call.state, call.state.revision(), "networks of trusted proxies")
 }
 
-async fn trust_proxy(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn trust_proxy(call: CallTo<PostProxy>) -> Reply<PostProxy> {
     let TrustProxy { network, source } = call.body()?;
     let change = RoutingChange::ProxySet { network, source: Some(source) };
     let changed = call.propose(Body::Routing(Box::new(change))).await?;
@@ -90,8 +102,7 @@ async fn trust_proxy(call: Call) -> Result<ApiResponse, ApiFailure> {
     proxies(&changed.state, changed.revision, &message)
 }
 
-async fn remove_proxy(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn remove_proxy(call: CallTo<PostProxyRemove>) -> Reply<PostProxyRemove> {
     let RemoveProxy { network } = call.body()?;
     let change = RoutingChange::ProxySet { network, source: None };
     let changed = call.propose(Body::Routing(Box::new(change))).await?;
@@ -100,8 +111,12 @@ async fn remove_proxy(call: Call) -> Result<ApiResponse, ApiFailure> {
     Ok(response.with_warnings(widening::of_untrusted_proxy(&changed.state)))
 }
 
-fn proxies(state: &ClusterState, revision: Revision, message: &str) -> Result<ApiResponse, ApiFailure> {
+fn proxies(
+    state: &ClusterState,
+    revision: Revision,
+    message: &str,
+) -> Result<ApiResponse<ProxyList>, ApiFailure> {
     let proxies =
         state.proxies().iter().map(|(network, source)| Proxy { network: *network, source: *source });
-    ApiResponse::ok(revision, message, &ProxyList { proxies: proxies.collect() })
+    Ok(ApiResponse::new(revision, message, ProxyList { proxies: proxies.collect() }))
 }

@@ -4,57 +4,61 @@
 use std::net::SocketAddr;
 
 use pangolin_core::{HostName, cluster::rollover::KeptKey, model::dns::DnsChange};
-use pangolin_wire::{Code, EndRollover};
-
-use super::dns::{parse, render_zone};
-use crate::{
-    call::{AppliedChange, Call},
-    failure::ApiFailure,
-    response::ApiResponse,
-    route_table::RouteTable,
+use pangolin_wire::{
+    Code, EndRollover,
+    endpoints::{DeleteSigning, PostRollover, PutRollover, PutSigning, StopSigningQuery},
 };
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/dns/zone/{zone}/signing", start);
-    routes.delete("/dns/zone/{zone}/signing", stop);
-    routes.put("/dns/zone/{zone}/rollover", start_rollover);
-    routes.post("/dns/zone/{zone}/rollover", end_rollover);
+use super::dns::render_zone;
+use crate::{
+    call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(start);
+    routes.add(stop);
+    routes.add(start_rollover);
+    routes.add(end_rollover);
 }
 
-async fn start(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let zone = call.zone()?;
+async fn start(call: CallTo<PutSigning>) -> Reply<PutSigning> {
+    let PutSigning(zone) = call.path();
     let key = call.app.node.dns().new_zone_key(&zone)?;
     let change = DnsChange::SigningStarted { zone: zone.clone(), public: key.shown, private: key.sealed };
     let changed = call.change_dns(change).await?;
     let zone = render_zone(&call, &changed.state, &zone);
-    ApiResponse::created(changed.revision, "zone signed: add its DS record to the parent zone", &zone)
+    Ok(ApiResponse::new(changed.revision, "zone signed: add its DS record to the parent zone", zone))
 }
 
-async fn stop(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let zone = call.zone()?;
-    let [removed, server] = call.query(["dsRemoved", "server"])?;
-    let changed = match parse("dsRemoved", removed)? {
+async fn stop(call: CallTo<DeleteSigning>) -> Reply<DeleteSigning> {
+    let DeleteSigning(zone) = call.path();
+    let StopSigningQuery { ds_removed, server } = call.query()?;
+    let changed = match ds_removed {
         Some(true) => call.change_dns(DnsChange::SigningStopped(zone.clone())).await?,
-        _ => call.check_parent(&zone, parse("server", server)?, None).await?,
+        _ => call.check_parent(&zone, server, None).await?,
     };
     Ok(ApiResponse::without_data(changed.revision, format!("zone {zone} is no longer signed")))
 }
 
-async fn start_rollover(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let zone = call.zone()?;
+async fn start_rollover(call: CallTo<PutRollover>) -> Reply<PutRollover> {
+    let PutRollover(zone) = call.path();
     let key = call.app.node.dns().new_zone_key(&zone)?;
     let change = DnsChange::RolloverStarted { zone: zone.clone(), public: key.shown, private: key.sealed };
     let changed = call.change_dns(change).await?;
     let zone = render_zone(&call, &changed.state, &zone);
-    ApiResponse::created(
+    Ok(ApiResponse::new(
         changed.revision,
         "rollover started: add the next key's DS record to the parent zone",
-        &zone,
-    )
+        zone,
+    ))
 }
 
-async fn end_rollover(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let zone = call.zone()?;
+async fn end_rollover(call: CallTo<PostRollover>) -> Reply<PostRollover> {
+    let PostRollover(zone) = call.path();
     let EndRollover { kept, believed, server } = call.body()?;
     let changed = match believed {
         true => call.change_dns(DnsChange::RolloverEnded { zone: zone.clone(), kept }).await?,
@@ -68,7 +72,7 @@ async fn end_rollover(call: Call) -> Result<ApiResponse, ApiFailure> {
         ),
     };
     let zone = render_zone(&call, &changed.state, &zone);
-    ApiResponse::ok(changed.revision, message, &zone)
+    Ok(ApiResponse::new(changed.revision, message, zone))
 }
 
 impl Call {

@@ -1,38 +1,40 @@
 //! Sites.
 
 use pangolin_core::{
-    CatalogChange, ClusterState, HostName, Object, SiteId, Slug, legacy::object::Patch, record,
+    CatalogChange, ClusterState, HostName, Object, SiteId, legacy::object::Patch, record,
     typed::check_short_name,
 };
-use pangolin_wire::{ChangeSiteSecret, Code, Connector, CreateSite, CreatedSite, Site, SiteList, UpdateSite};
-
-use super::{
-    credentials::{self, Credential, Secret},
-    dns::parse,
+use pangolin_wire::{
+    ChangeSiteSecret, Code, Connector, CreateSite, CreatedSite, Site, SiteList, UpdateSite,
+    endpoints::{
+        DeleteSite, GetSite, GetSiteByName, GetSites, PostSite, PostSiteSecret, PutSite, SiteSecretQuery,
+    },
 };
+
+use super::credentials::{self, Credential, Secret};
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
 };
 
 /// Default port of `https://`.
 const HTTPS_PORT: u16 = 443;
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/org/{orgId}/site", create);
-    routes.get("/org/{orgId}/sites", list);
-    routes.get("/org/{orgId}/site/{niceId}", show_by_name);
-    routes.get("/site/{siteId}", show);
-    routes.post("/site/{siteId}", update);
-    routes.delete("/site/{siteId}", remove);
-    routes.post("/site/{siteId}/secret", change_secret);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show_by_name);
+    routes.add(show);
+    routes.add(update);
+    routes.add(remove);
+    routes.add(change_secret);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn create(call: CallTo<PutSite>) -> Reply<PutSite> {
+    let PutSite(org) = call.path();
     let CreateSite { name, kind: _, nice_id, newt_id, secret, enabled } = call.body()?;
     nice_id.iter().try_for_each(|name| check_short_name("site", name))?;
     let Credential { id: connector_id, secret } = Credential::given_or_new(newt_id, secret, "newtId")?;
@@ -46,57 +48,53 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
     })?;
     let site = with_secret(&call, &changed, id, secret)?;
     let message = format!("site {} created with id {id}", site.site.nice_id);
-    ApiResponse::created(changed.revision, credentials::message(&message, site.secret.as_ref()), &site)
+    Ok(ApiResponse::new(changed.revision, credentials::message(&message, site.secret.as_ref()), site))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn list(call: CallTo<GetSites>) -> Reply<GetSites> {
+    let GetSites(org) = call.path();
     let sites = call.state.sites().values().filter(|site| site.org == org);
     let (sites, pagination) = call.list(sites, |site| site.id, |site| render(&call.state, site))?;
-    ApiResponse::ok(call.state.revision(), format!("sites of org {org}"), &SiteList { sites, pagination })
+    Ok(ApiResponse::new(call.state.revision(), format!("sites of org {org}"), SiteList { sites, pagination }))
 }
 
-async fn show_by_name(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let (org, nice_id): (Slug, Slug) = (call.parameter("orgId")?, call.parameter("niceId")?);
-    call.view().org(&org)?;
+async fn show_by_name(call: CallTo<GetSiteByName>) -> Reply<GetSiteByName> {
+    let GetSiteByName(org, nice_id) = call.path();
     let site = call.state.sites().values().find(|site| site.org == org && site.nice_id == nice_id);
     let site = site
         .ok_or_else(|| ApiFailure::new(Code::NotFound, format!("there is no site {nice_id} in org {org}")))?;
-    ApiResponse::ok(call.state.revision(), format!("site {}", site.id), &render(&call.state, site))
+    Ok(ApiResponse::new(call.state.revision(), format!("site {}", site.id), render(&call.state, site)))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id = call.parameter("siteId")?;
+async fn show(call: CallTo<GetSite>) -> Reply<GetSite> {
+    let GetSite(id) = call.path();
     let site = render(&call.state, call.view().site(id)?);
-    ApiResponse::ok(call.state.revision(), format!("site {id}"), &site)
+    Ok(ApiResponse::new(call.state.revision(), format!("site {id}"), site))
 }
 
-async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let (id, UpdateSite { name, enabled }) = (call.parameter("siteId")?, call.body()?);
-    call.view().site(id)?;
+async fn update(call: CallTo<PostSite>) -> Reply<PostSite> {
+    let PostSite(id) = call.path();
+    let UpdateSite { name, enabled } = call.body()?;
     if name.is_none() && enabled.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set name or enabled"));
     }
     let changed = call.update(Object::Site(id), Patch::Site { name, enabled }).await?;
     let site = render(&changed.state, call.view_of(&changed).site(id)?);
-    ApiResponse::ok(changed.revision, format!("site {id} updated"), &site)
+    Ok(ApiResponse::new(changed.revision, format!("site {id} updated"), site))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: SiteId = call.parameter("siteId")?;
-    call.check_removal(|view| view.site(id).map(|_| ()))?;
+async fn remove(call: CallTo<DeleteSite>) -> Reply<DeleteSite> {
+    let DeleteSite(id) = call.path();
     let changed = call.change(CatalogChange::SiteRemoved(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("site {id} deleted")))
 }
 
-async fn change_secret(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id = call.parameter("siteId")?;
-    call.view().site(id)?;
+async fn change_secret(call: CallTo<PostSiteSecret>) -> Reply<PostSiteSecret> {
+    let PostSiteSecret(id) = call.path();
     let ChangeSiteSecret { secret } = call.body()?;
-    let [inactive] = call.query(["inactive"])?;
+    let SiteSecretQuery { inactive } = call.query()?;
     let secret = Secret::given_or_new(secret)?;
-    if parse("inactive", inactive)? == Some(true) {
+    if inactive == Some(true) {
         let site = CreatedSite {
             site: render(&call.state, call.view().site(id)?),
             secret: Some(secret.into_text()),
@@ -104,13 +102,13 @@ async fn change_secret(call: Call) -> Result<ApiResponse, ApiFailure> {
             internal_certificate: has_internal_certificate(&call.state),
         };
         let message = format!("the new secret of site {id} is not active yet: send it without inactive");
-        return ApiResponse::ok(call.state.revision(), message, &site);
+        return Ok(ApiResponse::new(call.state.revision(), message, site));
     }
     let change = CatalogChange::SiteSecretChanged { id, connector_secret: secret.digest() };
     let changed = call.change(change).await?;
     let site = with_secret(&call, &changed, id, secret)?;
     let message = format!("site {id} has a new secret");
-    ApiResponse::ok(changed.revision, credentials::message(&message, site.secret.as_ref()), &site)
+    Ok(ApiResponse::new(changed.revision, credentials::message(&message, site.secret.as_ref()), site))
 }
 
 fn with_secret(

@@ -1,28 +1,36 @@
 //! Targets.
 
 use pangolin_core::{
-    CatalogChange, ClusterState, Object, ResourceId, TargetId,
+    CatalogChange, ClusterState, Object,
     legacy::object::{Patch, TargetPatch},
     model::routing::{TargetRouting, TargetRoutingPatch},
     record::{self, Method},
     typed::target_address,
 };
-use pangolin_wire::{CreateTarget, Target, TargetList, UpdateTarget};
+use pangolin_wire::{
+    CreateTarget, Target, TargetList, UpdateTarget,
+    endpoints::{DeleteTarget, GetTarget, GetTargets, PostTarget, PutTarget},
+};
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/resource/{resourceId}/target", create);
-    routes.get("/resource/{resourceId}/targets", list);
-    routes.get("/target/{targetId}", show);
-    routes.post("/target/{targetId}", update);
-    routes.delete("/target/{targetId}", remove);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show);
+    routes.add(update);
+    routes.add(remove);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let resource: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(resource)?;
-    let wanted: CreateTarget = call.body()?;
+async fn create(call: CallTo<PutTarget>) -> Reply<PutTarget> {
+    let PutTarget(resource) = call.path();
+    let wanted = call.body()?;
     let routing = TargetRoutingPatch {
         path: wanted.path.map(Some),
         kind: wanted.path_match_type,
@@ -48,31 +56,29 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
         _ => None,
     })?;
     let target = render(&call, &changed.state, call.view_of(&changed).target(id)?);
-    ApiResponse::created(changed.revision, format!("target {id} of resource {resource} created"), &target)
+    Ok(ApiResponse::new(changed.revision, format!("target {id} of resource {resource} created"), target))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let resource: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(resource)?;
+async fn list(call: CallTo<GetTargets>) -> Reply<GetTargets> {
+    let GetTargets(resource) = call.path();
     let render = |target| render(&call, &call.state, target);
     let (targets, pagination) = call.list(call.state.targets_of(resource), |target| target.id, render)?;
     let message = format!("targets of resource {resource}");
-    ApiResponse::ok(call.state.revision(), message, &TargetList { targets, pagination })
+    Ok(ApiResponse::new(call.state.revision(), message, TargetList { targets, pagination }))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id = call.parameter("targetId")?;
-    ApiResponse::ok(
+async fn show(call: CallTo<GetTarget>) -> Reply<GetTarget> {
+    let GetTarget(id) = call.path();
+    Ok(ApiResponse::new(
         call.state.revision(),
         format!("target {id}"),
-        &render(&call, &call.state, call.view().target(id)?),
-    )
+        render(&call, &call.state, call.view().target(id)?),
+    ))
 }
 
-async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: TargetId = call.parameter("targetId")?;
-    call.view().target(id)?;
-    let update: UpdateTarget = call.body()?;
+async fn update(call: CallTo<PostTarget>) -> Reply<PostTarget> {
+    let PostTarget(id) = call.path();
+    let update = call.body()?;
     if update == UpdateTarget::default() {
         return Err(ApiFailure::invalid(
             "nothing to change: set ip, port, method, enabled, healthCheck, weight, priority, path, pathMatchType, \
@@ -88,12 +94,11 @@ async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
     };
     let changed = call.update(Object::Target(id), patch).await?;
     let target = render(&call, &changed.state, call.view_of(&changed).target(id)?);
-    ApiResponse::ok(changed.revision, format!("target {id} updated"), &target)
+    Ok(ApiResponse::new(changed.revision, format!("target {id} updated"), target))
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: TargetId = call.parameter("targetId")?;
-    call.check_removal(|view| view.target(id).map(|_| ()))?;
+async fn remove(call: CallTo<DeleteTarget>) -> Reply<DeleteTarget> {
+    let DeleteTarget(id) = call.path();
     let changed = call.change(CatalogChange::TargetRemoved(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("target {id} deleted")))
 }

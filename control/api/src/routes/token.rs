@@ -2,25 +2,32 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use pangolin_core::{Body, TokenId, record, record::NodeRole};
-use pangolin_wire::{CreateToken, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token, TokenList};
+use pangolin_core::{Body, record, record::NodeRole};
+use pangolin_wire::{
+    CreateToken, CreatedToken, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token, TokenList,
+    endpoints::{DeleteToken, GetTokens, PutToken},
+};
 
 use crate::{
-    call::Call, failure::ApiFailure, node_port::NewToken, response::ApiResponse, route_table::RouteTable,
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    node_port::NewToken,
+    response::ApiResponse,
+    route_table::Routes,
 };
 
 /// Shortest lifetime of a join token, in seconds. Shorter ones would expire before operators can use them.
 const TOKEN_LIFETIME_MIN: u64 = 10;
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/cluster/token", create);
-    routes.get("/cluster/tokens", list);
-    routes.delete("/cluster/token/{tokenId}", revoke);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(revoke);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let CreateToken { role, lifetime_seconds } = call.optional_body()?;
+async fn create(call: CallTo<PutToken>) -> Reply<PutToken> {
+    let CreateToken { role, lifetime_seconds } = call.body()?;
     let (role, lifetime) = (role.unwrap_or(NodeRole::Data), lifetime(lifetime_seconds)?);
     create_token(&call, NewToken { role, lifetime, replaces: None }).await
 }
@@ -37,24 +44,25 @@ pub(super) fn lifetime(seconds: Option<u64>) -> Result<Duration, ApiFailure> {
 }
 
 /// Creates a token.
-pub(super) async fn create_token(call: &Call, wanted: NewToken) -> Result<ApiResponse, ApiFailure> {
+pub(super) async fn create_token(
+    call: &Call,
+    wanted: NewToken,
+) -> Result<ApiResponse<CreatedToken>, ApiFailure> {
     let created = call.app.node.create_token(wanted, call.cause(), call.request_id()).await?;
     let message = format!("join token {} created", created.id);
-    ApiResponse::created(call.app.cluster.state().revision(), message, &created)
+    Ok(ApiResponse::new(call.app.cluster.state().revision(), message, created))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn list(call: CallTo<GetTokens>) -> Reply<GetTokens> {
     let mut tokens: Vec<&record::JoinToken> = call.state.tokens().values().collect();
     let newest_first = |token: &&record::JoinToken| (Reverse(token.created_at), token.id);
     tokens.sort_by_key(newest_first);
     let (tokens, pagination) = call.list(tokens.into_iter(), newest_first, render)?;
-    ApiResponse::ok(call.state.revision(), "join tokens", &TokenList { tokens, pagination })
+    Ok(ApiResponse::new(call.state.revision(), "join tokens", TokenList { tokens, pagination }))
 }
 
-async fn revoke(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id: TokenId = call.parameter("tokenId")?;
+async fn revoke(call: CallTo<DeleteToken>) -> Reply<DeleteToken> {
+    let DeleteToken(id) = call.path();
     let changed = call.propose(Body::TokenRevoked(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("join token {id} revoked")))
 }

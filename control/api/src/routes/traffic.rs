@@ -3,51 +3,53 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    Body, ClusterState, Object, ResourceId, SiteId, Slug, TargetId,
+    Body, ClusterState, Object, ResourceId,
     legacy::object::{Patch, PortPatch, TargetPatch},
     model::traffic::{PortKind, PortRules, TrafficChange, UDP_IDLE_MAX},
     record::{self, Method},
 };
-use pangolin_wire::{ClosePort, OpenPort, Port, PortList, SetBalancing, SetLocal, SetShare, UpdatePort};
+use pangolin_wire::{
+    ClosePort, Port, PortList, SetBalancing, SetLocal, SetShare,
+    endpoints::{GetPorts, PostBalancing, PostPort, PostPortClose, PostSiteLocal, PostTargetShare, PutPort},
+};
 
 use super::{resource, site, target};
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
 };
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.post("/resource/{resourceId}/balancing", set_balancing);
-    routes.post("/target/{targetId}/share", set_share);
-    routes.get("/org/{orgId}/ports", list);
-    routes.put("/resource/{resourceId}/port", open);
-    routes.post("/resource/{resourceId}/port", update);
-    routes.post("/resource/{resourceId}/port/close", close);
-    routes.post("/site/{siteId}/local", set_local);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(set_balancing);
+    routes.add(set_share);
+    routes.add(list);
+    routes.add(open);
+    routes.add(update);
+    routes.add(close);
+    routes.add(set_local);
 }
 
 async fn change(call: &Call, change: TrafficChange) -> Result<AppliedChange, ApiFailure> {
     call.propose(Body::Traffic(Box::new(change))).await
 }
 
-async fn set_balancing(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(id)?;
+async fn set_balancing(call: CallTo<PostBalancing>) -> Reply<PostBalancing> {
+    let PostBalancing(id) = call.path();
     let SetBalancing { balancing } = call.body()?;
     let changed = change(&call, TrafficChange::BalancingSet { resource: id, balancing }).await?;
     let resource = resource::render(&changed.state, call.view_of(&changed).resource(id)?);
-    ApiResponse::ok(
+    Ok(ApiResponse::new(
         changed.revision,
         format!("load balancing of {} set to {balancing}", resource.full_domain),
-        &resource,
-    )
+        resource,
+    ))
 }
 
-async fn set_share(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: TargetId = call.parameter("targetId")?;
-    call.view().target(id)?;
+async fn set_share(call: CallTo<PostTargetShare>) -> Reply<PostTargetShare> {
+    let PostTargetShare(id) = call.path();
     let SetShare { weight, priority } = call.body()?;
     if weight.is_none() && priority.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set weight or priority"));
@@ -56,12 +58,11 @@ async fn set_share(call: Call) -> Result<ApiResponse, ApiFailure> {
     let changed = call.update(Object::Target(id), Patch::Target(patch)).await?;
     let target = target::render(&call, &changed.state, call.view_of(&changed).target(id)?);
     let message = format!("target {id} updated: weight {}, priority {}", target.weight, target.priority);
-    ApiResponse::ok(changed.revision, message, &target)
+    Ok(ApiResponse::new(changed.revision, message, target))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn list(call: CallTo<GetPorts>) -> Reply<GetPorts> {
+    let GetPorts(org) = call.path();
     let of_org = call.state.traffic().ports.iter().filter_map(|(key, rules)| {
         let resource = call.state.resources().get(&key.0).filter(|resource| resource.org == org)?;
         Some((*key, resource, rules))
@@ -73,21 +74,20 @@ async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
         Port { warning: port.warning.or_else(|| dropped.cloned()), ..port }
     };
     let (ports, pagination) = call.list(of_org, |(key, _, _)| *key, shown)?;
-    ApiResponse::ok(
+    Ok(ApiResponse::new(
         call.state.revision(),
         format!("open ports of org {org}"),
-        &PortList { ports, pagination },
-    )
+        PortList { ports, pagination },
+    ))
 }
 
 fn kind(text: &str) -> Result<PortKind, ApiFailure> {
     text.parse().map_err(|error| ApiFailure::invalid(format!("port: {error}")))
 }
 
-async fn open(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(id)?;
-    let wanted: OpenPort = call.body()?;
+async fn open(call: CallTo<PutPort>) -> Reply<PutPort> {
+    let PutPort(id) = call.path();
+    let wanted = call.body()?;
     let kind = kind(&wanted.port)?;
     let rules = wanted.rules(kind);
     check_idle(kind, rules.idle)?;
@@ -95,7 +95,7 @@ async fn open(call: Call) -> Result<ApiResponse, ApiFailure> {
     let changed = change(&call, change_to).await?;
     let resource = call.view_of(&changed).resource(id)?;
     let port = render(&changed.state, resource, kind, &rules);
-    let response = ApiResponse::created(changed.revision, opened_message(resource, kind), &port)?;
+    let response = ApiResponse::new(changed.revision, opened_message(resource, kind), port);
     Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
 }
 
@@ -112,10 +112,9 @@ fn render(state: &ClusterState, resource: &record::Resource, kind: PortKind, rul
 }
 
 /// Changes only the given rules.
-async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
-    call.view().resource(id)?;
-    let wanted: UpdatePort = call.body()?;
+async fn update(call: CallTo<PostPort>) -> Reply<PostPort> {
+    let PostPort(id) = call.path();
+    let wanted = call.body()?;
     let kind = kind(&wanted.port)?;
     let patch = wanted.patch(kind);
     if patch == PortPatch::default() {
@@ -129,7 +128,7 @@ async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
     let rules = changed.state.traffic().ports.get(&(id, kind));
     let rules = rules.ok_or_else(|| ApiFailure::invalid(format!("{kind} is not open for resource {id}")))?;
     let port = render(&changed.state, resource, kind, rules);
-    let response = ApiResponse::ok(changed.revision, format!("{kind} of {} updated", resource.host), &port)?;
+    let response = ApiResponse::new(changed.revision, format!("{kind} of {} updated", resource.host), port);
     Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
 }
 
@@ -155,8 +154,8 @@ fn opened_message(resource: &record::Resource, kind: PortKind) -> String {
     }
 }
 
-async fn close(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: ResourceId = call.parameter("resourceId")?;
+async fn close(call: CallTo<PostPortClose>) -> Reply<PostPortClose> {
+    let PostPortClose(id) = call.path();
     let resource = call.view().resource(id)?;
     let ClosePort { port } = call.body()?;
     let kind = kind(&port)?;
@@ -168,10 +167,8 @@ async fn close(call: Call) -> Result<ApiResponse, ApiFailure> {
 
 /// Targets of such a site can be on any host that the nodes can reach, including their own loopback. So this requires
 /// access to the whole cluster.
-async fn set_local(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: SiteId = call.parameter("siteId")?;
-    call.view().site(id)?;
-    call.require_administrator()?;
+async fn set_local(call: CallTo<PostSiteLocal>) -> Reply<PostSiteLocal> {
+    let PostSiteLocal(id) = call.path();
     let SetLocal { nodes } = call.body()?;
     let message = match &nodes {
         None => format!("nodes reach the targets of site {id} through its connector"),
@@ -180,5 +177,5 @@ async fn set_local(call: Call) -> Result<ApiResponse, ApiFailure> {
     };
     let changed = change(&call, TrafficChange::LocalSiteSet { site: id, nodes }).await?;
     let site = site::render(&changed.state, call.view_of(&changed).site(id)?);
-    ApiResponse::ok(changed.revision, message, &site)
+    Ok(ApiResponse::new(changed.revision, message, site))
 }

@@ -1,7 +1,7 @@
 //! Capacities of nodes, regions of sites, provisioning keys.
 
 use pangolin_core::{
-    Body, ClusterState, InvitationText, NodeId, Object, RequestId, SiteId, Slug,
+    Body, ClusterState, InvitationText, Object, RequestId, SiteId,
     cluster::{
         invitation::ADDRESSES_MAX,
         tunnels::{ProvisioningKey as Record, TunnelsChange},
@@ -12,7 +12,12 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     CreateInvitation, CreateProvisioningKey, CreatedInvitation, CreatedProvisioningKey, ProvisioningKey,
-    ProvisioningKeyList, SetCapacity, SetSiteRegion, random_bytes,
+    ProvisioningKeyList, SetCapacity, SetSiteRegion,
+    endpoints::{
+        DeleteProvisioningKey, GetProvisioningKey, GetProvisioningKeys, PostNodeCapacity, PostSiteRegion,
+        PutInvitation, PutProvisioningKey,
+    },
+    random_bytes,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -22,31 +27,31 @@ use super::{
 };
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
 };
 
 /// Default lifetime of a provisioning key and of an invitation, in seconds: a day.
 const LIFETIME_DEFAULT: u64 = 86_400;
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.post("/node/{nodeId}/capacity", set_capacity);
-    routes.post("/site/{siteId}/region", set_region);
-    routes.put("/site/{siteId}/invitation", invite);
-    routes.put("/org/{orgId}/provisioning-key", create_key);
-    routes.get("/org/{orgId}/provisioning-keys", list_keys);
-    routes.get("/provisioning-key/{provisioningKeyId}", show_key);
-    routes.delete("/provisioning-key/{provisioningKeyId}", remove_key);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(set_capacity);
+    routes.add(set_region);
+    routes.add(invite);
+    routes.add(create_key);
+    routes.add(list_keys);
+    routes.add(show_key);
+    routes.add(remove_key);
 }
 
 async fn change(call: &Call, change: TunnelsChange) -> Result<AppliedChange, ApiFailure> {
     call.propose(Body::Tunnels(Box::new(change))).await
 }
 
-async fn set_capacity(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id: NodeId = call.parameter("nodeId")?;
+async fn set_capacity(call: CallTo<PostNodeCapacity>) -> Reply<PostNodeCapacity> {
+    let PostNodeCapacity(id) = call.path();
     node::find(&call.state, id)?;
     let SetCapacity { weight, capacity } = call.body()?;
     if weight.is_none() && capacity.is_none() {
@@ -59,12 +64,11 @@ async fn set_capacity(call: Call) -> Result<ApiResponse, ApiFailure> {
     let most = most.map_or_else(|| "any number of sites".to_owned(), |most| format!("at most {most} sites"));
     let message = format!("node {id} has weight {} and is home to {most}", capacity.weight);
     let node = node::render(&changed.state, node::find(&changed.state, id)?);
-    ApiResponse::ok(changed.revision, message, &node)
+    Ok(ApiResponse::new(changed.revision, message, node))
 }
 
-async fn set_region(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: SiteId = call.parameter("siteId")?;
-    call.view().site(id)?;
+async fn set_region(call: CallTo<PostSiteRegion>) -> Reply<PostSiteRegion> {
+    let PostSiteRegion(id) = call.path();
     let SetSiteRegion { region } = call.body()?;
     let message = match &region {
         Some(region) => format!("site {id} is in region {region}"),
@@ -72,14 +76,13 @@ async fn set_region(call: Call) -> Result<ApiResponse, ApiFailure> {
     };
     let changed = change(&call, TunnelsChange::SiteRegionSet { site: id, region }).await?;
     let site = site::render(&changed.state, call.view_of(&changed).site(id)?);
-    ApiResponse::ok(changed.revision, message, &site)
+    Ok(ApiResponse::new(changed.revision, message, site))
 }
 
 /// A repeated request creates another invitation, because the secret of the first one is not stored.
-async fn invite(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let site: SiteId = call.parameter("siteId")?;
-    call.view().site(site)?;
-    let CreateInvitation { lifetime_seconds } = call.optional_body()?;
+async fn invite(call: CallTo<PutInvitation>) -> Reply<PutInvitation> {
+    let PutInvitation(site) = call.path();
+    let CreateInvitation { lifetime_seconds } = call.body()?;
     let invitation = invitation(&call.state, site)?;
     let secret = invitation.secret_digest();
     let lifetime_s = lifetime_seconds.unwrap_or(LIFETIME_DEFAULT);
@@ -91,7 +94,7 @@ async fn invite(call: Call) -> Result<ApiResponse, ApiFailure> {
     let known = known.ok_or_else(|| ApiFailure::not_found(&Object::Site(site)))?;
     let response =
         CreatedInvitation { invitation: invitation.to_string(), expires_at: known.expires_at.into() };
-    ApiResponse::created(changed.revision, format!("invitation for site {site} created"), &response)
+    Ok(ApiResponse::new(changed.revision, format!("invitation for site {site} created"), response))
 }
 
 /// Creates an invitation with the control host of the cluster, and nodes in service.
@@ -116,9 +119,8 @@ fn invitation(state: &ClusterState, site: SiteId) -> Result<InvitationText, ApiF
     })
 }
 
-async fn create_key(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn create_key(call: CallTo<PutProvisioningKey>) -> Reply<PutProvisioningKey> {
+    let PutProvisioningKey(org) = call.path();
     let CreateProvisioningKey { name, uses, lifetime_seconds, provisioning_key_id, secret } = call.body()?;
     let Credential { id, secret } =
         Credential::given_or_new(provisioning_key_id, secret, "provisioningKeyId")?;
@@ -135,27 +137,25 @@ async fn create_key(call: Call) -> Result<ApiResponse, ApiFailure> {
     let key = secret.if_stored_as(stored.secret).map(|secret| format!("{id}.{secret}"));
     let message = credentials::message(&format!("provisioning key {id} created"), key.as_ref());
     let response = CreatedProvisioningKey { provisioning_key: render(stored), key };
-    ApiResponse::created(changed.revision, message, &response)
+    Ok(ApiResponse::new(changed.revision, message, response))
 }
 
-async fn list_keys(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn list_keys(call: CallTo<GetProvisioningKeys>) -> Reply<GetProvisioningKeys> {
+    let GetProvisioningKeys(org) = call.path();
     let keys = call.state.tunnels().provisioning_keys.values().filter(|key| key.org == org);
     let (provisioning_keys, pagination) = call.list(keys, |key| key.id.clone(), render)?;
     let response = ProvisioningKeyList { provisioning_keys, pagination };
-    ApiResponse::ok(call.state.revision(), format!("provisioning keys of org {org}"), &response)
+    Ok(ApiResponse::new(call.state.revision(), format!("provisioning keys of org {org}"), response))
 }
 
-async fn show_key(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: String = call.parameter("provisioningKeyId")?;
+async fn show_key(call: CallTo<GetProvisioningKey>) -> Reply<GetProvisioningKey> {
+    let GetProvisioningKey(id) = call.path();
     let key = render(call.view().provisioning_key(&id)?);
-    ApiResponse::ok(call.state.revision(), format!("provisioning key {id}"), &key)
+    Ok(ApiResponse::new(call.state.revision(), format!("provisioning key {id}"), key))
 }
 
-async fn remove_key(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let id: String = call.parameter("provisioningKeyId")?;
-    call.check_removal(|view| view.provisioning_key(&id).map(|_| ()))?;
+async fn remove_key(call: CallTo<DeleteProvisioningKey>) -> Reply<DeleteProvisioningKey> {
+    let DeleteProvisioningKey(id) = call.path();
     let changed = change(&call, TunnelsChange::ProvisioningKeyRemoved(id.clone())).await?;
     Ok(ApiResponse::without_data(
         changed.revision,

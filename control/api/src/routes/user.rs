@@ -1,30 +1,31 @@
 //! Users, and their membership in organisations.
 
-use pangolin_core::{
-    CatalogChange, Object, Slug, UserId, legacy::object::Patch, record, typed::mail_address,
+use pangolin_core::{CatalogChange, Object, UserId, legacy::object::Patch, record, typed::mail_address};
+use pangolin_wire::{
+    CreateUser, Membership, SetMembership, UpdateUser, User, UserList,
+    endpoints::{DeleteOrgUser, DeleteUser, GetOrgUsers, GetUser, GetUsers, PostOrgUser, PostUser, PutUser},
 };
-use pangolin_wire::{CreateUser, Membership, SetMembership, UpdateUser, User, UserList};
 
 use crate::{
     call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    route_table::RouteTable,
+    route_table::Routes,
 };
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.put("/user", create);
-    routes.get("/users", list);
-    routes.get("/user/{userId}", show);
-    routes.post("/user/{userId}", update);
-    routes.delete("/user/{userId}", remove);
-    routes.get("/org/{orgId}/users", members);
-    routes.post("/org/{orgId}/user/{userId}", assign);
-    routes.delete("/org/{orgId}/user/{userId}", unassign);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(show);
+    routes.add(update);
+    routes.add(remove);
+    routes.add(members);
+    routes.add(assign);
+    routes.add(unassign);
 }
 
-async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn create(call: CallTo<PutUser>) -> Reply<PutUser> {
     let CreateUser { email, name, administrator } = call.body()?;
     let email = mail_address(&email)?;
     let changed = call.change(CatalogChange::UserCreated { id: None, email, name, administrator }).await?;
@@ -33,19 +34,17 @@ async fn create(call: Call) -> Result<ApiResponse, ApiFailure> {
         _ => None,
     })?;
     let user = render(call.view_of(&changed).user(id)?);
-    ApiResponse::created(changed.revision, format!("user {} created with id {id}", user.email), &user)
+    Ok(ApiResponse::new(changed.revision, format!("user {} created with id {id}", user.email), user))
 }
 
-async fn list(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
+async fn list(call: CallTo<GetUsers>) -> Reply<GetUsers> {
     let (users, pagination) = call.list(call.state.users().values(), |user| user.id, render)?;
-    ApiResponse::ok(call.state.revision(), "users", &UserList { users, pagination })
+    Ok(ApiResponse::new(call.state.revision(), "users", UserList { users, pagination }))
 }
 
 /// The members of an organisation. Their memberships in other organisations are not shown.
-async fn members(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let org: Slug = call.parameter("orgId")?;
-    call.view().org(&org)?;
+async fn members(call: CallTo<GetOrgUsers>) -> Reply<GetOrgUsers> {
+    let GetOrgUsers(org) = call.path();
     let members = call.state.users().values().filter(|user| user.memberships.contains_key(&org));
     let render = |user| {
         let mut user = render(user);
@@ -53,18 +52,17 @@ async fn members(call: Call) -> Result<ApiResponse, ApiFailure> {
         user
     };
     let (users, pagination) = call.list(members, |user| user.id, render)?;
-    ApiResponse::ok(call.state.revision(), format!("users of org {org}"), &UserList { users, pagination })
+    Ok(ApiResponse::new(call.state.revision(), format!("users of org {org}"), UserList { users, pagination }))
 }
 
-async fn show(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id = call.parameter("userId")?;
-    ApiResponse::ok(call.state.revision(), format!("user {id}"), &render(call.view().user(id)?))
+async fn show(call: CallTo<GetUser>) -> Reply<GetUser> {
+    let GetUser(id) = call.path();
+    Ok(ApiResponse::new(call.state.revision(), format!("user {id}"), render(call.view().user(id)?)))
 }
 
-async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let (id, UpdateUser { name, administrator }) = (call.parameter("userId")?, call.body()?);
+async fn update(call: CallTo<PostUser>) -> Reply<PostUser> {
+    let PostUser(id) = call.path();
+    let UpdateUser { name, administrator } = call.body()?;
     if name.is_none() && administrator.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set name or administrator"));
     }
@@ -73,34 +71,36 @@ async fn update(call: Call) -> Result<ApiResponse, ApiFailure> {
     respond(&call, &changed, id, "updated")
 }
 
-async fn remove(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let id: UserId = call.parameter("userId")?;
+async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
+    let DeleteUser(id) = call.path();
     let changed = call.change(CatalogChange::UserRemoved(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("user {id} deleted")))
 }
 
-async fn assign(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let (org, user) = (call.parameter::<Slug>("orgId")?, call.parameter("userId")?);
+async fn assign(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {
+    let PostOrgUser(org, user) = call.path();
     let SetMembership { role_ids } = call.body()?;
     let roles = Some(role_ids);
     let changed = call.change(CatalogChange::MembershipSet { user, org, roles }).await?;
     respond(&call, &changed, user, "updated")
 }
 
-async fn unassign(call: Call) -> Result<ApiResponse, ApiFailure> {
-    call.require_administrator()?;
-    let (org, user): (Slug, UserId) = (call.parameter("orgId")?, call.parameter("userId")?);
+async fn unassign(call: CallTo<DeleteOrgUser>) -> Reply<DeleteOrgUser> {
+    let DeleteOrgUser(org, user) = call.path();
     let message = format!("user {user} removed from org {org}");
     let changed = call.change(CatalogChange::MembershipSet { user, org: org.clone(), roles: None }).await?;
     let warning = crate::widening::of_former_member(&changed.state, &org, user);
     Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
 }
 
-fn respond(call: &Call, changed: &AppliedChange, id: UserId, done: &str) -> Result<ApiResponse, ApiFailure> {
+fn respond(
+    call: &Call,
+    changed: &AppliedChange,
+    id: UserId,
+    done: &str,
+) -> Result<ApiResponse<User>, ApiFailure> {
     let user = render(call.view_of(changed).user(id)?);
-    ApiResponse::ok(changed.revision, format!("user {id} {done}"), &user)
+    Ok(ApiResponse::new(changed.revision, format!("user {id} {done}"), user))
 }
 
 fn render(user: &record::User) -> User {

@@ -14,24 +14,33 @@ use pangolin_core::{
     record::Target,
     why::{About, Actors, Fact, FindError, Kind, why},
 };
-use pangolin_wire::{Code, Event, EventPage, Explanation, PAGE_MAX, TargetCondition, TargetState};
+use pangolin_wire::{
+    Code, Event, EventPage, Explanation, TargetCondition, TargetState,
+    endpoints::{EventsQuery, GetEvents, GetWhy, WhyQuery},
+};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, route_table::RouteTable};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    pagination::page_size,
+    response::ApiResponse,
+    route_table::Routes,
+};
 
 /// Longest time that a request can wait for new events, in seconds. Clients time out after 10 s.
 const WAIT_MAX: u64 = 8;
 /// Number of events by default.
 const EVENTS_DEFAULT: usize = 50;
 
-pub(super) fn routes(routes: &mut RouteTable) {
-    routes.get("/why", explain);
-    routes.get("/events", events);
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(explain);
+    routes.add(events);
 }
 
-async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let [name, kind] = call.query(["name", "kind"])?;
-    let name = name.ok_or_else(|| ApiFailure::invalid("missing query parameter name"))?;
+async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
+    let WhyQuery { name, kind } = call.query()?;
     let kind = kind.map(|kind| kind_of(&kind)).transpose()?;
     let about = About::find(&call.state, &call.principal, kind, &name).map_err(not_found)?;
     let mut explanation = why(&call.state, &about)
@@ -45,7 +54,7 @@ async fn explain(call: Call) -> Result<ApiResponse, ApiFailure> {
     let duplicates: Vec<Fact> = duplicates.collect();
     explanation.facts.splice(0..0, duplicates);
     let explanation = Explanation::new(&explanation.seen_by(&call.principal));
-    ApiResponse::ok(call.state.revision(), format!("why {}", explanation.about), &explanation)
+    Ok(ApiResponse::new(call.state.revision(), format!("why {}", explanation.about), explanation))
 }
 
 /// Current problems of the targets behind a name, as seen by this node. If all of them fail, requests fail too.
@@ -112,23 +121,15 @@ fn not_found(error: FindError) -> ApiFailure {
     ApiFailure::new(code, error.to_string())
 }
 
-async fn events(call: Call) -> Result<ApiResponse, ApiFailure> {
-    let [since, limit, wait, node, after] = call.query(["since", "limit", "wait", "node", "after"])?;
+async fn events(call: CallTo<GetEvents>) -> Reply<GetEvents> {
+    let EventsQuery { since, limit, wait, node, after } = call.query()?;
     let since = since.map(|text| revision(&text, call.state.revision().lineage)).transpose()?;
-    let limit = match limit {
-        None => EVENTS_DEFAULT,
-        Some(text) => text
-            .parse()
-            .ok()
-            .filter(|limit| (1..=PAGE_MAX).contains(limit))
-            .ok_or_else(|| ApiFailure::invalid(format!("invalid limit {text:?}: use 1 to {PAGE_MAX}")))?,
-    };
-    let wait = match wait {
-        None => 0,
-        Some(text) => text.parse().ok().filter(|wait| *wait <= WAIT_MAX).ok_or_else(|| {
-            ApiFailure::invalid(format!("invalid wait {text:?}: use 0 to {WAIT_MAX} seconds"))
-        })?,
-    };
+    let limit = limit.map_or(Ok(EVENTS_DEFAULT), |limit| page_size(Some(limit)))?;
+    let wait = wait.unwrap_or_default();
+    if wait > WAIT_MAX {
+        return Err(ApiFailure::invalid(format!("invalid wait \"{wait}\": use 0 to {WAIT_MAX} seconds"))
+            .field("wait"));
+    }
     let observers = node.map(|node| observers(&call, &node)).transpose()?;
     let after = after.map(|after| positions(&after)).transpose()?;
     let (state, mut page) = wait_for_events(&call, since, limit, Duration::from_secs(wait)).await;
@@ -136,7 +137,7 @@ async fn events(call: Call) -> Result<ApiResponse, ApiFailure> {
         let page = &mut page;
         add_observations(&call, page, observers, after.unwrap_or_default(), limit, since.is_some()).await;
     }
-    ApiResponse::ok(state.revision(), "events", &page)
+    Ok(ApiResponse::new(state.revision(), "events", page))
 }
 
 /// The nodes for `node=ID` or `node=all`, with their names.

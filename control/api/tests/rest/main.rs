@@ -10,6 +10,8 @@ mod no_backups;
 mod no_dns;
 mod no_keyring;
 mod one_node;
+mod openapi;
+mod permissions;
 mod protocol;
 mod routing;
 mod server;

@@ -83,7 +83,9 @@ async fn other_requests_with_the_same_id_are_executed() {
 #[tokio::test]
 async fn unknown_paths_return_404_and_wrong_methods_405() {
     let server = Server::start().await;
-    for path in ["", "/", "/nothing", "/org/lab/nothing", "/site/1/secret/2"] {
+    for path in
+        ["", "/", "/nothing", "/org/lab/nothing", "/site/1/secret/2", "/orgs//", "/org//site/x", "x/orgs"]
+    {
         let response = server.send(Method::GET, path, "").await;
         response.assert_error(Code::NotFound, "unknown route");
     }
@@ -182,7 +184,7 @@ proptest! {
 
     #[test]
     fn random_requests_never_cause_internal_errors(
-        bodies in prop::collection::vec((0..64usize, "[a-zA-Z0-9%._~-]{1,40}", body()), 1..4)
+        bodies in prop::collection::vec((any::<usize>(), "[a-zA-Z0-9%._~-]{1,40}", body()), 1..4)
     ) {
         static RUNTIME: std::sync::LazyLock<(tokio::runtime::Runtime, Server)> = std::sync::LazyLock::new(|| {
             let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -196,8 +198,8 @@ proptest! {
         let (runtime, server) = &*RUNTIME;
         runtime.block_on(async {
             for (route, text, body) in bodies {
-                let routes = server.api.routes();
-                let (method, path) = &routes[route % routes.len()];
+                let routes = server.api.routes().collect::<Vec<_>>();
+                let endpoints::Declaration { method, path, .. } = routes[route % routes.len()];
                 let path: Vec<&str> =
                     path.split('/').map(|part| if part.starts_with('{') { text.as_str() } else { part }).collect();
                 let response = server.send(method.clone(), &path.join("/"), body).await;

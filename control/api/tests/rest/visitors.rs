@@ -152,7 +152,7 @@ async fn the_explanation_names_the_rule_or_method_that_decides() {
     }
     for (query, text) in [
         ("", "missing query parameter from"),
-        ("from=home", "invalid address"),
+        ("from=home", "invalid from"),
         ("from=192.0.2.1&at=noon", "noon"),
         ("from=192.0.2.1&client=phone", "use page, script"),
         ("from=192.0.2.1&pin=1", "use true or false"),

@@ -57,8 +57,8 @@ async fn a_request_without_a_body_replaces_nothing() {
         other => other.to_owned(),
     };
     let mut accepted = Vec::new();
-    for (method, pattern) in
-        server.api.routes().iter().filter(|(method, _)| [Method::PUT, Method::POST].contains(method))
+    for pangolin_wire::endpoints::Declaration { method, path: pattern, .. } in
+        server.api.routes().filter(|route| [Method::PUT, Method::POST].contains(&route.method))
     {
         let path = pattern.split('/').map(fill).collect::<Vec<_>>().join("/");
         for body in [" \r\n", "\u{feff}", ""] {

@@ -391,14 +391,15 @@ impl Client {
             let mut last = self.last_revision.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             *last = (*last).max(Some(revision));
         }
-        let Envelope { data, success, message, code, reason, request_id, hint, warnings, .. } = envelope;
+        let Envelope { data, success, message, code, reason, field, request_id, hint, warnings, .. } =
+            envelope;
         let status = status.as_u16();
         if success && status < 400 {
             let data = data.unwrap_or(Value::Null);
             return Ok(ClientResponse { status, message, warnings, data, revision });
         }
         let code = code.unwrap_or(crate::Code::Unknown);
-        Err(Failure { status, code, reason, message, hint, request_id }.into())
+        Err(Failure { status, code, reason, field, message, hint, request_id }.into())
     }
 
     fn broken(&self, reason: String) -> ClientError {

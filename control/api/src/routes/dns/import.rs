@@ -5,9 +5,15 @@ use pangolin_core::{
     model::dns::DnsChange, record::RecordSet,
 };
 use pangolin_raft::{Proposal, ProposeError};
-use pangolin_wire::{ImportRecords, ImportedRecords};
+use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport};
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, zones::ZoneRecords};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    zones::ZoneRecords,
+};
 
 /// Largest encoded size of the record sets in one command, in bytes. While a node applies a command, it does nothing
 /// else for the cluster.
@@ -15,9 +21,9 @@ const PART_MAX: usize = 32 * 1024;
 /// Most values of one set in one command: four of the largest values use half of [`PART_MAX`].
 const VALUES_MAX: usize = 4;
 
-pub(super) async fn import(call: Call) -> Result<ApiResponse, ApiFailure> {
+pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport> {
+    let PostZoneImport(zone) = call.path();
     let ImportRecords { text, replace, skip_invalid } = call.body()?;
-    let zone = call.zone()?;
     let (app, apex) = (call.app.clone(), zone.clone());
     let read = move || app.node.dns().read_zone(&apex, &text);
     let ZoneRecords { mut sets, skipped, invalid, warnings } = without_blocking(read).await?;
@@ -50,7 +56,7 @@ pub(super) async fn import(call: Call) -> Result<ApiResponse, ApiFailure> {
         _ => format!("{record_sets} record sets imported into {zone}"),
     };
     let imported = ImportedRecords { record_sets, skipped, warnings };
-    ApiResponse::ok(changed.revision, message, &imported)
+    Ok(ApiResponse::new(changed.revision, message, imported))
 }
 
 /// Runs work that is slow for large files, without blocking other requests.

@@ -1,0 +1,50 @@
+//! A call to one endpoint. The compiler checks parameters, body and response against its declaration.
+
+use std::ops::Deref;
+
+use pangolin_wire::endpoints::{Endpoint, Query};
+
+use crate::{body, call::Call, failure::ApiFailure, response::ApiResponse};
+
+/// The result of the handler of an endpoint.
+pub(crate) type Reply<E> = Result<ApiResponse<<E as Endpoint>::Response>, ApiFailure>;
+
+/// A [`Call`] whose caller has the permission that the endpoint declares.
+pub(crate) struct CallTo<E> {
+    call: Call,
+    path: E,
+}
+
+impl<E: Endpoint> CallTo<E> {
+    pub(crate) fn new(call: Call) -> Result<Self, ApiFailure> {
+        Ok(Self { path: E::parse(&call.parameters)?, call })
+    }
+
+    /// The parameters of the path.
+    pub(crate) fn path(&self) -> E {
+        self.path.clone()
+    }
+
+    /// Parses the query.
+    pub(crate) fn query(&self) -> Result<E::Query, ApiFailure> {
+        Ok(E::Query::parse(&self.call.query_pairs())?)
+    }
+
+    /// Parses the body.
+    pub(crate) fn body(&self) -> Result<E::Body, ApiFailure> {
+        let bytes = &self.call.request.body;
+        let parsed = body::parse(bytes);
+        if !E::DECLARATION.options.optional_body && parsed.is_ok() {
+            body::reject_empty(bytes)?;
+        }
+        parsed
+    }
+}
+
+impl<E> Deref for CallTo<E> {
+    type Target = Call;
+
+    fn deref(&self) -> &Call {
+        &self.call
+    }
+}

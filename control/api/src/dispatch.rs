@@ -1,0 +1,63 @@
+//! Calls the handler of a route, after the checks of credentials and permission.
+
+use std::sync::Arc;
+
+use pangolin_wire::Code;
+
+use crate::{
+    call::{ApiRequest, App, Audit, Call},
+    permission,
+    route_table::{CallHandler, Encoded, Handler, Matched, RouteTable},
+};
+
+/// Returns the result of a request.
+pub(crate) async fn dispatch(table: &RouteTable, matched: &Matched, request: ApiRequest) -> Encoded {
+    let handler = match &matched.route.handler {
+        Handler::Public(handler) => return handler(table),
+        Handler::Authenticated(handler) => handler,
+    };
+    let (app, request) = (&table.app, Arc::new(request));
+    let mut audit = None;
+    let seen = app.cluster.state().revision();
+    let mut result = call_handler(app, handler, matched, &request, &mut audit).await;
+    // Another node might have acknowledged a change that this node has not applied yet.
+    if let Err(failure) = &result
+        && failure.depends_on_state()
+        && app.cluster.state().outcome_of(request.id).is_none()
+        && app.cluster.catch_up(seen).await
+    {
+        result = call_handler(app, handler, matched, &request, &mut audit).await;
+    }
+    if let Some(audit) = audit {
+        audit.finish(match &result {
+            Ok(response) => response.status,
+            Err(failure) => failure.code.status(),
+        });
+    }
+    if let Err(failure) = &result
+        && failure.code == Code::Internal
+    {
+        let path = matched.route.declaration.path;
+        tracing::warn!(request = %request.uuid, path, %failure, "API request failed");
+    }
+    result
+}
+
+/// Calls the handler with this node's current state.
+async fn call_handler(
+    app: &Arc<App>,
+    handler: &CallHandler,
+    Matched { route, parameters }: &Matched,
+    request: &Arc<ApiRequest>,
+    audit: &mut Option<Audit>,
+) -> Encoded {
+    let declaration = &route.declaration;
+    let call = Call::authenticate(app.clone(), request.clone(), declaration.path, parameters.clone()).await?;
+    if audit.is_none() {
+        *audit = call.audit();
+    }
+    permission::check(&call, declaration)?;
+    let shown = call.object.as_ref().filter(|_| request.method.is_safe());
+    let tag = shown.and_then(|object| call.state.tag(object));
+    Ok(handler(call).await?.with_tag(tag))
+}

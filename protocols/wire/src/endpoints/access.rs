@@ -1,0 +1,37 @@
+//! Access of visitors to resources.
+
+use pangolin_core::ResourceId;
+
+use super::{ExplainQuery, PageQuery, declaration::endpoints};
+use crate::{
+    AccessExplanation, AccessKey, AccessKeyList, CreateAccessKey, CreatedAccessKey, ResourceAccess, SetAccess,
+};
+
+endpoints! {
+    /// Get the access settings of a resource.
+    GetAccess(resource: ResourceId) = GET "/resource/{resourceId}/access"
+        { permission: Owner, response: 200 ResourceAccess }
+    /// Replace all access settings of a resource.
+    PutAccess(resource: ResourceId) = PUT "/resource/{resourceId}/access"
+        { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true }
+    /// Change only the given access settings of a resource.
+    /// `signIn` without `secondFactor` keeps that requirement.
+    PostAccess(resource: ResourceId) = POST "/resource/{resourceId}/access"
+        { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true }
+    /// Delete the access settings of a resource, which becomes public.
+    DeleteAccess(resource: ResourceId) = DELETE "/resource/{resourceId}/access"
+        { permission: Owner, response: 200 ResourceAccess }
+    /// Explain what happens to a visitor's request.
+    GetAccessExplanation(resource: ResourceId) = GET "/resource/{resourceId}/access/explain"
+        { permission: Owner, query: ExplainQuery, response: 200 AccessExplanation }
+    /// Create a share link or an access token.
+    PutAccessKey(resource: ResourceId) = PUT "/resource/{resourceId}/access-key"
+        { permission: Owner, body: CreateAccessKey, response: 201 CreatedAccessKey }
+    /// List the share links and access tokens of a resource.
+    GetAccessKeys(resource: ResourceId) = GET "/resource/{resourceId}/access-keys"
+        { permission: Owner, query: PageQuery, response: 200 AccessKeyList }
+    /// Get a share link or an access token, without its secret.
+    GetAccessKey(key: String) = GET "/access-key/{accessKeyId}" { permission: Owner, response: 200 AccessKey }
+    /// Delete a share link or an access token.
+    DeleteAccessKey(key: String) = DELETE "/access-key/{accessKeyId}" { permission: Owner, response: 200 () }
+}

@@ -1,0 +1,133 @@
+//! Organisations, and their sites, domains, resources, targets and ports.
+
+use pangolin_core::{DomainId, ResourceId, SiteId, Slug, TargetId};
+
+use super::{PageQuery, SiteSecretQuery, declaration::endpoints};
+use crate::{
+    ChangeSiteSecret, ClosePort, CreateDomain, CreateInvitation, CreateOrg, CreateProvisioningKey,
+    CreateResource, CreateSite, CreateTarget, CreatedInvitation, CreatedProvisioningKey, CreatedSite, Domain,
+    DomainList, OpenPort, Org, OrgLimits, OrgList, Port, PortList, ProvisioningKey, ProvisioningKeyList,
+    RemoveRedirect, Resource, ResourceList, SetAnswers, SetBalancing, SetHeaders, SetLocal, SetOrgLimits,
+    SetRedirect, SetShare, SetSiteRegion, Site, SiteList, Target, TargetList, UpdateOrg, UpdatePort,
+    UpdateResource, UpdateSite, UpdateTarget,
+};
+
+endpoints! {
+    /// Create an organisation.
+    PutOrg = PUT "/org" { permission: Administrator, body: CreateOrg, response: 201 Org }
+    /// List the organisations.
+    GetOrgs = GET "/orgs" { permission: AnyKey, query: PageQuery, response: 200 OrgList }
+    /// Get an organisation.
+    GetOrg(org: Slug) = GET "/org/{orgId}" { permission: Owner, response: 200 Org }
+    /// Rename an organisation.
+    PostOrg(org: Slug) = POST "/org/{orgId}" { permission: Administrator, body: UpdateOrg, response: 200 Org }
+    /// Delete an organisation.
+    DeleteOrg(org: Slug) = DELETE "/org/{orgId}" { permission: Administrator, response: 200 () }
+    /// Get the limits of an organisation, and its usage.
+    GetOrgLimits(org: Slug) = GET "/org/{orgId}/limits" { permission: Owner, response: 200 OrgLimits }
+    /// Change limits of an organisation.
+    PostOrgLimits(org: Slug) = POST "/org/{orgId}/limits"
+        { permission: Administrator, body: SetOrgLimits, response: 200 OrgLimits }
+    /// Create a site.
+    PutSite(org: Slug) = PUT "/org/{orgId}/site" { permission: Owner, body: CreateSite, response: 201 CreatedSite }
+    /// List the sites of an organisation.
+    GetSites(org: Slug) = GET "/org/{orgId}/sites" { permission: Owner, query: PageQuery, response: 200 SiteList }
+    /// Get a site by its short name.
+    GetSiteByName(org: Slug, name: Slug) = GET "/org/{orgId}/site/{niceId}" { permission: Owner, response: 200 Site }
+    /// Get a site.
+    GetSite(site: SiteId) = GET "/site/{siteId}" { permission: Owner, response: 200 Site }
+    /// Change a site.
+    PostSite(site: SiteId) = POST "/site/{siteId}" { permission: Owner, body: UpdateSite, response: 200 Site }
+    /// Delete a site.
+    DeleteSite(site: SiteId) = DELETE "/site/{siteId}" { permission: Owner, response: 200 () }
+    /// Replace the secret of a site's connector.
+    PostSiteSecret(site: SiteId) = POST "/site/{siteId}/secret"
+        { permission: Owner, query: SiteSecretQuery, body: ChangeSiteSecret, response: 200 CreatedSite }
+    /// Set or remove the region of a site.
+    PostSiteRegion(site: SiteId) = POST "/site/{siteId}/region"
+        { permission: Owner, body: SetSiteRegion, response: 200 Site }
+    /// Choose the nodes that reach the targets of a site without a connector.
+    PostSiteLocal(site: SiteId) = POST "/site/{siteId}/local"
+        { permission: AdministratorAfterLookup, body: SetLocal, response: 200 Site }
+    /// Create an invitation with which a connector connects a site.
+    /// Each request creates another invitation. The eight newest of a site are valid.
+    PutInvitation(site: SiteId) = PUT "/site/{siteId}/invitation"
+        { permission: Owner, body: CreateInvitation, response: 201 CreatedInvitation, optional_body: true }
+    /// Create a key with which connectors create their own sites.
+    PutProvisioningKey(org: Slug) = PUT "/org/{orgId}/provisioning-key"
+        { permission: Owner, body: CreateProvisioningKey, response: 201 CreatedProvisioningKey }
+    /// List the provisioning keys of an organisation.
+    GetProvisioningKeys(org: Slug) = GET "/org/{orgId}/provisioning-keys"
+        { permission: Owner, query: PageQuery, response: 200 ProvisioningKeyList }
+    /// Get a provisioning key.
+    GetProvisioningKey(key: String) = GET "/provisioning-key/{provisioningKeyId}"
+        { permission: Owner, response: 200 ProvisioningKey }
+    /// Delete a provisioning key.
+    /// Sites that were created with it remain.
+    DeleteProvisioningKey(key: String) = DELETE "/provisioning-key/{provisioningKeyId}"
+        { permission: Owner, response: 200 () }
+    /// Add a domain to an organisation.
+    PutDomain(org: Slug) = PUT "/org/{orgId}/domain" { permission: Owner, body: CreateDomain, response: 201 Domain }
+    /// List the domains of an organisation.
+    GetDomains(org: Slug) = GET "/org/{orgId}/domains"
+        { permission: Owner, query: PageQuery, response: 200 DomainList }
+    /// Get a domain.
+    GetDomain(domain: DomainId) = GET "/domain/{domainId}" { permission: Owner, response: 200 Domain }
+    /// Delete a domain.
+    DeleteDomain(domain: DomainId) = DELETE "/domain/{domainId}" { permission: Owner, response: 200 () }
+    /// Create a resource.
+    PutResource(org: Slug) = PUT "/org/{orgId}/resource"
+        { permission: Owner, body: CreateResource, response: 201 Resource }
+    /// List the resources of an organisation.
+    GetResources(org: Slug) = GET "/org/{orgId}/resources"
+        { permission: Owner, query: PageQuery, response: 200 ResourceList }
+    /// Get a resource.
+    GetResource(resource: ResourceId) = GET "/resource/{resourceId}" { permission: Owner, response: 200 Resource }
+    /// Change a resource.
+    PostResource(resource: ResourceId) = POST "/resource/{resourceId}"
+        { permission: Owner, body: UpdateResource, response: 200 Resource }
+    /// Delete a resource.
+    DeleteResource(resource: ResourceId) = DELETE "/resource/{resourceId}" { permission: Owner, response: 200 () }
+    /// Choose which nodes the DNS answers for a resource contain.
+    PostAnswers(resource: ResourceId) = POST "/resource/{resourceId}/answers"
+        { permission: Owner, body: SetAnswers, response: 200 () }
+    /// Choose how requests are distributed among the targets of a resource.
+    PostBalancing(resource: ResourceId) = POST "/resource/{resourceId}/balancing"
+        { permission: Owner, body: SetBalancing, response: 200 Resource }
+    /// Set the header fields that a resource adds to requests or responses.
+    PostHeaders(resource: ResourceId) = POST "/resource/{resourceId}/headers"
+        { permission: Owner, body: SetHeaders, response: 200 Resource }
+    /// Add or replace a redirect of a resource.
+    PostRedirect(resource: ResourceId) = POST "/resource/{resourceId}/redirect"
+        { permission: Owner, body: SetRedirect, response: 200 Resource }
+    /// Delete a redirect of a resource.
+    PostRedirectRemove(resource: ResourceId) = POST "/resource/{resourceId}/redirect/remove"
+        { permission: Owner, body: RemoveRedirect, response: 200 Resource }
+    /// Add a target to a resource.
+    PutTarget(resource: ResourceId) = PUT "/resource/{resourceId}/target"
+        { permission: Owner, body: CreateTarget, response: 201 Target }
+    /// List the targets of a resource.
+    GetTargets(resource: ResourceId) = GET "/resource/{resourceId}/targets"
+        { permission: Owner, query: PageQuery, response: 200 TargetList }
+    /// Get a target.
+    GetTarget(target: TargetId) = GET "/target/{targetId}" { permission: Owner, response: 200 Target }
+    /// Change a target.
+    PostTarget(target: TargetId) = POST "/target/{targetId}"
+        { permission: Owner, body: UpdateTarget, response: 200 Target }
+    /// Delete a target.
+    DeleteTarget(target: TargetId) = DELETE "/target/{targetId}" { permission: Owner, response: 200 () }
+    /// Change the weight or the priority of a target.
+    PostTargetShare(target: TargetId) = POST "/target/{targetId}/share"
+        { permission: Owner, body: SetShare, response: 200 Target }
+    /// List the open ports of an organisation.
+    GetPorts(org: Slug) = GET "/org/{orgId}/ports" { permission: Owner, query: PageQuery, response: 200 PortList }
+    /// Open a port, or replace all its rules.
+    PutPort(resource: ResourceId) = PUT "/resource/{resourceId}/port"
+        { permission: Owner, body: OpenPort, response: 201 Port }
+    /// Change only the given rules of a port.
+    PostPort(resource: ResourceId) = POST "/resource/{resourceId}/port"
+        { permission: Owner, body: UpdatePort, response: 200 Port }
+    /// Close a port.
+    PostPortClose(resource: ResourceId) = POST "/resource/{resourceId}/port/close"
+        { permission: Owner, body: ClosePort, response: 200 () }
+}

@@ -1,0 +1,102 @@
+//! The cluster, its nodes, keys, backups and events.
+
+use pangolin_core::{NodeId, TokenId};
+
+use super::{EventsQuery, JournalQuery, OffsetQuery, PageQuery, WhyQuery, declaration::endpoints};
+use crate::{
+    Autopilot, Backup, BackupList, ChangeRecoveryKey, ChangedRecoveryKey, ClusterStatus, CreateToken,
+    CreatedToken, Disband, EventPage, Explanation, Health, Issuer, JournalPage, KeyringEscrow, KeyringStatus,
+    Leave, Node, NodeList, ProxyList, PublishService, PublishedService, RemoveProxy, ReplaceNode,
+    RestoreCatalog, RestoredCatalog, SetCapacity, Settings, TokenList, TransferLeader, TransferredLeader,
+    TrustProxy, UpdateAutopilot, UpdateNode, UpgradeAction, VerifiedBackups,
+};
+
+endpoints! {
+    /// Check that this node responds.
+    GetHealth = GET "/health" { permission: Public, response: 200 Health }
+    /// Get this OpenAPI document.
+    GetOpenApi = GET "/openapi.json" { permission: Public, response: 200 serde_json::Value, bare_response: true }
+    /// Get the status of the cluster, its nodes and its sites.
+    GetStatus = GET "/cluster/status" { permission: Administrator, response: 200 ClusterStatus }
+    /// Get the settings of the cluster.
+    GetSettings = GET "/cluster/settings" { permission: Administrator, response: 200 Settings }
+    /// Get the certificate of the internal issuer.
+    GetInternalIssuer = GET "/cluster/issuer" { permission: AnyKey, response: 200 Issuer }
+    /// Get the settings of the autopilot.
+    GetAutopilot = GET "/cluster/autopilot" { permission: Administrator, response: 200 Autopilot }
+    /// Change settings of the autopilot.
+    PostAutopilot = POST "/cluster/autopilot"
+        { permission: Administrator, body: UpdateAutopilot, response: 200 Autopilot }
+    /// Remove this node or another node from the cluster.
+    PostLeave = POST "/cluster/leave" { permission: Administrator, body: Leave, response: 200 () }
+    /// Remove all other nodes from the cluster.
+    PostDisband = POST "/cluster/disband" { permission: Administrator, body: Disband, response: 200 () }
+    /// Transfer the leadership to another node.
+    PostLeaderTransfer = POST "/cluster/leader/transfer"
+        { permission: Administrator, body: TransferLeader, response: 200 TransferredLeader, optional_body: true }
+    /// Record one step of a rolling upgrade.
+    PostUpgrade = POST "/cluster/upgrade" { permission: Administrator, body: UpgradeAction, response: 200 () }
+    /// Create a join token.
+    PutToken = PUT "/cluster/token"
+        { permission: Administrator, body: CreateToken, response: 201 CreatedToken, optional_body: true }
+    /// List the join tokens, newest first.
+    GetTokens = GET "/cluster/tokens" { permission: Administrator, query: PageQuery, response: 200 TokenList }
+    /// Revoke a join token.
+    DeleteToken(token: TokenId) = DELETE "/cluster/token/{tokenId}" { permission: Administrator, response: 200 () }
+    /// List the networks of trusted proxies.
+    GetProxies = GET "/cluster/proxies" { permission: Administrator, response: 200 ProxyList }
+    /// Trust the proxies in a network to send the address of the client.
+    PostProxy = POST "/cluster/proxy" { permission: Administrator, body: TrustProxy, response: 200 ProxyList }
+    /// Stop trusting the proxies in a network.
+    PostProxyRemove = POST "/cluster/proxy/remove"
+        { permission: Administrator, body: RemoveProxy, response: 200 ProxyList }
+    /// List the nodes.
+    GetNodes = GET "/nodes" { permission: Administrator, query: PageQuery, response: 200 NodeList }
+    /// Get a node.
+    GetNode(node: NodeId) = GET "/node/{nodeId}" { permission: Administrator, response: 200 Node }
+    /// Drain a node, or return it to service.
+    PostNode(node: NodeId) = POST "/node/{nodeId}" { permission: Administrator, body: UpdateNode, response: 200 Node }
+    /// Remove a node from the cluster permanently.
+    DeleteNode(node: NodeId) = DELETE "/node/{nodeId}" { permission: Administrator, response: 200 () }
+    /// Promote a node to a voter.
+    PostNodePromote(node: NodeId) = POST "/node/{nodeId}/promote" { permission: Administrator, response: 200 () }
+    /// Create a join token for a host that replaces a node.
+    /// The node leaves when the new one votes.
+    PutNodeReplacement(node: NodeId) = PUT "/node/{nodeId}/replacement"
+        { permission: Administrator, body: ReplaceNode, response: 201 CreatedToken, optional_body: true }
+    /// Change the weight or the capacity of a node.
+    PostNodeCapacity(node: NodeId) = POST "/node/{nodeId}/capacity"
+        { permission: Administrator, body: SetCapacity, response: 200 Node }
+    /// Read the journal of the node that responds.
+    GetJournal = GET "/node/journal" { permission: Administrator, query: JournalQuery, response: 200 JournalPage }
+    /// Allow a site to lead to a service on the host of this node.
+    PutNodeService = PUT "/node/service"
+        { permission: Operator, body: PublishService, response: 200 PublishedService }
+    /// List the backups of the node that responds.
+    GetBackups = GET "/node/backups" { permission: Administrator, query: OffsetQuery, response: 200 BackupList }
+    /// Create and verify a backup on the node that responds.
+    PutBackup = PUT "/node/backup" { permission: Administrator, response: 201 Backup }
+    /// Verify all backups of the node that responds.
+    PostBackupsVerify = POST "/node/backups/verify" { permission: Administrator, response: 200 VerifiedBackups }
+    /// Restore the catalog from a backup.
+    PostRestore = POST "/cluster/restore"
+        { permission: Administrator, body: RestoreCatalog, response: 200 RestoredCatalog }
+    /// Create or activate a recovery key.
+    PostRecoveryKey = POST "/cluster/recovery-key"
+        { permission: Administrator, body: ChangeRecoveryKey, response: 200 ChangedRecoveryKey }
+    /// Get the status of the encryption keys.
+    GetKeyring = GET "/cluster/keyring" { permission: Administrator, response: 200 KeyringStatus }
+    /// Start the rotation of the encryption key.
+    PostKeyringRotate = POST "/cluster/keyring/rotate" { permission: Administrator, response: 200 KeyringStatus }
+    /// Retire the old encryption keys now.
+    PostKeyringRetire = POST "/cluster/keyring/retire" { permission: Administrator, response: 200 KeyringStatus }
+    /// Get a copy of the keyring that is encrypted with the recovery key.
+    PostKeyringEscrow = POST "/cluster/keyring/escrow" { permission: Administrator, response: 200 KeyringEscrow }
+    /// Replace the certificate authority for connections between nodes.
+    PostReplaceAuthority = POST "/cluster/keyring/replace-authority"
+        { permission: Administrator, response: 200 KeyringStatus }
+    /// Explain the state of a name, site, certificate or node.
+    GetWhy = GET "/why" { permission: AnyKey, query: WhyQuery, response: 200 Explanation }
+    /// List decisions and changes, or wait for the next ones.
+    GetEvents = GET "/events" { permission: AnyKey, query: EventsQuery, response: 200 EventPage }
+}

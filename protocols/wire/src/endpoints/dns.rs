@@ -1,0 +1,61 @@
+//! DNS records, zones, transfers and signing.
+
+use pangolin_core::{HostName, model::dns::ZONE_FILE_MAX};
+
+use super::{DnsQuery, OffsetQuery, StopSigningQuery, ZoneCheckQuery, declaration::endpoints};
+use crate::{
+    AddRecord, CreateTransferKey, DnsReply, EndRollover, ImportRecords, ImportedRecords, NewTransferKey,
+    RecordSet, RecordSetList, RegionRuleList, RemoveRecord, SetRegion, SetSecondary, TransferKeyList, Zone,
+    ZoneCheck, ZoneFile, ZoneList,
+};
+
+/// JSON needs more bytes than the zone file, for example for quotation marks and line ends.
+const IMPORT_BODY_MAX: usize = 2 * ZONE_FILE_MAX;
+
+endpoints! {
+    /// Add a record.
+    PutRecord = PUT "/dns/record" { permission: AnyKey, body: AddRecord, response: 201 Option<RecordSet> }
+    /// Delete a record, or all records of a name and type.
+    PostRecordRemove = POST "/dns/record/remove" { permission: AnyKey, body: RemoveRecord, response: 200 () }
+    /// List the zones.
+    GetZones = GET "/dns/zones" { permission: AnyKey, query: OffsetQuery, response: 200 ZoneList }
+    /// List the records that were added to a zone.
+    GetRecords(zone: HostName) = GET "/dns/zone/{zone}/records"
+        { permission: Owner, query: OffsetQuery, response: 200 RecordSetList }
+    /// Get a zone as a zone file.
+    GetZoneFile(zone: HostName) = GET "/dns/zone/{zone}/file" { permission: Owner, response: 200 ZoneFile }
+    /// Check the delegation of a zone.
+    GetZoneCheck(zone: HostName) = GET "/dns/zone/{zone}/check"
+        { permission: Owner, query: ZoneCheckQuery, response: 200 ZoneCheck }
+    /// Import a zone file.
+    PostZoneImport(zone: HostName) = POST "/dns/zone/{zone}/import"
+        { permission: Owner, body: ImportRecords, response: 200 ImportedRecords, body_max: IMPORT_BODY_MAX }
+    /// Allow a secondary server to transfer a zone, or stop allowing it.
+    PostSecondary(zone: HostName) = POST "/dns/zone/{zone}/secondary"
+        { permission: Administrator, body: SetSecondary, response: 200 () }
+    /// Start signing a zone with DNSSEC.
+    PutSigning(zone: HostName) = PUT "/dns/zone/{zone}/signing" { permission: Owner, response: 201 Option<Zone> }
+    /// Stop signing a zone, if its parent has no DS record for it.
+    DeleteSigning(zone: HostName) = DELETE "/dns/zone/{zone}/signing"
+        { permission: Owner, query: StopSigningQuery, response: 200 () }
+    /// Start replacing the key of a signed zone.
+    PutRollover(zone: HostName) = PUT "/dns/zone/{zone}/rollover" { permission: Owner, response: 201 Option<Zone> }
+    /// Finish or cancel the replacement of a zone's key.
+    PostRollover(zone: HostName) = POST "/dns/zone/{zone}/rollover"
+        { permission: Owner, body: EndRollover, response: 200 Option<Zone> }
+    /// Get the answer of this node to a DNS query.
+    GetDnsAnswer = GET "/dns/query" { permission: AnyKey, query: DnsQuery, response: 200 DnsReply }
+    /// List the regions of client networks.
+    GetRegions = GET "/dns/regions" { permission: Administrator, query: OffsetQuery, response: 200 RegionRuleList }
+    /// Set or remove the region of a client network.
+    PostRegion = POST "/dns/region" { permission: Administrator, body: SetRegion, response: 200 () }
+    /// List the keys for zone transfers.
+    GetTransferKeys = GET "/dns/transfer-keys"
+        { permission: Administrator, query: OffsetQuery, response: 200 TransferKeyList }
+    /// Create a key for zone transfers.
+    PutTransferKey = PUT "/dns/transfer-key"
+        { permission: Administrator, body: CreateTransferKey, response: 201 NewTransferKey }
+    /// Delete a key for zone transfers.
+    DeleteTransferKey(name: HostName) = DELETE "/dns/transfer-key/{name}"
+        { permission: Administrator, response: 200 () }
+}

@@ -1,0 +1,39 @@
+//! The endpoints of the API. Each is declared once, as a type. The routing and the permission checks of the server,
+//! the calls of `pangolinctl` and the OpenAPI document use these declarations.
+//!
+//! To add a route:
+//!
+//! 1. Declare it in the file for its subject. The fields of the type are the parameters of the path, in the same order.
+//!    The first line of the comment is the summary in the OpenAPI document. `query` (see [`Query`]), `body` and the
+//!    [`Options`] at the end are optional. Body and response can be any types with `Serialize`, `Deserialize` and
+//!    `JsonSchema`.
+//!    ```text
+//!    /// Import a zone file.
+//!    PostZoneImport(zone: HostName) = POST "/dns/zone/{zone}/import"
+//!        { permission: Owner, body: ImportRecords, response: 200 ImportedRecords, body_max: 2 * ZONE_FILE_MAX }
+//!    ```
+//! 2. Write its handler in `control/api/src/routes`, and add it with `routes.add(import)`:
+//!    `async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport>`. It reads the request with `call.path()`,
+//!    `call.query()` and `call.body()`.
+//! 3. Add its permission case to `control/api/tests/rest/permissions.rs`.
+//! 4. Update `docs/openapi.json`: `PANGOLIN_UPDATE_OPENAPI=1 cargo test -p pangolin-api openapi`.
+
+mod access;
+mod catalog;
+mod certificates;
+mod cluster;
+mod declaration;
+mod dns;
+mod parameter;
+mod queries;
+mod users;
+
+pub use access::*;
+pub use catalog::*;
+pub use certificates::*;
+pub use cluster::*;
+pub use declaration::{Declaration, Endpoint, Options, Permission};
+pub use dns::*;
+pub use parameter::{Parameter, ParameterError, ParameterInfo, Query};
+pub use queries::*;
+pub use users::*;

@@ -1,0 +1,123 @@
+//! The query parameters of the endpoints.
+
+use std::net::{IpAddr, SocketAddr};
+
+use pangolin_core::DnsName;
+
+use super::parameter::query;
+use crate::Moment;
+
+query! {
+    /// Selects a page of a list that is sorted by key.
+    #[derive(Default)]
+    PageQuery {
+        /// Most entries on the page: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of entries to skip. Not with `cursor`.
+        "offset" offset: Option<u64>,
+        /// The value of `pagination.next` on the previous page.
+        "cursor" cursor: Option<String>,
+    }
+
+    /// Selects a page of a list that has no cursor.
+    #[derive(Default)]
+    OffsetQuery {
+        /// Most entries on the page: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of entries to skip.
+        "offset" offset: Option<u64>,
+    }
+
+    /// Selects entries of a journal.
+    #[derive(Default)]
+    JournalQuery {
+        /// Most entries: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Return the entries after this serial number. By default, the newest entries are returned.
+        "after" after: Option<u64>,
+    }
+
+    /// Selects events.
+    #[derive(Default)]
+    EventsQuery {
+        /// Return the events after this revision: `LINEAGE.INDEX`, or an index. By default, the newest are returned.
+        "since" since: Option<String>,
+        /// Most events: 1 to 1000, and 50 by default.
+        "limit" limit: Option<u64>,
+        /// Seconds to wait if there are no new events: 0 to 8.
+        "wait" wait: Option<u64>,
+        /// Add the observations of the node with this ID, or of `all` nodes. Only for administrators.
+        "node" node: Option<String>,
+        /// The value of `after` in the previous response.
+        "after" after: Option<String>,
+    }
+
+    /// Selects what to explain.
+    WhyQuery {
+        /// A host name, site, certificate or node.
+        "name" name: String,
+        /// `host`, `site`, `certificate` or `node`, if the name is ambiguous.
+        "kind" kind: Option<String>,
+    }
+
+    /// Options for a new secret of a site.
+    #[derive(Default)]
+    SiteSecretQuery {
+        /// Only return a new secret. To activate it, send it in a second request.
+        "inactive" inactive: Option<bool>,
+    }
+
+    /// A DNS query.
+    DnsQuery {
+        /// The name to look up.
+        "name" name: DnsName,
+        /// The record type, such as `AAAA`.
+        "kind" kind: Option<String>,
+        /// The address of the client, which selects its region.
+        "client" client: Option<IpAddr>,
+    }
+
+    /// Options for the check of a delegation.
+    #[derive(Default)]
+    ZoneCheckQuery {
+        /// Address and port of a name server of the parent zone. Only for administrators.
+        "server" server: Option<SocketAddr>,
+    }
+
+    /// Options for the end of signing.
+    #[derive(Default)]
+    StopSigningQuery {
+        /// Do not query the parent zone: its DS record is removed, and has expired in all caches.
+        "dsRemoved" ds_removed: Option<bool>,
+        /// Address and port of a name server of the parent zone. Only for administrators.
+        "server" server: Option<SocketAddr>,
+    }
+
+    /// Describes the request of a visitor.
+    ExplainQuery {
+        /// Email address of the user who is signed in.
+        "as" user: Option<String>,
+        /// The visitor's address.
+        "from" from: IpAddr,
+        /// The path; `/` by default.
+        "path" path: Option<String>,
+        /// The HTTP method; `GET` by default.
+        "method" method: Option<String>,
+        /// The time; now by default.
+        "at" at: Option<Moment>,
+        /// `page` (the default), `script`, `program`, `websocket` or `preflight`.
+        "client" client: Option<String>,
+        /// The header `Origin`.
+        "origin" origin: Option<String>,
+        /// ID of the share link or access token that the visitor has.
+        "key" key: Option<String>,
+        /// The visitor has entered the PIN.
+        "pin" pin: Option<bool>,
+        /// The visitor has entered the password.
+        "password" password: Option<bool>,
+        /// The visitor sends correct Basic credentials.
+        "basic" basic: Option<bool>,
+        /// Email address of the guest who has entered a code.
+        "guest" guest: Option<String>,
+    }
+}
