@@ -16,7 +16,8 @@ use crate::{
     },
     id::{CertificateId, NodeId, ResourceId, SiteId, TargetId},
     model::{
-        routing::{HeaderFields, PathRule, Redirect, TargetRouting, TrustedProxies},
+        Key, Spec, TargetSpec,
+        routing::{HeaderFields, PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
     name::HostName,
@@ -52,8 +53,8 @@ pub struct Route {
     pub balancing: Balancing,
     /// Weight and priority of targets. Others have the default.
     pub shares: BTreeMap<TargetId, Share>,
-    /// Changes in requests to targets. Others get unchanged requests.
-    pub routing: BTreeMap<TargetId, TargetRouting>,
+    /// Settings of targets. Others get unchanged requests.
+    pub settings: BTreeMap<TargetId, Arc<TargetSpec>>,
     /// Header fields of the resource. Empty in routes for paths.
     pub headers: HeaderFields,
     /// Redirects all requests, instead of sending them to a target.
@@ -306,7 +307,10 @@ fn route_by_path(state: &ClusterState, resource: &Resource) -> Route {
 
 /// Returns the route to those targets of a resource for which `is_meant` returns true.
 fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -> bool) -> Route {
-    let routing = &state.routing().targets;
+    let settings = |id| match state.spec(&Key::Target(id)) {
+        Some(Spec::Target(settings)) => Some(settings),
+        _ => None,
+    };
     let targets: Vec<RouteTarget> = state
         .targets_of(resource.id)
         .filter(|target| target.enabled && is_meant(target))
@@ -318,10 +322,7 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
                 method: target.method,
                 address: site.address,
                 port: target.tunnel_port,
-                host: match routing.get(&target.id).and_then(|routing| routing.server_name.as_ref()) {
-                    Some(name) => name.to_string(),
-                    None => target.host.clone(),
-                },
+                host: settings(target.id)?.tls_server_name.as_ref().unwrap_or(&target.host).clone(),
             })
         })
         .collect();
@@ -331,7 +332,10 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
         resource: resource.id,
         balancing: traffic.balancing(resource.id),
         shares: shares.collect(),
-        routing: targets.iter().filter_map(|t| Some((t.id, routing.get(&t.id)?.clone()))).collect(),
+        settings: targets
+            .iter()
+            .filter_map(|target| Some((target.id, settings(target.id)?.clone())))
+            .collect(),
         headers: HeaderFields::default(),
         redirect: None,
         paths: Vec::new(),

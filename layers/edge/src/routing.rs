@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
-use pangolin_core::model::routing::{self, HeaderField, PathRule, Redirect, TargetRouting};
+use pangolin_core::model::{
+    TargetSpec,
+    routing::{self, HeaderField, PathRule, Redirect},
+};
 
 use crate::{body::EdgeBody, headers::FORWARDED_PREFIX};
 
@@ -18,8 +21,8 @@ pub(crate) struct RequestChanges {
 
 impl RequestChanges {
     /// Returns none if nothing is changed.
-    pub(crate) fn of(planned: &TargetRouting) -> Option<Self> {
-        let rewrite = planned.path.clone().zip(planned.rewrite.clone());
+    pub(crate) fn of(planned: &TargetSpec) -> Option<Self> {
+        let rewrite = planned.rule().zip(planned.rewrite_path.clone());
         let host = planned.host_header.as_deref().and_then(|host| HeaderValue::from_str(host).ok());
         (rewrite.is_some() || host.is_some()).then_some(Self { rewrite, host })
     }

@@ -55,12 +55,11 @@ impl Route {
         let known = |target: &RouteTarget| pools.by_id.get(&target.id).cloned();
         let targets: Box<[Arc<TargetPool>]> = planned.targets.iter().filter_map(known).collect();
         let share = |pool: &Arc<TargetPool>| planned.shares.get(&pool.target.id).copied().unwrap_or_default();
-        let changes =
-            |pool: &Arc<TargetPool>| planned.routing.get(&pool.target.id).and_then(RequestChanges::of);
-        let target_changes: Box<[_]> = match planned.routing.is_empty() {
-            true => Box::default(),
-            false => targets.iter().map(changes).collect(),
-        };
+        let changes = |pool: &Arc<TargetPool>| RequestChanges::of(planned.settings.get(&pool.target.id)?);
+        let mut target_changes: Box<[_]> = targets.iter().map(changes).collect();
+        if target_changes.iter().all(Option::is_none) {
+            target_changes = Box::default();
+        }
         let paths = planned.paths.iter().map(|(rule, route)| (rule.clone(), Self::build(route, pools, None)));
         let former = former.and_then(|former| former.access.as_ref());
         let access = planned.access.as_ref();

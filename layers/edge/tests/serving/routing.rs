@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use pangolin_core::{
-    TargetId,
-    model::routing::{
-        ClientSource, HeaderField, HeaderFields, PathMatch, PathRule, Redirect, TargetRouting,
-        TargetRoutingPatch, TrustedProxies,
+    ResourceId, SiteId, TargetId,
+    model::{
+        Key, Settings as _, TargetSpec,
+        routing::{ClientSource, HeaderField, HeaderFields, PathMatch, PathRule, Redirect, TrustedProxies},
     },
     plan::Route,
     record::Method,
@@ -21,29 +21,29 @@ use crate::lab::{Lab, Target, TargetProtocol, client_config, connect, empty, in_
 
 const HOST: &str = "app.test.example";
 
-fn routing(path: &str, rewrite: Option<&str>, host: Option<&str>) -> TargetRouting {
-    let patch = TargetRoutingPatch {
-        path: Some(Some(path.to_owned())),
-        kind: Some(PathMatch::Prefix),
-        rewrite: Some(rewrite.map(str::to_owned)),
-        host_header: Some(host.map(str::to_owned)),
-        server_name: None,
+fn routing(path: &str, rewrite: Option<&str>, host: Option<&str>) -> TargetSpec {
+    let mut spec = TargetSpec {
+        path: Some(path.to_owned()),
+        rewrite_path: rewrite.map(str::to_owned),
+        host_header: host.map(str::to_owned),
+        ..TargetSpec::new(ResourceId(1), SiteId(1), "10.0.0.5".to_owned(), 80)
     };
-    patch.over(&TargetRouting::default()).expect("valid")
+    spec.prepare(&Key::Target(TargetId(1)), None).expect("valid");
+    spec
 }
 
 /// Moves targets of the published host to routes for the paths in their settings.
-fn route(lab: &mut Lab, settings: Vec<(u64, TargetRouting)>) {
+fn route(lab: &mut Lab, settings: Vec<(u64, TargetSpec)>) {
     let route = lab.plan.routes.get_mut(&name(HOST)).expect("published");
     for (id, settings) in settings {
         let at = route.targets.iter().position(|target| target.id == TargetId(id)).expect("a target");
         let of_path = Route {
             resource: route.resource,
             targets: vec![route.targets.remove(at)],
-            routing: [(TargetId(id), settings.clone())].into(),
+            settings: [(TargetId(id), settings.clone().into())].into(),
             ..Route::default()
         };
-        let rule: PathRule = settings.path.expect("a path");
+        let rule: PathRule = settings.rule().expect("a path");
         route.paths.push((rule, of_path));
     }
     route.paths.sort_by_key(|(rule, _)| rule.rank());
