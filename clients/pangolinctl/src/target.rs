@@ -243,6 +243,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 rewrite_path: given(routing.rewrite_path),
                 host_header: given(routing.host_header),
                 tls_server_name: given(routing.tls_server_name),
+                settings: None,
             };
             session.done(&session.put(&format!("/resource/{resource}/target"), &request).await?)
         }
@@ -314,6 +315,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 rewrite_path: changed(routing.rewrite_path),
                 host_header: changed(routing.host_header),
                 tls_server_name: changed(routing.tls_server_name),
+                settings: None,
             };
             session.done(&session.post(&format!("/target/{id}"), &update).await?)
         }

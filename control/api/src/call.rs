@@ -234,7 +234,12 @@ impl Call {
         self.change_object(ObjectChange { condition: self.condition()?, action }).await
     }
 
-    fn condition(&self) -> Result<Option<(Object, Digest)>, ApiFailure> {
+    /// Whether the client has sent the tag of the object that it has read.
+    pub(crate) fn has_condition(&self) -> bool {
+        self.request.if_match.as_ref().is_some_and(|header| header.as_bytes().trim_ascii() != b"*")
+    }
+
+    pub(crate) fn condition(&self) -> Result<Option<(Object, Digest)>, ApiFailure> {
         if self.state.outcome_of(self.request_id()).is_some() {
             // A repeated request gets its first response.
             return Ok(None);
@@ -297,8 +302,7 @@ impl Call {
         settings: impl Fn(&ClusterState) -> Patch,
     ) -> Result<AppliedChange, ApiFailure> {
         let action = |state: &ClusterState| Action::Update(object.clone(), settings(state));
-        let is_any = |header: &HeaderValue| header.as_bytes().trim_ascii() == b"*";
-        if self.request.if_match.as_ref().is_some_and(|header| !is_any(header)) {
+        if self.has_condition() {
             let change = ObjectChange { condition: self.condition()?, action: action(&self.state) };
             return self.change_object(change).await;
         }

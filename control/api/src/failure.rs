@@ -111,13 +111,15 @@ impl ApiFailure {
                 (Code::Forbidden, None)
             }
         };
-        Self { reason, ..Self::new(code, problem.text(name)) }
+        let field = Some(problem.field.clone()).filter(|field| !field.is_empty());
+        Self { reason, field, ..Self::new(code, problem.text(name)) }
     }
 }
 
 impl From<InvalidSetting> for ApiFailure {
     fn from(error: InvalidSetting) -> Self {
-        if error.is_limit { Self::limit(error.reason) } else { Self::invalid(error.reason) }
+        let failure = if error.is_limit { Self::limit(error.reason) } else { Self::invalid(error.reason) };
+        Self { field: Some(error.field).filter(|field| !field.is_empty()), ..failure }
     }
 }
 

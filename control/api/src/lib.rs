@@ -32,6 +32,7 @@ mod response;
 mod route_table;
 mod routes;
 mod service;
+mod settings;
 mod tags;
 mod view;
 mod widening;

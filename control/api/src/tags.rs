@@ -14,7 +14,12 @@ type ParseObject = fn(&str) -> Option<Object>;
 /// The parser for the last parameter of a path, if this kind of object has an `ETag`.
 fn parser(pattern: &str) -> Option<ParseObject> {
     // Access settings are part of the `ETag` of their resource.
-    let last = pattern.strip_suffix("/access").unwrap_or(pattern).rsplit('/').next()?;
+    let last = pattern
+        .strip_suffix("/access")
+        .or(pattern.strip_suffix("/settings"))
+        .unwrap_or(pattern)
+        .rsplit('/')
+        .next()?;
     Some(match last {
         "{orgId}" => |text| text.parse().ok().map(Object::Org),
         "{userId}" => |text| text.parse().ok().map(Object::User),

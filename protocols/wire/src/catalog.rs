@@ -8,6 +8,7 @@ use pangolin_core::{
     DomainId, HostName, NodeId, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
     legacy::object::{HealthCheckPatch, TargetPatch},
     model::{
+        TargetSpec,
         dns::AnswerPolicy,
         routing::{HeaderField, PathMatch, TargetRoutingPatch},
         traffic::Balancing,
@@ -18,7 +19,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    AccessMode, Moment, Pagination, Redirect, TargetState,
+    AccessMode, Moment, Pagination, Redirect, SettingsChange, TargetState,
     shape::{nullable_object, object, request, response},
 };
 
@@ -548,6 +549,9 @@ request! {
         /// Server name of the TLS connection to it; its host by default.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         tls_server_name: Option<String>,
+        /// Any further settings, with the names of `/target/{targetId}/settings`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        settings: Option<SettingsChange<TargetSpec>>,
     }
 
     /// Request body of `POST /target/{targetId}`.
@@ -589,6 +593,9 @@ request! {
         /// Server name of the TLS connection to it; null = its host.
         #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
         tls_server_name: Option<Option<String>>,
+        /// Any further settings, with the names of `/target/{targetId}/settings`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        settings: Option<SettingsChange<TargetSpec>>,
     }
 
     /// Changes to a health check. If the target has none, a new one is created with these settings and the defaults.

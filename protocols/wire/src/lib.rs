@@ -22,6 +22,7 @@ mod journal;
 mod keyring;
 mod moment;
 mod routing;
+mod settings;
 mod shape;
 mod text;
 mod traffic;
@@ -45,6 +46,7 @@ pub use journal::{ApiWrite, JournalEntry, JournalEvent, JournalLine, JournalPage
 pub use keyring::*;
 pub use moment::Moment;
 pub use routing::*;
+pub use settings::{SettingsChange, SettingsOf};
 pub use shape::JsonObject;
 pub use traffic::*;
 pub use tunnels::*;

@@ -19,6 +19,7 @@ mod org;
 mod resource;
 mod role;
 mod routing;
+mod settings;
 mod signing;
 mod site;
 mod target;
@@ -67,6 +68,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         access_key::routes,
         account::routes,
         identity::routes,
+        settings::routes,
     ];
     for add_routes in modules {
         add_routes(&mut routes);

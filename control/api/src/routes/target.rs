@@ -1,19 +1,23 @@
 //! Targets.
 
 use pangolin_core::{
-    CatalogChange, ClusterState, Object,
+    CatalogChange, ClusterState, Object, ResourceId, TargetId, feature,
     legacy::object::{Patch, TargetPatch},
-    model::routing::{TargetRouting, TargetRoutingPatch},
+    model::{
+        Key, Spec, TargetSpec,
+        routing::{TargetRouting, TargetRoutingPatch},
+    },
     record::{self, Method},
     typed::target_address,
 };
 use pangolin_wire::{
-    CreateTarget, Target, TargetList, UpdateTarget,
+    CreateTarget, SettingsChange, Target, TargetList, UpdateTarget,
     endpoints::{DeleteTarget, GetTarget, GetTargets, PostTarget, PutTarget},
 };
+use serde::Serialize;
 
 use crate::{
-    call::Call,
+    call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
@@ -31,26 +35,14 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn create(call: CallTo<PutTarget>) -> Reply<PutTarget> {
     let PutTarget(resource) = call.path();
     let wanted = call.body()?;
-    let routing = TargetRoutingPatch {
-        path: wanted.path.map(Some),
-        kind: wanted.path_match_type,
-        rewrite: wanted.rewrite_path.map(Some),
-        host_header: wanted.host_header.map(Some),
-        server_name: wanted.tls_server_name.map(Some),
+    call.view().site(wanted.site_id)?;
+    let changed = match uses_batch(&call, wanted.settings.as_ref()) {
+        true => {
+            let usual = TargetSpec::new(resource, wanted.site_id, wanted.ip.clone(), wanted.port);
+            call.create_object(|id| Key::Target(TargetId(id)), merged(&usual.into(), &wanted)?).await?
+        }
+        false => create_below_level_3(&call, resource, wanted).await?,
     };
-    let CreateTarget {
-        site_id: site, ip: host, port, method, health_check, enabled, weight, priority, ..
-    } = wanted;
-    call.view().site(site)?;
-    let host = target_address(&host)?;
-    let (method, health_check) = (method.unwrap_or(Method::Http), health_check.map(Into::into));
-    let change = CatalogChange::TargetCreated { id: None, resource, site, method, host, port, health_check };
-    let settings = TargetPatch { enabled, weight, priority, ..TargetPatch::default() };
-    let settings = match routing == TargetRoutingPatch::default() {
-        true => (settings != TargetPatch::default()).then_some(Patch::Target(settings)),
-        false => Some(Patch::RoutedTarget(settings, routing)),
-    };
-    let changed = call.create(change, settings).await?;
     let id = changed.created(|object| match object {
         Object::Target(id) => Some(*id),
         _ => None,
@@ -85,14 +77,10 @@ async fn update(call: CallTo<PostTarget>) -> Reply<PostTarget> {
              rewritePath, hostHeader or tlsServerName",
         ));
     }
-    let routing = TargetRoutingPatch::from(&update);
-    let mut patch = TargetPatch::from(update);
-    patch.host = patch.host.map(|host| target_address(&host)).transpose()?;
-    let patch = match routing == TargetRoutingPatch::default() {
-        true => Patch::Target(patch),
-        false => Patch::RoutedTarget(patch, routing),
+    let changed = match uses_batch(&call, update.settings.as_ref()) {
+        true => call.change_settings(&Key::Target(id), |before| merged(before, &update)).await?,
+        false => update_below_level_3(&call, id, update).await?,
     };
-    let changed = call.update(Object::Target(id), patch).await?;
     let target = render(&call, &changed.state, call.view_of(&changed).target(id)?);
     Ok(ApiResponse::new(changed.revision, format!("target {id} updated"), target))
 }
@@ -101,6 +89,67 @@ async fn remove(call: CallTo<DeleteTarget>) -> Reply<DeleteTarget> {
     let DeleteTarget(id) = call.path();
     let changed = call.change(CatalogChange::TargetRemoved(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("target {id} deleted")))
+}
+
+/// During an upgrade from version 0.2, only its commands are possible. Further settings are then refused.
+fn uses_batch(call: &Call, settings: Option<&SettingsChange<TargetSpec>>) -> bool {
+    call.state.feature_level() >= feature::THIRD || settings.is_some()
+}
+
+/// Returns settings with the fields of a request, which have the same names.
+fn merged(before: &Spec, request: &impl Serialize) -> Result<Spec, ApiFailure> {
+    let mut fields =
+        serde_json::to_value(request).map_err(|error| ApiFailure::internal(error.to_string()))?;
+    let further = fields.as_object_mut().and_then(|fields| fields.remove("settings"));
+    let spec = before.merged(&fields)?;
+    let Some(further) = further else { return Ok(spec) };
+    if further.get("resourceId").is_some() {
+        return Err(
+            ApiFailure::invalid("the resource of a target can't be set here").field("settings.resourceId")
+        );
+    }
+    Ok(spec.merged(&further).map_err(|error| error.within("settings"))?)
+}
+
+async fn create_below_level_3(
+    call: &Call,
+    resource: ResourceId,
+    wanted: CreateTarget,
+) -> Result<AppliedChange, ApiFailure> {
+    let routing = TargetRoutingPatch {
+        path: wanted.path.map(Some),
+        kind: wanted.path_match_type,
+        rewrite: wanted.rewrite_path.map(Some),
+        host_header: wanted.host_header.map(Some),
+        server_name: wanted.tls_server_name.map(Some),
+    };
+    let CreateTarget {
+        site_id: site, ip: host, port, method, health_check, enabled, weight, priority, ..
+    } = wanted;
+    let host = target_address(&host)?;
+    let (method, health_check) = (method.unwrap_or(Method::Http), health_check.map(Into::into));
+    let change = CatalogChange::TargetCreated { id: None, resource, site, method, host, port, health_check };
+    let settings = TargetPatch { enabled, weight, priority, ..TargetPatch::default() };
+    let settings = match routing == TargetRoutingPatch::default() {
+        true => (settings != TargetPatch::default()).then_some(Patch::Target(settings)),
+        false => Some(Patch::RoutedTarget(settings, routing)),
+    };
+    call.create(change, settings).await
+}
+
+async fn update_below_level_3(
+    call: &Call,
+    id: TargetId,
+    update: UpdateTarget,
+) -> Result<AppliedChange, ApiFailure> {
+    let routing = TargetRoutingPatch::from(&update);
+    let mut patch = TargetPatch::from(update);
+    patch.host = patch.host.map(|host| target_address(&host)).transpose()?;
+    let patch = match routing == TargetRoutingPatch::default() {
+        true => Patch::Target(patch),
+        false => Patch::RoutedTarget(patch, routing),
+    };
+    call.update(Object::Target(id), patch).await
 }
 
 pub(super) fn render(call: &Call, state: &ClusterState, target: &record::Target) -> Target {

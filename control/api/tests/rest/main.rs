@@ -15,6 +15,7 @@ mod permissions;
 mod protocol;
 mod routing;
 mod server;
+mod settings;
 mod traffic;
 mod tunnels;
 mod unchecked_certificates;

@@ -15,7 +15,8 @@ const NOT_FOUND: &str = "
     DeleteTarget PostTargetShare GetPorts PutPort PostPort PostPortClose GetOrgUsers GetOrgSignIn PostOrgSignIn
     PutRole GetRoles GetRole DeleteRole GetApiKey DeleteApiKey GetAccess PutAccess PostAccess DeleteAccess
     GetAccessExplanation PutAccessKey GetAccessKeys GetAccessKey DeleteAccessKey GetCertificate DeleteCertificate
-    PostCertificateRenew PostCertificateRevoke";
+    PostCertificateRenew PostCertificateRevoke GetSiteSettings PostSiteSettings GetResourceSettings
+    PostResourceSettings GetTargetSettings PostTargetSettings";
 /// They need more rights, or name a zone of another organisation.
 const FORBIDDEN: &str = "
     GetStatus GetSettings GetAutopilot PostAutopilot PostLeave PostDisband PostLeaderTransfer PostUpgrade PutToken

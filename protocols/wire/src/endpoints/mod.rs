@@ -26,6 +26,7 @@ mod declaration;
 mod dns;
 mod parameter;
 mod queries;
+mod settings;
 mod users;
 
 pub use access::*;
@@ -36,4 +37,5 @@ pub use declaration::{Declaration, Endpoint, Options, Permission};
 pub use dns::*;
 pub use parameter::{Parameter, ParameterError, ParameterInfo, Query};
 pub use queries::*;
+pub use settings::*;
 pub use users::*;

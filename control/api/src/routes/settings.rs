@@ -1,0 +1,105 @@
+//! All settings of a site, a resource or a target, as their types describe them.
+
+use pangolin_core::{
+    ClusterState, ResourceId,
+    model::{Key, OfKind, ResourceSpec, Spec},
+};
+use pangolin_wire::{
+    SetAccess, SettingsChange, SettingsOf,
+    endpoints::{
+        GetResourceSettings, GetSiteSettings, GetTargetSettings, PostResourceSettings, PostSiteSettings,
+        PostTargetSettings,
+    },
+};
+
+use crate::{
+    call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(show_site);
+    routes.add(change_site);
+    routes.add(show_resource);
+    routes.add(change_resource);
+    routes.add(show_target);
+    routes.add(change_target);
+}
+
+async fn show_site(call: CallTo<GetSiteSettings>) -> Reply<GetSiteSettings> {
+    show(&call.state, &Key::Site(call.path().0))
+}
+
+async fn show_resource(call: CallTo<GetResourceSettings>) -> Reply<GetResourceSettings> {
+    show(&call.state, &Key::Resource(call.path().0))
+}
+
+async fn show_target(call: CallTo<GetTargetSettings>) -> Reply<GetTargetSettings> {
+    show(&call.state, &Key::Target(call.path().0))
+}
+
+async fn change_site(call: CallTo<PostSiteSettings>) -> Reply<PostSiteSettings> {
+    let key = Key::Site(call.path().0);
+    show(&change(&call, &key, &call.body()?).await?.state, &key)
+}
+
+async fn change_target(call: CallTo<PostTargetSettings>) -> Reply<PostTargetSettings> {
+    let key = Key::Target(call.path().0);
+    show(&change(&call, &key, &call.body()?).await?.state, &key)
+}
+
+async fn change_resource(call: CallTo<PostResourceSettings>) -> Reply<PostResourceSettings> {
+    let PostResourceSettings(id) = call.path();
+    let changed = change(&call, &Key::Resource(id), &call.body()?).await?;
+    Ok(show(&changed.state, &Key::Resource(id))?.with_warnings(warnings(&call, &changed, id)))
+}
+
+fn show<T: OfKind>(state: &ClusterState, key: &Key) -> Result<ApiResponse<SettingsOf<T>>, ApiFailure> {
+    let spec = state.spec(key).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
+    Ok(ApiResponse::new(state.revision(), format!("settings of {key}"), SettingsOf::new(spec)))
+}
+
+async fn change<T>(call: &Call, key: &Key, wanted: &SettingsChange<T>) -> Result<AppliedChange, ApiFailure> {
+    if wanted.is_empty() {
+        return Err(ApiFailure::invalid("nothing to change: set at least one field"));
+    }
+    let merge = |before: &Spec| {
+        let after = before.merged(&wanted.to_json())?;
+        check_users(call, before, &after)?;
+        Ok(after)
+    };
+    call.change_settings(key, merge).await
+}
+
+/// An organisation can only give access to its own members. Administrators of the cluster can name all users.
+fn check_users(call: &Call, before: &Spec, after: &Spec) -> Result<(), ApiFailure> {
+    let Some(org) = after.org().filter(|_| !call.principal.is_administrator()) else { return Ok(()) };
+    let known = before.references();
+    for (field, key) in after.references().into_iter().filter(|reference| !known.contains(reference)) {
+        let Key::User(id) = key else { continue };
+        if !call.state.users().get(&id).is_some_and(|user| user.memberships.contains_key(org)) {
+            return Err(ApiFailure::invalid(format!("org {org} has no {key}")).field(field));
+        }
+    }
+    Ok(())
+}
+
+/// Warns about everything that a change of a resource has opened.
+fn warnings(call: &Call, changed: &AppliedChange, id: ResourceId) -> Vec<String> {
+    let (compared, key) = (call.compare(changed), Key::Resource(id));
+    let resource = changed.state.resources().get(&id);
+    let (Some(resource), Some(before), Some(after)) =
+        (resource, call.state.get::<ResourceSpec>(&key), changed.state.get::<ResourceSpec>(&key))
+    else {
+        return Vec::new();
+    };
+    let mut warnings = compared.of_access(resource, &SetAccess::default());
+    warnings
+        .extend(compared.of_name(&before.full_domain).filter(|_| before.full_domain != after.full_domain));
+    let ports = after.ports.iter().filter(|(name, port)| before.ports.get(name) != Some(port));
+    warnings.extend(ports.flat_map(|(name, _)| compared.of_port(resource, name.0)));
+    warnings
+}

@@ -1,0 +1,30 @@
+//! All settings of an object.
+
+use pangolin_core::{
+    ResourceId, SiteId, TargetId,
+    model::{ResourceSpec, SiteSpec, TargetSpec},
+};
+
+use super::declaration::endpoints;
+use crate::{SettingsChange, SettingsOf};
+
+endpoints! {
+    /// Get all settings of a site.
+    GetSiteSettings(site: SiteId) = GET "/site/{siteId}/settings"
+        { permission: Owner, response: 200 SettingsOf<SiteSpec> }
+    /// Change the given settings of a site.
+    PostSiteSettings(site: SiteId) = POST "/site/{siteId}/settings"
+        { permission: Owner, body: SettingsChange<SiteSpec>, response: 200 SettingsOf<SiteSpec> }
+    /// Get all settings of a resource.
+    GetResourceSettings(resource: ResourceId) = GET "/resource/{resourceId}/settings"
+        { permission: Owner, response: 200 SettingsOf<ResourceSpec> }
+    /// Change the given settings of a resource.
+    PostResourceSettings(resource: ResourceId) = POST "/resource/{resourceId}/settings"
+        { permission: Owner, body: SettingsChange<ResourceSpec>, response: 200 SettingsOf<ResourceSpec> }
+    /// Get all settings of a target.
+    GetTargetSettings(target: TargetId) = GET "/target/{targetId}/settings"
+        { permission: Owner, response: 200 SettingsOf<TargetSpec> }
+    /// Change the given settings of a target.
+    PostTargetSettings(target: TargetId) = POST "/target/{targetId}/settings"
+        { permission: Owner, body: SettingsChange<TargetSpec>, response: 200 SettingsOf<TargetSpec> }
+}
