@@ -21,6 +21,7 @@ pub mod feature;
 pub mod fuzz;
 pub mod id;
 pub mod legacy;
+pub mod manifest;
 pub mod model;
 pub mod name;
 pub mod outcome;

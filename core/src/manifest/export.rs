@@ -1,0 +1,158 @@
+//! Writes objects as a document.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value, json};
+
+use super::{
+    VERSION,
+    fields::{derived_from, file_name},
+    inventory::{Inventory, manifest_of},
+    resolve::shown_name,
+    short::print_rules,
+};
+use crate::{
+    model::{Form, Key, ResourceSpec, STORED, Shape, Spec},
+    name::Slug,
+    state::ClusterState,
+};
+
+/// Returns the document of a manifest, or of all objects of an organisation. It has no defaults, IDs and secrets. `None` if the
+/// manifest has no objects.
+///
+/// The document of an organisation has the name of its only manifest, or else that of the organisation.
+#[must_use]
+pub fn export(state: &ClusterState, org: &Slug, manifest: Option<&Slug>) -> Option<Value> {
+    let inventory = Inventory::of(state, org);
+    let objects =
+        manifest.map_or_else(|| inventory.objects.clone(), |name| inventory.members(name).collect());
+    if manifest.is_some() && objects.is_empty() {
+        return None;
+    }
+    let names: BTreeSet<&Slug> = objects.iter().filter_map(|(_, spec)| manifest_of(spec)).collect();
+    let name = names.first().filter(|_| names.len() == 1).unwrap_or(&org);
+    let mut document = json!({ "version": VERSION, "manifest": name, "org": org });
+    // Domains are sorted before record sets.
+    for (key, spec) in objects {
+        let (name, mut fields) = (shown_name(state, key), settings(state, spec));
+        if fields.get("name").is_some_and(|title| *title == name) {
+            fields.remove("name");
+        }
+        let mut fields = Value::Object(fields);
+        match (key, spec) {
+            (Key::RecordSet(owner, kind), _) => {
+                let domain = inventory.domain_of(owner.as_str())?.name.as_str();
+                let relative = owner.as_str().strip_suffix(domain).and_then(|name| name.strip_suffix('.'));
+                fields["name"] = match relative {
+                    Some(name) if name.ends_with(domain) => format!("{owner}.").into(),
+                    name => name.unwrap_or("@").into(),
+                };
+                fields["type"] = kind.to_string().into();
+                let domain = &mut document["domains"][domain];
+                if domain.is_null() {
+                    domain["managed"] = false.into();
+                }
+                match &mut domain["records"] {
+                    Value::Array(records) => records.push(fields),
+                    records => *records = json!([fields]),
+                }
+            }
+            (_, Spec::Site(site)) => {
+                fields["credentials"]["id"] = site.connector_id.as_str().into();
+                if site.connector_secret.is_some() {
+                    fields["credentials"]["secret"] = STORED.into();
+                }
+                document["sites"][name] = fields;
+            }
+            (Key::Resource(id), Spec::Resource(resource)) => {
+                shorten_resource(resource, &mut fields);
+                let targets = state.targets_of(*id).filter_map(|of| target(state, &Key::Target(of.id)));
+                let targets: Vec<Value> = targets.collect();
+                if !targets.is_empty() {
+                    fields["targets"] = targets.into();
+                }
+                document["resources"][name] = fields;
+            }
+            _ => document["domains"][name] = fields,
+        }
+    }
+    document.sort_all_objects();
+    Some(document)
+}
+
+/// Returns the settings that have fields of their own.
+fn settings(state: &ClusterState, spec: &Spec) -> Map<String, Value> {
+    let (kind, mut value) = (spec.kind(), spec.without_defaults());
+    if let Value::Object(fields) = &mut value {
+        fields.retain(|setting, _| derived_from(kind, setting).is_none());
+    }
+    kind.shape().hide_secrets(&mut value);
+    kind.shape().visit_references(&mut value, &mut |_, key, id| {
+        *id = shown_name(state, &key).into();
+        true
+    });
+    match with_file_names(kind.shape(), value) {
+        Value::Object(fields) => fields,
+        _ => Map::new(),
+    }
+}
+
+fn with_file_names(shape: &Shape, value: Value) -> Value {
+    match (&shape.form, value) {
+        (Form::List(shape), Value::Array(items)) => {
+            items.into_iter().map(|item| with_file_names(shape, item)).collect()
+        }
+        (form, Value::Object(fields)) => {
+            let rename = |(name, value): (String, Value)| match (form, shape.field(&name)) {
+                (Form::Object(_), Some(field)) => (file_name(&name, field), with_file_names(field, value)),
+                (_, Some(entry)) => (name, with_file_names(entry, value)),
+                (_, None) => (name, value),
+            };
+            Value::Object(fields.into_iter().map(rename).collect())
+        }
+        (_, value) => value,
+    }
+}
+
+fn shorten_resource(resource: &ResourceSpec, fields: &mut Value) {
+    fields["host"] = resource.full_domain.as_str().into();
+    let Some(Value::Object(mut access)) = fields.as_object_mut().and_then(|fields| fields.remove("access"))
+    else {
+        return;
+    };
+    if access.remove("rules").is_some() {
+        fields["rules"] = print_rules(&resource.access.rules).into();
+    }
+    if let Some(names) = access.get("sign_in").and_then(users) {
+        access.remove("sign_in");
+        access.insert("users".to_owned(), names);
+    }
+    match access.len() {
+        0 => {}
+        1 if resource.access.public => fields["access"] = "public".into(),
+        _ => fields["access"] = access.into(),
+    }
+}
+
+/// Returns the short form of `sign_in`, if it only has users and roles that can be told apart.
+fn users(sign_in: &Value) -> Option<Value> {
+    let mut names = Vec::new();
+    for (field, list) in sign_in.as_object()? {
+        for name in list.as_array().filter(|_| field == "users" || field == "roles")? {
+            names.push(name.as_str().filter(|name| name.contains('@') == (field == "users"))?);
+        }
+    }
+    Some(names.into())
+}
+
+fn target(state: &ClusterState, key: &Key) -> Option<Value> {
+    let mut fields = settings(state, state.spec(key)?);
+    fields.insert("url".to_owned(), state.name_of(key)?.into());
+    if let Some(check) = fields.get_mut("health_check")
+        && let Some(path) =
+            check.as_object().filter(|check| check.len() == 1).and_then(|check| check.get("path"))
+    {
+        *check = path.clone();
+    }
+    Some(fields.into())
+}

@@ -1,0 +1,449 @@
+//! Manifests: plans, errors and export.
+
+#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
+mod facts;
+
+use std::cell::Cell;
+
+use facts::{
+    full::{commit, find, full_cluster, put, small_cluster},
+    slug,
+};
+use pangolin_core::{
+    ClusterState, HostName, NodeId,
+    access::principal::Principal,
+    manifest::{
+        self, ErrorKind, Manifest, ManifestError, ManifestPlan, OBJECTS_MAX, PlanOptions, SecretKind,
+        Services, Source, export,
+    },
+    model::{Batch, Key, Kind, Spec},
+    record::{KeyScope, RecordData, RecordKind},
+};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+/// Hashes and IDs without randomness. As with a salt, each hash is different.
+#[derive(Default)]
+struct Counter(Cell<u32>);
+
+impl Counter {
+    fn next(&self) -> u32 {
+        self.0.replace(self.0.get() + 1)
+    }
+}
+
+impl Services for Counter {
+    fn check_secret(&self, _: SecretKind, secret: &str) -> Result<(), String> {
+        if secret.len() < 6 { Err("too short".to_owned()) } else { Ok(()) }
+    }
+
+    fn hash(&self, secret: &str, stored: Option<&str>) -> String {
+        let same = stored.filter(|stored| stored.ends_with(&format!("${secret}")));
+        same.map_or_else(|| format!("$argon2id${}${secret}", self.next()), str::to_owned)
+    }
+
+    fn connector_id(&self) -> String {
+        format!("{:015}", self.next())
+    }
+
+    fn record(&self, _: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, String> {
+        RecordData::from_printed(kind, value).ok_or_else(|| "invalid value".to_owned())
+    }
+}
+
+const NONE: PlanOptions = PlanOptions { adopt: false, take_over: false, delete_many: false };
+const ALL: PlanOptions = PlanOptions { adopt: true, take_over: true, delete_many: true };
+
+fn operator() -> Principal {
+    Principal::Operator("root".to_owned())
+}
+
+fn plan_as(
+    state: &ClusterState,
+    document: &Value,
+    principal: &Principal,
+    options: PlanOptions,
+) -> Result<ManifestPlan, ManifestError> {
+    let services = Counter(Cell::new(state.revision().index as u32 * 10_000));
+    manifest::plan(state, &Manifest::read(document)?, principal, options, &services)
+}
+
+fn plan(state: &ClusterState, document: &Value, options: PlanOptions) -> Result<ManifestPlan, ManifestError> {
+    plan_as(state, document, &operator(), options)
+}
+
+/// Applies a document, and checks that a second apply changes nothing.
+fn apply(state: &mut ClusterState, document: &Value, options: PlanOptions) -> Vec<String> {
+    let first = plan(state, document, options).unwrap_or_else(|error| panic!("{error}"));
+    let lines = lines(&first);
+    commit(state, first.batch).expect("accepted");
+    assert_eq!(state.specs(), first.after.specs());
+    assert_eq!(plan(state, document, NONE).expect("a plan").batch.changes().count(), 0, "{document}");
+    lines
+}
+
+/// Returns the changes, with the fields of updates.
+fn lines(plan: &ManifestPlan) -> Vec<String> {
+    let line = |change: &manifest::PlannedChange| {
+        let fields: Vec<&str> = change.edits.iter().map(|(edit, _)| edit.field.as_str()).collect();
+        match (change.existed, change.exists, change.kind.as_str()) {
+            (false, _, kind) => format!("+ {kind} {}", change.name),
+            (_, false, kind) => format!("- {kind} {}", change.name),
+            (.., kind) => format!("~ {kind} {}: {}", change.name, fields.join(", ")),
+        }
+    };
+    plan.changes.iter().map(line).collect()
+}
+
+/// Merges changes as in RFC 7396.
+fn merged(document: &Value, changes: &Value) -> Value {
+    let Value::Object(changes) = changes else { return changes.clone() };
+    let mut fields = document.as_object().cloned().unwrap_or_default();
+    for (name, change) in changes {
+        let old = fields.remove(name).unwrap_or_default();
+        fields.extend((!change.is_null()).then(|| (name.clone(), merged(&old, change))));
+    }
+    fields.into()
+}
+
+fn edit(state: &mut ClusterState, key: &Key, change: &Value) {
+    let (mut batch, spec) = (Batch::default(), state.spec(key).expect("an object"));
+    put(&mut batch, state, key, &spec.merged(change).expect("valid").to_json());
+    commit(state, batch).expect("accepted");
+}
+
+fn document(name: &str, objects: &Value) -> Value {
+    merged(&json!({ "version": 1, "manifest": name, "org": "acme" }), objects)
+}
+
+/// Returns a cluster in which only `wiki` belongs to a manifest, and the export of this manifest.
+fn cluster() -> (ClusterState, Value) {
+    let mut state = small_cluster();
+    let base = json!({
+        "domains": { "example.com": {} }, "sites": { "a": {}, "b": {} },
+        "resources": { "blog": { "host": "blog.example.com", "access": "public" } },
+    });
+    apply(&mut state, &document("base", &base), NONE);
+    let released = manifest::release(&state, &slug("acme"), &slug("base"), &operator()).expect("a plan");
+    commit(&mut state, released.batch).expect("accepted");
+    let wiki = json!({ "host": "wiki.example.com", "access": "public", "targets": [target("a", 80)] });
+    let written = document("m1", &json!({ "resources": { "wiki": wiki } }));
+    apply(&mut state, &written, NONE);
+    assert_eq!(export(&state, &slug("acme"), Some(&slug("m1"))).as_ref(), Some(&written));
+    assert_eq!(export(&state, &slug("acme"), Some(&slug("base"))), None);
+    (state, written)
+}
+
+fn target(site: &str, port: u16) -> Value {
+    json!({ "site": site, "url": format!("http://10.0.0.5:{port}") })
+}
+
+fn wiki(change: Value) -> Value {
+    json!({ "resources": { "wiki": change } })
+}
+
+fn records(records: Value) -> Value {
+    json!({ "domains": { "example.com": { "managed": false, "records": records } } })
+}
+
+#[test]
+fn plans_contain_only_what_differs() {
+    let (state, base) = cluster();
+    let docs = json!({ "host": "docs.example.com", "access": "public", "targets": [target("a", 80)] });
+    let renamed = merged(&docs, &json!({ "renamed_from": "wiki" }));
+    let blog = json!({ "host": "blog.example.com", "access": "public", "balancing": "cookie" });
+    let old = "- target http://10.0.0.5:80 at a of wiki";
+    let cases: &[(Value, PlanOptions, &[&str])] = &[
+        (json!({}), NONE, &[]),
+        (wiki(json!({ "targets": [{ "site": "A", "url": "HTTP://10.0.0.5/" }] })), NONE, &[]),
+        (json!({ "resources": { "shop": { "host": "shop.example.com" } } }), NONE, &["+ resource shop"]),
+        (wiki(Value::Null), NONE, &["- resource wiki", old]),
+        (json!({ "resources": { "blog": blog } }), ALL, &["~ resource blog: balancing, manifest"]),
+        (json!({ "manifest": "m2" }), ALL, &["~ resource wiki: manifest"]),
+        (
+            json!({ "resources": { "wiki": null, "docs": renamed } }),
+            NONE,
+            &["~ resource docs: host, name, short name"],
+        ),
+        (
+            json!({ "resources": { "wiki": null, "docs": docs } }),
+            NONE,
+            &["- resource wiki", "+ resource docs", old, "+ target http://10.0.0.5:80 at a of docs"],
+        ),
+        (
+            wiki(json!({ "targets": [target("a", 81)] })),
+            NONE,
+            &[old, "+ target http://10.0.0.5:81 at a of wiki"],
+        ),
+        (
+            wiki(json!({ "targets": [merged(&target("a", 80), &json!({ "health_check": "/up" }))] })),
+            NONE,
+            &["~ target http://10.0.0.5:80 at a of wiki: health_check"],
+        ),
+        (wiki(json!({ "rules": ["deny path /admin/*"] })), NONE, &["~ resource wiki: access.rules"]),
+        (
+            records(json!([{ "name": "mail", "type": "A", "values": ["192.0.2.1"] }])),
+            NONE,
+            &["+ record set mail.example.com A"],
+        ),
+        (json!({ "org": "new", "resources": null }), NONE, &["+ org new", "+ role Admin"]),
+    ];
+    for (change, options, expected) in cases {
+        assert_eq!(apply(&mut state.clone(), &merged(&base, change), *options), *expected, "{change}");
+    }
+}
+
+#[test]
+fn errors_name_the_place_and_the_remedy() {
+    let (state, base) = cluster();
+    let targets = |change: Value| wiki(json!({ "targets": [merged(&target("a", 80), &change)] }));
+    let access = |access: Value| wiki(json!({ "access": access }));
+    let record = |name: &str, value: &str| records(json!([{ "name": name, "type": "A", "values": [value] }]));
+    let cases = [
+        (json!({ "version": 2 }), "version", "`version: 1`"),
+        (json!({ "resource": {} }), "resource", "did you mean resources?"),
+        (json!({ "resources": { "blog": { "host": "blog.example.com" } } }), "resources.blog", "--adopt"),
+        (json!({ "resources": { "WIKI": { "host": "a.example.com" } } }), "resources.wiki", "same name"),
+        (json!({ "manifest": "m2" }), "resources.wiki", "manifest m1: to move it here, add --take-over"),
+        (
+            targets(json!({ "healthcheck": "/" })),
+            "resources.wiki.targets[0].healthcheck",
+            "mean health_check?",
+        ),
+        (targets(json!({ "port": 1 })), "resources.wiki.targets[0].port", "unknown field"),
+        (targets(json!({ "site": "c" })), "resources.wiki.targets[0].site", "no site \"c\""),
+        (targets(json!({ "url": "http://a b" })), "resources.wiki.targets[0].url", "a b"),
+        (
+            targets(json!({ "health_check": { "unhealthy_threshold": 0 } })),
+            "resources.wiki.targets[0].health_check.unhealthy_threshold",
+            "use 1 to 100",
+        ),
+        (
+            wiki(json!({ "targets": [target("a", 80), target("a", 80)] })),
+            "resources.wiki.targets[1]",
+            "as resources.wiki.targets[0]",
+        ),
+        (wiki(json!({ "host": null })), "resources.wiki", "missing field host"),
+        (wiki(json!({ "name": 2024 })), "resources.wiki.name", "put it in quotes"),
+        (wiki(json!({ "host": "wiki.example.org" })), "resources.wiki.host", "no domain that contains"),
+        (wiki(json!({ "host": "blog.example.com" })), "resources.wiki.host", "taken by resource blog"),
+        (wiki(json!({ "ports": { "443/tcp": {} } })), "resources.wiki.ports", "443/tcp can't be opened"),
+        (wiki(json!({ "rules": ["5 deny path /a", "deny path /b"] })), "resources.wiki.rules[1]", "or none"),
+        (access(json!("open")), "resources.wiki.access", "use public"),
+        (access(json!({ "pin": "012345" })), "resources.wiki.access.pin", "{env: NAME}, {file: PATH}"),
+        (access(json!({ "pin": "stored" })), "resources.wiki.access.pin", "no value is stored"),
+        (access(json!({ "pin": { "env": "PIN" } })), "resources.wiki.access.pin", "only pangolinctl"),
+        (access(json!({ "pin": { "value": "1" } })), "resources.wiki.access.pin", "too short"),
+        (
+            access(json!({ "users": ["family"] })),
+            "resources.wiki.access.sign_in.roles[0]",
+            "no role \"family\"",
+        ),
+        (record("mail", "x"), "domains.example.com.records[0].values[0]", "invalid value"),
+        (record("mail.example.com", "192.0.2.1"), "domains.example.com.records[0].name", "are relative"),
+        (record("example.org.", "192.0.2.1"), "domains.example.com.records[0].name", "not in the domain"),
+    ];
+    for (change, path, part) in cases {
+        let error = plan(&state, &merged(&base, &change), NONE).err().unwrap_or_else(|| panic!("{change}"));
+        assert!(error.path == path && error.reason.contains(part), "{change}: {error}");
+        assert!(!error.to_string().contains("012345"));
+    }
+}
+
+fn many(count: usize) -> Value {
+    let resource = |n| {
+        let target = json!({ "site": "a", "url": format!("http://host-{n}") });
+        (format!("r{n}"), json!({ "host": format!("r{n}.example.com"), "targets": [target] }))
+    };
+    document("many", &json!({ "resources": Value::Object((0..count).map(resource).collect()) }))
+}
+
+#[test]
+fn deleting_most_objects_needs_an_option() {
+    for (before, after, is_refused) in [(4, 0, true), (4, 1, true), (4, 2, false), (3, 0, false)] {
+        let (mut state, _) = cluster();
+        apply(&mut state, &many(before), NONE);
+        let kind = plan(&state, &many(after), NONE).err().map(|error| error.kind);
+        assert_eq!(kind, is_refused.then_some(ErrorKind::NeedsDeleteMany));
+        assert_eq!(apply(&mut state, &many(after), ALL).len(), 2 * (before - after));
+    }
+}
+
+#[test]
+fn large_manifests_are_applied_up_to_a_limit() {
+    let (mut state, _) = cluster();
+    assert_eq!(apply(&mut state, &many(1000), NONE).len(), 2000);
+    let error = Manifest::read(&many(OBJECTS_MAX / 2 + 1)).err().expect("too many");
+    assert!(error.reason.contains("the limit is 20000"), "{error}");
+}
+
+#[test]
+fn hosts_can_be_swapped_and_targets_reordered() {
+    let (mut state, base) = cluster();
+    let with = |wiki: &str, shop: &str, targets: [Value; 2]| {
+        let resources = json!({ "wiki": { "host": wiki, "targets": targets }, "shop": { "host": shop } });
+        merged(&base, &json!({ "resources": resources }))
+    };
+    apply(
+        &mut state,
+        &with("wiki.example.com", "shop.example.com", [target("a", 80), target("b", 80)]),
+        NONE,
+    );
+    let swapped = with("shop.example.com", "wiki.example.com", [target("b", 80), target("a", 80)]);
+    assert_eq!(apply(&mut state, &swapped, NONE), ["~ resource wiki: host", "~ resource shop: host"]);
+}
+
+#[test]
+fn a_rename_keeps_the_id_and_a_replacement_warns() {
+    let (mut state, base) = cluster();
+    let (id, docs) = (find(&state, Kind::Resource, "wiki"), json!({ "host": "docs.example.com" }));
+    let replaced = merged(&base, &json!({ "resources": { "wiki": null, "docs": docs } }));
+    let warnings = plan(&state, &replaced, NONE).expect("a plan").warnings;
+    assert!(warnings[0].contains("`renamed_from: wiki`") && warnings[1].contains("nobody has access"));
+    apply(
+        &mut state,
+        &merged(&replaced, &json!({ "resources": { "docs": { "renamed_from": "wiki" } } })),
+        NONE,
+    );
+    assert_eq!(find(&state, Kind::Resource, "docs"), id);
+    assert!(state.resource_for(&facts::host("wiki.example.com")).is_none());
+}
+
+#[test]
+fn manual_changes_are_reverted_except_for_enabled() {
+    let (mut state, base) = cluster();
+    let (key, target) =
+        (find(&state, Kind::Resource, "wiki"), find(&state, Kind::Target, "http://10.0.0.5:80"));
+    edit(&mut state, &key, &json!({ "enabled": false }));
+    edit(&mut state, &target, &json!({ "enabled": false }));
+    assert_eq!(plan(&state, &base, NONE).expect("a plan").changes, []);
+    edit(&mut state, &key, &json!({ "balancing": "cookie" }));
+    let reverted = plan(&state, &base, NONE).expect("a plan");
+    assert_eq!(lines(&reverted), ["~ resource wiki: balancing"]);
+    assert_eq!(reverted.changes[0].edits[0].1.as_ref().map(|last| last.revision), Some(state.revision()));
+}
+
+#[test]
+fn the_tag_covers_only_the_objects_involved() {
+    let (state, base) = cluster();
+    let wanted = merged(&base, &wiki(json!({ "answers": "nearest" })));
+    let tag = manifest::tag(&state, &slug("acme"), &slug("m1"));
+    for (key, change, is_involved) in [
+        (Key::Node(NodeId(1)), json!({ "weight": 2 }), false),
+        (find(&state, Kind::Resource, "blog"), json!({ "name": "Other" }), false),
+        (find(&state, Kind::Site, "b"), json!({ "name": "Other" }), false),
+        (find(&state, Kind::Site, "a"), json!({ "name": "Other" }), true),
+        (find(&state, Kind::Resource, "wiki"), json!({ "name": "Other" }), true),
+        (find(&state, Kind::Target, "http://10.0.0.5:80"), json!({ "weight": 2 }), true),
+    ] {
+        let (mut changed, earlier) = (state.clone(), plan(&state, &wanted, NONE).expect("a plan"));
+        edit(&mut changed, &key, &change);
+        assert_eq!(earlier.tag, tag);
+        assert_eq!(plan(&changed, &wanted, NONE).expect("a plan").tag != tag, is_involved, "{key}");
+        assert_eq!(commit(&mut changed, earlier.batch).is_err(), is_involved, "{key}");
+    }
+}
+
+#[test]
+fn secrets_change_only_if_their_values_do() {
+    let (mut state, base) = cluster();
+    let with = |pin: Value| merged(&base, &wiki(json!({ "access": { "pin": pin } })));
+    let sources = Manifest::read(&with(json!({ "env": "PIN" }))).expect("valid").sources;
+    assert_eq!(sources, [("resources.wiki.access.pin".to_owned(), Source::Env("PIN".to_owned()))]);
+    apply(&mut state, &with(json!({ "value": "012345" })), NONE);
+    assert_eq!(export(&state, &slug("acme"), Some(&slug("m1"))), Some(with(json!("stored"))));
+    assert!(apply(&mut state, &with(json!("stored")), NONE).is_empty());
+    assert_eq!(apply(&mut state, &with(json!({ "value": "543210" })), NONE), ["~ resource wiki: access.pin"]);
+}
+
+#[test]
+fn keys_of_organisations_stay_within_them() {
+    let mut state = full_cluster();
+    let (mut batch, id) = (Batch::default(), "FULLFULLFULLKEY".to_owned());
+    let stranger = Kind::User.key(batch.new_id()).expect("a key");
+    put(&mut batch, &state, &stranger, &json!({ "email": "eve@example.com", "name": "Eve" }));
+    commit(&mut state, batch).expect("accepted");
+    let key = Principal::ApiKey { id, scope: KeyScope::Org(slug("full")) };
+    let users = |email: &str| json!({ "resources": { "open": { "access": { "users": [email] } } } });
+    let exported = |state: &ClusterState| export(state, &slug("full"), None).expect("a document");
+    let foreign = json!({ "records": [{ "name": "x", "type": "A", "values": ["192.0.2.1"] }] });
+    for (change, expected) in [
+        (users("ada@example.com"), None),
+        (users("eve@example.com"), Some("org full has no user")),
+        (users("nobody@example.com"), Some("org full has no user")),
+        (json!({ "sites": { "new": { "local": ["n1"] } } }), Some("only administrators of the cluster")),
+        (json!({ "domains": { "other.example": {} } }), Some("an administrator of the cluster can add it")),
+        (json!({ "domains": { "demo.test": foreign } }), Some("another organisation")),
+        (json!({ "resources": { "open": { "targets": [target("home", 80)] } } }), Some("no site")),
+    ] {
+        match (plan_as(&state, &merged(&exported(&state), &change), &key, ALL).err(), expected) {
+            (None, None) => {}
+            (Some(error), Some(part)) if error.reason.contains(part) => {}
+            (error, _) => panic!("{change}: {error:?}"),
+        }
+    }
+    let named = merged(&exported(&state), &users("eve@example.com"));
+    apply(&mut state, &named, NONE);
+    assert_eq!(plan_as(&state, &named, &key, NONE).expect("a plan").changes, []);
+}
+
+/// Returns the settings of the objects of the organisation `full`, with names instead of IDs.
+fn settings(state: &ClusterState) -> Vec<String> {
+    let kinds = [Kind::Site, Kind::Domain, Kind::RecordSet, Kind::Resource, Kind::Target];
+    let is_included = |key: &Key| kinds.contains(&key.kind()) && state.owner(key) == Some(&slug("full"));
+    let text = |(key, spec): (&Key, &Spec)| {
+        let mut json = spec.without_secrets();
+        key.kind().shape().visit_references(&mut json, &mut |_, other, id| {
+            *id = state.name_of(&other).into();
+            true
+        });
+        json.to_string()
+    };
+    let mut texts: Vec<String> = state.specs().iter().filter(|(key, _)| is_included(key)).map(text).collect();
+    texts.sort();
+    texts
+}
+
+#[test]
+fn every_setting_survives_export_deletion_and_apply() {
+    let full = full_cluster();
+    let (mut state, exported) = (full.clone(), export(&full, &slug("full"), None).expect("a document"));
+    assert!(!exported.to_string().contains("argon2") && !exported.to_string().contains("Id\""), "{exported}");
+    assert!(apply(&mut state, &exported, NONE).is_empty());
+    apply(&mut state, &json!({ "version": 1, "manifest": "all", "org": "full" }), ALL);
+    assert!(settings(&state).is_empty());
+    let with_secrets = exported.to_string().replace("\"stored\"", r#"{"value": "a new secret"}"#);
+    apply(&mut state, &serde_json::from_str(&with_secrets).expect("JSON"), NONE);
+    assert_eq!(settings(&state), settings(&full));
+    assert_eq!(export(&state, &slug("full"), None), Some(exported));
+}
+
+fn pointers(value: &Value, pointer: &str, found: &mut Vec<String>) {
+    found.push(pointer.to_owned());
+    for (name, field) in value.as_object().into_iter().flatten() {
+        pointers(field, &format!("{pointer}/{}", name.replace('/', "~1")), found);
+    }
+    for (position, item) in value.as_array().into_iter().flatten().enumerate() {
+        pointers(item, &format!("{pointer}/{position}"), found);
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_document_is_refused_or_applied_completely(
+        place in any::<prop::sample::Index>(),
+        source in any::<prop::sample::Index>(),
+        other in prop::option::of(prop_oneof![
+            Just(Value::Null), Just(json!([])), Just(json!({})), any::<i64>().prop_map(Value::from), ".{0,12}".prop_map(Value::from),
+        ]),
+    ) {
+        static FULL: std::sync::LazyLock<ClusterState> = std::sync::LazyLock::new(full_cluster);
+        let (mut document, mut all) = (export(&FULL, &slug("full"), None).expect("a document"), Vec::new());
+        pointers(&document, "", &mut all);
+        let value = other.unwrap_or_else(|| document.pointer(source.get::<String>(&all)).cloned().expect("a value"));
+        *document.pointer_mut(place.get::<String>(&all)).expect("a value") = value;
+        if plan(&FULL, &document, ALL).is_ok() {
+            apply(&mut FULL.clone(), &document, ALL);
+        }
+    }
+}
