@@ -31,7 +31,7 @@ async fn echo(name: &'static str) -> SocketAddr {
                     return;
                 }
                 let text = format!("{name}\n{}", String::from_utf8_lossy(&head).to_lowercase());
-                let start = "HTTP/1.1 200 OK\r\nserver: echo\r\nconnection: close\r\ncontent-length:";
+                let start = "HTTP/1.1 200 OK\r\nserver: echo\r\nlocation: /docs/\r\nconnection: close\r\ncontent-length:";
                 let _ = stream.write_all(format!("{start} {}\r\n\r\n{text}", text.len()).as_bytes()).await;
             });
         }
@@ -150,8 +150,22 @@ async fn paths_lead_to_their_own_targets() {
     let Target { target_id, path, .. } = targets.targets.last().expect("a target").clone();
     assert_eq!(path.as_deref(), Some("/api"));
 
-    // Settings that are not named stay.
     let id = target_id.to_string();
+    for (option, expected) in [("--restore-prefix=false", "/docs/"), ("--restore-prefix", "/api/docs/")] {
+        ctl_ok(cluster, &["target", "update", &id, option]);
+        for node in &cluster.nodes {
+            wait_for(&format!("{} returns the location {expected}", node.name), || async {
+                let page = https.get(node.https(), &host, "/api/docs", TIMEOUT).await.ok()?;
+                (page.header("location") == Some(expected)).then_some(())
+            })
+            .await;
+        }
+    }
+    assert!(ctl(cluster, &["target", "show", &id]).stdout.contains("prefix is restored"));
+    let refused = create(&api, &["--path", "/b", "--restore-prefix"]);
+    assert!(!refused.success && refused.stderr.contains("rewrites its path"), "{refused:?}");
+
+    // Settings that are not named stay.
     ctl_ok(cluster, &["target", "update", &id, "--path-match", "exact", "--host-header", ""]);
     wait_for_page(cluster, &https, &host, "/api/users", &["web\nget /api/users http"]).await;
     wait_for_page(cluster, &https, &host, "/api", &["api\nget / http", &format!("host: {host}")]).await;

@@ -3,13 +3,16 @@
 use clap::{Args, Subcommand, ValueEnum};
 use pangolin_core::{
     TargetId,
-    model::routing::{PathMatch, PathRule},
+    model::{
+        TargetSpec,
+        routing::{PathMatch, PathRule},
+    },
     name::url_host,
     record,
 };
 use pangolin_wire::{
-    ClientResponse, CreateTarget, HealthCheck, Target, TargetCondition, TargetList, TargetState,
-    UpdateHealthCheck, UpdateTarget,
+    ClientResponse, CreateTarget, HealthCheck, SettingsChange, SettingsOf, Target, TargetCondition,
+    TargetList, TargetState, UpdateHealthCheck, UpdateTarget,
 };
 
 use crate::{
@@ -121,12 +124,22 @@ pub(crate) struct Routing {
     /// Replace the path with this one in requests to the target. / removes the prefix, an empty value keeps the path
     #[arg(long, value_name = "PATH")]
     rewrite_path: Option<String>,
+    /// Put the path back into the redirects and cookies of the target, instead of the one from --rewrite-path
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    restore_prefix: Option<bool>,
     /// Send this Host header to the target. An empty value keeps the client's header
     #[arg(long, value_name = "HOST")]
     host_header: Option<String>,
     /// Use this server name (SNI) for TLS with the target. An empty value uses the target's host name
     #[arg(long, value_name = "HOST")]
     tls_server_name: Option<String>,
+}
+
+impl Routing {
+    /// The settings that have no field of their own in requests.
+    fn settings(&self) -> Option<SettingsChange<TargetSpec>> {
+        SettingsChange::of([("restorePrefix", self.restore_prefix.map(Into::into))])
+    }
 }
 
 /// A setting of a new object.
@@ -238,12 +251,12 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 enabled,
                 weight,
                 priority,
+                settings: routing.settings(),
                 path: given(routing.path),
                 path_match_type: routing.path_match,
                 rewrite_path: given(routing.rewrite_path),
                 host_header: given(routing.host_header),
                 tls_server_name: given(routing.tls_server_name),
-                settings: None,
             };
             session.done(&session.put(&format!("/resource/{resource}/target"), &request).await?)
         }
@@ -279,25 +292,28 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 print::table(headings, rows)
             })
         }
-        Verb::Show { id } => session.show(&shown(session, id).await?, |target: Target| {
-            print::pairs([
-                ("target", target.target_id.to_string()),
-                ("resource", target.resource_id.to_string()),
-                ("site", target.site_id.to_string()),
-                ("method", print::word(target.method)),
-                ("address", format!("{}:{}", url_host(&target.ip), target.port)),
-                ("tunnel port", target.internal_port.to_string()),
-                ("enabled", yes(target.enabled).to_owned()),
-                ("health check", health(&target)),
-                ("weight", target.weight.to_string()),
-                ("priority", target.priority.to_string()),
-                ("path", path(&target)),
-                ("rewritten to", or_dash(target.rewrite_path)),
-                ("Host header", or_dash(target.host_header)),
-                ("TLS server name", or_dash(target.tls_server_name)),
-                ("state", target.state.as_ref().map_or_else(|| "-".to_owned(), describe_state)),
-            ])
-        }),
+        Verb::Show { id } => {
+            let (shown, note) = (shown(session, id).await?, prefix_note(session, id).await);
+            session.show(&shown, |target: Target| {
+                print::pairs([
+                    ("target", target.target_id.to_string()),
+                    ("resource", target.resource_id.to_string()),
+                    ("site", target.site_id.to_string()),
+                    ("method", print::word(target.method)),
+                    ("address", format!("{}:{}", url_host(&target.ip), target.port)),
+                    ("tunnel port", target.internal_port.to_string()),
+                    ("enabled", yes(target.enabled).to_owned()),
+                    ("health check", health(&target)),
+                    ("weight", target.weight.to_string()),
+                    ("priority", target.priority.to_string()),
+                    ("path", path(&target)),
+                    ("rewritten to", or_dash(target.rewrite_path) + note),
+                    ("Host header", or_dash(target.host_header)),
+                    ("TLS server name", or_dash(target.tls_server_name)),
+                    ("state", target.state.as_ref().map_or_else(|| "-".to_owned(), describe_state)),
+                ])
+            })
+        }
         Verb::Update { id, ip, port, method, enabled, check, no_health, share, routing } => {
             names::target(session, id).await?;
             let health_check = if no_health { Some(None) } else { check.update().map(Some) };
@@ -310,12 +326,12 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 health_check,
                 weight,
                 priority,
+                settings: routing.settings(),
                 path: changed(routing.path),
                 path_match_type: routing.path_match,
                 rewrite_path: changed(routing.rewrite_path),
                 host_header: changed(routing.host_header),
                 tls_server_name: changed(routing.tls_server_name),
-                settings: None,
             };
             session.done(&session.post(&format!("/target/{id}"), &update).await?)
         }
@@ -330,6 +346,16 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 async fn shown(session: &Session, id: TargetId) -> Result<ClientResponse, Failure> {
     names::target(session, id).await?;
     session.get(&format!("/target/{id}")).await
+}
+
+/// Says whether a target restores its prefix. Nodes of version 0.2 don't have this request.
+async fn prefix_note(session: &Session, id: TargetId) -> &'static str {
+    let response = session.get(&format!("/target/{id}/settings")).await.ok();
+    let settings = response.and_then(|response| response.parse::<SettingsOf<TargetSpec>>("").ok());
+    match settings.is_some_and(|settings| settings.fields.get("restorePrefix") == Some(&true.into())) {
+        true => " (the prefix is restored in redirects and cookies)",
+        false => "",
+    }
 }
 
 fn state_cell(target: &Target) -> comfy_table::Cell {

@@ -55,6 +55,10 @@ pub struct TargetSpec {
     /// Replacement for `path` in requests. `/` removes a prefix.
     #[serde(default)]
     pub rewrite_path: Option<String>,
+    /// Whether redirects and the paths of cookies get `path` back instead of `rewritePath`.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub restore_prefix: bool,
     /// Value of the `Host` field, with an optional port. Null: the value from the client.
     #[serde(default)]
     pub host_header: Option<String>,
@@ -88,6 +92,7 @@ impl TargetSpec {
             path: None,
             path_match_type: None,
             rewrite_path: None,
+            restore_prefix: false,
             host_header: None,
             tls_server_name: None,
         }
@@ -148,6 +153,15 @@ impl Settings for TargetSpec {
         in_range("weight", "weight", self.weight, 1..=WEIGHT_MAX)?;
         self.health_check.iter().try_for_each(check_health).map_err(|error| error.within("healthCheck"))?;
         self.prepare_paths(before)?;
+        if self.rewrite_path.is_none()
+            && std::mem::take(&mut self.restore_prefix)
+            && before.is_none_or(|old| !old.restore_prefix)
+        {
+            return Err(InvalidSetting::new(
+                "restorePrefix",
+                "a prefix can only be restored if the target rewrites its path",
+            ));
+        }
         self.host_header =
             self.host_header.as_deref().map(host_header).transpose().map_err(refused("hostHeader"))?;
         let name =

@@ -122,7 +122,10 @@ pub(crate) async fn forward(
             Err(failure) => failure,
             Ok(lease) => {
                 match exchange(context, lease, &mut outgoing, (protocol, route.changes(index))).await {
-                    Exchange::Answered(response, mut lease) => {
+                    Exchange::Answered(mut response, mut lease) => {
+                        if let Some(changes) = route.changes(index) {
+                            changes.restore_prefix(response.headers_mut(), &client.host.value);
+                        }
                         let is_challenge = has_credentials && connection_auth::is_challenge(&response);
                         if has_credentials && !connection.keeps_target_connection(is_challenge) {
                             lease.close_after_response();

@@ -2,7 +2,11 @@
 
 use std::borrow::Cow;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Response, StatusCode,
+    header::{self, Entry},
+    uri::PathAndQuery,
+};
 use pangolin_core::model::{
     TargetSpec,
     routing::{self, HeaderField, PathRule, Redirect},
@@ -15,6 +19,8 @@ use crate::{body::EdgeBody, headers::FORWARDED_PREFIX};
 pub(crate) struct RequestChanges {
     /// The rule for the path, and the replacement.
     rewrite: Option<(PathRule, String)>,
+    /// Whether responses get the path of the rule back.
+    restores_prefix: bool,
     /// Value of the `Host` field.
     pub(crate) host: Option<HeaderValue>,
 }
@@ -24,7 +30,11 @@ impl RequestChanges {
     pub(crate) fn of(planned: &TargetSpec) -> Option<Self> {
         let rewrite = planned.rule().zip(planned.rewrite_path.clone());
         let host = planned.host_header.as_deref().and_then(|host| HeaderValue::from_str(host).ok());
-        (rewrite.is_some() || host.is_some()).then_some(Self { rewrite, host })
+        (rewrite.is_some() || host.is_some()).then_some(Self {
+            rewrite,
+            restores_prefix: planned.restore_prefix,
+            host,
+        })
     }
 
     /// Returns the new path, and adds the replaced part to the header fields. None if the path is not changed.
@@ -35,6 +45,74 @@ impl RequestChanges {
             headers.insert(FORWARDED_PREFIX, prefix);
         }
         Some(rewritten)
+    }
+
+    /// Puts the replaced prefix back into the redirect and the cookies of a response. `host` is the visitor's `Host` field.
+    pub(crate) fn restore_prefix(&self, headers: &mut HeaderMap, host: &HeaderValue) {
+        if !self.restores_prefix {
+            return;
+        }
+        let replace = |value: &mut HeaderValue, restore: &dyn Fn(&str) -> Option<String>| {
+            let text = std::str::from_utf8(value.as_bytes()).ok().and_then(restore);
+            if let Some(restored) = text.and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok()) {
+                *value = restored;
+            }
+        };
+        if let Some(location) = headers.get_mut(header::LOCATION) {
+            replace(location, &|location| self.restore_location(location, host.to_str().ok()?));
+        }
+        if let Entry::Occupied(mut cookies) = headers.entry(header::SET_COOKIE) {
+            cookies.iter_mut().for_each(|cookie| replace(cookie, &|cookie| self.restore_cookie(cookie)));
+        }
+    }
+
+    /// Returns the path for visitors. None if it already has the prefix, or is not below the replacement.
+    fn restore_path(&self, path: &str) -> Option<String> {
+        let (rule, with) = self.rewrite.as_ref()?;
+        if rule.path != "/" && rule.rest(path).is_some() || !path.starts_with('/') {
+            return None;
+        }
+        PathRule::new(rule.kind, with).ok()?.rewrite(path, &rule.path)
+    }
+
+    fn restore_location(&self, location: &str, host: &str) -> Option<String> {
+        let Some(rest) = ["https://", "http://", "//"].iter().find_map(|start| location.strip_prefix(start))
+        else {
+            let (path, query) = location.split_at(location.find(['?', '#']).unwrap_or(location.len()));
+            return Some(self.restore_path(path)? + query);
+        };
+        let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        // Visitors can't reach the name that only the target knows.
+        let is_inner = self
+            .host
+            .as_ref()
+            .is_some_and(|inner| inner.as_bytes().eq_ignore_ascii_case(authority.as_bytes()));
+        let origin = match authority.eq_ignore_ascii_case(host) {
+            true => location.strip_suffix(rest)?.to_owned(),
+            false => is_inner.then(|| format!("https://{host}"))?,
+        };
+        let (path, query) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
+        let path = if path.is_empty() { "/" } else { path };
+        Some(format!("{origin}{}{query}", self.restore_path(path).as_deref().unwrap_or(path)))
+    }
+
+    fn restore_cookie(&self, cookie: &str) -> Option<String> {
+        // Browsers accept such a cookie only with the path `/` (RFC 6265bis §4.1.3.2).
+        if cookie.get(..7).is_some_and(|start| start.eq_ignore_ascii_case("__Host-")) {
+            return None;
+        }
+        let restore = |attribute: &str| {
+            let (name, path) =
+                attribute.split_once('=').filter(|(name, _)| name.trim().eq_ignore_ascii_case("path"))?;
+            let restored = self.restore_path(path.trim())?;
+            // With a final slash, the cookie would not be sent to the prefix itself. A semicolon would end the path.
+            let whole = restored.strip_suffix('/').filter(|whole| path.trim() == "/" && !whole.is_empty());
+            (!restored.contains(';')).then(|| format!("{name}={}", whole.unwrap_or(&restored)))
+        };
+        let (pair, attributes) = cookie.split_once(';')?;
+        let attributes =
+            attributes.split(';').map(|attribute| restore(attribute).unwrap_or_else(|| attribute.to_owned()));
+        Some(format!("{pair};{}", attributes.collect::<Vec<_>>().join(";")))
     }
 }
 
@@ -92,5 +170,52 @@ fn with_path(whole: &PathAndQuery, path: &str) -> Option<PathAndQuery> {
     match whole.query() {
         Some(query) => PathAndQuery::try_from(format!("{path}?{query}")).ok(),
         None => PathAndQuery::try_from(path).ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pangolin_core::{ResourceId, SiteId};
+
+    use super::*;
+
+    #[test]
+    fn redirects_and_cookies_get_the_prefix_back() {
+        let (location, cookie) = (header::LOCATION, header::SET_COOKIE);
+        for ((path, with), name, sent, expected) in [
+            (("/app", "/"), &location, "/docs/?a=/b#c", "/app/docs/?a=/b#c"),
+            (("/app", "/"), &location, "/", "/app/"),
+            (("/app", "/"), &location, "/apple", "/app/apple"),
+            (("/app", "/"), &location, "/app/docs", "/app/docs"),
+            (("/app", "/"), &location, "docs/", "docs/"),
+            (("/app", "/"), &location, "?page=2", "?page=2"),
+            (("/app", "/"), &location, "https://Tools.example/login", "https://Tools.example/app/login"),
+            (("/app", "/"), &location, "https://tools.example?a", "https://tools.example/app/?a"),
+            (("/app", "/"), &location, "http://inner:81/login", "https://tools.example/app/login"),
+            (("/app", "/"), &location, "https://other.example/login", "https://other.example/login"),
+            (("/app", "/"), &location, "//other.example/login", "//other.example/login"),
+            (("/app", "/v1/"), &location, "/v1/a", "/app/a"),
+            (("/app", "/v1"), &location, "/other", "/other"),
+            (("/", "/v1"), &location, "/v1//other.example", "/other.example"),
+            (("/app", "/"), &cookie, "a=Path=/; path=/; Secure", "a=Path=/; path=/app; Secure"),
+            (("/app", "/"), &cookie, "a=b;Path=/docs/", "a=b;Path=/app/docs/"),
+            (("/app", "/"), &cookie, "a=b; Path=/app", "a=b; Path=/app"),
+            (("/app", "/"), &cookie, "a=b", "a=b"),
+            (("/app", "/"), &cookie, "__Host-a=b; Path=/; Secure", "__Host-a=b; Path=/; Secure"),
+        ] {
+            for restore_prefix in [true, false] {
+                let spec = TargetSpec {
+                    path: Some(path.to_owned()),
+                    rewrite_path: Some(with.to_owned()),
+                    restore_prefix,
+                    host_header: Some("inner:81".to_owned()),
+                    ..TargetSpec::new(ResourceId(1), SiteId(1), "10.0.0.5".to_owned(), 80)
+                };
+                let mut headers = HeaderMap::from_iter([(name.clone(), HeaderValue::from_static(sent))]);
+                let changes = RequestChanges::of(&spec).expect("changes");
+                changes.restore_prefix(&mut headers, &HeaderValue::from_static("tools.example"));
+                assert_eq!(headers[name], if restore_prefix { expected } else { sent });
+            }
+        }
     }
 }
