@@ -28,7 +28,7 @@ async fn one_request_changes_any_settings_of_a_resource_or_none() {
     ] {
         let refused = server.send(Method::POST, &path, body).await;
         refused.assert_error(code, text);
-        assert_eq!(refused.body["error"]["field"], field);
+        assert_eq!(refused.body["field"], field);
     }
     let resource: Resource = client.get(&format!("/resource/{id}")).await.expect("the resource");
     assert_eq!((resource.nice_id.as_str(), resource.name != "x", resource.ports.len()), ("renamed", true, 1));
