@@ -15,6 +15,7 @@ mod hosts;
 mod issuance;
 mod keyring;
 mod locations;
+mod manifests;
 mod members;
 mod metrics;
 mod mixed_versions;

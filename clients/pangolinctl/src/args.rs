@@ -10,8 +10,8 @@ use pangolin_core::{Slug, typed::short_name};
 
 use crate::{
     access, autopilot, backup, cert, dns, domain, events, failure::Failure, journal, key, keyring, leader,
-    mail, node, org, port, provider, provisioning_key, proxy, publish, resource, role, site, status, target,
-    token, upgrade, user, why,
+    mail, manifest, node, org, port, provider, provisioning_key, proxy, publish, resource, role, site,
+    status, target, token, upgrade, user, why,
 };
 
 #[derive(Debug, Parser)]
@@ -73,6 +73,10 @@ pub(crate) enum Command {
     Status(status::Status),
     /// Publish a web application, and create missing objects such as its site
     Publish(publish::Publish),
+    /// Print the domains, records, sites and resources of an organisation as a manifest
+    Export(manifest::Export),
+    /// Create, change and delete objects so that they match a manifest
+    Apply(manifest::Apply),
     /// Show what one node has observed and done
     Journal(journal::Journal),
     /// Explain the state of a name, site, certificate or node
@@ -146,6 +150,9 @@ pub(crate) enum Command {
     /// Manage resources: published names
     #[command(subcommand)]
     Resource(resource::Verb),
+    /// Release or delete the objects of a manifest
+    #[command(subcommand)]
+    Manifest(manifest::Verb),
     /// Manage the access to published applications
     #[command(subcommand)]
     Access(access::Verb),
@@ -181,6 +188,11 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// The `ETag` on which the changes of this command depend.
+    pub(crate) fn if_match(&self) -> Option<String> {
+        if let Self::Apply(args) = self { args.if_match.clone() } else { None }
+    }
+
     /// How long a request of this command is repeated without `--timeout`.
     pub(crate) fn default_timeout(&self) -> Duration {
         let slow = matches!(

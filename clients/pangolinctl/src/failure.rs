@@ -10,6 +10,7 @@ use crate::{escape, print};
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
 const UNAVAILABLE: u8 = 3;
+const CHANGES: u8 = 4;
 
 /// Error of a command.
 #[derive(Debug)]
@@ -20,29 +21,46 @@ pub(crate) struct Failure {
     /// The message of the server before it was escaped.
     original: Option<String>,
     hint: Option<String>,
+    field: Option<Box<str>>,
     exit: u8,
 }
 
 impl Failure {
     /// A failure with exit code 1.
     pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self { code: "failed".to_owned(), message: message.into(), original: None, hint: None, exit: FAILED }
+        Self {
+            code: "failed".to_owned(),
+            message: message.into(),
+            original: None,
+            hint: None,
+            field: None,
+            exit: FAILED,
+        }
     }
 
     /// Invalid, conflicting or missing options.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
-        Self { code: "usage".to_owned(), message: message.into(), original: None, hint: None, exit: USAGE }
+        Self::new(message).code("usage").into_usage()
     }
 
     /// Something does not respond yet. The command might succeed later.
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
-        Self {
-            code: "unavailable".to_owned(),
-            message: message.into(),
-            original: None,
-            hint: None,
-            exit: UNAVAILABLE,
-        }
+        Self { exit: UNAVAILABLE, ..Self::new(message).code("unavailable") }
+    }
+
+    /// `--exit-code` has found changes. This is no error, so nothing is printed.
+    pub(crate) fn changes() -> Self {
+        Self { exit: CHANGES, ..Self::new("") }
+    }
+
+    /// Marks it as a mistake in the input of the command.
+    pub(crate) fn into_usage(self) -> Self {
+        Self { exit: USAGE, ..self }
+    }
+
+    /// The field of the request that the server has named.
+    pub(crate) fn field(&self) -> Option<&str> {
+        self.field.as_deref()
     }
 
     /// Adds what the user can do.
@@ -80,6 +98,9 @@ impl Failure {
 
     /// Prints the failure to stderr, as text or as JSON.
     pub(crate) fn report(&self, is_json: bool) -> ExitCode {
+        if self.exit == CHANGES {
+            return ExitCode::from(CHANGES);
+        }
         if is_json {
             let message = self.original.as_ref().unwrap_or(&self.message);
             let error = json!({ "error": true, "code": self.code, "message": message, "hint": self.hint });
@@ -124,8 +145,12 @@ impl From<ClientError> for Failure {
             }
             ClientError::Setup(_) => None,
         };
+        let field = match &error {
+            ClientError::Refused(failure) => failure.field.as_deref().map(Box::from),
+            _ => None,
+        };
         let original = error.to_string();
-        Self { code, message: escape::line(&original), original: Some(original), hint, exit }
+        Self { code, message: escape::line(&original), original: Some(original), hint, field, exit }
     }
 }
 

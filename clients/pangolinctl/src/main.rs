@@ -1,7 +1,7 @@
 //! `pangolinctl`: the command line for operators. One file per object; requests and responses are in `pangolin-wire`.
 //!
 //! Exit codes: 0 success · 1 rejected or failed · 2 invalid command line · 3 not available (no response, no quorum, or an
-//! unknown outcome).
+//! unknown outcome) · 4 `apply --exit-code` has found changes.
 
 mod access;
 mod args;
@@ -20,6 +20,7 @@ mod keyring;
 mod leader;
 mod local;
 mod mail;
+mod manifest;
 mod names;
 mod node;
 mod org;
@@ -83,7 +84,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("can't start the async runtime: {error}")))?;
-    let session = Session::open(&cli.global, cli.command.default_timeout())?;
+    let session = Session::open(&cli.global, cli.command.default_timeout())?.if_match(cli.command.if_match());
     runtime.block_on(dispatch(cli.command, &session))
 }
 
@@ -97,6 +98,9 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         | Command::Completions { .. } => Ok(()),
         Command::Status(args) => status::run(session, &args).await,
         Command::Publish(args) => publish::run(session, &args).await,
+        Command::Export(args) => manifest::export(session, args).await,
+        Command::Apply(args) => manifest::apply(session, args).await,
+        Command::Manifest(verb) => manifest::run(session, verb).await,
         Command::Journal(args) => journal::run(session, &args).await,
         Command::Why(args) => why::run(session, &args).await,
         Command::Events(args) => events::run(session, &args).await,

@@ -69,7 +69,7 @@ pub(crate) fn choose(what: &str, file: Option<&Path>, option: &str) -> Result<St
 }
 
 /// Reads a secret from a file; `-` is standard input.
-fn read_file(file: &Path) -> Result<String, Failure> {
+pub(crate) fn read_file(file: &Path) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let read = match file.as_os_str() == "-" {
         true => io::stdin().lock().take(INPUT_MAX).read_to_end(&mut bytes),

@@ -47,6 +47,11 @@ impl Session {
         Ok(Self { client, output: global.output, org: global.org.clone() })
     }
 
+    /// Makes changes depend on an `ETag`.
+    pub(crate) fn if_match(self, tag: Option<String>) -> Self {
+        Self { client: self.client.if_match(tag), ..self }
+    }
+
     /// Whether to print JSON.
     pub(crate) fn is_json(&self) -> bool {
         self.output == Output::Json

@@ -121,7 +121,7 @@ impl Call {
         }
         let state = app.cluster.state();
         let object = tags::object(path, &parameters);
-        if object.is_none() && !request.method.is_safe() {
+        if object.is_none() && !request.method.is_safe() && !tags::is_manifest(path) {
             tags::condition(request.if_match.as_ref(), None, &state)?;
         }
         Ok(Self { app, principal, state, request, parameters, object })
@@ -379,7 +379,7 @@ impl AppliedChange {
 }
 
 /// Waits until this node's state is new enough.
-async fn catch_up(cluster: &Cluster, freshness: Freshness) -> Result<(), ApiFailure> {
+pub(crate) async fn catch_up(cluster: &Cluster, freshness: Freshness) -> Result<(), ApiFailure> {
     let stale = match freshness {
         Freshness::Any => return Ok(()),
         Freshness::LatestIfPossible => {

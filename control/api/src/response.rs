@@ -20,6 +20,7 @@ pub(crate) struct ApiResponse<T> {
     message: String,
     data: T,
     warnings: Vec<String>,
+    tag: Option<Digest>,
 }
 
 impl ApiResponse<()> {
@@ -31,7 +32,12 @@ impl ApiResponse<()> {
 
 impl<T: Serialize> ApiResponse<T> {
     pub(crate) fn new(revision: Revision, message: impl Into<String>, data: T) -> Self {
-        Self { revision, message: message.into(), data, warnings: Vec::new() }
+        Self { revision, message: message.into(), data, warnings: Vec::new(), tag: None }
+    }
+
+    /// Sets the `ETag`, for a path that does not name a single object.
+    pub(crate) fn with_tag(self, tag: Digest) -> Self {
+        Self { tag: Some(tag), ..self }
     }
 
     /// Adds warnings about effects that the request did not name.
@@ -41,12 +47,12 @@ impl<T: Serialize> ApiResponse<T> {
 
     /// Encodes the response in its envelope.
     pub(crate) fn encode(self, status: u16) -> Result<EncodedResponse, ApiFailure> {
-        let Self { revision, message, data, warnings } = self;
+        let Self { revision, message, data, warnings, tag } = self;
         let body =
             serde_json::to_vec(&Envelope { warnings, ..Envelope::success(status, message, Some(data)) });
         let body =
             body.map_err(|error| ApiFailure::internal(format!("can't write the response as JSON: {error}")))?;
-        Ok(EncodedResponse { status, body: body.into(), revision, tag: None })
+        Ok(EncodedResponse { status, body: body.into(), revision, tag })
     }
 }
 
@@ -68,7 +74,7 @@ impl EncodedResponse {
 
     /// Sets the `ETag`.
     pub(crate) fn with_tag(self, tag: Option<Digest>) -> Self {
-        Self { tag, ..self }
+        Self { tag: tag.or(self.tag), ..self }
     }
 }
 

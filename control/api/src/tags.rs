@@ -35,7 +35,12 @@ fn parser(pattern: &str) -> Option<ParseObject> {
 
 /// Whether a path names an object with an `ETag`.
 pub(crate) fn is_supported(pattern: &str) -> bool {
-    parser(pattern).is_some()
+    parser(pattern).is_some() || is_manifest(pattern)
+}
+
+/// Whether a path names a manifest. Its `ETag` covers many objects, so its handlers compute and compare it.
+pub(crate) fn is_manifest(pattern: &str) -> bool {
+    pattern.ends_with("/{manifest}")
 }
 
 /// The object in a path, if this kind of object has an `ETag`.

@@ -175,6 +175,20 @@ async fn prepare(
     Ok(wanted)
 }
 
+pub(super) fn check_pin(pin: &str) -> Result<(), String> {
+    if PIN_DIGITS.contains(&pin.len()) && pin.bytes().all(|b| b.is_ascii_digit()) {
+        return Ok(());
+    }
+    Err(format!("invalid PIN: use {} to {} digits", PIN_DIGITS.start(), PIN_DIGITS.end()))
+}
+
+pub(super) fn check_password(password: &str) -> Result<(), String> {
+    if password.chars().count() < PASSWORD_MIN {
+        return Err(format!("invalid password: use at least {PASSWORD_MIN} characters"));
+    }
+    Ok(())
+}
+
 /// Checks the request before its secrets are hashed.
 fn check(wanted: &SetAccess) -> Result<(), String> {
     let SetAccess { access, pin, password, basic, .. } = wanted;
@@ -182,13 +196,8 @@ fn check(wanted: &SetAccess) -> Result<(), String> {
     if *access == Some(AccessMode::Public) && adds_method(wanted) {
         return Err("public contradicts a PIN, a password, users or guests: use one of them".to_owned());
     }
-    let is_pin = |pin: &String| PIN_DIGITS.contains(&pin.len()) && pin.bytes().all(|b| b.is_ascii_digit());
-    if !pin.iter().flatten().all(is_pin) {
-        return Err(format!("invalid PIN: use {} to {} digits", PIN_DIGITS.start(), PIN_DIGITS.end()));
-    }
-    if passwords().any(|password| password.chars().count() < PASSWORD_MIN) {
-        return Err(format!("invalid password: use at least {PASSWORD_MIN} characters"));
-    }
+    pin.iter().flatten().try_for_each(|pin| check_pin(pin))?;
+    passwords().try_for_each(|password| check_password(password))?;
     // Hashing one password takes 20 ms.
     if basic.len() > BASIC_USERS_MAX {
         return Err(format!("too many users with Basic credentials: the limit is {BASIC_USERS_MAX}"));

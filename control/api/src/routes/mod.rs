@@ -14,6 +14,7 @@ mod domain;
 mod identity;
 mod key;
 mod keyring;
+mod manifest;
 mod node;
 mod org;
 mod resource;
@@ -68,6 +69,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         access_key::routes,
         account::routes,
         identity::routes,
+        manifest::routes,
         settings::routes,
     ];
     for add_routes in modules {

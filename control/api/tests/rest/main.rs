@@ -6,6 +6,7 @@ mod certificates;
 mod cluster;
 mod edits;
 mod identity;
+mod manifests;
 mod no_backups;
 mod no_dns;
 mod no_keyring;

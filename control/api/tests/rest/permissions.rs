@@ -13,6 +13,7 @@ const NOT_FOUND: &str = "
     PutDomain GetDomains GetDomain DeleteDomain PutResource GetResources GetResource PostResource DeleteResource
     PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PutTarget GetTargets GetTarget PostTarget
     DeleteTarget PostTargetShare GetPorts PutPort PostPort PostPortClose GetOrgUsers GetOrgSignIn PostOrgSignIn
+    GetExport GetManifest PutManifest DeleteManifest
     PutRole GetRoles GetRole DeleteRole GetApiKey DeleteApiKey GetAccess PutAccess PostAccess DeleteAccess
     GetAccessExplanation PutAccessKey GetAccessKeys GetAccessKey DeleteAccessKey GetCertificate DeleteCertificate
     PostCertificateRenew PostCertificateRevoke GetSiteSettings PostSiteSettings GetResourceSettings

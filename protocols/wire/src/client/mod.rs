@@ -142,6 +142,7 @@ pub struct Client {
     endpoint: String,
     deadline: Duration,
     prefers_latest: bool,
+    if_match: Option<String>,
     last_revision: std::sync::Mutex<Option<Revision>>,
 }
 
@@ -174,6 +175,7 @@ impl Client {
             transport: Transport::Tls { tls, key: bearer, at: None },
             deadline: Duration::ZERO,
             prefers_latest: false,
+            if_match: None,
             last_revision: std::sync::Mutex::default(),
         })
     }
@@ -188,6 +190,7 @@ impl Client {
             transport: Transport::Unix(socket),
             deadline: Duration::ZERO,
             prefers_latest: false,
+            if_match: None,
             last_revision: std::sync::Mutex::default(),
         }
     }
@@ -214,6 +217,13 @@ impl Client {
     #[must_use]
     pub fn preferring_latest(mut self) -> Self {
         self.prefers_latest = true;
+        self
+    }
+
+    /// Sends this `ETag` in the header `If-Match` of each request.
+    #[must_use]
+    pub fn if_match(mut self, tag: Option<String>) -> Self {
+        self.if_match = tag;
         self
     }
 
@@ -349,6 +359,9 @@ impl Client {
         }
         if let Transport::Tls { key, .. } = &self.transport {
             builder = builder.header(header::AUTHORIZATION, key);
+        }
+        if let Some(tag) = &self.if_match {
+            builder = builder.header(header::IF_MATCH, tag);
         }
         if let Some(revision) = self.revision() {
             builder = builder.header(MIN_REVISION_HEADER, revision.to_string());

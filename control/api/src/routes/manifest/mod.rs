@@ -1,0 +1,223 @@
+//! Manifests: export, apply and delete.
+
+mod planning;
+
+use std::sync::Arc;
+
+use pangolin_core::{
+    ClusterState, Slug,
+    manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
+    model::Batch,
+    record::Digest,
+    why::{Actors, decision::Decision},
+};
+use pangolin_wire::{
+    AppliedManifest, Code, ManifestAction, ManifestChange, ManifestDocument, ManifestField,
+    endpoints::{ApplyQuery, DeleteManifest, DeleteManifestQuery, GetExport, GetManifest, PutManifest},
+};
+use serde_json::Value;
+
+use crate::{
+    call::{Call, Freshness, catch_up},
+    call_to::{CallTo, Reply},
+    failure::{ApiFailure, CHANGED},
+    response::ApiResponse,
+    route_table::Routes,
+    tags,
+    widening::Change,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(export_org);
+    routes.add(export);
+    routes.add(apply);
+    routes.add(delete);
+}
+
+impl From<ManifestError> for ApiFailure {
+    fn from(error: ManifestError) -> Self {
+        let message = error.to_string();
+        let conflict = |reason| Self { reason: Some(reason), ..Self::new(Code::Conflict, "") };
+        let failure = match error.kind {
+            ErrorKind::Invalid | ErrorKind::Duplicate(_) => Self::invalid(""),
+            ErrorKind::NeedsAdopt => conflict("needs_adopt"),
+            ErrorKind::NeedsTakeOver => conflict("needs_take_over"),
+            ErrorKind::NeedsDeleteMany => conflict("needs_delete_many"),
+            ErrorKind::Refused(refusal) => (*refusal).into(),
+        };
+        Self { message, field: Some(error.path).filter(|path| !path.is_empty()), ..failure }
+    }
+}
+
+fn not_found(org: &Slug, name: &Slug) -> ApiFailure {
+    ApiFailure::new(Code::NotFound, format!("org {org} has no manifest {name}"))
+}
+
+fn document(
+    call: &Call,
+    org: &Slug,
+    name: Option<&Slug>,
+) -> Result<ApiResponse<ManifestDocument>, ApiFailure> {
+    let Some(Value::Object(document)) = manifest::export(&call.state, org, name) else {
+        return Err(not_found(org, name.unwrap_or(org)));
+    };
+    Ok(ApiResponse::new(call.state.revision(), format!("objects of org {org}"), ManifestDocument(document)))
+}
+
+async fn export_org(call: CallTo<GetExport>) -> Reply<GetExport> {
+    document(&call, &call.path().0, None)
+}
+
+async fn export(call: CallTo<GetManifest>) -> Reply<GetManifest> {
+    let GetManifest(org, name) = call.path();
+    Ok(document(&call, &org, Some(&name))?.with_tag(manifest::tag(&call.state, &org, &name)))
+}
+
+async fn apply(call: CallTo<PutManifest>) -> Reply<PutManifest> {
+    let PutManifest(org, name) = call.path();
+    if !call.principal.is_administrator() {
+        call.view().org(&org)?;
+    }
+    let ApplyQuery { dry_run, adopt, take_over, delete_many } = call.query()?;
+    let [is_dry_run, adopt, take_over, delete_many] =
+        [dry_run, adopt, take_over, delete_many].map(Option::unwrap_or_default);
+    let manifest = Manifest::read(&call.body()?.0.into())?;
+    for (field, written, expected) in [("org", &manifest.org, &org), ("manifest", &manifest.name, &name)] {
+        if written != expected {
+            let message = format!("the document has the {field} {written}, but the path has {expected}");
+            return Err(ApiFailure::invalid(message).field(field));
+        }
+    }
+    let request = Request { call: &call, org, name, is_dry_run, done: "applied" };
+    let state = request.base().await?;
+    if request.is_repeated(&state) {
+        return request.commit(Batch::default(), Vec::new()).await;
+    }
+    let plan = planning::plan(&call, &state, manifest, PlanOptions { adopt, take_over, delete_many }).await?;
+    request.finish(&state, plan).await
+}
+
+async fn delete(call: CallTo<DeleteManifest>) -> Reply<DeleteManifest> {
+    let DeleteManifest(org, name) = call.path();
+    let DeleteManifestQuery { dry_run, release } = call.query()?;
+    let [is_dry_run, release] = [dry_run, release].map(Option::unwrap_or_default);
+    // The permission of a repeated DELETE is not checked, but a dry run returns more than the first response.
+    call.view().org(&org)?;
+    let request =
+        Request { call: &call, org, name, is_dry_run, done: if release { "released" } else { "deleted" } };
+    let (state, Request { org, name, .. }) = (request.base().await?, &request);
+    if request.is_repeated(&state) {
+        return request.commit(Batch::default(), Vec::new()).await;
+    }
+    let plan = if release {
+        manifest::release(&state, org, name, &call.principal)?
+    } else {
+        let options = PlanOptions { delete_many: true, ..PlanOptions::default() };
+        planning::plan(&call, &state, Manifest::empty(org.clone(), name.clone()), options).await?
+    };
+    if plan.changes.is_empty() {
+        return Err(not_found(org, name));
+    }
+    request.finish(&state, plan).await
+}
+
+/// A request that changes a manifest.
+struct Request<'a> {
+    call: &'a Call,
+    org: Slug,
+    name: Slug,
+    is_dry_run: bool,
+    /// The verb in the message of the response.
+    done: &'static str,
+}
+
+impl Request<'_> {
+    /// Returns the state for the plan. Only a dry run can use an old one: otherwise, "no changes" might be wrong.
+    async fn base(&self) -> Result<Arc<ClusterState>, ApiFailure> {
+        let freshness = if self.is_dry_run { Freshness::Any } else { Freshness::Latest };
+        catch_up(&self.call.app.cluster, freshness).await?;
+        Ok(self.call.app.cluster.state())
+    }
+
+    fn is_repeated(&self, state: &ClusterState) -> bool {
+        !self.is_dry_run && state.outcome_of(self.call.request_id()).is_some()
+    }
+
+    /// Returns the tags in `If-Match`. `*` matches all.
+    fn condition(&self) -> Option<&str> {
+        let header = self.call.request.if_match.as_ref()?;
+        Some(header.to_str().unwrap_or_default().trim()).filter(|tags| *tags != "*")
+    }
+
+    fn changed(&self) -> ApiFailure {
+        let message = format!("objects of the manifest {} have changed since they were read", self.name);
+        ApiFailure::new(Code::PreconditionFailed, message)
+            .hint("Review the changes again, and use the new ETag.")
+    }
+
+    async fn finish(
+        &self,
+        state: &ClusterState,
+        plan: ManifestPlan,
+    ) -> Result<ApiResponse<AppliedManifest>, ApiFailure> {
+        let ManifestPlan { batch, after, changes, warnings, tag } = plan;
+        let current = tags::text(&tag);
+        if self.condition().is_some_and(|tags| tags.split(',').all(|one| one.trim() != current)) {
+            return Err(self.changed());
+        }
+        if changes.is_empty() {
+            let message = format!("manifest {}: no changes", self.name);
+            return Ok(
+                ApiResponse::new(state.revision(), message, applied(false, tag, Vec::new())).with_tag(tag)
+            );
+        }
+        let widened = Change { before: state, after: &after }.of_restore();
+        let actors = Actors::of(state);
+        let changes = changes.into_iter().map(|change| self.render(&actors, change)).collect();
+        let response = if self.is_dry_run {
+            let message = format!("manifest {}: nothing was changed, because this is a dry run", self.name);
+            ApiResponse::new(state.revision(), message, applied(true, tag, changes)).with_tag(tag)
+        } else {
+            self.commit(batch, changes).await?
+        };
+        Ok(response.with_warnings(widened.into_iter().chain(warnings)))
+    }
+
+    /// Proposes the batch. A repeated request gets the outcome of its first attempt instead.
+    async fn commit(
+        &self,
+        batch: Batch,
+        changes: Vec<ManifestChange>,
+    ) -> Result<ApiResponse<AppliedManifest>, ApiFailure> {
+        let changed = self.call.propose_batch(batch).await.map_err(|failure| {
+            if failure.reason == Some(CHANGED) && self.condition().is_some() {
+                self.changed()
+            } else {
+                failure
+            }
+        })?;
+        let tag = manifest::tag(&changed.state, &self.org, &self.name);
+        let message = format!("manifest {} {}", self.name, self.done);
+        Ok(ApiResponse::new(changed.revision, message, applied(true, tag, changes)).with_tag(tag))
+    }
+
+    fn render(&self, actors: &Actors<'_>, change: PlannedChange) -> ManifestChange {
+        let PlannedChange { kind, name, existed, exists, edits } = change;
+        let action = match (existed, exists) {
+            (false, _) => ManifestAction::Create,
+            (true, true) => ManifestAction::Update,
+            (true, false) => ManifestAction::Delete,
+        };
+        let visible = |decision: Option<Arc<Decision>>| decision?.seen_by(&self.call.principal);
+        let fields = edits.into_iter().map(|(edit, decision)| {
+            let (set_by, set_at) =
+                visible(decision).map(|last| (actors.text(&last.cause), last.at.into())).unzip();
+            ManifestField { field: edit.field, before: edit.before, after: edit.after, set_by, set_at }
+        });
+        ManifestChange { action, kind: kind.as_str().to_owned(), name, fields: fields.collect() }
+    }
+}
+
+fn applied(changed: bool, tag: Digest, changes: Vec<ManifestChange>) -> AppliedManifest {
+    AppliedManifest { changed, etag: tags::text(&tag), changes }
+}

@@ -1,0 +1,96 @@
+//! Runs the plan function of `core`, with hashes, random IDs and the parser for records.
+
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
+
+use pangolin_core::{
+    ClusterState, HostName,
+    manifest::{self, Manifest, ManifestPlan, PlanOptions, SecretKind, Services},
+    record::{RecordData, RecordKind},
+};
+use pangolin_identity::password::{self, Caller, HashError};
+use pangolin_wire::{check_secret, random_id};
+
+use crate::{
+    call::Call,
+    failure::ApiFailure,
+    node_port::NodePort,
+    routes::access::{check_password, check_pin},
+};
+
+/// Most PINs and passwords in one request. Each takes 20 ms, or 40 ms if it changes.
+const PASSWORDS_MAX: usize = 500;
+
+/// The hash to store, for a secret and its stored hash.
+type Hashes = BTreeMap<(String, Option<String>), String>;
+
+struct NodeServices {
+    node: Arc<dyn NodePort>,
+    hashes: RefCell<Hashes>,
+}
+
+impl Services for NodeServices {
+    fn check_secret(&self, kind: SecretKind, secret: &str) -> Result<(), String> {
+        match kind {
+            SecretKind::Pin => check_pin(secret),
+            SecretKind::Password => check_password(secret),
+            SecretKind::Connector => check_secret(secret),
+        }
+    }
+
+    fn hash(&self, secret: &str, stored: Option<&str>) -> String {
+        self.hashes.borrow_mut().entry((secret.to_owned(), stored.map(str::to_owned))).or_default().clone()
+    }
+
+    fn connector_id(&self) -> String {
+        random_id()
+    }
+
+    fn record(&self, origin: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, String> {
+        self.node.dns().read_value(origin, kind, value).map_err(|failure| failure.message)
+    }
+}
+
+/// Returns the plan for a manifest. If it has PINs or passwords, a first plan with empty hashes finds them, so that an
+/// invalid manifest causes no hashing.
+pub(super) async fn plan(
+    call: &Call,
+    state: &Arc<ClusterState>,
+    manifest: Manifest,
+    options: PlanOptions,
+) -> Result<ManifestPlan, ApiFailure> {
+    let (org, manifest) = (manifest.org.to_string(), Arc::new(manifest));
+    let run = |hashes: Hashes| {
+        let (state, manifest, principal) = (state.clone(), manifest.clone(), call.principal.clone());
+        let services = NodeServices { node: call.app.node.clone(), hashes: hashes.into() };
+        tokio::task::spawn_blocking(move || {
+            let plan = manifest::plan(&state, &manifest, &principal, options, &services);
+            plan.map(|plan| (plan, services.hashes.into_inner()))
+        })
+    };
+    let failed = |error| ApiFailure::internal(format!("failed to plan the changes: {error}"));
+    let (first, mut hashes) = run(Hashes::new()).await.map_err(failed)??;
+    if hashes.is_empty() {
+        return Ok(first);
+    }
+    if hashes.len() > PASSWORDS_MAX {
+        let text = format!("too many PINs and passwords: the limit is {PASSWORDS_MAX}");
+        return Err(ApiFailure::limit(text)
+            .hint("Write `stored` for those that don't change, or use several manifests."));
+    }
+    for ((secret, stored), hash) in &mut hashes {
+        *hash = hash_to_store(&org, secret, stored.as_deref()).await.map_err(|error| match error {
+            HashError::Invalid(reason) => ApiFailure::invalid(reason),
+            HashError::Busy => ApiFailure::not_appended(error),
+        })?;
+    }
+    Ok(run(hashes).await.map_err(failed)??.0)
+}
+
+/// An unchanged secret keeps its hash, because a new one would sign all visitors out.
+async fn hash_to_store(org: &str, secret: &str, stored: Option<&str>) -> Result<String, HashError> {
+    let caller = || Caller::Organisation(org.to_owned());
+    match stored {
+        Some(hash) if password::check(caller(), secret, stored).await? => Ok(hash.to_owned()),
+        _ => password::create(caller(), secret).await,
+    }
+}

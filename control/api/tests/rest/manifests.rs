@@ -1,0 +1,65 @@
+//! Manifests: conditions, permissions and deletion.
+
+use http::{Method, StatusCode, header};
+use serde_json::{Value, json};
+
+use crate::{Server, catalog::create_objects};
+
+const PATH: &str = "/org/lab/manifest/shop";
+
+fn document(site: &Value) -> Value {
+    json!({ "version": 1, "manifest": "shop", "org": "lab", "sites": { "a": site } })
+}
+
+#[tokio::test]
+async fn a_manifest_is_changed_on_condition_released_and_deleted() {
+    let server = Server::start().await;
+    let send = async |method: Method, query: &str, tag: &str, body: Value| {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        server.send_with(&[("if-match", tag)], method, &format!("{PATH}{query}"), body).await
+    };
+    assert_eq!(server.send(Method::GET, PATH, "").await.status, StatusCode::NOT_FOUND);
+    let created = send(Method::PUT, "", "*", document(&json!({}))).await;
+    let read = server.send(Method::GET, PATH, "").await;
+    let tag = read.headers[header::ETAG].to_str().expect("text");
+    assert_eq!(created.body["data"]["etag"], tag, "{}", created.body);
+
+    let revision = server.cluster.state().revision();
+    assert_eq!(send(Method::PUT, "", tag, read.body["data"].clone()).await.body["data"]["changed"], false);
+    assert_eq!(send(Method::DELETE, "?dryRun=true", tag, Value::Null).await.body["data"]["changed"], true);
+    assert_eq!(server.cluster.state().revision(), revision, "nothing was proposed");
+
+    let changed = send(Method::PUT, "", tag, document(&json!({ "region": "eu" }))).await;
+    assert_eq!(changed.body["data"]["changes"][0]["fields"][0]["after"], "eu", "{}", changed.body);
+    for (method, body) in [(Method::PUT, document(&json!({}))), (Method::DELETE, Value::Null)] {
+        assert_eq!(send(method, "", tag, body).await.status, StatusCode::PRECONDITION_FAILED);
+    }
+
+    assert_eq!(send(Method::DELETE, "?release=true", "*", Value::Null).await.status, StatusCode::OK);
+    assert_eq!(send(Method::DELETE, "", "*", Value::Null).await.status, StatusCode::NOT_FOUND);
+    assert_eq!(send(Method::PUT, "", "*", document(&json!({}))).await.status, StatusCode::CONFLICT);
+    assert_eq!(send(Method::PUT, "?adopt=true", "*", document(&json!({}))).await.status, StatusCode::OK);
+    assert_eq!(send(Method::DELETE, "", "*", Value::Null).await.status, StatusCode::OK);
+    assert!(server.cluster.state().sites().is_empty());
+}
+
+#[tokio::test]
+async fn the_key_of_an_organisation_is_limited() {
+    let server = Server::start().await;
+    create_objects(&server, "lab").await;
+    let key = json!({ "name": "key", "scope": { "org": "lab" } });
+    let key: Value = server.operator().put("/api-key", &key).await.expect("a key");
+    let bearer = format!("Bearer {}", key["key"].as_str().expect("the key"));
+    for (path, site, status) in [
+        (PATH, json!({ "local": [] }), StatusCode::FORBIDDEN),
+        (PATH, json!({ "credentials": { "secret": { "value": "short" } } }), StatusCode::BAD_REQUEST),
+        (PATH, json!({ "credentials": { "secret": { "env": "PATH" } } }), StatusCode::BAD_REQUEST),
+        ("/org/lab/manifest/other", json!({}), StatusCode::BAD_REQUEST),
+        ("/org/new/manifest/shop", json!({}), StatusCode::NOT_FOUND),
+        (PATH, json!({}), StatusCode::OK),
+    ] {
+        let headers = [("authorization", bearer.as_str())];
+        let response = server.send_as_client(&headers, Method::PUT, path, document(&site).to_string()).await;
+        assert_eq!(response.status, status, "{site}: {}", response.body);
+    }
+}

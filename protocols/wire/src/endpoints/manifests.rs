@@ -1,0 +1,48 @@
+//! Manifests.
+
+use pangolin_core::Slug;
+
+use super::{declaration::endpoints, parameter::query};
+use crate::{AppliedManifest, MANIFEST_MAX, ManifestDocument};
+
+query! {
+    /// Options for applying a manifest.
+    #[derive(Default)]
+    ApplyQuery {
+        /// Return the changes without making them.
+        "dryRun" dry_run: Option<bool>,
+        /// Add existing objects that belong to no manifest.
+        "adopt" adopt: Option<bool>,
+        /// Move objects from other manifests.
+        "takeOver" take_over: Option<bool>,
+        /// Allow deleting more than half of the objects.
+        "deleteMany" delete_many: Option<bool>,
+    }
+
+    /// Options for deleting a manifest.
+    #[derive(Default)]
+    DeleteManifestQuery {
+        /// Return the changes without making them.
+        "dryRun" dry_run: Option<bool>,
+        /// Keep the objects. They then belong to no manifest.
+        "release" release: Option<bool>,
+    }
+}
+
+endpoints! {
+    /// Export all domains, records, sites and resources of an organisation as one manifest.
+    GetExport(org: Slug) = GET "/org/{orgId}/export" { permission: Owner, response: 200 ManifestDocument }
+    /// Export the objects of a manifest.
+    GetManifest(org: Slug, manifest: Slug) = GET "/org/{orgId}/manifest/{manifest}"
+        { permission: Owner, response: 200 ManifestDocument }
+    /// Apply a manifest: make all of its changes, or none.
+    ///
+    /// For administrators of the cluster, this also creates the organisation.
+    PutManifest(org: Slug, manifest: Slug) = PUT "/org/{orgId}/manifest/{manifest}" {
+        permission: AnyKey, query: ApplyQuery, body: ManifestDocument, response: 200 AppliedManifest,
+        body_max: MANIFEST_MAX, secret_body: true
+    }
+    /// Delete a manifest with its objects.
+    DeleteManifest(org: Slug, manifest: Slug) = DELETE "/org/{orgId}/manifest/{manifest}"
+        { permission: Owner, query: DeleteManifestQuery, response: 200 AppliedManifest }
+}
