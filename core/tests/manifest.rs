@@ -357,6 +357,14 @@ fn secrets_change_only_if_their_values_do() {
 }
 
 #[test]
+fn a_contradiction_is_an_error_even_if_one_of_its_values_is_stored() {
+    let state = full_cluster();
+    let exported = export(&state, &slug("full"), None).expect("a document");
+    let error = plan(&state, &merged(&exported, &wiki(json!({ "access": { "public": true } }))), NONE).err();
+    assert_eq!(error.map(|error| error.path).as_deref(), Some("resources.wiki.access.public"));
+}
+
+#[test]
 fn keys_of_organisations_stay_within_them() {
     let mut state = full_cluster();
     let (mut batch, id) = (Batch::default(), "FULLFULLFULLKEY".to_owned());

@@ -152,7 +152,12 @@ struct Planner<'a> {
 impl Planner<'_> {
     /// Adds an object with its final settings to the batch.
     fn put(&mut self, key: Key, mut spec: Spec, path: &str) -> Result<()> {
-        spec.prepare(&key, self.state.spec(&key)).map_err(|error| in_object(key.kind(), path, &error))?;
+        let (mut written, located) = (spec.clone(), |error| in_object(key.kind(), path, &error));
+        spec.prepare(&key, self.state.spec(&key)).map_err(located)?;
+        // `prepare` removes current values that contradict new ones. In a document, they are mistakes.
+        if written != spec {
+            written.prepare(&key, Some(&spec)).map_err(located)?;
+        }
         self.paths.insert(key.clone(), path.to_owned());
         self.batch.put(self.state, key, &spec);
         Ok(())
