@@ -27,6 +27,7 @@ pub mod name;
 pub mod outcome;
 pub mod plan;
 pub mod record;
+pub mod revert;
 #[doc(hidden)]
 pub mod samples;
 pub mod state;

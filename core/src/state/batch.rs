@@ -137,6 +137,7 @@ impl ClusterState {
         }
         self.check_relations(before, resolved)?;
         self.remove_dependents(resolved);
+        self.update_set_aside(before, resolved);
         Ok(())
     }
 

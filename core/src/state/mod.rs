@@ -27,6 +27,7 @@ mod requests;
 mod restore;
 mod rollover;
 mod routing;
+mod set_aside;
 mod sites;
 mod specs;
 mod traffic;
@@ -95,7 +96,8 @@ use crate::{
     time::Timestamp,
 };
 use requests::Requests;
-use restore::{SetAside, Staged};
+use restore::Staged;
+use set_aside::SetAside;
 
 /// The state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

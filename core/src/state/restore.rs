@@ -1,4 +1,4 @@
-//! Replaces the catalog with an earlier one. The history continues: a restore is a new command.
+//! Replaces the catalog with an earlier one: the restore of feature levels 1 and 2. [`crate::revert`] prepares the catalog.
 //!
 //! A catalog is larger than a command, so it is stored in parts, and the last command applies all of them at once.
 //! Revoked and used credentials do not come back:
@@ -12,7 +12,7 @@
 //! Join tokens, provisioning keys, nodes, leadership, placements and regions of existing sites, certificates,
 //! remembered requests and the ID counter do not change.
 //!
-//! Objects that a restore removes are not revoked: [`SetAside`] keeps their credentials, so another restore can undo
+//! Objects that a restore removes are not revoked: [`super::SetAside`] keeps their credentials, so another restore can undo
 //! it.
 
 use std::{
@@ -25,19 +25,15 @@ use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
 use crate::{
-    access::{AccessKey, AccessSettings, account::SignIn},
-    cluster::tunnels::ProvisioningKey,
+    access::{AccessSettings, account::SignIn},
     codec::{self, CodecError},
     feature,
     id::{DomainId, ResourceId, RoleId, SiteId, TargetId, UserId},
     model::{routing::Routing, traffic::Traffic},
     name::{DnsName, HostName, Slug},
     outcome::{Object, Refusal},
-    record::{
-        ApiKey, Digest, Domain, KeyScope, Org, RecordKind, RecordSet, Resource, Role, Site, Target, User,
-    },
+    record::{Digest, Domain, KeyScope, Org, RecordKind, RecordSet, Resource, Role, Site, Target, User},
     state::{Applied, ClusterState, catalog::SITE_FIRST, naming::Naming, retain},
-    time::Timestamp,
 };
 
 /// Maximum length of a part, in bytes. It is below the limit of a command.
@@ -50,12 +46,12 @@ const UNUSABLE_SECRET: Digest = Digest([0; 32]);
 /// The objects that a restore brings back. API keys are never restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
-    orgs: OrdMap<Slug, Org>,
-    users: OrdMap<UserId, User>,
+    pub(super) orgs: OrdMap<Slug, Org>,
+    pub(super) users: OrdMap<UserId, User>,
     roles: OrdMap<RoleId, Role>,
-    sites: OrdMap<SiteId, Site>,
+    pub(super) sites: OrdMap<SiteId, Site>,
     domains: OrdMap<DomainId, Domain>,
-    resources: OrdMap<ResourceId, Resource>,
+    pub(super) resources: OrdMap<ResourceId, Resource>,
     targets: OrdMap<TargetId, Target>,
     record_sets: OrdMap<(DnsName, RecordKind), RecordSet>,
     /// Must be the last field. It is omitted if it is empty, and readers use the default for missing fields at the end.
@@ -117,7 +113,7 @@ impl Catalog {
 
     /// Returns the user with the current permissions, limited to organisations and roles of this catalog.
     fn with_current_permissions(&self, user: &User, state: &ClusterState) -> User {
-        let now = state.users.get(&user.id).or_else(|| state.set_aside.users.get(&user.id));
+        let now = state.users.get(&user.id).or_else(|| state.user_set_aside(user.id));
         let memberships = now.into_iter().flat_map(|now| &now.memberships);
         let memberships = memberships.filter(|(org, _)| self.orgs.contains_key(*org)).map(|(org, roles)| {
             let known = roles.iter().filter(|role| self.roles.contains_key(*role)).copied();
@@ -147,26 +143,6 @@ impl Catalog {
             self.targets.get_max().map(|(id, _)| id.0),
         ];
         ids.into_iter().flatten().max().unwrap_or(0)
-    }
-}
-
-/// Credentials and permissions of objects that earlier restores removed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SetAside {
-    /// Creation times of the organisations. A different time means another organisation with the same name.
-    orgs: OrdMap<Slug, Timestamp>,
-    users: OrdMap<UserId, User>,
-    api_keys: OrdMap<String, ApiKey>,
-    provisioning_keys: OrdMap<String, ProvisioningKey>,
-    /// ID and secret of the site's connector.
-    sites: OrdMap<SiteId, (String, Digest)>,
-    access_keys: OrdMap<String, AccessKey>,
-}
-
-impl SetAside {
-    fn secret_of(&self, site: &Site) -> Option<Digest> {
-        let (connector_id, secret) = self.sites.get(&site.id)?;
-        (*connector_id == site.connector_id).then_some(*secret)
     }
 }
 
@@ -287,56 +263,6 @@ impl ClusterState {
             self.forget_site(site);
         }
         Ok(None)
-    }
-
-    /// Stores the credentials of objects that the catalog does not contain, and restores those of objects that it
-    /// contains again.
-    fn set_aside(&mut self, catalog: &Catalog) {
-        let mut aside = std::mem::take(&mut self.set_aside);
-        let back = |org: &Slug| {
-            catalog.orgs.get(org).is_some_and(|known| aside.orgs.get(org) == Some(&known.created_at))
-        };
-        let of_org = |key: &ApiKey| match &key.scope {
-            KeyScope::Org(org) => Some(org.clone()),
-            KeyScope::Cluster => None,
-        };
-        for (id, key) in aside.api_keys.clone() {
-            if of_org(&key).is_some_and(|org| back(&org)) {
-                aside.api_keys.remove(&id);
-                self.api_keys.insert(id, key);
-            }
-        }
-        for (id, key) in aside.provisioning_keys.clone() {
-            if back(&key.org) {
-                aside.provisioning_keys.remove(&id);
-                self.tunnels.provisioning_keys.insert(id, key);
-            }
-        }
-        for (id, key) in aside.access_keys.clone() {
-            if catalog.resources.contains_key(&key.resource) {
-                aside.access_keys.remove(&id);
-                self.accesses.keys.insert(id, key);
-            }
-        }
-        aside.orgs = aside.orgs.into_iter().filter(|(org, _)| !catalog.orgs.contains_key(org)).collect();
-        aside.users = aside.users.into_iter().filter(|(id, _)| !catalog.users.contains_key(id)).collect();
-        aside.sites = aside.sites.into_iter().filter(|(id, _)| !catalog.sites.contains_key(id)).collect();
-
-        let gone = |org: &Slug| !catalog.orgs.contains_key(org);
-        let orgs = self.orgs.values().filter(|org| gone(&org.id));
-        aside.orgs.extend(orgs.map(|org| (org.id.clone(), org.created_at)));
-        let users = self.users.values().filter(|user| !catalog.users.contains_key(&user.id));
-        aside.users.extend(users.map(|user| (user.id, user.clone())));
-        let api_keys = self.api_keys.values().filter(|key| of_org(key).is_some_and(|org| gone(&org)));
-        aside.api_keys.extend(api_keys.map(|key| (key.id.clone(), key.clone())));
-        let keys = self.tunnels.provisioning_keys.values().filter(|key| gone(&key.org));
-        aside.provisioning_keys.extend(keys.map(|key| (key.id.clone(), key.clone())));
-        let sites = self.sites.values().filter(|site| !catalog.sites.contains_key(&site.id));
-        aside.sites.extend(sites.map(|site| (site.id, (site.connector_id.clone(), site.connector_secret))));
-        let keys =
-            self.accesses.keys.iter().filter(|(_, key)| !catalog.resources.contains_key(&key.resource));
-        aside.access_keys.extend(keys.map(|(id, key)| (id.clone(), key.clone())));
-        self.set_aside = aside;
     }
 
     /// Existing sites keep their address and credentials. Restored sites get unusable credentials, unless an earlier

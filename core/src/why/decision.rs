@@ -255,6 +255,12 @@ impl Decision {
         })
     }
 
+    /// Returns whether it is the restore of an earlier state.
+    #[must_use]
+    pub fn is_restore(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change.what, ChangeKind::Restored { .. }))
+    }
+
     /// Returns the name that the node has in this decision.
     pub(crate) fn name_of(&self, id: NodeId) -> Option<&str> {
         self.changes.iter().find_map(|change| match &change.subject {

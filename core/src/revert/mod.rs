@@ -1,0 +1,85 @@
+//! Returns to earlier settings: [`restore`] for all objects, and [`undo`] for one change.
+//!
+//! Both work on whole settings, so new fields need no code here. A new field that gives access needs a line in
+//! `narrow.rs`, or a restore can give that access again.
+
+mod credentials;
+mod narrow;
+mod report;
+mod restore;
+mod rules;
+mod sealed;
+mod undo;
+
+use std::collections::BTreeMap;
+
+pub use report::widened;
+pub use restore::restore;
+pub use undo::{Conflict, undo};
+
+use crate::{
+    Actor, Body, ClusterState, CodecError, NodeId, Refusal, Revision,
+    model::{Batch, InvalidSetting, Key, Spec},
+    record::Sealed,
+};
+
+/// Encrypts a secret of an earlier state with the active key-encryption key. `None`: its key is no longer available.
+pub type Reseal<'a> = &'a dyn Fn(&Sealed) -> Option<Sealed>;
+
+/// A prepared restore or undo.
+#[derive(Clone, Debug)]
+pub struct Reversal {
+    /// The commands to propose, in this order. The last one makes all changes.
+    pub bodies: Vec<Body>,
+    /// The state after them.
+    pub after: ClusterState,
+    /// What changes, one text for each object.
+    pub changes: Vec<String>,
+    /// The settings, credentials and rights that do not return.
+    pub withheld: Vec<String>,
+}
+
+/// The reason why earlier settings can't return.
+#[derive(Debug, thiserror::Error)]
+pub enum RevertError {
+    /// The settings do not fit the current state.
+    #[error("{0}")]
+    Refused(String),
+    /// The commands would be too long.
+    #[error(transparent)]
+    TooLarge(#[from] CodecError),
+    /// A later change has touched the same settings.
+    #[error("{0}")]
+    Conflict(Box<Conflict>),
+    /// Together with later changes, the settings of this object would be invalid.
+    #[error("the settings of {0} would be invalid: {1}")]
+    Invalid(String, InvalidSetting),
+}
+
+/// The new settings of objects. `None`: the object is deleted.
+type Wanted = BTreeMap<Key, Option<Spec>>;
+
+/// The actor of previews. Only administrators of the cluster revert changes, so no limits of organisations apply.
+const UNLIMITED: Actor = Actor::Node(NodeId(0));
+
+/// Returns the batch for the wanted settings, and the state after it. Objects that return come from `then`.
+fn prepare(
+    now: &ClusterState,
+    then: &ClusterState,
+    wanted: &Wanted,
+    restores: Option<Revision>,
+) -> Result<(Batch, ClusterState), RevertError> {
+    let mut batch = Batch::default();
+    batch.restores = restores;
+    for (key, spec) in wanted.iter().filter(|(key, spec)| now.spec(key) != spec.as_ref()) {
+        match spec {
+            Some(spec) => batch.put_as_of(now, key.clone(), spec, then.created_at(key)),
+            None => batch.delete(now, key.clone()),
+        }
+    }
+    let after = now.preview(&batch, UNLIMITED).map_err(|refusal| match refusal {
+        Refusal::Batch(problem) => RevertError::Refused(problem.text(|key| report::name(key, now, then))),
+        other => RevertError::Refused(other.to_string()),
+    })?;
+    Ok((batch, after))
+}

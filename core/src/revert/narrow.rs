@@ -1,0 +1,169 @@
+//! Limits the earlier settings of an object, so that they give no access that its current settings refuse.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ipnet::IpNet;
+
+use super::rules;
+use crate::{
+    ClusterState, UserId,
+    access::{identity::ANY_DOMAIN, includes_guest},
+    model::{
+        AccessSpec, MailSpec, PortSpec, ProviderSpec, ResourceSpec, SiteSpec, Spec, UsersSpec,
+        traffic::{NETWORKS_MAX, PortKind},
+    },
+};
+
+/// Returns the settings `then` without the access that was withdrawn in `now`. `state` is the current state.
+pub(super) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
+    let mut spec = then.clone();
+    match (&mut spec, now) {
+        // Without a trusted proxy, rules see its address. So less trust can give access, too.
+        (Spec::Cluster(then), Spec::Cluster(now)) => Arc::make_mut(then).proxies.clone_from(&now.proxies),
+        (Spec::Org(then), Spec::Org(now)) => {
+            let org = Arc::make_mut(then);
+            org.second_factor |= now.second_factor;
+            org.session_limit_seconds = lower(org.session_limit_seconds, now.session_limit_seconds);
+        }
+        // Rights that were granted since remain, or a restore could remove the only administrator.
+        (Spec::User(then), Spec::User(now)) => {
+            let user = Arc::make_mut(then);
+            (user.administrator, user.memberships) = (now.administrator, now.memberships.clone());
+        }
+        (Spec::Site(then), Spec::Site(now)) => site(Arc::make_mut(then), now),
+        (Spec::Resource(then), Spec::Resource(now)) => resource(Arc::make_mut(then), now, state),
+        (Spec::Provider(then), Spec::Provider(now)) => provider(Arc::make_mut(then), now),
+        // The password of the same account was replaced, so the earlier one no longer works.
+        (Spec::Mail(then), Spec::Mail(now)) if account(then) == account(now) => {
+            Arc::make_mut(then).credentials.clone_from(&now.credentials);
+        }
+        _ => {}
+    }
+    spec
+}
+
+fn account(mail: &MailSpec) -> (&str, Option<&String>) {
+    (&mail.host, mail.credentials.as_ref().map(|credentials| &credentials.user))
+}
+
+/// Returns the lower limit. `None` is unlimited.
+fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
+    one.into_iter().chain(other).min()
+}
+
+fn site(site: &mut SiteSpec, now: &SiteSpec) {
+    site.enabled &= now.enabled;
+    match (&mut site.local, &now.local) {
+        (None, _) => {}
+        (Some(_), Some(current)) if current.is_empty() => {}
+        (Some(nodes), Some(current)) if !nodes.is_disjoint(current) => {
+            nodes.retain(|id| current.contains(id))
+        }
+        _ => site.local.clone_from(&now.local),
+    }
+}
+
+fn resource(resource: &mut ResourceSpec, now: &ResourceSpec, state: &ClusterState) {
+    resource.enabled &= now.enabled;
+    let is_member =
+        |id: &UserId| state.users().get(id).is_some_and(|user| user.memberships.contains_key(&now.org_id));
+    access(&mut resource.access, &now.access, is_member);
+    resource.ports.retain(|name, _| now.ports.contains_key(name));
+    for (name, current) in &now.ports {
+        // Without the port tls, the edge itself serves the name, also to the networks that the port excludes.
+        let protects = name.0 == PortKind::Tls && !(current.allow.is_empty() && current.deny.is_empty());
+        match resource.ports.get_mut(name) {
+            Some(earlier) => port(earlier, current),
+            None if protects => drop(resource.ports.insert(*name, current.clone())),
+            None => {}
+        }
+    }
+}
+
+fn port(port: &mut PortSpec, now: &PortSpec) {
+    let covers = |list: &[IpNet], network: &IpNet| list.iter().any(|other| other.contains(network));
+    if !now.allow.is_empty() {
+        let earlier = std::mem::take(&mut port.allow);
+        port.allow.extend(earlier.iter().filter(|network| covers(&now.allow, network)));
+        let smaller =
+            now.allow.iter().filter(|network| covers(&earlier, network) && !earlier.contains(network));
+        port.allow.extend(smaller);
+        // An empty list would allow all clients.
+        if port.allow.is_empty() || port.allow.len() > NETWORKS_MAX {
+            port.allow.clone_from(&now.allow);
+        }
+    }
+    let added: Vec<IpNet> = now.deny.iter().filter(|network| !covers(&port.deny, network)).copied().collect();
+    port.deny.extend(added);
+    if port.deny.len() > NETWORKS_MAX {
+        port.deny.clone_from(&now.deny);
+    }
+}
+
+fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId) -> bool) {
+    access.rules = rules::merge(&access.rules, &now.rules, now.public);
+    access.isolated_grace_seconds = lower(access.isolated_grace_seconds, now.isolated_grace_seconds);
+    access.requests_per_minute = lower(access.requests_per_minute, now.requests_per_minute);
+    if access.public && !now.public {
+        // Everyone had access, so all current methods remain.
+        let AccessSpec { pin, password, basic, sign_in, guests, origins, .. } = now.clone();
+        (access.public, access.pin, access.password, access.basic) = (false, pin, password, basic);
+        (access.sign_in, access.guests, access.origins) = (sign_in, guests, origins);
+        return;
+    }
+    access.pin = access.pin.as_ref().and(now.pin.clone());
+    access.password = access.password.as_ref().and(now.password.clone());
+    access.basic =
+        now.basic.clone().into_iter().filter(|(user, _)| access.basic.contains_key(user)).collect();
+    if now.public {
+        // Everyone has access, so any list of people is narrower.
+        return;
+    }
+    access.origins.retain(|origin| now.origins.contains(origin));
+    access.guests = common(&access.guests, &now.guests, |list, guest| includes_guest(list.iter(), guest));
+    access.sign_in = now.sign_in.as_ref().and_then(|now| match &access.sign_in {
+        Some(then) => Some(users(then, now, is_member)),
+        // Without the requirement of a second factor, the PIN and similar methods would work again.
+        None => now.second_factor.then(|| UsersSpec { second_factor: true, ..UsersSpec::default() }),
+    });
+}
+
+fn users(then: &UsersSpec, now: &UsersSpec, is_member: impl Fn(&UserId) -> bool) -> UsersSpec {
+    let mut users = then.clone();
+    users.members &= now.members;
+    users.second_factor |= now.second_factor;
+    users.users.retain(|id| now.users.contains(id) || (now.members && is_member(id)));
+    users.roles.retain(|id| now.roles.contains(id) || now.members);
+    if then.members && !now.members {
+        users.users.extend(now.users.iter().filter(|id| is_member(id)));
+        users.roles.extend(&now.roles);
+    }
+    users
+}
+
+/// Returns the entries of each list that the other one includes. Entries can be patterns.
+fn common(
+    then: &BTreeSet<String>,
+    now: &BTreeSet<String>,
+    includes: impl Fn(&BTreeSet<String>, &str) -> bool,
+) -> BTreeSet<String> {
+    let kept: BTreeSet<String> = then.iter().filter(|entry| includes(now, entry)).cloned().collect();
+    let narrowed = now.iter().filter(|entry| includes(then, entry) && !includes(&kept, entry));
+    narrowed.chain(&kept).cloned().collect()
+}
+
+fn provider(provider: &mut ProviderSpec, now: &ProviderSpec) {
+    if (&provider.issuer, &provider.client_id) != (&now.issuer, &now.client_id) {
+        return provider.clone_from(now);
+    }
+    provider.client_secret.clone_from(&now.client_secret);
+    provider.roots.clone_from(&now.roots);
+    provider.domains = common(&provider.domains, &now.domains, |list, domain| {
+        list.contains(domain) || list.contains(ANY_DOMAIN)
+    });
+    provider.org_id.take_if(|org| now.org_id.as_ref() != Some(org));
+    // Both are statements of trust in the provider.
+    provider.emails_verified &= now.emails_verified;
+    provider.second_factor &= now.second_factor;
+    provider.roles.retain(|role| now.roles.contains(role));
+}

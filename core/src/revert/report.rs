@@ -1,0 +1,131 @@
+//! Describes what a restore or an undo changes, and what does not return. The texts contain no secrets.
+
+use std::collections::BTreeSet;
+
+use super::{Wanted, narrow::narrow, sealed};
+use crate::{
+    ClusterState, HostName, UserId,
+    access::AccessKeyKind,
+    model::Key,
+    state::{SpecChange, edits},
+};
+
+/// Maximum number of texts in a list. Further ones are only counted.
+const LISTED_MAX: usize = 1000;
+
+/// Returns the kind and the name of an object in one of two states.
+pub(super) fn name(key: &Key, one: &ClusterState, other: &ClusterState) -> String {
+    let state = if one.spec(key).is_some() { one } else { other };
+    let name = match key {
+        Key::Resource(id) => state.resources().get(id).map(|resource| resource.host.to_string()),
+        Key::ApiKey(id) => state.api_keys().get(id).map(|key| format!("{} ({id})", key.name)),
+        Key::Role(_) | Key::Site(_) => {
+            state.owner(key).zip(state.name_of(key)).map(|(org, name)| format!("{org}/{name}"))
+        }
+        _ => state.name_of(key),
+    };
+    name.map_or_else(|| key.to_string(), |name| format!("{} {name}", key.kind().as_str()))
+}
+
+fn listed(mut texts: impl Iterator<Item = String>) -> Vec<String> {
+    let mut listed: Vec<String> = texts.by_ref().take(LISTED_MAX).collect();
+    listed.extend(Some(texts.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")));
+    listed
+}
+
+fn fields(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -> String {
+    edits(change, before, after).iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the changes between two states.
+pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
+    listed(now.spec_changes(after).map(|change| {
+        let name = name(change.key, now, after);
+        match (change.before, change.after) {
+            (None, _) => format!("create {name}"),
+            (_, None) => format!("delete {name}"),
+            _ => format!("change {name}: {}", fields(change, now, after)),
+        }
+    }))
+}
+
+/// Returns the changes of existing objects that can give more access, and the identity providers that return.
+#[must_use]
+pub fn widened(now: &ClusterState, after: &ClusterState) -> Vec<String> {
+    let text = |change: SpecChange<'_>| {
+        let name = || name(change.key, after, now);
+        let narrowed = match (change.key, change.before) {
+            (Key::User(_) | Key::Mail, _) => return None,
+            (Key::Provider(_), None) => return Some(format!("people can sign in with {} again", name())),
+            (_, before) => narrow(change.after?, before?, now),
+        };
+        let fields = fields(SpecChange { before: Some(&narrowed), ..change }, now, after);
+        (!fields.is_empty()).then(|| format!("{} can give more access: {fields}", name()))
+    };
+    now.spec_changes(after).filter_map(text).collect()
+}
+
+/// Returns the wanted settings that the state `after` does not have. It also names the credentials of `then` that are missing
+/// in both `later` and `after`.
+pub(super) fn withheld(
+    wanted: &Wanted,
+    then: &ClusterState,
+    later: &ClusterState,
+    after: &ClusterState,
+) -> Vec<String> {
+    let settings = wanted.iter().filter_map(|(key, wanted)| {
+        let (result, wanted) = (after.spec(key), wanted.as_ref().map(|spec| sealed::as_in(after, spec)));
+        let name = || name(key, after, then);
+        match (result, wanted.as_ref()) {
+            (result, wanted) if result == wanted => None,
+            (None, _) | (_, None) if matches!(key, Key::Node(_)) => None,
+            (None, _) => Some(format!("create {}", name())),
+            (_, None) => Some(format!("delete {}", name())),
+            (before, wanted) => Some(format!(
+                "change {}: {}",
+                name(),
+                fields(SpecChange { key, before, after: wanted }, after, then)
+            )),
+        }
+    });
+    let remaining = [later, after].map(credentials);
+    let lost = credentials(then).into_iter().filter(|one| remaining.iter().all(|all| !all.contains(one)));
+    listed(settings.chain(lost.map(|one| format!("create {}", one.text(then)))))
+}
+
+/// A credential that is not part of any settings.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Credential<'a> {
+    Account(UserId),
+    Access(&'a String),
+    Provisioning(&'a String),
+    Transfer(&'a HostName),
+}
+
+fn credentials(state: &ClusterState) -> BTreeSet<Credential<'_>> {
+    let accounts = state.accounts().credentials.keys().filter(|id| state.users().contains_key(*id));
+    let keys = state.accesses().keys.keys().map(Credential::Access);
+    (accounts.copied().map(Credential::Account).chain(keys))
+        .chain(state.tunnels().provisioning_keys.keys().map(Credential::Provisioning))
+        .chain(state.dns().transfer_keys.keys().map(Credential::Transfer))
+        .collect()
+}
+
+impl Credential<'_> {
+    fn text(&self, state: &ClusterState) -> String {
+        match self {
+            Self::Account(id) => {
+                format!("password and second factor of {}", name(&Key::User(*id), state, state))
+            }
+            Self::Access(id) => match state.accesses().keys.get(*id) {
+                Some(key) => {
+                    let kind = if key.kind == AccessKeyKind::Link { "share link" } else { "access token" };
+                    format!("{kind} {id} of {}", name(&Key::Resource(key.resource), state, state))
+                }
+                None => format!("access key {id}"),
+            },
+            Self::Provisioning(id) => format!("provisioning key {id}"),
+            Self::Transfer(name) => format!("transfer key {name}"),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Restores the settings of all objects, without the access that was withdrawn since.
+
+use super::{
+    Reseal, Reversal, RevertError, UNLIMITED, Wanted, credentials::Filter, narrow::narrow, prepare, report,
+    sealed,
+};
+use crate::{
+    Body, Cause, ClusterState, Command, Fence, Revision, feature,
+    model::{Key, Spec},
+    state::{Catalog, STAGED_PART_MAX},
+};
+
+/// Prepares a restore of the settings of `then`.
+///
+/// `undone` is the state right after the latest restore, if that restore has replaced exactly the settings of `then`. Nobody
+/// has withdrawn the access that it removed. So objects that have not changed since return completely.
+///
+/// # Errors
+/// The settings do not fit the current nodes, or are too long.
+pub fn restore(
+    now: &ClusterState,
+    then: &ClusterState,
+    undone: Option<&ClusterState>,
+    reseal: Reseal<'_>,
+) -> Result<Reversal, RevertError> {
+    let earlier: Wanted = now
+        .spec_changes(then)
+        // API keys that were created since remain, like all credentials.
+        .filter(|change| !matches!((change.key, change.after), (Key::ApiKey(_), None)))
+        .map(|change| (change.key.clone(), change.after.map(|spec| sealed::as_in(now, spec))))
+        .collect();
+    let is_undone = |key: &Key| undone.is_some_and(|undone| undone.spec(key) == now.spec(key));
+    let mut wanted = Wanted::new();
+    for (key, spec) in &earlier {
+        let spec = match (key, spec, current(now, key, spec.as_ref())) {
+            // A deletion would end the links between accounts and the provider, which no restore could undo.
+            (Key::Provider(_), None, _) | (Key::Provider(_), _, None) => continue,
+            (_, Some(spec), Some((own, current))) if !is_undone(&own) => Some(narrow(spec, current, now)),
+            _ => spec.clone(),
+        };
+        wanted.insert(key.clone(), spec);
+    }
+    let allowed = Filter { now, wanted: &wanted, is_restore: true, reseal }.allowed();
+    let (batch, mut after) = prepare(now, then, &allowed, Some(then.revision()))?;
+    let bodies = if now.feature_level() >= feature::THIRD {
+        batch.into_bodies()?
+    } else {
+        let bodies = replace_catalog(&after.catalog(), then.revision())?;
+        after = applied(now, &bodies)?;
+        bodies
+    };
+    let (changes, withheld) = (report::changes(now, &after), report::withheld(&earlier, then, now, &after));
+    Ok(Reversal { bodies, after, changes, withheld })
+}
+
+/// Returns the current object that limits the access of an earlier one: the object itself, or a resource that has replaced it
+/// under the same host name.
+fn current<'a>(now: &'a ClusterState, key: &Key, earlier: Option<&Spec>) -> Option<(Key, &'a Spec)> {
+    let key = match (now.spec(key), earlier) {
+        (None, Some(Spec::Resource(earlier))) => {
+            let holder = now.resources().get(&now.index.resource_at(&earlier.full_domain)?)?;
+            (holder.org == earlier.org_id).then_some(Key::Resource(holder.id))?
+        }
+        _ => key.clone(),
+    };
+    now.spec(&key).map(|spec| (key, spec))
+}
+
+/// Returns the commands of a restore below feature level 3.
+fn replace_catalog(catalog: &Catalog, from: Revision) -> Result<Vec<Body>, RevertError> {
+    let (bytes, catalog) = catalog.encode()?;
+    let (mut bodies, mut parts) = (Vec::new(), 0);
+    for bytes in bytes.chunks(STAGED_PART_MAX) {
+        bodies.push(Body::CatalogStaged { catalog, part: parts, bytes: bytes.to_vec() });
+        parts += 1;
+    }
+    bodies.push(Body::CatalogReplaced { catalog, parts, from });
+    Ok(bodies)
+}
+
+fn applied(now: &ClusterState, bodies: &[Body]) -> Result<ClusterState, RevertError> {
+    let mut state = now.clone();
+    for body in bodies {
+        let (cause, body) = (Cause::new(UNLIMITED, ""), body.clone());
+        let command = Command { request: None, at: now.time(), cause, fence: Fence::None, body };
+        let outcome = state.apply(state.revision().index + 1, &command).into_result();
+        outcome.map_err(|refusal| RevertError::Refused(refusal.to_string()))?;
+    }
+    Ok(state)
+}

@@ -1,0 +1,434 @@
+//! Restore and undo: what returns, and what stays withdrawn.
+
+#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
+mod facts;
+
+use facts::{
+    applied, beginning, command,
+    full::{commit, find, full_cluster, put, small_cluster},
+    host, sealed, slug, upgrade,
+};
+use pangolin_core::{
+    Body, ClusterState, NodeId, ResourceId, Timestamp,
+    access::{Access, Basic, Location, RequestFacts, RequestKind, Session, account::roles_in, check_access},
+    cluster::keyring::{KeyringChange, Rewrapped},
+    feature,
+    model::{Batch, Key, Kind, ResourceSpec, SiteSpec, UserSpec, ZoneSpec},
+    record::{Digest, NodeSpec, Sealed},
+    revert::{Reversal, RevertError, restore, undo, widened},
+};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+fn run(state: &ClusterState, bodies: impl IntoIterator<Item = Body>) -> ClusterState {
+    let mut state = state.clone();
+    for body in bodies {
+        let (index, at) = (state.revision().index + 1, state.time().0 + 1);
+        state.apply(index, &command(at, body)).into_result().expect("accepted");
+    }
+    state
+}
+
+/// Merges changes into objects, and deletes those whose changes are null.
+fn edited(state: &ClusterState, changes: &[(&Key, Value)]) -> ClusterState {
+    let (mut after, mut batch) = (state.clone(), Batch::default());
+    for (key, change) in changes {
+        match state.spec(key) {
+            _ if change.is_null() => batch.delete(state, (*key).clone()),
+            Some(spec) => put(&mut batch, state, key, &spec.merged(change).expect("valid").to_json()),
+            None => put(&mut batch, state, key, change),
+        }
+    }
+    commit(&mut after, batch).expect("accepted");
+    after
+}
+
+/// Applies a reversal, and checks that its preview was right. Returns the state and what did not return.
+fn reverted(now: &ClusterState, reversal: Result<Reversal, RevertError>) -> (ClusterState, Vec<String>) {
+    let Reversal { bodies, after, withheld, .. } = reversal.expect("prepared");
+    let state = run(now, bodies);
+    assert_eq!(state.specs(), after.specs());
+    (state, withheld)
+}
+
+fn restored(now: &ClusterState, then: &ClusterState) -> (ClusterState, Vec<String>) {
+    reverted(now, restore(now, then, None, &|_| None))
+}
+
+fn undone(now: &ClusterState, before: &ClusterState, after: &ClusterState) -> (ClusterState, Vec<String>) {
+    reverted(now, undo(now, before, after, &|_| None))
+}
+
+/// Returns the objects and fields that differ.
+fn differences(one: &ClusterState, other: &ClusterState) -> Vec<String> {
+    let fields = one.spec_changes(other).flat_map(|change| {
+        let kind = change.key.kind().as_str();
+        match change.before.zip(change.after) {
+            Some((old, new)) => {
+                old.changes_to(new).iter().map(|field| format!("{kind} {}", field.path.join("."))).collect()
+            }
+            None => vec![kind.to_owned()],
+        }
+    });
+    fields.collect()
+}
+
+/// Deletes everything that [`full_cluster`] has added, except objects of one kind.
+fn without_objects(full: &ClusterState, kept: Option<Kind>) -> ClusterState {
+    let (mut state, small, mut batch) = (full.clone(), small_cluster(), Batch::default());
+    for change in full.spec_changes(&small).filter(|change| Some(change.key.kind()) != kept) {
+        match change.after {
+            Some(spec) => batch.put(full, change.key.clone(), spec),
+            None => batch.delete(full, change.key.clone()),
+        }
+    }
+    commit(&mut state, batch).expect("deleted");
+    state
+}
+
+#[test]
+fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
+    let full = full_cluster();
+    let empty = without_objects(&full, None);
+    let rights = ["user administrator", "user memberships.full"];
+    let lost = [&rights[..], &["API key", "site connectorSecret", "resource access.signIn.users"]].concat();
+    let (state, withheld) = undone(&empty, &full, &empty);
+    assert_eq!(differences(&state, &full), lost);
+    assert_eq!(withheld.len(), 4, "{withheld:?}");
+    assert_eq!(withheld[1], "create API key robot (FULLFULLFULLKEY)");
+
+    let (state, withheld) = restored(&empty, &full);
+    assert_eq!(
+        differences(&state, &full),
+        [&["cluster proxies.192.0.2.0/24"], &lost[..], &["identity provider"]].concat()
+    );
+    assert_eq!(withheld.len(), 6, "{withheld:?}");
+    assert!(
+        full.specs()
+            .keys()
+            .all(|key| state.spec(key).is_none() || state.created_at(key) == full.created_at(key))
+    );
+
+    // A resource still names a user who was not deleted.
+    let empty = without_objects(&full, Some(Kind::User));
+    let wiki = find(&full, Kind::Resource, "wiki");
+    assert_eq!(restored(&empty, &full).0.spec(&wiki), full.spec(&wiki));
+    assert_eq!(undone(&empty, &full, &empty).0.spec(&wiki), full.spec(&wiki));
+}
+
+#[test]
+fn a_restore_can_be_undone_with_the_credentials_that_it_removed() {
+    let full = full_cluster();
+    let (empty, _) = restored(&full, &small_cluster());
+    assert!(!empty.orgs().contains_key(&slug("full")) && empty.api_keys().len() < full.api_keys().len());
+    let (state, withheld) = reverted(&empty, restore(&empty, &full, Some(&empty), &|_| None));
+    assert_eq!((differences(&state, &full), withheld), (vec![], vec![]));
+    let (by_undo, withheld) = undone(&empty, &full, &empty);
+    assert_eq!((differences(&by_undo, &full), withheld), (vec![], vec![]));
+
+    // Credentials that were deleted afterwards do not return a second time.
+    let deleted = without_objects(&state, None);
+    let lost = differences(&restored(&deleted, &full).0, &full);
+    assert!(
+        lost.contains(&"site connectorSecret".to_owned()) && lost.contains(&"API key".to_owned()),
+        "{lost:?}"
+    );
+}
+
+#[test]
+fn withdrawn_access_stays_withdrawn() {
+    let full = full_cluster();
+    let [wiki, open] = ["wiki", "open"].map(|name| find(&full, Kind::Resource, name));
+    let (site, user) = (find(&full, Kind::Site, "rack"), find(&full, Kind::User, "ada@example.com"));
+    let (org, sso) = (Key::Org(slug("full")), Key::Provider(slug("sso")));
+    let on = json!({ "enabled": true });
+    let (no_factor, all_nodes) = (json!({ "secondFactor": false }), json!({ "enabled": true, "local": [] }));
+    let then = edited(&full, &[(&wiki, on), (&site, all_nodes), (&org, no_factor)]);
+    let port = |change: Value| json!({ "ports": { "2053/udp": change } });
+    for (key, change) in [
+        (&wiki, json!({ "enabled": false })),
+        (&wiki, json!({ "access": { "pin": null, "password": null, "basic": { "ci": null } } })),
+        (&wiki, json!({ "access": { "signIn": null, "guests": [], "origins": [] } })),
+        (&wiki, json!({ "access": { "signIn": { "members": false, "users": [], "roles": [] } } })),
+        (&wiki, json!({ "access": { "guests": ["one@example.org"] } })),
+        (&wiki, json!({ "access": { "isolatedGraceSeconds": 5, "requestsPerMinute": 5 } })),
+        (&wiki, json!({ "access": { "rules": ["5 deny", "10 deny path /admin/*"] } })),
+        (&wiki, port(Value::Null)),
+        (&wiki, port(json!({ "allow": ["192.0.2.0/25"], "deny": ["192.0.2.1/32", "192.0.2.2/32"] }))),
+        (&wiki, port(json!({ "allow": ["198.51.100.0/24"] }))),
+        (&open, json!({ "access": { "public": false, "guests": ["one@example.org"] } })),
+        (&open, json!({ "ports": { "tls": { "allow": ["192.0.2.0/24"] } } })),
+        (&org, json!({ "secondFactor": true, "sessionLimitSeconds": 60 })),
+        (&user, json!({ "administrator": false, "memberships": { "full": null } })),
+        (&site, json!({ "enabled": false, "local": [1], "connectorSecret": null })),
+        (&site, json!({ "local": null })),
+        (
+            &sso,
+            json!({ "domains": [], "orgId": null, "emailsVerified": false, "secondFactor": false, "roles": [] }),
+        ),
+        (&sso, json!({ "issuer": "https://other.test" })),
+        (&sso, Value::Null),
+        (&Key::Cluster, json!({ "proxies": { "192.0.2.0/24": null } })),
+    ] {
+        let now = edited(&then, &[(key, change.clone())]);
+        let (state, withheld) = restored(&now, &then);
+        assert_eq!(differences(&state, &now), [""; 0], "{change}");
+        assert_eq!(withheld.len(), 1, "{change}: {withheld:?}");
+        // An undo gives the access again, and reports it.
+        let undone = undo(&now, &then, &now, &|_| None).expect("prepared");
+        assert_eq!(widened(&now, &undone.after).len(), usize::from(*key != user), "{change}");
+    }
+}
+
+#[test]
+fn a_restore_protects_a_resource_again_and_its_undo_opens_it() {
+    let then = full_cluster();
+    let wiki = find(&then, Kind::Resource, "wiki");
+    let now =
+        edited(&then, &[(&wiki, json!({ "name": "Mistake", "access": { "public": true, "rules": [] } }))]);
+    let reversal = restore(&now, &then, None, &|_| None);
+    let changes = &reversal.as_ref().expect("prepared").changes;
+    assert!(
+        changes[0].starts_with("change resource wiki.full.example: ")
+            && changes[0].contains("public true -> false")
+    );
+    let (state, withheld) = reverted(&now, reversal);
+    assert_eq!((differences(&state, &then), withheld), (vec![], vec![]));
+    assert_eq!(reverted(&state, restore(&state, &now, Some(&state), &|_| None)).0.specs(), now.specs());
+    // A change after the restore is a decision of an operator.
+    let later = edited(&state, &[(&wiki, json!({ "access": { "pin": null } }))]);
+    let (last, _) = reverted(&later, restore(&later, &now, Some(&state), &|_| None));
+    assert!(!last.get::<ResourceSpec>(&wiki).expect("there").access.public);
+}
+
+#[test]
+fn a_resource_that_replaced_a_deleted_one_limits_its_access() {
+    let then = full_cluster();
+    let open = find(&then, Kind::Resource, "open");
+    let mut protected = then.spec(&open).expect("there").to_json();
+    protected["access"] = json!({});
+    let now = edited(&then, &[(&open, Value::Null), (&Key::Resource(ResourceId(900)), protected)]);
+    assert!(!restored(&now, &then).0.get::<ResourceSpec>(&open).expect("it is back").access.public);
+}
+
+#[test]
+fn a_local_site_whose_nodes_have_left_does_not_return_for_all_nodes() {
+    let full = full_cluster();
+    let site = find(&full, Kind::Site, "rack");
+    let spec =
+        NodeSpec { feature_level: full.nodes()[&NodeId(1)].spec.feature_level, ..facts::spec("n9", 9) };
+    let joined = run(
+        &full,
+        [Body::TokenCreated(facts::token(9, Timestamp(100_000)).into()), facts::admitted(9, spec)],
+    );
+    let node = *joined.nodes().keys().next_back().filter(|id| **id != NodeId(1)).expect("a new node");
+    let then = edited(&joined, &[(&site, json!({ "local": [node] }))]);
+    let (state, withheld) = restored(&without_objects(&full, None), &then);
+    assert_eq!(state.get::<SiteSpec>(&site).expect("it is back").local, None);
+    assert!(withheld.iter().any(|text| text.contains("local = n9")), "{withheld:?}");
+}
+
+#[test]
+fn a_signed_zone_keeps_its_key() {
+    let (full, zone) = (full_cluster(), Key::Zone(host("demo.test")));
+    let unsigned = edited(&full, &[(&zone, Value::Null)]);
+    let key = json!({ "signingKey": { "public": vec![2; 64], "private": sealed(), "made_at": 6 } });
+    let now = edited(&unsigned, &[(&zone, key)]);
+    for then in [&full, &unsigned] {
+        assert_eq!(restored(&now, then).0.spec(&zone), now.spec(&zone));
+    }
+    assert_eq!(undone(&now, &unsigned, &now).0.spec(&zone), now.spec(&zone));
+}
+
+#[test]
+fn secrets_of_a_retired_key_are_encrypted_again_or_stay_away() {
+    let (full, zone) = (full_cluster(), Key::Zone(host("demo.test")));
+    let own = Sealed { content: vec![9], ..sealed() };
+    let key = json!({ "signingKey": { "public": vec![2; 64], "private": own, "made_at": 6 } });
+    let unsigned = edited(&full, &[(&zone, Value::Null)]);
+    let then = edited(&unsigned, &[(&zone, key)]);
+    let reseal = |old: &Sealed| Some(Sealed { kek: 2, ..old.clone() });
+    let mut steps = vec![KeyringChange::Made { number: 2, fingerprint: Digest([2; 32]) }];
+    steps.extend(full.nodes().keys().map(|node| KeyringChange::Held { node: *node, number: 2 }));
+    let all = unsigned
+        .sealed()
+        .into_iter()
+        .filter_map(|(place, old)| Some(Rewrapped { place, sealed: reseal(old)? }));
+    steps.extend([
+        KeyringChange::Activated(2),
+        KeyringChange::Rewrapped(all.collect()),
+        KeyringChange::Retired(1),
+    ]);
+    let now = run(&unsigned, steps.into_iter().map(|step| Body::Keyring(Box::new(step))));
+
+    let (state, withheld) = restored(&now, &then);
+    assert_eq!((state.specs(), withheld), (now.specs(), vec!["create zone demo.test".to_owned()]));
+    let (state, withheld) = reverted(&now, restore(&now, &then, None, &reseal));
+    assert!(withheld.is_empty() && state.get::<ZoneSpec>(&zone).is_some(), "{withheld:?}");
+    assert!(state.sealed().iter().all(|(_, sealed)| sealed.kek == 2));
+}
+
+#[test]
+fn below_level_3_the_earlier_command_does_not_widen_access() {
+    let mut then = applied(&beginning());
+    upgrade(&mut then, feature::SECOND);
+    let key = Key::Resource(*then.resources().keys().next().expect("a resource"));
+    let then =
+        edited(&then, &[(&key, json!({ "access": { "public": true, "rules": ["10 deny path /a"] } }))]);
+    let now =
+        edited(&then, &[(&key, json!({ "name": "Mistake", "access": { "public": false, "rules": [] } }))]);
+    let reversal = restore(&now, &then, None, &|_| None);
+    assert!(matches!(reversal.as_ref().expect("prepared").bodies.last(), Some(Body::CatalogReplaced { .. })));
+    assert_eq!(differences(&reverted(&now, reversal).0, &then), ["resource access.public"]);
+}
+
+#[test]
+fn an_undo_keeps_later_changes_or_names_them() {
+    let before = full_cluster();
+    let (wiki, open) = (find(&before, Kind::Resource, "wiki"), find(&before, Kind::Resource, "open"));
+    let after = edited(&before, &[(&wiki, json!({ "name": "Mistake", "access": { "pin": null } }))]);
+    let now = edited(&after, &[(&wiki, json!({ "access": { "guests": [] } })), (&open, Value::Null)]);
+    assert_eq!(
+        differences(&undone(&now, &before, &after).0, &before),
+        ["resource access.guests", "resource"]
+    );
+
+    let error = |now: &ClusterState, before, after| {
+        undo(now, before, after, &|_| None).expect_err("a conflict").to_string()
+    };
+    let renamed = edited(&after, &[(&wiki, json!({ "name": "Better" }))]);
+    let now = edited(&renamed, &[(&wiki, json!({ "enabled": true }))]);
+    let expected =
+        format!("name of resource wiki.full.example was changed later, by revision {}", renamed.revision());
+    assert!(error(&now, &before, &after).starts_with(&expected), "{}", error(&now, &before, &after));
+    let deleted = edited(&after, &[(&wiki, Value::Null)]);
+    assert!(error(&deleted, &before, &after).contains(&format!("by revision {}", deleted.revision())));
+
+    // The undo of a creation would delete a later target.
+    let without = edited(&before, &[(&open, Value::Null)]);
+    let created = edited(&without, &[(&open, before.spec(&open).expect("there").to_json())]);
+    assert_eq!(undone(&created, &without, &created).0.specs(), without.specs());
+    let site = find(&before, Kind::Site, "rack").id();
+    let target = json!({ "resourceId": open.id(), "siteId": site, "ip": "10.0.0.6", "port": 80 });
+    let now = edited(&created, &[(&Kind::Target.key(900).expect("a key"), target)]);
+    assert!(error(&now, &without, &created).contains(&format!("by revision {}", now.revision())));
+
+    // A public resource would lose its later guests.
+    let protected = edited(&before, &[(&open, json!({ "access": { "public": false } }))]);
+    let now = edited(&protected, &[(&open, json!({ "access": { "guests": ["one@example.org"] } }))]);
+    assert!(error(&now, &before, &protected).starts_with("access.guests of resource open.full.example"));
+}
+
+#[test]
+fn an_undo_withdraws_rights_but_grants_none() {
+    let full = full_cluster();
+    let user = find(&full, Kind::User, "ada@example.com");
+    let less = edited(&full, &[(&user, json!({ "administrator": false }))]);
+    let (state, withheld) = undone(&less, &full, &less);
+    assert_eq!(state.specs(), less.specs());
+    assert_eq!(withheld, ["change user ada@example.com: administrator false -> true"]);
+    let more = edited(&less, &[(&user, json!({ "administrator": true }))]);
+    assert!(!undone(&more, &less, &more).0.get::<UserSpec>(&user).expect("there").administrator);
+}
+
+fn access_settings(user: u64, role: u64) -> impl Strategy<Value = Value> {
+    let some = |all: Vec<Value>| prop::sample::subsequence(all.clone(), 0..=all.len());
+    let secret = || prop::sample::select(vec![Value::Null, json!("$argon2id$one"), json!("$argon2id$two")]);
+    let users = (any::<bool>(), some(vec![json!(user)]), some(vec![json!(role)]), any::<bool>()).prop_map(
+        |(members, users, roles, factor)| json!({ "members": members, "users": users, "roles": roles, "secondFactor": factor }),
+    );
+    let action = prop::sample::select(vec!["allow", "pass", "deny"]);
+    let condition = prop::sample::select(vec!["", " path /a", " method POST", " country DE"]);
+    let rules = prop::collection::btree_map(1..5, (action, condition), 0..4);
+    let guests = some(vec![json!("*@example.org"), json!("one@example.org")]);
+    let (origins, people) = (some(vec![json!("https://a.example")]), (prop::option::of(users), guests));
+    (prop::bool::weighted(0.3), secret(), secret(), secret(), people, origins, rules).prop_map(
+        |(public, pin, password, basic, people, origins, rules)| {
+            let (users, guests) = if public { (None, Vec::new()) } else { people };
+            let rules: Vec<_> = rules.iter().map(|(number, (action, what))| format!("{number} {action}{what}")).collect();
+            json!({
+                "public": public, "pin": pin, "password": password, "signIn": users, "guests": guests, "origins": origins,
+                "basic": if basic.is_null() { json!({}) } else { json!({ "ci": basic }) }, "rules": rules,
+            })
+        },
+    )
+}
+
+/// Returns whether each of many requests has access. Visitors know the secret `known`.
+fn admitted(state: &ClusterState, key: &Key, user: &Key, known: &str) -> Vec<bool> {
+    let Key::User(user) = user else { panic!("no user") };
+    let (spec, name) = (&state.get::<ResourceSpec>(key).expect("there").access, host("wiki.full.example"));
+    let plan = pangolin_core::plan(state, NodeId(1));
+    let Some(access) = plan.edge.routes.get(&name).expect("a route").access.as_ref() else {
+        return vec![true; 160];
+    };
+    let policy = access.policy().expect("valid rules");
+    let (roles, user) = (roles_in(state, &state.users()[user], &slug("full")), user.to_string());
+    let knows =
+        |secret: Option<&pangolin_core::model::Secret<String>>| secret.is_some_and(|hash| hash.0 == known);
+    let session = |factors| Session::Open {
+        user: &user,
+        roles: &roles,
+        factors,
+        until: Timestamp(9),
+        idle: Default::default(),
+    };
+    let request = |n: usize| RequestFacts {
+        now: Timestamp(1),
+        host: &name,
+        method: ["GET", "POST"][n % 2],
+        method_override: None,
+        path: ["/", "/a"][n / 2 % 2],
+        client: [198, 51, 100, 1].into(),
+        place: Location { country: [None, Some("FR")][n / 4 % 2], asn: None },
+        kind: RequestKind::Page,
+        origin: Some("https://a.example"),
+        cross_origin: n / 8 % 2 == 1,
+        session: [(1, session(1)), (2, session(2))]
+            .into_iter()
+            .find(|(at, _)| *at == n / 16)
+            .map(|(_, session)| session),
+        pin: policy.pin.filter(|_| n / 16 == 3 && knows(spec.pin.as_ref())),
+        password: policy.password.filter(|_| n / 16 == 4 && knows(spec.password.as_ref())),
+        basic: (n / 16 == 5 && knows(spec.basic.get("ci"))).then_some(Basic::Correct),
+        mail: (n / 16).checked_sub(6).and_then(|at| ["one@example.org", "two@example.org"].get(at).copied()),
+        link: (n / 16 == 8).then_some(pangolin_core::access::Pass::Known { until: None, has_uses: true }),
+        token: None,
+        token_in_basic: false,
+        failures: 0,
+        isolated: Default::default(),
+    };
+    (0..160).map(|n| matches!(check_access(&policy, &request(n)).access, Access::Allow(_))).collect()
+}
+
+#[test]
+fn a_restore_admits_no_request_that_is_refused_now() {
+    let full = full_cluster();
+    let (wiki, user) = (find(&full, Kind::Resource, "wiki"), find(&full, Kind::User, "ada@example.com"));
+    let (org, role) = (Key::Org(slug("full")), find(&full, Kind::Role, "staff"));
+    let settings =
+        || (access_settings(user.id().expect("an ID"), role.id().expect("an ID")), prop::bool::weighted(0.2));
+    let set = |state: &ClusterState, (access, factor): (Value, bool)| {
+        let mut state = edited(
+            state,
+            &[(&org, json!({ "secondFactor": factor })), (&user, json!({ "administrator": false }))],
+        );
+        let (mut json, mut batch) = (state.spec(&wiki).expect("there").to_json(), Batch::default());
+        (json["access"], json["enabled"]) = (access, true.into());
+        put(&mut batch, &state, &wiki, &json);
+        commit(&mut state, batch).expect("accepted");
+        state
+    };
+    proptest!(|(earlier in settings(), later in settings())| {
+        let then = set(&full, earlier);
+        let now = set(&then, later);
+        let (state, withheld) = restored(&now, &then);
+        for known in ["$argon2id$one", "$argon2id$two"] {
+            let [before, after] = [&now, &state].map(|state| admitted(state, &wiki, &user, known));
+            let opened = before.iter().zip(after).position(|(before, after)| after && !before);
+            prop_assert_eq!(opened, None, "{:?}", state.spec(&wiki));
+        }
+        prop_assert_eq!(widened(&now, &state), [""; 0]);
+        prop_assert_eq!(withheld.is_empty(), state.specs() == then.specs());
+    });
+}
