@@ -146,7 +146,11 @@ fn check_room(size: usize, more: usize) -> Result<(), ProposeError> {
 impl Inner {
     /// Rejects a change if the state would become too large, and adds its size to the estimate.
     fn check_state_size(&self, body: &Body, more: usize) -> Result<(), ProposeError> {
-        if !tenancy::adds(body) && !tenancy::is_first_sign_in(&self.state.borrow(), body) {
+        let state = self.state.borrow().clone();
+        if !tenancy::adds(body)
+            && !tenancy::is_first_sign_in(&state, body)
+            && !tenancy::extends_settings(&state, body)
+        {
             return Ok(());
         }
         let size = self.state_size.load(Ordering::Relaxed);

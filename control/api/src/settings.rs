@@ -7,6 +7,7 @@ use pangolin_core::{
     id::ClientId,
     model::{Batch, Key, Spec},
 };
+use pangolin_raft::ProposeError;
 use pangolin_wire::Code;
 use uuid::Uuid;
 
@@ -26,10 +27,19 @@ impl Call {
     }
 
     async fn propose_batch_as(&self, request: RequestId, batch: Batch) -> Result<AppliedChange, ApiFailure> {
-        let mut bodies =
-            batch.into_bodies().map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
+        let mut bodies = batch
+            .clone()
+            .into_bodies()
+            .map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
         let last = bodies.pop().ok_or_else(|| ApiFailure::internal("a batch has no command"))?;
-        if self.state.outcome_of(request).is_none() {
+        if !bodies.is_empty() && self.state.outcome_of(request).is_none() {
+            // Parts replace those of other requests, and stay in the state if the batch is refused.
+            let state = self.latest().await;
+            let (needed, committed) = (batch.feature_level(), state.feature_level());
+            if needed > committed {
+                return Err(ProposeError::Level { what: "this change", needed, committed }.into());
+            }
+            state.preview(&batch, self.cause().actor)?;
             // A repeated request stages its parts again, because others might have replaced them.
             let client = ClientId(Uuid::new_v4().into_bytes());
             for (serial, part) in (1..).zip(bodies) {

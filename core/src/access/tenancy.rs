@@ -17,7 +17,7 @@ use crate::{
     feature,
     legacy::object::{Action, Patch},
     model::{
-        Fault, Key, Problem,
+        self, Fault, Key, Problem,
         dns::DnsChange,
         routing::RoutingChange,
         traffic::{PortKind, TrafficChange},
@@ -32,6 +32,9 @@ use crate::{
 const PROOF: &str = "_acme-challenge";
 /// Number of bytes in a DNS record, header field or redirect that count as one object.
 const RECORD_UNIT: usize = 512;
+
+/// Number of bytes by which settings can grow even if the state is full, for example to disable an object.
+const GROWTH_MAX: usize = 32;
 
 /// Maximum length of the encoded state. Snapshots can have 256 MiB, and a restore needs space for two catalogs.
 pub const STATE_MAX: usize = 96 * 1024 * 1024;
@@ -184,7 +187,6 @@ pub fn adds(body: &Body) -> bool {
             )
         }
         Body::CatalogStaged { .. } => true,
-        // Settings must remain changeable, for example to withdraw access. Their sizes have limits.
         Body::Batch(batch) => batch.changes().any(|operation| operation.expected.is_none()),
         Body::Routing(change) => change.adds(),
         Body::Access(change) => change.adds(),
@@ -201,6 +203,18 @@ pub fn adds(body: &Body) -> bool {
         ),
         _ => false,
     }
+}
+
+/// Returns whether a command makes the settings of an existing object longer.
+#[must_use]
+pub fn extends_settings(state: &ClusterState, body: &Body) -> bool {
+    let Body::Batch(batch) = body else { return false };
+    batch.changes().any(|operation| match (&operation.action, state.spec(&operation.key)) {
+        (model::Action::Put { settings, .. }, Some(known)) => {
+            settings.len() > known.without_defaults().to_string().len() + GROWTH_MAX
+        }
+        _ => false,
+    })
 }
 
 /// Returns whether a command is the first sign-in of a person at an identity provider. Only this one increases the size

@@ -146,11 +146,13 @@ impl AccessSpec {
             let field = format!("rules[{position}]");
             let invalid = |reason: String| InvalidSetting::new(&field, reason);
             let (number, _, rest) = split_rule(rule).map_err(in_field(&field))?;
-            if rule.len() > ACCESS_RULE_MAX {
-                return Err(invalid(format!(
-                    "rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit"
-                )));
-            }
+            let check_length = |text: &str| match text.len() <= ACCESS_RULE_MAX {
+                true => Ok(()),
+                false => {
+                    Err(invalid(format!("rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit")))
+                }
+            };
+            check_length(rule)?;
             if rule.contains(char::is_control) {
                 return Err(invalid(format!("invalid rule {rule:?}: it contains a control character")));
             }
@@ -160,6 +162,7 @@ impl AccessSpec {
                 Some(known) => known.clone(),
                 None => rule_to_store(rule).map_err(in_field(&field))?.0,
             };
+            check_length(&text)?;
             if rules.insert(number, text).is_some() {
                 return Err(invalid(format!("there are two rules with the number {number}")));
             }

@@ -33,7 +33,13 @@ impl TryFrom<String> for PortName {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        text.parse().map(Self)
+        let kind: PortKind = text.parse()?;
+        // Otherwise two keys of a map could mean the same port.
+        if kind.to_string() == text {
+            Ok(Self(kind))
+        } else {
+            Err(format!("invalid port {text:?}: write {kind}"))
+        }
     }
 }
 

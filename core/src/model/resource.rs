@@ -140,6 +140,7 @@ impl ResourceSpec {
             let field = format!("redirects[{position}]");
             redirect.path =
                 PathRule::new(redirect.path_match_type, &redirect.path).map_err(refused(&field))?.path;
+            redirect.rule().check().map_err(refused(&field))?;
             redirect.redirect().check().map_err(refused(&field))?;
         }
         self.redirects.sort_by_cached_key(RedirectSpec::rule);

@@ -7,6 +7,9 @@ use serde_json::{Map, Value};
 use super::{InvalidSetting, Key, Kind, STORED};
 use crate::feature::FeatureLevel;
 
+/// Maximum number of characters of an unknown name in an error.
+const NAME_MAX: usize = 64;
+
 /// The structure of a JSON value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
@@ -222,7 +225,11 @@ impl Shape {
                 for (name, change) in changes {
                     let shape = self.field(name).ok_or_else(|| self.unknown(name))?;
                     if change.is_null() && matches!(self.form, Form::Map(_)) {
-                        fields.remove(name);
+                        let removed = fields.remove(name);
+                        let name: String = name.chars().take(NAME_MAX).collect();
+                        let missing =
+                            || InvalidSetting::new(&name, format!("there is no entry {name:?} to remove"));
+                        removed.ok_or_else(missing)?;
                         continue;
                     }
                     let field = fields.entry(name).or_insert(Value::Null);
@@ -248,7 +255,7 @@ impl Shape {
     }
 
     fn unknown(&self, name: &str) -> InvalidSetting {
-        let name: String = name.chars().take(64).collect();
+        let name: String = name.chars().take(NAME_MAX).collect();
         let known = match &self.form {
             Form::Object(fields) => fields.keys().map(String::as_str).collect::<Vec<_>>().join(", "),
             _ => String::new(),

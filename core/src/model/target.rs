@@ -136,9 +136,15 @@ impl TargetSpec {
             return Ok(());
         };
         let rule = PathRule::new(self.path_match_type.unwrap_or_default(), path).map_err(refused("path"))?;
+        rule.check().map_err(refused("path"))?;
         (self.path, self.path_match_type) = (Some(rule.path), Some(rule.kind));
-        self.rewrite_path =
-            self.rewrite_path.as_deref().map(typed_path).transpose().map_err(refused("rewritePath"))?;
+        // The normal form must be valid, too.
+        self.rewrite_path = self
+            .rewrite_path
+            .as_deref()
+            .map(|path| typed_path(&typed_path(path)?))
+            .transpose()
+            .map_err(refused("rewritePath"))?;
         Ok(())
     }
 }

@@ -8,7 +8,6 @@ use crate::{
     id::{ResourceId, RoleId},
     model::{
         Fault, Key, Kind, Problem, ResourceSpec, Spec, ZoneSpec, dns::SECONDARIES_MAX, routing::PATHS_MAX,
-        traffic::PORTS_MAX,
     },
     name::{DnsName, HostName, Slug},
     plan::apexes,
@@ -264,7 +263,6 @@ impl ClusterState {
             }
         }
         for port in spec.ports.keys().filter(|port| before.is_none_or(|old| !old.ports.contains_key(port))) {
-            at_most(key, "ports", self.traffic.ports.len(), PORTS_MAX)?;
             require(key, "ports", is_restore || self.own_listener(port.0).is_none(), || {
                 Fault::NodePort(port.to_string())
             })?;

@@ -224,7 +224,7 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         let rules: Vec<String> = rules.map(|(number, rule)| format!("{number} {rule}")).collect();
         text.push_str(&format!(", with these rules before: {}", rules.join("; ")));
     }
-    let fields = ["public", "users", "guests", "PIN", "password", "Basic users", "rules"];
+    let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "rules"];
     history.fact(text, [history.edit(&Object::Resource(resource.id), &fields)])
 }
 
@@ -235,7 +235,7 @@ fn redirects(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
         let kept = if *keep_path { ", with the path and query" } else { "" };
         let text = format!("requests for {path} are redirected to {to} ({status}){kept}");
         let field = format!("redirect of {path}");
-        history.fact(text, [history.edit(&Object::Resource(resource.id), &[field.as_str()])])
+        history.fact(text, [history.edit(&Object::Resource(resource.id), &["redirects", field.as_str()])])
     });
     redirects.collect()
 }
@@ -243,16 +243,19 @@ fn redirects(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
 /// Lists the names of header fields. Their values can be secret.
 fn headers(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
     let HeaderFields { request, response } = history.state.routing().headers(resource.id);
-    let fact = |(messages, field, fields): (&str, &str, Vec<HeaderField>)| {
+    let fact = |(messages, labels, fields): (&str, [&str; 2], Vec<HeaderField>)| {
         let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
         let text = format!("{messages} get the header fields {}", names.join(", "));
-        let decision = history.edit(&Object::Resource(resource.id), &[field]);
+        let decision = history.edit(&Object::Resource(resource.id), &labels);
         (!names.is_empty()).then(|| history.fact(text, [decision]))
     };
-    [("requests", "request headers", request), ("responses", "response headers", response)]
-        .into_iter()
-        .filter_map(fact)
-        .collect()
+    [
+        ("requests", ["requestHeaders", "request headers"], request),
+        ("responses", ["responseHeaders", "response headers"], response),
+    ]
+    .into_iter()
+    .filter_map(fact)
+    .collect()
 }
 
 /// Explains how targets are chosen, if this is not the default.
@@ -280,14 +283,20 @@ fn ports(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
                         .to_owned()
                 }
             };
-            let field = format!("port {kind}");
-            history.fact(text, [history.edit(&Object::Resource(resource.id), &[field.as_str()])])
+            let (field, label) = (format!("ports.{kind}"), format!("port {kind}"));
+            history.fact(text, [history.edit(&Object::Resource(resource.id), &[&field, &label])])
         })
         .collect()
 }
 
 /// Settings of a target that affect which requests it receives.
-const TARGET_FIELDS: [&str; 10] = [
+const TARGET_FIELDS: &[&str] = &[
+    "ip",
+    "siteId",
+    "pathMatchType",
+    "rewritePath",
+    "hostHeader",
+    "tlsServerName",
     "enabled",
     "host",
     "port",
@@ -341,7 +350,7 @@ fn target_fact(history: &History<'_>, target: &Target) -> Fact {
         }
         (true, None) => format!("requests{paths} go to target {address} (id {}{share}){changed}", target.id),
     };
-    let edited = history.edit(&object, &TARGET_FIELDS);
+    let edited = history.edit(&object, TARGET_FIELDS);
     let site_edited = off.and_then(|site| history.edit(&Object::Site(site.id), &["enabled"]));
     history.fact(text, [site_edited, edited, history.creation(&object)])
 }

@@ -21,7 +21,8 @@ pub(super) fn why(history: &History<'_>, id: NodeId) -> Option<Explanation> {
     facts.push(sites(history, id));
     facts.extend(capacity(history, id));
     facts.extend(history.state.proxies().iter().map(|(network, source)| {
-        let decision = history.edit(&Object::Cluster, &[&format!("proxies at {network}")]);
+        let decision = history
+            .edit(&Object::Cluster, &[&format!("proxies.{network}"), &format!("proxies at {network}")]);
         history.fact(
             format!("proxies in {network} are trusted to send the client address with {source}"),
             [decision],

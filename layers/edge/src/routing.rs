@@ -69,7 +69,10 @@ impl RequestChanges {
     /// Returns the path for visitors. None if it already has the prefix, or is not below the replacement.
     fn restore_path(&self, path: &str) -> Option<String> {
         let (rule, with) = self.rewrite.as_ref()?;
-        if rule.path != "/" && rule.rest(path).is_some() || !path.starts_with('/') {
+        // If the replacement is below the prefix, all paths of the target have it.
+        let has_prefix = rule.rest(with).is_none() && rule.rest(path).is_some();
+        // Browsers ignore tabs, so the result could begin with two slashes.
+        if has_prefix || !path.starts_with('/') || path.contains('\t') {
             return None;
         }
         PathRule::new(rule.kind, with).ok()?.rewrite(path, &rule.path)
@@ -196,6 +199,8 @@ mod tests {
             (("/app", "/"), &location, "//other.example/login", "//other.example/login"),
             (("/app", "/v1/"), &location, "/v1/a", "/app/a"),
             (("/app", "/v1"), &location, "/other", "/other"),
+            (("/app", "/app/v1"), &location, "/app/v1/a", "/app/a"),
+            (("/", "/v1"), &location, "/v1/\t/other.example", "/v1/\t/other.example"),
             (("/", "/v1"), &location, "/v1//other.example", "/other.example"),
             (("/app", "/"), &cookie, "a=Path=/; path=/; Secure", "a=Path=/; path=/app; Secure"),
             (("/app", "/"), &cookie, "a=b;Path=/docs/", "a=b;Path=/app/docs/"),

@@ -286,7 +286,11 @@ fn render_sign_in(state: &ClusterState, sign_in: &SignIn) -> SignInAccess {
 }
 
 /// Settings that probably have another effect than expected.
-fn warnings(state: &ClusterState, resource: &record::Resource, settings: &AccessSettings) -> Vec<String> {
+pub(super) fn warnings(
+    state: &ClusterState,
+    resource: &record::Resource,
+    settings: &AccessSettings,
+) -> Vec<String> {
     let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
     warnings.extend(unprotected_ports(state, resource, |_| true));
     let rules = || settings.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));

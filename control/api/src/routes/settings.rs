@@ -1,5 +1,7 @@
 //! All settings of a site, a resource or a target, as their types describe them.
 
+use std::collections::BTreeSet;
+
 use pangolin_core::{
     ClusterState, ResourceId,
     model::{Key, OfKind, ResourceSpec, Spec},
@@ -12,6 +14,7 @@ use pangolin_wire::{
     },
 };
 
+use super::access;
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -99,7 +102,13 @@ fn warnings(call: &Call, changed: &AppliedChange, id: ResourceId) -> Vec<String>
     let mut warnings = compared.of_access(resource, &SetAccess::default());
     warnings
         .extend(compared.of_name(&before.full_domain).filter(|_| before.full_domain != after.full_domain));
-    let ports = after.ports.iter().filter(|(name, port)| before.ports.get(name) != Some(port));
-    warnings.extend(ports.flat_map(|(name, _)| compared.of_port(resource, name.0)));
+    let ports: BTreeSet<_> = before.ports.keys().chain(after.ports.keys()).collect();
+    let ports = ports.into_iter().filter(|name| before.ports.get(name) != after.ports.get(name));
+    warnings.extend(ports.flat_map(|name| compared.of_port(resource, name.0)));
+    if before.access != after.access {
+        warnings.extend(access::warnings(&changed.state, resource, &access::settings_of(&changed.state, id)));
+    }
+    let mut seen = BTreeSet::new();
+    warnings.retain(|warning| seen.insert(warning.clone()));
     warnings
 }

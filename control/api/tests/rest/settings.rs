@@ -34,6 +34,10 @@ async fn one_request_changes_any_settings_of_a_resource_or_none() {
     assert_eq!((resource.nice_id.as_str(), resource.name != "x", resource.ports.len()), ("renamed", true, 1));
     let opened = server.send(Method::POST, &path, r#"{"access":{"public":true}}"#).await;
     assert!(opened.body["warnings"].to_string().contains("is now public"));
+    let limited = server.send(Method::POST, &path, r#"{"ports":{"tls":{"allow":["192.0.2.0/24"]}}}"#).await;
+    assert_eq!(limited.status, StatusCode::OK);
+    let closed = server.send(Method::POST, &path, r#"{"ports":{"tls":null}}"#).await;
+    assert!(closed.body["warnings"].to_string().contains("no longer apply"), "{}", closed.body);
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ use crate::{
         AccessSpec, Der, Fault, IssuerSpec, Key, ProviderSpec, ResourceSpec, RoleSpec, Secret, SiteSpec,
         Spec, TargetSpec, UserSpec, ZoneSpec,
         routing::{HeaderFields, TargetRouting},
-        traffic::{PortKind, Share},
+        traffic::{PORTS_MAX, PortKind, Share},
     },
     name::{HostName, Slug},
     outcome::Object,
@@ -272,6 +272,9 @@ impl ClusterState {
         set(&mut self.dns.policies, id, unless_default(spec.answers));
         set(&mut self.traffic.balancing, id, unless_default(spec.balancing));
         for (name, port) in &spec.ports {
+            if self.traffic.ports.len() >= PORTS_MAX {
+                return Err(("ports", Fault::Limit(PORTS_MAX as u64)));
+            }
             // TLS ports are shared: the server name selects the resource.
             if name.0 != PortKind::Tls {
                 let holder = self.traffic.ports.keys().find(|(_, kind)| *kind == name.0);
