@@ -174,7 +174,7 @@ async fn a_rejected_command_changes_nothing_and_an_accepted_one_sets_everything(
         pangolinctl(cluster, 1, &[&words[..], options].concat())
     };
     let refused = create(&["--weight", "999"]);
-    assert!(!refused.success && refused.stderr.contains("between 1 and 256"), "{refused:?}");
+    assert!(!refused.success && refused.stderr.contains("use 1 to 256"), "{refused:?}");
     let done = create(&["--weight", "9", "--priority", "1", "--enabled", "false"]);
     assert!(done.success, "{done:?}");
     let path = format!("/resource/{}/targets", resource.resource_id);
