@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use pangolin_wire::{Autopilot, UpdateAutopilot};
+use pangolin_wire::{
+    Autopilot, UpdateAutopilot,
+    endpoints::{GetAutopilot, PostAutopilot},
+};
 
 use crate::{args::duration, failure::Failure, print, session::Session};
 
@@ -42,9 +45,8 @@ fn period(text: &str) -> Result<Period, String> {
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
-    let path = "/cluster/autopilot";
     let answer = match verb {
-        Verb::Show => session.get(path).await?,
+        Verb::Show => session.call(GetAutopilot).await?,
         Verb::Set(set) => {
             let stable = set.stable.map(|stable| u32::try_from(stable.as_millis())).transpose();
             let changes = UpdateAutopilot {
@@ -54,8 +56,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 remove_after_seconds: set.remove_after.map(|Period(seconds)| seconds),
             };
             match changes == UpdateAutopilot::default() {
-                true => session.get(path).await?,
-                false => session.post(path, &changes).await?,
+                true => session.call(GetAutopilot).await?,
+                false => session.send(PostAutopilot, &changes).await?,
             }
         }
     };

@@ -7,6 +7,10 @@ use pangolin_core::{Slug, certificates::CertificateStatus};
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, ImportCertificate, ImportedCertificate, IssuerList,
     IssuerRates, LETS_ENCRYPT, RevokeCertificate, SetIssuer,
+    endpoints::{
+        DeleteCertificate, DeleteIssuer, GetCertificate, GetCertificates, GetIssuers, PostCertificateRenew,
+        PostCertificateRevoke, PostIssuerAccountKey, PutCertificate, PutIssuer,
+    },
 };
 
 use crate::{
@@ -158,20 +162,20 @@ pub(crate) enum RatesArg {
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::List => {
-            session.show(&session.get("/certificates").await?, |list: CertificateList| table(&list))
+            session.show(&session.call(GetCertificates).await?, |list: CertificateList| table(&list))
         }
         Verb::Show { certificate } => {
             let id = names::certificate(session, &certificate).await?;
-            session.show(&session.get(&format!("/certificate/{id}")).await?, |one: Certificate| shown(&one))
+            session.show(&session.call(GetCertificate(id)).await?, |one: Certificate| shown(&one))
         }
         Verb::Renew { certificate } => {
             let id = names::certificate(session, &certificate).await?;
-            session.done(&session.post(&format!("/certificate/{id}/renew"), &serde_json::json!({})).await?)
+            session.done(&session.call(PostCertificateRenew(id)).await?)
         }
         Verb::Import { chain, key } => {
             let key = key.as_ref().unwrap_or(&chain);
             let request = ImportCertificate { chain: pem(&chain)?, key: pem(key)? };
-            let answer = session.put("/certificate", &request).await?;
+            let answer = session.send(PutCertificate, &request).await?;
             session.done(&answer)?;
             session.warn(&session.parse::<ImportedCertificate>(&answer)?.warnings);
             Ok(())
@@ -180,12 +184,12 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::certificate(session, &certificate).await?;
             confirmation.ask(&format!("revoke the certificate {certificate}"))?;
             let request = RevokeCertificate { reason: reason as u8 };
-            session.done(&session.post(&format!("/certificate/{id}/revoke"), &request).await?)
+            session.done(&session.send(PostCertificateRevoke(id), &request).await?)
         }
         Verb::Delete { certificate, confirmation } => {
             let id = names::certificate(session, &certificate).await?;
             confirmation.ask(&format!("delete the certificate {certificate} and its key"))?;
-            session.delete(&format!("/certificate/{id}")).await
+            session.done(&session.call(DeleteCertificate(id)).await?)
         }
         Verb::Why { name } => why::certificate(session, &name).await,
         Verb::Issuer(verb) => issuer(session, verb).await,
@@ -194,7 +198,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 
 async fn issuer(session: &Session, verb: IssuerVerb) -> Result<(), Failure> {
     match verb {
-        IssuerVerb::List => session.show(&session.get("/certificate-issuers").await?, |list: IssuerList| {
+        IssuerVerb::List => session.show(&session.call(GetIssuers).await?, |list: IssuerList| {
             let rows = list.issuers.iter().map(|issuer: &CertificateIssuer| {
                 [
                     cell(&issuer.name),
@@ -207,19 +211,16 @@ async fn issuer(session: &Session, verb: IssuerVerb) -> Result<(), Failure> {
             print::table(["NAME", "DIRECTORY", "PROFILE", "ACCOUNT", "PAUSED UNTIL"], rows)
         }),
         IssuerVerb::Set(args) => {
-            let list: IssuerList = session.parse(&session.get("/certificate-issuers").await?)?;
+            let list: IssuerList = session.parse(&session.call(GetIssuers).await?)?;
             let known = list.issuers.iter().find(|issuer| issuer.name == args.name);
             let request = request(args, known)?;
-            session.done(&session.put("/certificate-issuer", &request).await?)
+            session.done(&session.send(PutIssuer, &request).await?)
         }
         IssuerVerb::Delete { name, confirmation } => {
             confirmation.ask(&format!("delete the issuer {name}"))?;
-            session.delete(&format!("/certificate-issuer/{name}")).await
+            session.done(&session.call(DeleteIssuer(name)).await?)
         }
-        IssuerVerb::Rollover { name } => {
-            let path = format!("/certificate-issuer/{name}/account-key");
-            session.done(&session.post(&path, &serde_json::json!({})).await?)
-        }
+        IssuerVerb::Rollover { name } => session.done(&session.call(PostIssuerAccountKey(name)).await?),
     }
 }
 

@@ -21,6 +21,12 @@ use pangolin_wire::{
     AddRecord, CertificateList, CreateTransferKey, DnsReply, EndRollover, NewTransferKey, RecordSetList,
     RegionRuleList, RemoveRecord, SetAnswers, SetRegion, SetSecondary, TransferKeyList, Zone, ZoneCheck,
     ZoneFile, ZoneList,
+    endpoints::{
+        DeleteSigning, DeleteTransferKey, DnsQuery, GetCertificates, GetDnsAnswer, GetRecords, GetRegions,
+        GetTransferKeys, GetZoneCheck, GetZoneFile, GetZones, Parameter, PostAnswers, PostRecordRemove,
+        PostRegion, PostRollover, PostSecondary, PutRecord, PutRollover, PutSigning, PutTransferKey,
+        StopSigningQuery, ZoneCheckQuery,
+    },
 };
 
 use crate::{
@@ -57,7 +63,7 @@ pub(crate) enum Verb {
         name: String,
         /// Record type, such as A or MX [default: any one type]
         kind: Option<String>,
-        /// ClientResponse as if the query came from this address
+        /// Answer as if the query came from this address
         #[arg(long, value_name = "ADDRESS")]
         client: Option<IpAddr>,
     },
@@ -258,27 +264,21 @@ pub(crate) enum KeyVerb {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Zones => session.show(&session.get("/dns/zones").await?, zones),
+        Verb::Zones => session.show(&session.call(GetZones).await?, zones),
         Verb::Dump { zone } => {
-            let answer = session.get(&format!("/dns/zone/{zone}/file")).await?;
+            let answer = session.call(GetZoneFile(zone)).await?;
             session.show_document(&answer, |file: ZoneFile| file.text)
         }
         Verb::Check { zone, server } => check(session, &zone, server).await,
         Verb::Query { name, kind, client } => {
-            let mut query = form_urlencoded::Serializer::new(String::new());
-            query.append_pair("name", &name);
-            if let Some(kind) = kind {
-                query.append_pair("kind", &kind);
-            }
-            if let Some(client) = client {
-                query.append_pair("client", &client.to_string());
-            }
-            session.show(&session.get(&format!("/dns/query?{}", query.finish())).await?, reply)
+            let name = Parameter::parse("name", &name)
+                .map_err(|error| Failure::new(error.message).code("invalid"))?;
+            session.show(&session.query(GetDnsAnswer, &DnsQuery { name, kind, client }).await?, reply)
         }
         Verb::Record(verb) => record(session, verb).await,
         Verb::Answers { resource, policy } => {
             let id = names::resource(session, &resource).await?;
-            session.done(&session.post(&format!("/resource/{id}/answers"), &SetAnswers { policy }).await?)
+            session.done(&session.send(PostAnswers(id), &SetAnswers { policy }).await?)
         }
         Verb::Region(verb) => region(session, verb).await,
         Verb::Dnssec(verb) => dnssec(session, verb).await,
@@ -302,8 +302,9 @@ fn zones(list: ZoneList) -> String {
 }
 
 async fn check(session: &Session, zone: &HostName, server: Option<SocketAddr>) -> Result<(), Failure> {
-    let query = server.map(|server| format!("?server={server}")).unwrap_or_default();
-    let answer = session.get_within(&format!("/dns/zone/{zone}/check{query}"), CHECK_TIMEOUT).await?;
+    let answer = session
+        .request(GetZoneCheck(zone.clone()), &ZoneCheckQuery { server }, &(), Some(CHECK_TIMEOUT))
+        .await?;
     let checked: ZoneCheck = session.parse(&answer)?;
     session.show(&answer, |checked: ZoneCheck| {
         let mut lines: Vec<String> = checked.good.iter().map(|line| format!("ok     {line}")).collect();
@@ -316,7 +317,7 @@ async fn check(session: &Session, zone: &HostName, server: Option<SocketAddr>) -
         0 if session.is_json() => Ok(()),
         0 => {
             // Attempts before the delegation have failed, and the next one can be a day away.
-            if let Ok(answer) = session.get("/certificates").await
+            if let Ok(answer) = session.call(GetCertificates).await
                 && let Ok(CertificateList { certificates, .. }) = session.parse(&answer)
                 && certificates.iter().any(|known| known.names.contains(zone) && known.failures > 0)
             {
@@ -346,7 +347,7 @@ async fn record(session: &Session, verb: RecordVerb) -> Result<(), Failure> {
     match verb {
         RecordVerb::Add { name, kind, value, ttl } => {
             let request = AddRecord { name, kind, value: value.join(" "), ttl };
-            session.done(&session.put("/dns/record", &request).await?)
+            session.done(&session.send(PutRecord, &request).await?)
         }
         RecordVerb::Remove { name, kind, value, confirmation } => {
             let value = (!value.is_empty()).then(|| value.join(" "));
@@ -354,10 +355,10 @@ async fn record(session: &Session, verb: RecordVerb) -> Result<(), Failure> {
                 Some(value) => format!("remove the record {name} {kind} {value}"),
                 None => format!("remove all records of {name} with the type {kind}"),
             })?;
-            session.done(&session.post("/dns/record/remove", &RemoveRecord { name, kind, value }).await?)
+            session.done(&session.send(PostRecordRemove, &RemoveRecord { name, kind, value }).await?)
         }
         RecordVerb::List { zone } => {
-            let answer = session.get(&format!("/dns/zone/{zone}/records")).await?;
+            let answer = session.call(GetRecords(zone)).await?;
             session.show(&answer, |list: RecordSetList| {
                 let rows = list.record_sets.iter().flat_map(|set| {
                     set.values
@@ -381,19 +382,19 @@ async fn region(session: &Session, verb: RegionVerb) -> Result<(), Failure> {
         RegionVerb::Set { network, region } => (network, Some(region)),
         RegionVerb::Remove { network } => (network, None),
         RegionVerb::List => {
-            return session.show(&session.get("/dns/regions").await?, |list: RegionRuleList| {
+            return session.show(&session.call(GetRegions).await?, |list: RegionRuleList| {
                 let rows = list.rules.iter().map(|rule| [cell(rule.network), cell(&rule.region)]);
                 print::table(["NETWORK", "REGION"], rows)
             });
         }
     };
-    session.done(&session.post("/dns/region", &SetRegion { network, region }).await?)
+    session.done(&session.send(PostRegion, &SetRegion { network, region }).await?)
 }
 
 async fn dnssec(session: &Session, verb: DnssecVerb) -> Result<(), Failure> {
     match verb {
         DnssecVerb::Enable { zone } => {
-            let answer = session.put(&format!("/dns/zone/{zone}/signing"), &serde_json::json!({})).await?;
+            let answer = session.call(PutSigning(zone)).await?;
             session.show(&answer, |zone: Zone| or_dash(zone.delegation_signer))?;
             if !session.is_json() {
                 print::remark(
@@ -403,7 +404,7 @@ async fn dnssec(session: &Session, verb: DnssecVerb) -> Result<(), Failure> {
             Ok(())
         }
         DnssecVerb::Show { zone } => {
-            let list: ZoneList = session.parse(&session.get("/dns/zones").await?)?;
+            let list: ZoneList = session.parse(&session.call(GetZones).await?)?;
             let found = list.zones.into_iter().find(|known| known.zone == zone);
             let found = found.ok_or_else(|| Failure::new(format!("{zone} is not a zone of this cluster")))?;
             let line = found.delegation_signer.clone().ok_or_else(|| {
@@ -418,13 +419,8 @@ async fn dnssec(session: &Session, verb: DnssecVerb) -> Result<(), Failure> {
         }
         DnssecVerb::Disable { zone, server, ds_removed, confirmation } => {
             confirmation.ask(&format!("stop signing the zone {zone} and delete its key"))?;
-            let mut query = form_urlencoded::Serializer::new(String::new());
-            query.append_pair("dsRemoved", if ds_removed { "true" } else { "false" });
-            if let Some(server) = server {
-                query.append_pair("server", &server.to_string());
-            }
-            let path = format!("/dns/zone/{zone}/signing?{}", query.finish());
-            session.delete_within(&path, CHECK_TIMEOUT).await
+            let query = StopSigningQuery { ds_removed: Some(ds_removed), server };
+            session.done(&session.request(DeleteSigning(zone), &query, &(), Some(CHECK_TIMEOUT)).await?)
         }
         DnssecVerb::Rollover(verb) => rollover(session, verb).await,
     }
@@ -433,7 +429,7 @@ async fn dnssec(session: &Session, verb: DnssecVerb) -> Result<(), Failure> {
 async fn rollover(session: &Session, verb: RolloverVerb) -> Result<(), Failure> {
     let (zone, request) = match verb {
         RolloverVerb::Start { zone } => {
-            let answer = session.put(&format!("/dns/zone/{zone}/rollover"), &serde_json::json!({})).await?;
+            let answer = session.call(PutRollover(zone)).await?;
             session.show(&answer, |zone: Zone| or_dash(zone.next_delegation_signer))?;
             if !session.is_json() {
                 print::remark(
@@ -449,8 +445,7 @@ async fn rollover(session: &Session, verb: RolloverVerb) -> Result<(), Failure> 
             (zone, EndRollover { kept: KeptKey::Current, believed: ds_kept, server })
         }
     };
-    let path = format!("/dns/zone/{zone}/rollover");
-    session.done(&session.post_within(&path, &request, CHECK_TIMEOUT).await?)
+    session.done(&session.request(PostRollover(zone), &(), &request, Some(CHECK_TIMEOUT)).await?)
 }
 
 async fn secondary(session: &Session, verb: SecondaryVerb) -> Result<(), Failure> {
@@ -458,19 +453,19 @@ async fn secondary(session: &Session, verb: SecondaryVerb) -> Result<(), Failure
         SecondaryVerb::Add { zone, address, key } => (zone, SetSecondary { address, key: Some(key) }),
         SecondaryVerb::Remove { zone, address } => (zone, SetSecondary { address, key: None }),
     };
-    session.done(&session.post(&format!("/dns/zone/{zone}/secondary"), &request).await?)
+    session.done(&session.send(PostSecondary(zone), &request).await?)
 }
 
 async fn key(session: &Session, verb: KeyVerb) -> Result<(), Failure> {
     match verb {
         KeyVerb::Create { name } => {
-            let answer = session.put("/dns/transfer-key", &CreateTransferKey { name }).await?;
+            let answer = session.send(PutTransferKey, &CreateTransferKey { name }).await?;
             session
                 .show(&answer, |key: NewTransferKey| format!("{}:{}:{}", key.algorithm, key.name, key.secret))
         }
-        KeyVerb::List => session.show(&session.get("/dns/transfer-keys").await?, |list: TransferKeyList| {
+        KeyVerb::List => session.show(&session.call(GetTransferKeys).await?, |list: TransferKeyList| {
             print::table(["KEY"], list.keys.iter().map(|key| [cell(key)]))
         }),
-        KeyVerb::Delete { name } => session.delete(&format!("/dns/transfer-key/{name}")).await,
+        KeyVerb::Delete { name } => session.done(&session.call(DeleteTransferKey(name)).await?),
     }
 }

@@ -2,7 +2,10 @@
 
 use clap::Subcommand;
 use pangolin_core::{HostName, typed::host_name};
-use pangolin_wire::{CreateDomain, Domain, DomainList};
+use pangolin_wire::{
+    CreateDomain, Domain, DomainList,
+    endpoints::{DeleteDomain, GetDomain, GetDomains, PutDomain},
+};
 
 use crate::{
     confirm::Confirmation,
@@ -39,12 +42,12 @@ pub(crate) enum Verb {
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { domain } => {
-            let path = names::org_path(session, "domain").await?;
-            session.done(&session.put(&path, &CreateDomain { base_domain: domain }).await?)
+            let org = names::the_org(session).await?;
+            session.done(&session.send(PutDomain(org), &CreateDomain { base_domain: domain }).await?)
         }
         Verb::List => {
-            let path = names::org_path(session, "domains").await?;
-            session.show(&session.get(&path).await?, |domains: DomainList| {
+            let org = names::the_org(session).await?;
+            session.show(&session.call(GetDomains(org)).await?, |domains: DomainList| {
                 let rows = domains.domains.iter().map(|domain| {
                     [
                         cell(domain.domain_id),
@@ -57,7 +60,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Show { domain } => {
             let id = names::domain(session, &domain).await?;
-            session.show(&session.get(&format!("/domain/{id}")).await?, |domain: Domain| {
+            session.show(&session.call(GetDomain(id)).await?, |domain: Domain| {
                 print::pairs([
                     ("domain", format!("{} (id {})", domain.base_domain, domain.domain_id)),
                     ("org", domain.org_id.to_string()),
@@ -68,7 +71,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { domain, confirmation } => {
             let id = names::domain(session, &domain).await?;
             confirmation.ask(&format!("delete the domain {domain}"))?;
-            session.delete(&format!("/domain/{id}")).await
+            session.done(&session.call(DeleteDomain(id)).await?)
         }
     }
 }

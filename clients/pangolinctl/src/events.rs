@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
-use pangolin_wire::{Event, EventPage, PAGE_MAX};
+use pangolin_wire::{
+    Event, EventPage, PAGE_MAX,
+    endpoints::{EventsQuery, GetEvents},
+};
 use serde::Serialize;
 use serde_json::json;
 
@@ -47,12 +50,16 @@ pub(crate) struct Events {
 pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure> {
     let json = args.json || session.is_json();
     let (node, wait_max) = match args.node.as_deref() {
-        None => (String::new(), WAIT),
-        Some("all") => ("&node=all".to_owned(), NODE_WAIT),
-        Some(node) => (format!("&node={}", names::node(session, node).await?), NODE_WAIT),
+        None => (None, WAIT),
+        Some("all") => (Some("all".to_owned()), NODE_WAIT),
+        Some(node) => (Some(names::node(session, node).await?.to_string()), NODE_WAIT),
     };
     let mut page: EventPage = match &args.since {
-        None => fetch(session, &format!("/events?limit={}{node}", args.limit), json).await?,
+        None => {
+            let query =
+                EventsQuery { limit: Some(args.limit.into()), node: node.clone(), ..EventsQuery::default() };
+            fetch(session, &query, json).await?
+        }
         Some(since) => fetch(session, &events_after(since, 0)?, json).await?,
     };
     let (mut is_reported, mut unavailable) = (false, BTreeMap::new());
@@ -63,8 +70,9 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
             return Ok(());
         }
         let wait = if page.more { 0 } else { wait_max };
-        let after = page.after.as_ref().map(|after| format!("{node}&after={after}")).unwrap_or_default();
-        match fetch(session, &(events_after(&page.next.to_string(), wait)? + &after), json).await {
+        let (node, after) = (node.clone().filter(|_| page.after.is_some()), page.after.clone());
+        let query = EventsQuery { node, after, ..events_after(&page.next.to_string(), wait)? };
+        match fetch(session, &query, json).await {
             Ok(next) => (page, is_reported) = (next, false),
             Err(failure) if !args.follow => return Err(failure),
             // The log position is the same on every node, so that the next response has all events since then.
@@ -84,18 +92,19 @@ pub(crate) async fn pause(failure: &Failure, is_reported: &mut bool) {
     tokio::time::sleep(RETRY_PAUSE).await;
 }
 
-async fn fetch(session: &Session, path: &str, json: bool) -> Result<EventPage, Failure> {
-    let answer = session.get(path).await?;
+async fn fetch(session: &Session, query: &EventsQuery, json: bool) -> Result<EventPage, Failure> {
+    let answer = session.query(GetEvents, query).await?;
     if json { session.parse_exact(&answer) } else { session.parse(&answer) }
 }
 
-fn events_after(since: &str, wait: u64) -> Result<String, Failure> {
+fn events_after(since: &str, wait: u64) -> Result<EventsQuery, Failure> {
     if since.is_empty() || !since.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
         return Err(Failure::usage(format!(
             "invalid log position {since:?}: use INDEX or LINEAGE.INDEX, such as 912 or 1.912"
         )));
     }
-    Ok(format!("/events?since={since}&limit={PAGE_MAX}&wait={wait}"))
+    let (since, limit) = (Some(since.to_owned()), Some(PAGE_MAX as u64));
+    Ok(EventsQuery { since, limit, wait: Some(wait), ..EventsQuery::default() })
 }
 
 fn show(page: &EventPage, known: &BTreeMap<String, String>, json: bool) -> Result<(), Failure> {
@@ -148,6 +157,7 @@ pub(crate) fn compact(value: &impl Serialize) -> Result<String, Failure> {
 mod tests {
     use pangolin_core::{Revision, Timestamp};
     use pangolin_wire::Moment;
+    use pangolin_wire::endpoints::Endpoint as _;
 
     use super::*;
 
@@ -180,7 +190,10 @@ mod tests {
         assert_eq!(human(&observed), "2026-11-21 06:49:05Z  n1  node n2 (id 2) does not answer this node");
         let why = Event { reason: "its disk failed".to_owned(), ..observed };
         assert!(human(&why).ends_with(" this node (its disk failed)"));
-        assert!(events_after("1.52", 5).is_ok_and(|path| path == "/events?since=1.52&limit=1000&wait=5"));
+        assert!(
+            events_after("1.52", 5)
+                .is_ok_and(|query| GetEvents.uri(&query) == "/events?since=1.52&limit=1000&wait=5")
+        );
         assert!(events_after("yesterday", 0).is_err());
     }
 }

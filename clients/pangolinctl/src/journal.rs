@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use pangolin_wire::{JournalLine, JournalPage, PAGE_MAX};
+use pangolin_wire::{
+    JournalLine, JournalPage, PAGE_MAX,
+    endpoints::{GetJournal, JournalQuery},
+};
 
 use crate::{
     events::{compact, pause},
@@ -27,7 +30,8 @@ pub(crate) struct Journal {
 }
 
 pub(crate) async fn run(session: &Session, args: &Journal) -> Result<(), Failure> {
-    let answer = session.get(&format!("/node/journal?limit={}", args.limit)).await?;
+    let answer =
+        session.query(GetJournal, &JournalQuery { limit: Some(args.limit.into()), after: None }).await?;
     if !args.follow {
         return session.show(&answer, |page: JournalPage| {
             page.entries.iter().map(human).collect::<Vec<_>>().join("\n")
@@ -41,12 +45,8 @@ pub(crate) async fn run(session: &Session, args: &Journal) -> Result<(), Failure
             last = Some(entry.serial);
         }
         tokio::time::sleep(FOLLOW_PAUSE).await;
-        let path = last.map_or_else(
-            || format!("/node/journal?limit={PAGE_MAX}"),
-            |last| format!("/node/journal?after={last}&limit={PAGE_MAX}"),
-        );
         page.entries.clear();
-        match session.get(&path).await {
+        match session.query(GetJournal, &JournalQuery { limit: Some(PAGE_MAX as u64), after: last }).await {
             Ok(answer) => (page, is_reported) = (session.parse(&answer)?, false),
             // After a restart, the node sends the entries since the last one.
             Err(failure) => pause(&failure, &mut is_reported).await,

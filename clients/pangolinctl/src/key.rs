@@ -3,7 +3,9 @@
 use clap::Subcommand;
 use pangolin_core::record::KeyScope;
 use pangolin_wire::{
-    ApiKey, ApiKeyList, ClientResponse, CreateApiKey, CreatedApiKey, Pagination, random_id, random_secret,
+    ApiKey, ApiKeyList, ClientResponse, CreateApiKey, CreatedApiKey, Pagination,
+    endpoints::{DeleteApiKey, GetApiKey, GetApiKeys, PutApiKey},
+    random_id, random_secret,
 };
 
 use crate::{
@@ -55,7 +57,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             // The credentials are created here, so that they are not lost if the response is lost.
             let (api_key_id, secret) = (Some(random_id()), Some(random_secret()));
             let request = CreateApiKey { name, scope, api_key_id, secret };
-            let answer = session.put("/api-key", &request).await?;
+            let answer = session.send(PutApiKey, &request).await?;
             if session.is_json() {
                 return session.done(&answer);
             }
@@ -85,21 +87,21 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             ])
         }),
         Verb::Delete { id, confirmation } => {
-            let path = path(&id)?;
+            check_id(&id)?;
             if session.org.is_some() {
                 find(session, &id).await?;
             }
             confirmation.ask(&format!("delete the API key {id}"))?;
-            session.delete(&path).await
+            session.done(&session.call(DeleteApiKey(id)).await?)
         }
     }
 }
 
 /// The keys; with `--org`, those of the organisation.
 async fn list(session: &Session) -> Result<ClientResponse, Failure> {
-    let mut answer = session.get("/api-keys").await?;
+    let mut answer = session.call(GetApiKeys).await?;
     if let Some(org) = &session.org {
-        let mut api_keys: Vec<ApiKey> = names::entries(session, "/api-keys", "apiKeys").await?;
+        let mut api_keys: Vec<ApiKey> = names::entries(session, GetApiKeys, "apiKeys").await?;
         api_keys.retain(|key| key.scope == KeyScope::Org(org.clone()));
         let pagination = Pagination { total: api_keys.len(), limit: api_keys.len(), offset: 0, next: None };
         answer.data = json(&ApiKeyList { api_keys, pagination })?;
@@ -109,7 +111,8 @@ async fn list(session: &Session) -> Result<ClientResponse, Failure> {
 
 /// The key with this id; with `--org`, only if it belongs to the organisation.
 async fn find(session: &Session, id: &str) -> Result<ClientResponse, Failure> {
-    let answer = session.get(&path(id)?).await?;
+    check_id(id)?;
+    let answer = session.call(GetApiKey(id.to_owned())).await?;
     let scope = session.parse::<ApiKey>(&answer)?.scope;
     match &session.org {
         Some(org) if scope != KeyScope::Org(org.clone()) => Err(names::not_in_org("API key", id, org)),
@@ -117,11 +120,11 @@ async fn find(session: &Session, id: &str) -> Result<ClientResponse, Failure> {
     }
 }
 
-fn path(id: &str) -> Result<String, Failure> {
+fn check_id(id: &str) -> Result<(), Failure> {
     if id.is_empty() || !id.bytes().all(|b| b.is_ascii_alphanumeric()) {
         return Err(Failure::usage(format!("invalid key id {id:?}: see `pangolinctl key list`")));
     }
-    Ok(format!("/api-key/{id}"))
+    Ok(())
 }
 
 fn scope_text(scope: &KeyScope) -> String {

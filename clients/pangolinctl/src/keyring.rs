@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use pangolin_wire::{KeyUse, KeyringEscrow, KeyringStatus};
+use pangolin_wire::{
+    KeyUse, KeyringEscrow, KeyringStatus,
+    endpoints::{GetKeyring, PostKeyringEscrow, PostKeyringRetire, PostKeyringRotate, PostReplaceAuthority},
+};
 
 use crate::{
     args::Rest,
@@ -44,19 +47,18 @@ pub(crate) enum Verb {
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
-    let none = serde_json::json!({});
     let answer = match verb {
         // `main` has started pangolind for it.
         Verb::Open(_) => return Ok(()),
-        Verb::Show => session.get("/cluster/keyring").await?,
-        Verb::Rotate => session.post("/cluster/keyring/rotate", &none).await?,
+        Verb::Show => session.call(GetKeyring).await?,
+        Verb::Rotate => session.call(PostKeyringRotate).await?,
         Verb::Retire(confirmation) => {
             confirmation.ask("retire the old keys")?;
-            session.post("/cluster/keyring/retire", &none).await?
+            session.call(PostKeyringRetire).await?
         }
         Verb::ReplaceAuthority(confirmation) => {
             confirmation.ask("replace the authority for connections between nodes")?;
-            session.post("/cluster/keyring/replace-authority", &none).await?
+            session.call(PostReplaceAuthority).await?
         }
         Verb::Escrow { file } => return escrow(session, file).await,
     };
@@ -64,7 +66,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 }
 
 async fn escrow(session: &Session, file: Option<PathBuf>) -> Result<(), Failure> {
-    let answer = session.post("/cluster/keyring/escrow", &serde_json::json!({})).await?;
+    let answer = session.call(PostKeyringEscrow).await?;
     let found: KeyringEscrow = session.parse_exact(&answer)?;
     match file {
         None if session.is_json() => return session.done(&answer),

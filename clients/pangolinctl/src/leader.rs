@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use pangolin_core::Slug;
-use pangolin_wire::{ClusterStatus, Disband, Leave, TransferLeader};
+use pangolin_wire::{
+    ClusterStatus, Disband, Leave, TransferLeader,
+    endpoints::{GetStatus, PostDisband, PostLeaderTransfer, PostLeave},
+};
 
 use crate::{args::Rest, confirm::Confirmation, failure::Failure, local, names, print, session::Session};
 
@@ -24,7 +27,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Some(text) => Some(names::node(session, &text).await?),
         None => None,
     };
-    session.done(&session.post("/cluster/leader/transfer", &TransferLeader { to }).await?)
+    session.done(&session.send(PostLeaderTransfer, &TransferLeader { to }).await?)
 }
 
 /// Options of `pangolinctl leave`.
@@ -44,7 +47,7 @@ pub(crate) async fn leave(session: &Session, args: &LeaveArgs) -> Result<(), Fai
     let LeaveArgs { node, config, confirmation } = args;
     let node_id = match node {
         Some(text) => Some(names::node(session, text).await?),
-        None => match session.get("/cluster/status").await {
+        None => match session.call(GetStatus).await {
             Ok(answer) => {
                 let status: ClusterStatus = session.parse(&answer)?;
                 if status.nodes.len() == 1 {
@@ -64,7 +67,7 @@ pub(crate) async fn leave(session: &Session, args: &LeaveArgs) -> Result<(), Fai
         },
     };
     confirmation.ask(&format!("remove {} from the cluster", node.as_deref().unwrap_or("this node")))?;
-    session.done(&session.post("/cluster/leave", &Leave { node_id }).await?)
+    session.done(&session.send(PostLeave, &Leave { node_id }).await?)
 }
 
 /// Ends the cluster of a single node, which then moves its state to another directory.
@@ -80,8 +83,8 @@ async fn leave_last(
         return Err(Failure::new(message).code("conflict").hint("To confirm, add --yes."));
     }
     confirmation.ask(&format!("end the cluster {cluster}, whose only node is {node}"))?;
-    session.post("/cluster/disband", &Disband { cluster: cluster.clone() }).await?;
-    session.done(&session.post("/cluster/leave", &Leave { node_id: None }).await?)?;
+    session.send(PostDisband, &Disband { cluster: cluster.clone() }).await?;
+    session.done(&session.send(PostLeave, &Leave { node_id: None }).await?)?;
     if !session.is_json() {
         print::remark(
             "The node stops and keeps its state in a directory left-... of its state directory. To use the host again, run \
@@ -109,5 +112,5 @@ fn leave_stopped(
 }
 
 pub(crate) async fn disband(session: &Session, cluster: Slug) -> Result<(), Failure> {
-    session.done(&session.post("/cluster/disband", &Disband { cluster }).await?)
+    session.done(&session.send(PostDisband, &Disband { cluster }).await?)
 }

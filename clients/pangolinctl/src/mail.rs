@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use pangolin_core::access::identity::MailEncryption;
-use pangolin_wire::{MailServerInfo, SetMailServer, TestMail};
+use pangolin_wire::{
+    MailServerInfo, SetMailServer, TestMail,
+    endpoints::{DeleteMailServer, GetMailServer, PostMailTest, PutMailServer},
+};
 
 use crate::{
     cert::pem,
@@ -71,14 +74,12 @@ pub(crate) enum Encryption {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Show => session.show(&session.get("/mail-server").await?, shown),
-        Verb::Set(set) => session.show(&session.put("/mail-server", &set.request()?).await?, shown),
-        Verb::Test { address } => {
-            session.done(&session.post("/mail-server/test", &TestMail { to: address }).await?)
-        }
+        Verb::Show => session.show(&session.call(GetMailServer).await?, shown),
+        Verb::Set(set) => session.show(&session.send(PutMailServer, &set.request()?).await?, shown),
+        Verb::Test { address } => session.done(&session.send(PostMailTest, &TestMail { to: address }).await?),
         Verb::Delete(confirmation) => {
             confirmation.ask("delete the mail server")?;
-            session.delete("/mail-server").await
+            session.done(&session.call(DeleteMailServer).await?)
         }
     }
 }

@@ -11,6 +11,10 @@ use pangolin_core::{
 use pangolin_wire::{
     AccessKey, Certificate, ClientResponse, Domain, Node, Org, ProvisioningKey, Resource, Role, Site, Target,
     User,
+    endpoints::{
+        Endpoint, GetAccessKey, GetCertificates, GetDomains, GetNodes, GetOrgs, GetProvisioningKeys,
+        GetResource, GetResources, GetRoles, GetSites, GetTarget, GetUsers,
+    },
 };
 use serde::de::DeserializeOwned;
 
@@ -68,12 +72,13 @@ fn choose(what: &str, text: &str, candidates: &[Candidate]) -> Result<u64, Failu
 }
 
 /// All entries of a list.
-pub(crate) async fn entries<T: DeserializeOwned>(
+pub(crate) async fn entries<T: DeserializeOwned, E: Endpoint<Body = (), Query: Default>>(
     session: &Session,
-    path: &str,
+    endpoint: E,
     field: &str,
 ) -> Result<Vec<T>, Failure> {
-    let mut answer = session.get(path).await?;
+    let path = endpoint.uri(&E::Query::default());
+    let mut answer = session.call(endpoint).await?;
     serde_json::from_value(answer.data[field].take())
         .map_err(|error| Failure::new(format!("the answer to {path} is not a list of {field}: {error}")))
 }
@@ -83,7 +88,7 @@ pub(crate) async fn the_org(session: &Session) -> Result<Slug, Failure> {
     if let Some(org) = &session.org {
         return Ok(org.clone());
     }
-    let mut orgs: Vec<Org> = entries(session, "/orgs", "orgs").await?;
+    let mut orgs: Vec<Org> = entries(session, GetOrgs, "orgs").await?;
     match (orgs.len(), orgs.pop()) {
         (1, Some(only)) => Ok(only.org_id),
         (0, _) => Err(Failure::new("there is no organisation yet")
@@ -104,14 +109,15 @@ async fn scope<'a>(session: &Session, text: &'a str) -> Result<(Vec<Slug>, &'a s
     if let Some(org) = &session.org {
         return Ok((vec![org.clone()], text));
     }
-    let orgs: Vec<Org> = entries(session, "/orgs", "orgs").await?;
+    let orgs: Vec<Org> = entries(session, GetOrgs, "orgs").await?;
     Ok((orgs.into_iter().map(|org| org.org_id).collect(), text))
 }
 
 /// Returns the id of the object with the name `text` in the organisations. Without `--org`, a number is an id.
-async fn within_orgs<T: DeserializeOwned>(
+async fn within_orgs<T: DeserializeOwned, E: Endpoint<Body = (), Query: Default>>(
     session: &Session,
     what: &str,
+    list: fn(Slug) -> E,
     text: &str,
     candidate: impl Fn(T) -> Candidate,
 ) -> Result<u64, Failure> {
@@ -125,7 +131,7 @@ async fn within_orgs<T: DeserializeOwned>(
     let field = format!("{what}s");
     let mut candidates = Vec::new();
     for org in orgs {
-        let all: Vec<T> = entries(session, &format!("/org/{org}/{field}"), &field).await?;
+        let all: Vec<T> = entries(session, list(org), &field).await?;
         candidates.extend(all.into_iter().map(&candidate));
     }
     choose(what, name, &candidates)
@@ -137,7 +143,7 @@ pub(crate) async fn site(session: &Session, text: &str) -> Result<SiteId, Failur
         let label = format!("{}/{}", site.org_id, site.nice_id);
         Candidate::new(site.site_id.0, label, &[site.nice_id.as_str()], &[&site.name])
     };
-    within_orgs(session, "site", text, candidate).await.map(SiteId)
+    within_orgs(session, "site", GetSites, text, candidate).await.map(SiteId)
 }
 
 /// Id of the domain with this id or name.
@@ -146,7 +152,7 @@ pub(crate) async fn domain(session: &Session, text: &str) -> Result<DomainId, Fa
         let name = domain.base_domain.as_str();
         Candidate::new(domain.domain_id.0, name.to_owned(), &[name], &[])
     };
-    within_orgs(session, "domain", text, candidate).await.map(DomainId)
+    within_orgs(session, "domain", GetDomains, text, candidate).await.map(DomainId)
 }
 
 /// Id of the resource with this id, host, short name, ORG/SHORT-NAME or first label of its host.
@@ -157,7 +163,7 @@ pub(crate) async fn resource(session: &Session, text: &str) -> Result<ResourceId
         let names = [resource.nice_id.as_str(), host];
         Candidate::new(resource.resource_id.0, host.to_owned(), &names, &[first, &resource.name])
     };
-    within_orgs(session, "resource", text, candidate).await.map(ResourceId)
+    within_orgs(session, "resource", GetResources, text, candidate).await.map(ResourceId)
 }
 
 /// Id of the role with this id or name.
@@ -165,7 +171,7 @@ pub(crate) async fn role(session: &Session, text: &str) -> Result<RoleId, Failur
     let candidate = |role: Role| {
         Candidate::new(role.role_id.0, format!("{}/{}", role.org_id, role.name), &[&role.name], &[])
     };
-    within_orgs(session, "role", text, candidate).await.map(RoleId)
+    within_orgs(session, "role", GetRoles, text, candidate).await.map(RoleId)
 }
 
 /// Id of the user with this id or e-mail address.
@@ -174,7 +180,7 @@ pub(crate) async fn user(session: &Session, text: &str) -> Result<UserId, Failur
     if let Ok(id) = text.parse() {
         return Ok(id);
     }
-    let users: Vec<User> = entries(session, "/users", "users").await?;
+    let users: Vec<User> = entries(session, GetUsers, "users").await?;
     let candidates: Vec<Candidate> = users
         .into_iter()
         .map(|user| Candidate::new(user.user_id.0, user.email.clone(), &[&user.email], &[&user.name]))
@@ -184,7 +190,7 @@ pub(crate) async fn user(session: &Session, text: &str) -> Result<UserId, Failur
 
 /// Id of the node with this id or name.
 pub(crate) async fn node(session: &Session, text: &str) -> Result<NodeId, Failure> {
-    let nodes: Vec<Node> = entries(session, "/nodes", "nodes").await?;
+    let nodes: Vec<Node> = entries(session, GetNodes, "nodes").await?;
     let candidates: Vec<Candidate> = nodes
         .iter()
         .map(|node| Candidate::new(node.node_id.0, node.name.to_string(), &[node.name.as_str()], &[]))
@@ -202,8 +208,8 @@ pub(crate) fn not_in_org(what: &str, id: impl std::fmt::Display, org: &Slug) -> 
 /// Checks that a target belongs to the organisation of `--org`, if there is one.
 pub(crate) async fn target(session: &Session, id: TargetId) -> Result<(), Failure> {
     let Some(org) = &session.org else { return Ok(()) };
-    let target: Target = session.parse(&session.get(&format!("/target/{id}")).await?)?;
-    let resource: ClientResponse = session.get(&format!("/resource/{}", target.resource_id)).await?;
+    let target: Target = session.parse(&session.call(GetTarget(id)).await?)?;
+    let resource: ClientResponse = session.call(GetResource(target.resource_id)).await?;
     match session.parse::<Resource>(&resource)?.org_id == *org {
         true => Ok(()),
         false => Err(not_in_org("target", id, org)),
@@ -213,8 +219,8 @@ pub(crate) async fn target(session: &Session, id: TargetId) -> Result<(), Failur
 /// Checks that a provisioning key belongs to the organisation of `--org`, if there is one.
 pub(crate) async fn provisioning_key(session: &Session, id: &str) -> Result<(), Failure> {
     let Some(org) = &session.org else { return Ok(()) };
-    let path = format!("/org/{org}/provisioning-keys");
-    let keys: Vec<ProvisioningKey> = entries(session, &path, "provisioningKeys").await?;
+    let keys: Vec<ProvisioningKey> =
+        entries(session, GetProvisioningKeys(org.clone()), "provisioningKeys").await?;
     match keys.iter().any(|key| key.provisioning_key_id == id) {
         true => Ok(()),
         false => Err(not_in_org("provisioning key", id, org)),
@@ -224,8 +230,8 @@ pub(crate) async fn provisioning_key(session: &Session, id: &str) -> Result<(), 
 /// Checks that a share link or access token belongs to the organisation of `--org`, if there is one.
 pub(crate) async fn access_key(session: &Session, id: &str) -> Result<(), Failure> {
     let Some(org) = &session.org else { return Ok(()) };
-    let key: AccessKey = session.parse(&session.get(&format!("/access-key/{id}")).await?)?;
-    let resource = session.get(&format!("/resource/{}", key.resource_id)).await?;
+    let key: AccessKey = session.parse(&session.call(GetAccessKey(id.to_owned())).await?)?;
+    let resource = session.call(GetResource(key.resource_id)).await?;
     match session.parse::<Resource>(&resource)?.org_id == *org {
         true => Ok(()),
         false => Err(not_in_org("share link or access token", id, org)),
@@ -238,7 +244,7 @@ pub(crate) async fn certificate(session: &Session, text: &str) -> Result<Certifi
         return Ok(id);
     }
     let host = visited_host(text).map_err(|error| Failure::usage(error.to_string()))?;
-    let all: Vec<Certificate> = entries(session, "/certificates", "certificates").await?;
+    let all: Vec<Certificate> = entries(session, GetCertificates, "certificates").await?;
     let fitting = |matches_name: &dyn Fn(&HostName) -> bool| -> Vec<CertificateId> {
         let found = all.iter().filter(|certificate| certificate.names.iter().any(matches_name));
         found.filter_map(|certificate| certificate.certificate_id).collect()
@@ -252,11 +258,6 @@ pub(crate) async fn certificate(session: &Session, text: &str) -> Result<Certifi
         _ => Err(Failure::usage(format!("there are {} certificates for {text}", found.len()))
             .hint("Use the id from `pangolinctl cert list`.")),
     }
-}
-
-/// Returns an API path within the organisation.
-pub(crate) async fn org_path(session: &Session, tail: &str) -> Result<String, Failure> {
-    Ok(format!("/org/{}/{tail}", the_org(session).await?))
 }
 
 #[cfg(test)]

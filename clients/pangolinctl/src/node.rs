@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use pangolin_core::record::AdminState;
-use pangolin_wire::{Node, NodeList, ReplaceNode, SetCapacity, UpdateNode};
+use pangolin_wire::{
+    Node, NodeList, ReplaceNode, SetCapacity, UpdateNode,
+    endpoints::{
+        DeleteNode, GetNode, GetNodes, PostNode, PostNodeCapacity, PostNodePromote, PutNodeReplacement,
+    },
+};
 
 use crate::{
     args::duration,
@@ -72,7 +77,7 @@ pub(crate) enum Verb {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::List => session.show(&session.get("/nodes").await?, |nodes: NodeList| {
+        Verb::List => session.show(&session.call(GetNodes).await?, |nodes: NodeList| {
             let rows = nodes.nodes.iter().map(|node| {
                 [
                     cell(node.node_id),
@@ -89,7 +94,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }),
         Verb::Show { node } => {
             let id = names::node(session, &node).await?;
-            session.show(&session.get(&format!("/node/{id}")).await?, |node: Node| {
+            session.show(&session.call(GetNode(id)).await?, |node: Node| {
                 print::pairs([
                     ("node", format!("{} (id {})", node.name, node.node_id)),
                     ("role", print::word(node.role)),
@@ -132,27 +137,27 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Capacity { node, weight, sites } => {
             let id = names::node(session, &node).await?;
             let request = SetCapacity { weight, capacity: sites };
-            session.done(&session.post(&format!("/node/{id}/capacity"), &request).await?)
+            session.done(&session.send(PostNodeCapacity(id), &request).await?)
         }
         Verb::Replace { node, ttl } => {
             let id = names::node(session, &node).await?;
             let request = ReplaceNode { lifetime_seconds: Some(ttl.as_secs()) };
-            let answer = session.put(&format!("/node/{id}/replacement"), &request).await?;
+            let answer = session.send(PutNodeReplacement(id), &request).await?;
             token::print(session, &answer, &format!("Node {id} leaves when the new node votes."))
         }
         Verb::Remove { node, confirmation } => {
             let id = names::node(session, &node).await?;
             confirmation.ask(&format!("remove the node {node} from the cluster"))?;
-            session.delete(&format!("/node/{id}")).await
+            session.done(&session.call(DeleteNode(id)).await?)
         }
         Verb::Promote { node } => {
             let id = names::node(session, &node).await?;
-            session.done(&session.post(&format!("/node/{id}/promote"), &serde_json::json!({})).await?)
+            session.done(&session.call(PostNodePromote(id)).await?)
         }
     }
 }
 
 async fn set(session: &Session, node: &str, admin: AdminState) -> Result<(), Failure> {
     let id = names::node(session, node).await?;
-    session.done(&session.post(&format!("/node/{id}"), &UpdateNode { admin }).await?)
+    session.done(&session.send(PostNode(id), &UpdateNode { admin }).await?)
 }

@@ -2,7 +2,12 @@
 
 use clap::Subcommand;
 use pangolin_core::{Slug, typed::short_name};
-use pangolin_wire::{CreateOrg, Org, OrgLimits, OrgList, OrgSignIn, SetOrgLimits, SetOrgSignIn, UpdateOrg};
+use pangolin_wire::{
+    CreateOrg, Org, OrgLimits, OrgList, OrgSignIn, SetOrgLimits, SetOrgSignIn, UpdateOrg,
+    endpoints::{
+        DeleteOrg, GetOrg, GetOrgLimits, GetOrgSignIn, GetOrgs, PostOrg, PostOrgLimits, PostOrgSignIn, PutOrg,
+    },
+};
 
 use crate::{
     access::Limit,
@@ -85,45 +90,41 @@ pub(crate) enum Verb {
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { id, name } => {
-            session.done(&session.put("/org", &CreateOrg { org_id: id, name }).await?)
+            session.done(&session.send(PutOrg, &CreateOrg { org_id: id, name }).await?)
         }
-        Verb::List => session.show(&session.get("/orgs").await?, |orgs: OrgList| {
+        Verb::List => session.show(&session.call(GetOrgs).await?, |orgs: OrgList| {
             let rows = orgs
                 .orgs
                 .iter()
                 .map(|org| [cell(&org.org_id), cell(&org.name), cell(print::moment(org.created_at))]);
             print::table(["ORG", "NAME", "CREATED"], rows)
         }),
-        Verb::Show { id } => session.show(&session.get(&format!("/org/{id}")).await?, |org: Org| {
+        Verb::Show { id } => session.show(&session.call(GetOrg(id)).await?, |org: Org| {
             print::pairs([
                 ("org", org.org_id.to_string()),
                 ("name", org.name),
                 ("created", print::moment(org.created_at)),
             ])
         }),
-        Verb::Update { id, name } => {
-            session.done(&session.post(&format!("/org/{id}"), &UpdateOrg { name }).await?)
-        }
+        Verb::Update { id, name } => session.done(&session.send(PostOrg(id), &UpdateOrg { name }).await?),
         Verb::Limits { id, objects, ports, provisioning_keys, certificates, port_range } => {
-            let path = format!("/org/{id}/limits");
             let (first_port, last_port) = port_range.unzip();
             let wanted =
                 SetOrgLimits { objects, ports, provisioning_keys, certificates, first_port, last_port };
             let numbers = [objects, ports, provisioning_keys, certificates];
             let answer = if numbers.iter().all(Option::is_none) && port_range.is_none() {
-                session.get(&path).await?
+                session.call(GetOrgLimits(id)).await?
             } else {
-                session.post(&path, &wanted).await?
+                session.send(PostOrgLimits(id), &wanted).await?
             };
             session.show(&answer, limits)
         }
         Verb::SignIn { id, second_factor, session_limit } => {
-            let path = format!("/org/{id}/sign-in");
             let seconds = |limit: Limit| limit.0.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX));
             let wanted = SetOrgSignIn { second_factor, session_limit_seconds: session_limit.map(seconds) };
             let answer = match wanted == SetOrgSignIn::default() {
-                true => session.get(&path).await?,
-                false => session.post(&path, &wanted).await?,
+                true => session.call(GetOrgSignIn(id)).await?,
+                false => session.send(PostOrgSignIn(id), &wanted).await?,
             };
             session.show(&answer, |rules: OrgSignIn| {
                 let limit = rules.session_limit_seconds;
@@ -135,7 +136,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Delete { id, confirmation } => {
             confirmation.ask(&format!("delete the organisation {id}"))?;
-            session.delete(&format!("/org/{id}")).await
+            session.done(&session.call(DeleteOrg(id)).await?)
         }
     }
 }

@@ -6,7 +6,10 @@ use pangolin_core::{
     model::traffic::{self, PortKind},
     typed::network,
 };
-use pangolin_wire::{ClosePort, OpenPort, Port, PortList, UpdatePort};
+use pangolin_wire::{
+    ClosePort, OpenPort, Port, PortList, UpdatePort,
+    endpoints::{GetPorts, PostPort, PostPortClose, PutPort},
+};
 
 use crate::{
     failure::Failure,
@@ -95,7 +98,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 per_source: open.per_source,
                 idle_seconds: open.idle,
             };
-            let opened = session.put(&format!("/resource/{id}/port"), &request).await?;
+            let opened = session.send(PutPort(id), &request).await?;
             session.done(&opened)?;
             session.warn(&session.parse::<Port>(&opened)?.warning);
             Ok(())
@@ -111,16 +114,16 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 per_source: open.per_source,
                 idle_seconds: open.idle,
             };
-            session.done(&session.post(&format!("/resource/{id}/port"), &request).await?)
+            session.done(&session.send(PostPort(id), &request).await?)
         }
         Verb::Close { port, resource } => {
             let id = names::resource(session, &resource).await?;
             let request = ClosePort { port: port.to_string() };
-            session.done(&session.post(&format!("/resource/{id}/port/close"), &request).await?)
+            session.done(&session.send(PostPortClose(id), &request).await?)
         }
         Verb::List => {
-            let path = names::org_path(session, "ports").await?;
-            let list = session.get(&path).await?;
+            let org = names::the_org(session).await?;
+            let list = session.call(GetPorts(org)).await?;
             session.show(&list, |ports: PortList| {
                 let rows = ports.ports.iter().map(row);
                 print::table(["PORT", "RESOURCE", "PROXY", "ALLOW", "DENY", "CONNECTIONS", "IDLE"], rows)

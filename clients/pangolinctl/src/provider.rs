@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use pangolin_core::Slug;
-use pangolin_wire::{IdentityProviderInfo, IdentityProviderList, RoleOfClaim, SetIdentityProvider};
+use pangolin_wire::{
+    IdentityProviderInfo, IdentityProviderList, RoleOfClaim, SetIdentityProvider,
+    endpoints::{DeleteIdentityProvider, GetIdentityProviders, PutIdentityProvider},
+};
 
 use crate::{
     cert::pem,
@@ -98,7 +101,7 @@ fn claim_role(text: &str) -> Result<(String, String, String), String> {
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::List => {
-            session.show(&session.get("/identity-providers").await?, |found: IdentityProviderList| {
+            session.show(&session.call(GetIdentityProviders).await?, |found: IdentityProviderList| {
                 let rows = found.identity_providers.iter().map(|provider| {
                     [
                         cell(&provider.provider_id),
@@ -121,19 +124,19 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Set(set) => {
             let request = set.request(session).await?;
-            session.show(&session.put("/identity-provider", &request).await?, |set: IdentityProviderInfo| {
+            session.show(&session.send(PutIdentityProvider, &request).await?, |set: IdentityProviderInfo| {
                 shown(&set)
             })
         }
         Verb::Delete { name, confirmation } => {
             confirmation.ask(&format!("delete the identity provider {name}"))?;
-            session.delete(&format!("/identity-provider/{name}")).await
+            session.done(&session.call(DeleteIdentityProvider(name)).await?)
         }
     }
 }
 
 async fn providers(session: &Session) -> Result<Vec<IdentityProviderInfo>, Failure> {
-    let list: IdentityProviderList = session.parse(&session.get("/identity-providers").await?)?;
+    let list: IdentityProviderList = session.parse(&session.call(GetIdentityProviders).await?)?;
     Ok(list.identity_providers)
 }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use pangolin_wire::{
-    CreateProvisioningKey, CreatedProvisioningKey, ProvisioningKeyList, random_id, random_secret,
+    CreateProvisioningKey, CreatedProvisioningKey, ProvisioningKeyList,
+    endpoints::{DeleteProvisioningKey, GetProvisioningKeys, PutProvisioningKey},
+    random_id, random_secret,
 };
 
 use crate::{
@@ -51,8 +53,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 provisioning_key_id: Some(random_id()),
                 secret: Some(random_secret()),
             };
-            let path = names::org_path(session, "provisioning-key").await?;
-            let answer = session.put(&path, &request).await?;
+            let org = names::the_org(session).await?;
+            let answer = session.send(PutProvisioningKey(org), &request).await?;
             if session.is_json() {
                 return session.done(&answer);
             }
@@ -63,8 +65,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             Ok(())
         }
         Verb::List => {
-            let path = names::org_path(session, "provisioning-keys").await?;
-            session.show(&session.get(&path).await?, |keys: ProvisioningKeyList| {
+            let org = names::the_org(session).await?;
+            session.show(&session.call(GetProvisioningKeys(org)).await?, |keys: ProvisioningKeyList| {
                 let rows = keys.provisioning_keys.iter().map(|key| {
                     let uses = key.uses.map_or_else(|| "any".to_owned(), |uses| uses.to_string());
                     [
@@ -85,7 +87,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             }
             names::provisioning_key(session, &id).await?;
             confirmation.ask(&format!("delete the provisioning key {id}"))?;
-            session.delete(&format!("/provisioning-key/{id}")).await
+            session.done(&session.call(DeleteProvisioningKey(id)).await?)
         }
     }
 }

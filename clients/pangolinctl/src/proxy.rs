@@ -3,7 +3,10 @@
 use clap::Subcommand;
 use ipnet::IpNet;
 use pangolin_core::{model::routing::ClientSource, typed::network};
-use pangolin_wire::{ProxyList, RemoveProxy, TrustProxy};
+use pangolin_wire::{
+    ProxyList, RemoveProxy, TrustProxy,
+    endpoints::{GetProxies, PostProxy, PostProxyRemove},
+};
 
 use crate::{
     failure::Failure,
@@ -35,14 +38,14 @@ pub(crate) enum Verb {
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Trust { network, source } => {
-            session.done(&session.post("/cluster/proxy", &TrustProxy { network, source }).await?)
+            session.done(&session.send(PostProxy, &TrustProxy { network, source }).await?)
         }
-        Verb::List => session.show(&session.get("/cluster/proxies").await?, |list: ProxyList| {
+        Verb::List => session.show(&session.call(GetProxies).await?, |list: ProxyList| {
             let rows = list.proxies.iter().map(|proxy| [cell(proxy.network), cell(proxy.source)]);
             print::table(["NETWORK", "CLIENT ADDRESS FROM"], rows)
         }),
         Verb::Remove { network } => {
-            session.done(&session.post("/cluster/proxy/remove", &RemoveProxy { network }).await?)
+            session.done(&session.send(PostProxyRemove, &RemoveProxy { network }).await?)
         }
     }
 }

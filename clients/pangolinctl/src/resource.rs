@@ -9,6 +9,10 @@ use pangolin_core::{
 use pangolin_wire::{
     CreateResource, Redirect, RemoveRedirect, Resource, ResourceList, SetBalancing, SetHeaders, SetRedirect,
     UpdateResource,
+    endpoints::{
+        DeleteResource, GetResource, GetResources, PostBalancing, PostHeaders, PostRedirect,
+        PostRedirectRemove, PostResource, PutResource,
+    },
 };
 
 use crate::{
@@ -134,14 +138,14 @@ fn redirect(redirect: &Redirect) -> String {
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { host, name, nice_id, enabled } => {
-            let path = names::org_path(session, "resource").await?;
+            let org = names::the_org(session).await?;
             let full_domain = Some(host);
             let request = CreateResource { name, nice_id, full_domain, enabled, ..CreateResource::default() };
-            session.done(&session.put(&path, &request).await?)
+            session.done(&session.send(PutResource(org), &request).await?)
         }
         Verb::List => {
-            let path = names::org_path(session, "resources").await?;
-            session.show(&session.get(&path).await?, |resources: ResourceList| {
+            let org = names::the_org(session).await?;
+            session.show(&session.call(GetResources(org)).await?, |resources: ResourceList| {
                 let rows = resources.resources.iter().map(|resource| {
                     [
                         cell(resource.resource_id),
@@ -157,7 +161,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Show { resource } => {
             let id = names::resource(session, &resource).await?;
-            session.show(&session.get(&format!("/resource/{id}")).await?, |resource: Resource| {
+            session.show(&session.call(GetResource(id)).await?, |resource: Resource| {
                 print::pairs([
                     (
                         "resource",
@@ -183,33 +187,32 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Update { resource, name, enabled } => {
             let id = names::resource(session, &resource).await?;
             let update = UpdateResource { name, enabled };
-            session.done(&session.post(&format!("/resource/{id}"), &update).await?)
+            session.done(&session.send(PostResource(id), &update).await?)
         }
         Verb::Balance { resource, balancing } => {
             let id = names::resource(session, &resource).await?;
             let balancing = balancing.parse().map_err(Failure::usage)?;
             let request = SetBalancing { balancing };
-            session.done(&session.post(&format!("/resource/{id}/balancing"), &request).await?)
+            session.done(&session.send(PostBalancing(id), &request).await?)
         }
         Verb::Headers { resource, request, response } => {
             let request_headers = request.map(|fields| header_fields(&fields)).transpose()?;
             let response_headers = response.map(|fields| header_fields(&fields)).transpose()?;
             let id = names::resource(session, &resource).await?;
             let request = SetHeaders { request_headers, response_headers };
-            session.done(&session.post(&format!("/resource/{id}/headers"), &request).await?)
+            session.done(&session.send(PostHeaders(id), &request).await?)
         }
         Verb::Redirect { resource, to, path, path_match: path_match_type, status, keep_path, remove: _ } => {
             let id = names::resource(session, &resource).await?;
-            let base = format!("/resource/{id}/redirect");
             let done = match to {
                 Some(to) => {
                     let keep_path = Some(keep_path);
                     let request = SetRedirect { path, path_match_type, to, status, keep_path };
-                    session.post(&base, &request).await?
+                    session.send(PostRedirect(id), &request).await?
                 }
                 None => {
                     let request = RemoveRedirect { path, path_match_type };
-                    session.post(&format!("{base}/remove"), &request).await?
+                    session.send(PostRedirectRemove(id), &request).await?
                 }
             };
             session.done(&done)
@@ -217,7 +220,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { resource, confirmation } => {
             let id = names::resource(session, &resource).await?;
             confirmation.ask(&format!("delete the resource {resource} and its targets"))?;
-            session.delete(&format!("/resource/{id}")).await
+            session.done(&session.call(DeleteResource(id)).await?)
         }
     }
 }

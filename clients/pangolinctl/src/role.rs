@@ -1,7 +1,10 @@
 //! `pangolinctl role`.
 
 use clap::Subcommand;
-use pangolin_wire::{CreateRole, Role, RoleList};
+use pangolin_wire::{
+    CreateRole, Role, RoleList,
+    endpoints::{DeleteRole, GetRole, GetRoles, PutRole},
+};
 
 use crate::{
     confirm::Confirmation,
@@ -37,12 +40,12 @@ pub(crate) enum Verb {
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { name } => {
-            let path = names::org_path(session, "role").await?;
-            session.done(&session.put(&path, &CreateRole { name }).await?)
+            let org = names::the_org(session).await?;
+            session.done(&session.send(PutRole(org), &CreateRole { name }).await?)
         }
         Verb::List => {
-            let path = names::org_path(session, "roles").await?;
-            session.show(&session.get(&path).await?, |roles: RoleList| {
+            let org = names::the_org(session).await?;
+            session.show(&session.call(GetRoles(org)).await?, |roles: RoleList| {
                 let rows = roles
                     .roles
                     .iter()
@@ -52,7 +55,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Show { role } => {
             let id = names::role(session, &role).await?;
-            session.show(&session.get(&format!("/role/{id}")).await?, |role: Role| {
+            session.show(&session.call(GetRole(id)).await?, |role: Role| {
                 print::pairs([
                     ("role", format!("{} (id {})", role.name, role.role_id)),
                     ("org", role.org_id.to_string()),
@@ -63,7 +66,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { role, confirmation } => {
             let id = names::role(session, &role).await?;
             confirmation.ask(&format!("delete the role {role}"))?;
-            session.delete(&format!("/role/{id}")).await
+            session.done(&session.call(DeleteRole(id)).await?)
         }
     }
 }

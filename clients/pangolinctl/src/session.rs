@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use http::Method;
 use pangolin_core::{Slug, decode_text};
-use pangolin_wire::{Client, ClientResponse};
+use pangolin_wire::{Client, ClientResponse, endpoints::Endpoint};
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
@@ -74,6 +74,53 @@ impl Session {
         Some((host.to_owned(), endpoint.port_u16().unwrap_or(443)))
     }
 
+    /// Calls an endpoint that has no body. A list contains all its entries, also those on further pages.
+    pub(crate) async fn call<E: Endpoint<Body = (), Query: Default>>(
+        &self,
+        endpoint: E,
+    ) -> Result<ClientResponse, Failure> {
+        self.query(endpoint, &E::Query::default()).await
+    }
+
+    /// Like [`Self::call`], with query parameters.
+    pub(crate) async fn query<E: Endpoint<Body = ()>>(
+        &self,
+        endpoint: E,
+        query: &E::Query,
+    ) -> Result<ClientResponse, Failure> {
+        self.request(endpoint, query, &(), None).await
+    }
+
+    /// Calls an endpoint with a body.
+    pub(crate) async fn send<E: Endpoint<Query: Default>>(
+        &self,
+        endpoint: E,
+        body: &E::Body,
+    ) -> Result<ClientResponse, Failure> {
+        self.request(endpoint, &E::Query::default(), body, None).await
+    }
+
+    /// Calls any endpoint. Slow requests need a `timeout` for each attempt.
+    pub(crate) async fn request<E: Endpoint>(
+        &self,
+        endpoint: E,
+        query: &E::Query,
+        body: &E::Body,
+        timeout: Option<Duration>,
+    ) -> Result<ClientResponse, Failure> {
+        let (method, path, id) = (E::DECLARATION.method, endpoint.uri(query), Uuid::new_v4());
+        let is_read = method == Method::GET;
+        let body = E::DECLARATION.has_body.then(|| json(body)).transpose()?;
+        // Earlier versions expect an object in each PUT and POST.
+        let body =
+            body.or_else(|| matches!(method, Method::PUT | Method::POST).then(|| serde_json::json!({})));
+        let answer = self.received(match timeout {
+            Some(timeout) => self.client.send_within(method, &path, body, id, timeout).await?,
+            None => self.client.send(method, &path, body, id).await?,
+        });
+        if is_read { self.complete(&path, answer).await } else { Ok(answer) }
+    }
+
     /// Sends a GET request. A list contains all its entries, also those on further pages.
     pub(crate) async fn get(&self, path: &str) -> Result<ClientResponse, Failure> {
         let answer = self.get_page(path).await?;
@@ -83,11 +130,6 @@ impl Session {
     /// Sends a GET request. A list contains only its first page.
     pub(crate) async fn get_page(&self, path: &str) -> Result<ClientResponse, Failure> {
         Ok(self.received(self.client.send(Method::GET, path, None, Uuid::new_v4()).await?))
-    }
-
-    /// Sends a GET request that can take up to `timeout`.
-    pub(crate) async fn get_within(&self, path: &str, timeout: Duration) -> Result<ClientResponse, Failure> {
-        Ok(self.received(self.client.send_within(Method::GET, path, None, Uuid::new_v4(), timeout).await?))
     }
 
     /// Creates an object with a PUT request.
@@ -133,12 +175,6 @@ impl Session {
     /// Deletes an object.
     pub(crate) async fn remove(&self, path: &str) -> Result<ClientResponse, Failure> {
         Ok(self.received(self.client.send(Method::DELETE, path, None, Uuid::new_v4()).await?))
-    }
-
-    /// Deletes an object with a request that can take up to `timeout`, and prints the result.
-    pub(crate) async fn delete_within(&self, path: &str, timeout: Duration) -> Result<(), Failure> {
-        let answer = self.client.send_within(Method::DELETE, path, None, Uuid::new_v4(), timeout).await?;
-        self.done(&self.received(answer))
     }
 
     async fn write(

@@ -6,7 +6,12 @@ use clap::Subcommand;
 use pangolin_core::{SiteId, Slug};
 use pangolin_wire::{
     ChangeSiteSecret, ClientResponse, CreateInvitation, CreateSite, CreatedInvitation, CreatedSite, SetLocal,
-    SetSiteRegion, Site, SiteList, UpdateSite, random_id, random_secret,
+    SetSiteRegion, Site, SiteList, UpdateSite,
+    endpoints::{
+        DeleteSite, GetSite, GetSites, PostSite, PostSiteLocal, PostSiteRegion, PostSiteSecret,
+        PutInvitation, PutSite, SiteSecretQuery,
+    },
+    random_id, random_secret,
 };
 
 use crate::{
@@ -111,8 +116,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             // The credentials are created here, so that they are not lost if the response is lost.
             let (newt_id, secret) = (Some(random_id()), Some(random_secret()));
             let request = CreateSite { name, kind: None, nice_id, newt_id, secret, enabled };
-            let path = names::org_path(session, "site").await?;
-            let mut answer = session.put(&path, &request).await?;
+            let org = names::the_org(session).await?;
+            let mut answer = session.send(PutSite(org), &request).await?;
             let created: CreatedSite = session.parse(&answer)?;
             let invitation = invite(session, created.site.site_id).await;
             if let Some(invitation) = &invitation {
@@ -121,8 +126,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             credentials(session, &answer, invitation.as_ref())
         }
         Verb::List => {
-            let path = names::org_path(session, "sites").await?;
-            session.show(&session.get(&path).await?, |sites: SiteList| {
+            let org = names::the_org(session).await?;
+            session.show(&session.call(GetSites(org)).await?, |sites: SiteList| {
                 let rows = sites.sites.iter().map(|site| {
                     [
                         cell(site.site_id),
@@ -139,11 +144,11 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Show { site } => {
             let id = names::site(session, &site).await?;
-            session.show(&session.get(&format!("/site/{id}")).await?, |site: Site| show(&site))
+            session.show(&session.call(GetSite(id)).await?, |site: Site| show(&site))
         }
         Verb::Update { site, name, enabled } => {
             let id = names::site(session, &site).await?;
-            session.done(&session.post(&format!("/site/{id}"), &UpdateSite { name, enabled }).await?)
+            session.done(&session.send(PostSite(id), &UpdateSite { name, enabled }).await?)
         }
         Verb::Local { site, nodes, every_node: _, off } => {
             let id = names::site(session, &site).await?;
@@ -152,16 +157,16 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 ids.push(names::node(session, node).await?);
             }
             let request = SetLocal { nodes: (!off).then_some(ids) };
-            session.done(&session.post(&format!("/site/{id}/local"), &request).await?)
+            session.done(&session.send(PostSiteLocal(id), &request).await?)
         }
         Verb::Region { site, region, none: _ } => {
             let id = names::site(session, &site).await?;
-            session.done(&session.post(&format!("/site/{id}/region"), &SetSiteRegion { region }).await?)
+            session.done(&session.send(PostSiteRegion(id), &SetSiteRegion { region }).await?)
         }
         Verb::Invite { site, ttl } => {
             let id = names::site(session, &site).await?;
             let request = CreateInvitation { lifetime_seconds: Some(ttl.as_secs()) };
-            let answer = session.put(&format!("/site/{id}/invitation"), &request).await?;
+            let answer = session.send(PutInvitation(id), &request).await?;
             session.show(&answer, |created: CreatedInvitation| created.invitation)?;
             if !session.is_json() {
                 print::remark("Run this in the site's network: sudo pangolin-connector install INVITATION");
@@ -173,11 +178,15 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             confirmation.ask(&format!(
                 "replace the secret of the site {site}; its connector will need the new one"
             ))?;
-            let (path, request) =
-                (format!("/site/{id}/secret"), ChangeSiteSecret { secret: Some(random_secret()) });
+            let request = ChangeSiteSecret { secret: Some(random_secret()) };
             // The secret is activated only after it was printed. A node of version 0.1 activates it immediately.
-            credentials(session, &session.post(&format!("{path}?inactive=true"), &request).await?, None)?;
-            session.post(&path, &request).await.map(drop).inspect_err(|_| {
+            let inactive = SiteSecretQuery { inactive: Some(true) };
+            credentials(
+                session,
+                &session.request(PostSiteSecret(id), &inactive, &request, None).await?,
+                None,
+            )?;
+            session.send(PostSiteSecret(id), &request).await.map(drop).inspect_err(|_| {
                 print::remark(
                     "The secret above might not be active: if it is rejected, use the previous one.",
                 );
@@ -186,7 +195,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { site, confirmation } => {
             let id = names::site(session, &site).await?;
             confirmation.ask(&format!("delete the site {site}"))?;
-            session.delete(&format!("/site/{id}")).await
+            session.done(&session.call(DeleteSite(id)).await?)
         }
     }
 }
@@ -226,7 +235,7 @@ fn reached_by(site: &Site) -> String {
 /// Creates an invitation for a site. Returns none if this fails, for example during an upgrade.
 async fn invite(session: &Session, site: SiteId) -> Option<CreatedInvitation> {
     let request = CreateInvitation { lifetime_seconds: None };
-    let answer = session.put(&format!("/site/{site}/invitation"), &request).await.ok()?;
+    let answer = session.send(PutInvitation(site), &request).await.ok()?;
     session.parse(&answer).ok()
 }
 

@@ -7,7 +7,10 @@ use pangolin_core::{
     NodeId, Slug,
     record::{AdminState, NodeHealth, NodeRole},
 };
-use pangolin_wire::{ClusterStatus, Issuer, NodeStatus, RaftPart, SiteStatus};
+use pangolin_wire::{
+    ClusterStatus, Issuer, NodeStatus, RaftPart, SiteStatus,
+    endpoints::{GetInternalIssuer, GetStatus},
+};
 
 use crate::{
     failure::Failure,
@@ -54,12 +57,12 @@ pub(crate) async fn run(session: &Session, args: &Status) -> Result<(), Failure>
 
 /// Prints the CA certificate of the internal issuer, for browsers, curl and connectors.
 pub(crate) async fn issuer(session: &Session) -> Result<(), Failure> {
-    let answer = session.get("/cluster/issuer").await?;
+    let answer = session.call(GetInternalIssuer).await?;
     session.show_document(&answer, |issuer: Issuer| issuer.pem)
 }
 
 async fn fetch(session: &Session, args: &Status) -> Result<String, Failure> {
-    let answer = session.get("/cluster/status").await?;
+    let answer = session.call(GetStatus).await?;
     if session.is_json() || args.json {
         let pretty = !args.watch;
         return Ok(if pretty { format!("{:#}", answer.data) } else { answer.data.to_string() });

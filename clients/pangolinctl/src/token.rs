@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use pangolin_core::{TokenId, record::NodeRole};
-use pangolin_wire::{ClientResponse, CreateToken, CreatedToken, TokenList};
+use pangolin_wire::{
+    ClientResponse, CreateToken, CreatedToken, TokenList,
+    endpoints::{DeleteToken, GetTokens, PutToken},
+};
 
 use crate::{
     args::duration,
@@ -71,10 +74,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 Role::Witness => NodeRole::Witness,
             };
             let request = CreateToken { role: Some(role), lifetime_seconds: Some(ttl.as_secs()) };
-            let answer = session.put("/cluster/token", &request).await?;
+            let answer = session.send(PutToken, &request).await?;
             print(session, &answer, "A new host needs no configuration.")
         }
-        Verb::List => session.show(&session.get("/cluster/tokens").await?, |tokens: TokenList| {
+        Verb::List => session.show(&session.call(GetTokens).await?, |tokens: TokenList| {
             let rows = tokens.tokens.iter().map(|token| {
                 [
                     cell(token.token_id),
@@ -89,7 +92,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }),
         Verb::Revoke { id, confirmation } => {
             confirmation.ask(&format!("revoke the join token {id}"))?;
-            session.delete(&format!("/cluster/token/{id}")).await
+            session.done(&session.call(DeleteToken(id)).await?)
         }
     }
 }

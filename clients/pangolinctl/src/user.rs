@@ -4,6 +4,10 @@ use clap::Subcommand;
 use pangolin_wire::{
     CreateAccountLink, CreateUser, CreatedAccountLink, SetMembership, UpdateUser, User, UserList,
     UserSessionList,
+    endpoints::{
+        DeleteOrgUser, DeleteSecondFactor, DeleteUser, DeleteUserSessions, GetOrgUsers, GetUser,
+        GetUserSessions, GetUsers, PostOrgUser, PostUser, PutUser, PutUserLink,
+    },
 };
 
 use crate::{
@@ -102,12 +106,12 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { email, name, administrator } => {
             let name = name.unwrap_or_else(|| email.clone());
-            session.done(&session.put("/user", &CreateUser { email, name, administrator }).await?)
+            session.done(&session.send(PutUser, &CreateUser { email, name, administrator }).await?)
         }
         Verb::Invite { email, name, roles, mail } => invite(session, (email, name), roles, mail).await,
         Verb::Sessions { user } => {
             let id = names::user(session, &user).await?;
-            session.show(&session.get(&format!("/user/{id}/sessions")).await?, |list: UserSessionList| {
+            session.show(&session.call(GetUserSessions(id)).await?, |list: UserSessionList| {
                 let rows = list.sessions.iter().map(|known| {
                     let times = [known.created_at, known.expires_at].map(print::moment);
                     let [created, expires] = times;
@@ -118,16 +122,19 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::SignOut { user } => {
             let id = names::user(session, &user).await?;
-            session.delete(&format!("/user/{id}/sessions")).await
+            session.done(&session.call(DeleteUserSessions(id)).await?)
         }
         Verb::ResetSecondFactor { user, confirmation } => {
             let id = names::user(session, &user).await?;
             confirmation.ask(&format!("remove the second factor of {user}"))?;
-            session.delete(&format!("/user/{id}/second-factor")).await
+            session.done(&session.call(DeleteSecondFactor(id)).await?)
         }
         Verb::List => {
-            let path = session.org.as_ref().map_or("/users".to_owned(), |org| format!("/org/{org}/users"));
-            session.show(&session.get(&path).await?, |users: UserList| {
+            let answer = match &session.org {
+                Some(org) => session.call(GetOrgUsers(org.clone())).await?,
+                None => session.call(GetUsers).await?,
+            };
+            session.show(&answer, |users: UserList| {
                 let rows = users.users.iter().map(|user| {
                     let orgs: Vec<_> = user.memberships.iter().map(|m| &m.org_id).collect();
                     [
@@ -143,7 +150,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Show { user } => {
             let id = names::user(session, &user).await?;
-            session.show(&session.get(&format!("/user/{id}")).await?, |user: User| {
+            session.show(&session.call(GetUser(id)).await?, |user: User| {
                 let of = |m: &pangolin_wire::Membership| {
                     format!("{} (roles {})", m.org_id, print::list(&m.role_ids))
                 };
@@ -159,21 +166,24 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Update { user, name, administrator } => {
             let id = names::user(session, &user).await?;
             let update = UpdateUser { name, administrator };
-            session.done(&session.post(&format!("/user/{id}"), &update).await?)
+            session.done(&session.send(PostUser(id), &update).await?)
         }
         Verb::Assign { user, roles } => {
-            let path = member_path(session, &user).await?;
+            let (id, org) = (names::user(session, &user).await?, names::the_org(session).await?);
             let mut role_ids = Vec::with_capacity(roles.len());
             for role in roles {
                 role_ids.push(names::role(session, &role).await?);
             }
-            session.done(&session.post(&path, &SetMembership { role_ids }).await?)
+            session.done(&session.send(PostOrgUser(org, id), &SetMembership { role_ids }).await?)
         }
-        Verb::Unassign { user } => session.delete(&member_path(session, &user).await?).await,
+        Verb::Unassign { user } => {
+            let (id, org) = (names::user(session, &user).await?, names::the_org(session).await?);
+            session.done(&session.call(DeleteOrgUser(org, id)).await?)
+        }
         Verb::Delete { user, confirmation } => {
             let id = names::user(session, &user).await?;
             confirmation.ask(&format!("delete the user {user}"))?;
-            session.delete(&format!("/user/{id}")).await
+            session.done(&session.call(DeleteUser(id)).await?)
         }
     }
 }
@@ -184,14 +194,14 @@ async fn invite(
     roles: Vec<String>,
     mail: bool,
 ) -> Result<(), Failure> {
-    let users: Vec<User> = names::entries(session, "/users", "users").await?;
+    let users: Vec<User> = names::entries(session, GetUsers, "users").await?;
     let known = users.into_iter().find(|user| user.email.eq_ignore_ascii_case(email.trim()));
     let (user, is_new): (User, bool) = match known {
         Some(user) => (user, false),
         None => {
             let name = name.unwrap_or_else(|| email.clone());
             let request = CreateUser { email, name, administrator: false };
-            (session.parse(&session.put("/user", &request).await?)?, true)
+            (session.parse(&session.send(PutUser, &request).await?)?, true)
         }
     };
     if is_new || !roles.is_empty() {
@@ -200,9 +210,9 @@ async fn invite(
             role_ids.push(names::role(session, role).await?);
         }
         // Without a role, new users are members like all others.
-        match names::org_path(session, &format!("user/{}", user.user_id)).await {
-            Ok(path) => {
-                session.post(&path, &SetMembership { role_ids }).await?;
+        match names::the_org(session).await {
+            Ok(org) => {
+                session.send(PostOrgUser(org, user.user_id), &SetMembership { role_ids }).await?;
             }
             Err(failure) if !roles.is_empty() => return Err(failure),
             Err(_) => session.warn([&format!(
@@ -212,7 +222,7 @@ async fn invite(
         }
     }
     let request = CreateAccountLink { mail };
-    let answer = session.put(&format!("/user/{}/link", user.user_id), &request).await?;
+    let answer = session.send(PutUserLink(user.user_id), &request).await?;
     if mail || session.is_json() {
         return session.done(&answer);
     }
@@ -225,9 +235,4 @@ async fn invite(
         print::moment(link.expires_at)
     ));
     Ok(())
-}
-
-async fn member_path(session: &Session, user: &str) -> Result<String, Failure> {
-    let id = names::user(session, user).await?;
-    names::org_path(session, &format!("user/{id}")).await
 }

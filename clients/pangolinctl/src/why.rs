@@ -2,7 +2,10 @@
 
 use clap::Args;
 use pangolin_core::typed::visited_host;
-use pangolin_wire::Explanation;
+use pangolin_wire::{
+    Explanation,
+    endpoints::{GetWhy, WhyQuery},
+};
 
 use crate::{escape, failure::Failure, session::Session};
 
@@ -23,7 +26,8 @@ pub(crate) struct Why {
 }
 
 pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
-    let answer = session.get(&path(&args.subject, session.org.as_ref().map(|org| org.as_str()))?).await?;
+    let answer =
+        session.query(GetWhy, &query(&args.subject, session.org.as_ref().map(|org| org.as_str()))?).await?;
     session.show_document(&answer, text)
 }
 
@@ -40,19 +44,16 @@ pub(crate) async fn certificate(session: &Session, name: &str) -> Result<(), Fai
     run(session, &Why { subject: vec!["cert".to_owned(), name.to_owned()] }).await
 }
 
-/// Returns the path of the request.
-fn path(subject: &[String], org: Option<&str>) -> Result<String, Failure> {
+/// Returns the query of the request.
+fn query(subject: &[String], org: Option<&str>) -> Result<WhyQuery, Failure> {
     let (kind, name) = match subject {
         [name] => (None, name),
         [kind, name] => (Some(kind.as_str()), name),
         _ => return Err(Failure::usage("too many names: use one")),
     };
     let kind = match kind {
-        None => "",
-        Some("host") => "&kind=host",
-        Some("site") => "&kind=site",
-        Some("cert" | "certificate") => "&kind=certificate",
-        Some("node") => "&kind=node",
+        None | Some("host" | "site" | "node") => kind,
+        Some("cert" | "certificate") => Some("certificate"),
         Some(other) => {
             return Err(Failure::usage(format!("invalid kind {other:?}: use host, site, cert or node")));
         }
@@ -60,28 +61,29 @@ fn path(subject: &[String], org: Option<&str>) -> Result<String, Failure> {
     // The address of a website. Short names of organisations, sites and nodes have no dot.
     let host = visited_host(name).map(|host| host.to_string()).ok().filter(|host| host.contains('.'));
     let name = host.as_deref().unwrap_or(name.trim());
-    // These characters have no special meaning in a query.
     if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_./*".contains(&b)) {
         return Err(Failure::usage(format!("invalid name {name:?}: use letters, digits, - _ . / *")));
     }
     let org = match org {
-        Some(org) if kind == "&kind=site" && !name.contains('/') && name.parse::<u64>().is_err() => {
+        Some(org) if kind == Some("site") && !name.contains('/') && name.parse::<u64>().is_err() => {
             format!("{org}/")
         }
         _ => String::new(),
     };
-    Ok(format!("/why?name={org}{name}{kind}"))
+    Ok(WhyQuery { name: format!("{org}{name}"), kind: kind.map(str::to_owned) })
 }
 
 #[cfg(test)]
 mod tests {
+    use pangolin_wire::endpoints::Endpoint as _;
+
     use super::*;
 
     #[test]
     fn a_name_can_have_a_kind_before_it() {
         let ask = |words: &[&str], org| {
             let words: Vec<String> = words.iter().map(ToString::to_string).collect();
-            path(&words, org).map_err(|failure| failure.message().to_owned())
+            query(&words, org).map(|query| GetWhy.uri(&query)).map_err(|failure| failure.message().to_owned())
         };
         assert_eq!(ask(&["n2"], None).as_deref(), Ok("/why?name=n2"));
         assert_eq!(ask(&["cert", "*.a.b"], None).as_deref(), Ok("/why?name=*.a.b&kind=certificate"));

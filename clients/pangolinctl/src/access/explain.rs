@@ -3,7 +3,10 @@
 use std::net::IpAddr;
 
 use clap::{Args, ValueEnum};
-use pangolin_wire::{AccessExplanation, Moment};
+use pangolin_wire::{
+    AccessExplanation, Moment,
+    endpoints::{ExplainQuery, GetAccessExplanation},
+};
 
 use crate::{failure::Failure, names, print, session::Session};
 
@@ -70,26 +73,21 @@ enum Client {
 pub(super) async fn run(session: &Session, args: &Explain) -> Result<(), Failure> {
     let id = names::resource(session, &args.resource).await?;
     let client = args.client.to_possible_value().map(|value| value.get_name().to_owned());
-    let mut query = form_urlencoded::Serializer::new(String::new());
-    for (name, value) in [
-        ("as", args.user.clone()),
-        ("from", Some(args.from.to_string())),
-        ("path", Some(args.path.clone())),
-        ("method", Some(args.method.clone())),
-        ("at", args.at.map(|at| at.to_string())),
-        ("client", client),
-        ("origin", args.origin.clone()),
-        ("key", args.key.clone()),
-        ("pin", args.pin.then(|| "true".to_owned())),
-        ("password", args.password.then(|| "true".to_owned())),
-        ("basic", args.basic.then(|| "true".to_owned())),
-        ("guest", args.guest.clone()),
-    ] {
-        if let Some(value) = value {
-            query.append_pair(name, &value);
-        }
-    }
-    let answer = session.get(&format!("/resource/{id}/access/explain?{}", query.finish())).await?;
+    let query = ExplainQuery {
+        user: args.user.clone(),
+        from: args.from,
+        path: Some(args.path.clone()),
+        method: Some(args.method.clone()),
+        at: args.at,
+        client,
+        origin: args.origin.clone(),
+        key: args.key.clone(),
+        pin: args.pin.then_some(true),
+        password: args.password.then_some(true),
+        basic: args.basic.then_some(true),
+        guest: args.guest.clone(),
+    };
+    let answer = session.query(GetAccessExplanation(id), &query).await?;
     if session.is_json() {
         return print::json(&answer.data);
     }

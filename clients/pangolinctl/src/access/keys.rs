@@ -2,7 +2,11 @@
 
 use clap::{Args, Subcommand};
 use pangolin_core::{ResourceId, access::AccessKeyKind};
-use pangolin_wire::{AccessKeyList, CreateAccessKey, CreatedAccessKey, random_id, random_secret};
+use pangolin_wire::{
+    AccessKeyList, CreateAccessKey, CreatedAccessKey,
+    endpoints::{DeleteAccessKey, GetAccessKeys, PutAccessKey},
+    random_id, random_secret,
+};
 
 use super::Limit;
 use crate::{
@@ -123,7 +127,7 @@ async fn create(
     resource: ResourceId,
     request: &CreateAccessKey,
 ) -> Result<Option<CreatedAccessKey>, Failure> {
-    let answer = session.put(&format!("/resource/{resource}/access-key"), request).await?;
+    let answer = session.send(PutAccessKey(resource), request).await?;
     match session.is_json() {
         true => session.done(&answer).map(|()| None),
         false => session.parse(&answer).map(Some),
@@ -134,18 +138,15 @@ pub(super) async fn run(session: &Session, verb: Key) -> Result<(), Failure> {
     match verb {
         Key::List { resource } => {
             let id = names::resource(session, &resource).await?;
-            session.show(
-                &session.get(&format!("/resource/{id}/access-keys")).await?,
-                |keys: AccessKeyList| {
-                    let rows = keys.access_keys.iter().map(|key| {
-                        let expires = key.expires_at.map_or_else(|| "never".to_owned(), print::moment);
-                        let uses = key.uses_left.map_or_else(|| "any".to_owned(), |uses| uses.to_string());
-                        let kind = print::word(key.kind);
-                        [cell(&key.access_key_id), cell(kind), cell(&key.name), cell(expires), cell(uses)]
-                    });
-                    print::table(["KEY", "KIND", "NAME", "EXPIRES", "USES LEFT"], rows)
-                },
-            )
+            session.show(&session.call(GetAccessKeys(id)).await?, |keys: AccessKeyList| {
+                let rows = keys.access_keys.iter().map(|key| {
+                    let expires = key.expires_at.map_or_else(|| "never".to_owned(), print::moment);
+                    let uses = key.uses_left.map_or_else(|| "any".to_owned(), |uses| uses.to_string());
+                    let kind = print::word(key.kind);
+                    [cell(&key.access_key_id), cell(kind), cell(&key.name), cell(expires), cell(uses)]
+                });
+                print::table(["KEY", "KIND", "NAME", "EXPIRES", "USES LEFT"], rows)
+            })
         }
         Key::Delete { id, confirmation } => {
             if id.is_empty() || !id.bytes().all(|b| b.is_ascii_alphanumeric()) {
@@ -153,7 +154,7 @@ pub(super) async fn run(session: &Session, verb: Key) -> Result<(), Failure> {
             }
             names::access_key(session, &id).await?;
             confirmation.ask(&format!("delete the share link or access token {id}"))?;
-            session.delete(&format!("/access-key/{id}")).await
+            session.done(&session.call(DeleteAccessKey(id)).await?)
         }
     }
 }

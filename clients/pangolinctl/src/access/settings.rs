@@ -3,8 +3,14 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
-use pangolin_core::access::{Rule, RuleError, split_rule};
-use pangolin_wire::{AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess, User};
+use pangolin_core::{
+    ResourceId,
+    access::{Rule, RuleError, split_rule},
+};
+use pangolin_wire::{
+    AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess, User,
+    endpoints::{GetAccess, GetUser, PostAccess},
+};
 use serde_json::Value;
 
 use super::Limit;
@@ -118,11 +124,11 @@ fn rule(text: &str) -> Result<(u32, String), RuleError> {
 }
 
 impl Set {
-    /// The request for `path`. Asks for passwords.
+    /// The request for the resource `id`. Asks for passwords.
     async fn request(
         &self,
         session: &Session,
-        path: &str,
+        id: ResourceId,
     ) -> Result<(SetAccess, Option<ChosenPin>), Failure> {
         let numbers: Vec<u32> = self.rule.iter().map(|(number, _)| *number).collect();
         if let Some((_, number)) =
@@ -132,7 +138,7 @@ impl Set {
                 "two rules have the number {number}: give each rule its own number"
             )));
         }
-        let sign_in = self.users(session, path).await?;
+        let sign_in = self.users(session, id).await?;
         let pin = self.pin.choose()?;
         let password = match self.password || self.password_file.is_some() {
             true => Some(secret::choose("password", self.password_file.as_deref(), "--password-file")?),
@@ -170,13 +176,13 @@ impl Set {
 
 impl Set {
     /// The users with access; none if they do not change.
-    async fn users(&self, session: &Session, path: &str) -> Result<Option<SetSignIn>, Failure> {
+    async fn users(&self, session: &Session, id: ResourceId) -> Result<Option<SetSignIn>, Failure> {
         let second_factor = (self.second_factor || self.no_second_factor).then_some(self.second_factor);
         let names_users = self.sign_in || !self.user.is_empty() || !self.role.is_empty();
         if !names_users && second_factor.is_none() {
             return Ok(None);
         }
-        let current: ResourceAccess = session.parse(&session.get(path).await?)?;
+        let current: ResourceAccess = session.parse(&session.call(GetAccess(id)).await?)?;
         if !names_users {
             let option = if self.second_factor { "--second-factor" } else { "--no-second-factor" };
             let no_users =
@@ -190,7 +196,7 @@ impl Set {
         let mut sign_in = SetSignIn { members: self.sign_in, second_factor, ..SetSignIn::default() };
         for user in &self.user {
             let id = names::user(session, user).await?;
-            let user: User = session.parse_exact(&session.get(&format!("/user/{id}")).await?)?;
+            let user: User = session.parse_exact(&session.call(GetUser(id)).await?)?;
             sign_in.users.push(user.email);
         }
         for role in &self.role {
@@ -207,12 +213,11 @@ fn change<T>(new: Option<T>, is_removed: bool) -> Option<Option<T>> {
 
 pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
     let id = names::resource(session, &set.resource).await?;
-    let path = format!("/resource/{id}/access");
-    let (request, pin) = set.request(session, &path).await?;
+    let (request, pin) = set.request(session, id).await?;
     if request == SetAccess::default() {
         return Err(Failure::usage("nothing to change").hint("See `pangolinctl access set --help`."));
     }
-    let mut answer = session.post(&path, &request).await?;
+    let mut answer = session.send(PostAccess(id), &request).await?;
     let ResourceAccess { warnings, rules, .. } = session.parse(&answer)?;
     match pin.filter(|chosen| chosen.is_new) {
         Some(ChosenPin { pin, .. }) if session.is_json() => {
@@ -237,7 +242,7 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
 
 pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failure> {
     let id = names::resource(session, resource).await?;
-    let answer = session.get(&format!("/resource/{id}/access")).await?;
+    let answer = session.call(GetAccess(id)).await?;
     session.show(&answer, |access: ResourceAccess| {
         let rules: Vec<String> =
             access.rules.iter().map(|(number, rule)| format!("{number} {rule}")).collect();

@@ -3,7 +3,7 @@
 use std::{io::Read as _, path::Path, time::Duration};
 
 use pangolin_core::{HostName, model::dns::ZONE_FILE_MAX};
-use pangolin_wire::{ImportRecords, ImportedRecords};
+use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport};
 
 use super::zone_text;
 use crate::{failure::Failure, print, session::Session};
@@ -20,8 +20,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let text = read(file)?;
     let name = (file.as_os_str() != "-").then(|| file.display().to_string());
-    let path = format!("/dns/zone/{zone}/import");
-    let answer = session.post_within(&path, &ImportRecords { text, replace, skip_invalid }, TIMEOUT).await;
+    let request = ImportRecords { text, replace, skip_invalid };
+    let answer = session.request(PostZoneImport(zone.clone()), &(), &request, Some(TIMEOUT)).await;
     let answer =
         answer.map_err(|failure| failure.map_message(|message| with_file(message, name.as_deref())))?;
     let imported: ImportedRecords = session.parse(&answer)?;

@@ -5,10 +5,15 @@ use std::net::IpAddr;
 use pangolin_core::{HostName, SiteId, Slug, typed::check_domain};
 use pangolin_wire::{
     AccessKeyList, AccessMode, ClientResponse, ClusterStatus, CreateDomain, CreateOrg, CreateResource,
-    CreateSite, CreateTarget, CreatedSite, Domain, Org, PublishService, PublishedService, Resource,
-    ResourceAccess, SetAccess, SetLocal, SetSignIn, Settings, Site, Target, random_id, random_secret,
+    CreateSite, CreateTarget, Domain, Org, PublishService, PublishedService, Resource, ResourceAccess,
+    SetAccess, SetLocal, SetSignIn, Settings, Site, Target,
+    endpoints::{
+        Endpoint, GetAccess, GetAccessKeys, GetDomains, GetOrgs, GetResources, GetSettings, GetSite,
+        GetStatus, GetTargets, PostAccess, PostSiteLocal, PutDomain, PutNodeService, PutOrg, PutResource,
+        PutSite, PutTarget,
+    },
+    random_id, random_secret,
 };
-use serde::{Serialize, de::DeserializeOwned};
 
 use super::address::Address;
 use crate::{failure::Failure, names, print, secret::ChosenPin, session::Session};
@@ -48,13 +53,12 @@ pub(crate) async fn publish(session: &Session, wanted: &Wanted<'_>) -> Result<Pu
     let orgs: Vec<Slug> = match &session.org {
         Some(org) => vec![org.clone()],
         None => {
-            names::entries(session, "/orgs", "orgs").await?.into_iter().map(|org: Org| org.org_id).collect()
+            names::entries(session, GetOrgs, "orgs").await?.into_iter().map(|org: Org| org.org_id).collect()
         }
     };
     let mut domains: Vec<Domain> = Vec::new();
     for org in &orgs {
-        let path = format!("/org/{org}/domains");
-        domains.extend(names::entries::<Domain>(session, &path, "domains").await?);
+        domains.extend(names::entries::<Domain, _>(session, GetDomains(org.clone()), "domains").await?);
     }
     let domain = nearest(host, domains);
     // Domains of two organisations never contain each other.
@@ -82,16 +86,13 @@ pub(crate) async fn publish(session: &Session, wanted: &Wanted<'_>) -> Result<Pu
     };
     let resource = match &org {
         Some(org) => {
-            let all: Vec<Resource> =
-                names::entries(session, &format!("/org/{org}/resources"), "resources").await?;
+            let all: Vec<Resource> = names::entries(session, GetResources(org.clone()), "resources").await?;
             all.into_iter().find(|resource| resource.full_domain == *host)
         }
         None => None,
     };
     let targets: Vec<Target> = match &resource {
-        Some(resource) => {
-            names::entries(session, &format!("/resource/{}/targets", resource.resource_id), "targets").await?
-        }
+        Some(resource) => names::entries(session, GetTargets(resource.resource_id), "targets").await?,
         None => Vec::new(),
     };
     let target = choose(wanted, site.as_ref().map(|site| site.site_id), targets)?;
@@ -107,16 +108,16 @@ pub(crate) async fn publish(session: &Session, wanted: &Wanted<'_>) -> Result<Pu
     let org = match org {
         Some(org) => org,
         None => {
-            let status: ClusterStatus = session.parse(&session.get("/cluster/status").await?)?;
+            let status: ClusterStatus = session.parse(&session.call(GetStatus).await?)?;
             let request = CreateOrg { org_id: status.name, name: None };
-            making.create::<Org>("organisation", "/org", &request).await?.org_id
+            making.create("organisation", PutOrg, &request).await?.org_id
         }
     };
     let domain = match (domain, new_domain) {
         (Some(domain), _) => domain.base_domain,
         (None, name) => {
             let request = CreateDomain { base_domain: name.unwrap_or_else(|| host.clone()) };
-            making.create::<Domain>("domain", &format!("/org/{org}/domain"), &request).await?.base_domain
+            making.create("domain", PutDomain(org.clone()), &request).await?.base_domain
         }
     };
     if let Some(settings) = elsewhere.filter(|_| !session.is_json()) {
@@ -129,7 +130,7 @@ pub(crate) async fn publish(session: &Session, wanted: &Wanted<'_>) -> Result<Pu
             let (newt_id, secret) = (Some(random_id()), Some(random_secret()));
             let name = wanted.site.trim().to_owned();
             let request = CreateSite { name, newt_id, secret, ..CreateSite::default() };
-            making.create::<CreatedSite>("site", &format!("/org/{org}/site"), &request).await?.site
+            making.create("site", PutSite(org.clone()), &request).await?.site
         }
     };
     let site = match wanted.here {
@@ -143,7 +144,7 @@ pub(crate) async fn publish(session: &Session, wanted: &Wanted<'_>) -> Result<Pu
             let access = (!wanted.public).then_some(AccessMode::Protected);
             let full_domain = Some(host.clone());
             let request = CreateResource { full_domain, access, ..CreateResource::default() };
-            making.create("resource", &format!("/org/{org}/resource"), &request).await?
+            making.create("resource", PutResource(org.clone()), &request).await?
         }
     };
     let new_pin = match wanted.public {
@@ -160,7 +161,7 @@ pub(crate) async fn publish(session: &Session, wanted: &Wanted<'_>) -> Result<Pu
                 method: Some(wanted.to.method),
                 ..CreateTarget::default()
             };
-            making.create("target", &format!("/resource/{}/target", resource.resource_id), &request).await?
+            making.create("target", PutTarget(resource.resource_id), &request).await?
         }
     };
     Ok(Published { org, domain, site, resource, target, new_pin, created: making.created })
@@ -173,12 +174,12 @@ async fn protect(
     resource: &Resource,
     chosen: Option<&ChosenPin>,
 ) -> Result<Option<String>, Failure> {
-    let path = format!("/resource/{}/access", resource.resource_id);
-    let access: ResourceAccess = session.parse(&session.get(&path).await?)?;
+    let id = resource.resource_id;
+    let access: ResourceAccess = session.parse(&session.call(GetAccess(id)).await?)?;
     let has_method = access.pin || access.password || access.sign_in.is_some() || !access.basic.is_empty();
     // The command does not name the members, so they must not get access to a resource that is meant for others.
     let is_for_others = chosen.is_none() && !has_method && {
-        let keys: AccessKeyList = session.parse(&session.get_page(&format!("{path}-keys")).await?)?;
+        let keys: AccessKeyList = session.parse(&session.call(GetAccessKeys(id)).await?)?;
         !access.guests.is_empty() || !keys.access_keys.is_empty()
     };
     if has_method || is_for_others {
@@ -193,7 +194,7 @@ async fn protect(
     let Some(ChosenPin { pin, is_new }) = chosen else {
         let members = SetSignIn { members: true, ..SetSignIn::default() };
         let request = SetAccess { sign_in: Some(Some(members)), ..SetAccess::default() };
-        session.post(&path, &request).await?;
+        session.send(PostAccess(id), &request).await?;
         if !session.is_json() {
             print::remark(
                 "Members of the organisation have access after signing in. To invite one: pangolinctl user invite MAIL --role ROLE",
@@ -202,7 +203,7 @@ async fn protect(
         return Ok(None);
     };
     let request = SetAccess { pin: Some(Some(pin.clone())), ..SetAccess::default() };
-    session.warn(&session.parse::<ResourceAccess>(&session.post(&path, &request).await?)?.warnings);
+    session.warn(&session.parse::<ResourceAccess>(&session.send(PostAccess(id), &request).await?)?.warnings);
     // The rest of the command can fail, and the PIN is not stored.
     if *is_new && !session.is_json() {
         print::remark(&format!("PIN for visitors: {pin}. It is shown only once."));
@@ -213,12 +214,12 @@ async fn protect(
 /// Lets a site lead to an address of the node that is asked, and to nothing else there.
 async fn lead_here(session: &Session, site: Site, ip: IpAddr, port: u16) -> Result<Site, Failure> {
     let request = PublishService { site_id: site.site_id, ip, port };
-    let PublishedService { node_id } = session.parse(&session.put("/node/service", &request).await?)?;
+    let PublishedService { node_id } = session.parse(&session.send(PutNodeService, &request).await?)?;
     if site.local.as_deref() == Some(&[node_id]) {
         return Ok(site);
     }
     let request = SetLocal { nodes: Some(vec![node_id]) };
-    session.parse(&session.post(&format!("/site/{}/local", site.site_id), &request).await?)
+    session.parse(&session.send(PostSiteLocal(site.site_id), &request).await?)
 }
 
 /// Creates objects, and says so.
@@ -228,13 +229,13 @@ struct Making<'a> {
 }
 
 impl Making<'_> {
-    async fn create<T: DeserializeOwned>(
+    async fn create<E: Endpoint<Query: Default>>(
         &mut self,
         kind: &'static str,
-        path: &str,
-        request: &impl Serialize,
-    ) -> Result<T, Failure> {
-        let answer: ClientResponse = self.session.put(path, request).await?;
+        endpoint: E,
+        request: &E::Body,
+    ) -> Result<E::Response, Failure> {
+        let answer: ClientResponse = self.session.send(endpoint, request).await?;
         if !self.session.is_json() {
             print::remark(&answer.message);
         }
@@ -251,7 +252,7 @@ fn nearest(host: &HostName, domains: Vec<Domain>) -> Option<Domain> {
 
 /// The cluster's settings; none if the caller cannot administer the cluster.
 async fn settings(session: &Session) -> Result<Option<Settings>, Failure> {
-    match session.get("/cluster/settings").await {
+    match session.call(GetSettings).await {
         Ok(answer) => Ok(Some(session.parse(&answer)?)),
         Err(failure) if failure.is("forbidden") => Ok(None),
         Err(failure) => Err(failure),
@@ -289,7 +290,7 @@ async fn find_site(session: &Session, org: &Slug, text: &str) -> Result<Option<S
     let text = text.trim();
     let full = if text.contains('/') { text.to_owned() } else { format!("{org}/{text}") };
     match names::site(session, &full).await {
-        Ok(id) => Ok(Some(session.parse(&session.get(&format!("/site/{id}")).await?)?)),
+        Ok(id) => Ok(Some(session.parse(&session.call(GetSite(id)).await?)?)),
         // A number is an id, and no name of a new site.
         Err(failure) if failure.is("not_found") && !text.contains('/') && text.parse::<u64>().is_err() => {
             Ok(None)

@@ -8,7 +8,10 @@ use std::{net::IpAddr, time::Duration};
 
 use clap::Args;
 use pangolin_core::{HostName, typed::host_name};
-use pangolin_wire::{AccessMode, CreateInvitation, CreatedInvitation, JournalPage, Node, Site};
+use pangolin_wire::{
+    AccessMode, CreateInvitation, CreatedInvitation, JournalPage, Node, Site,
+    endpoints::{GetJournal, GetNode, JournalQuery, PutInvitation},
+};
 use serde_json::{Value, json};
 
 use crate::{args::duration, failure::Failure, print, secret::Pin, session::Session};
@@ -152,15 +155,16 @@ async fn until_it_answers(
 
 /// Name of the node that is asked.
 async fn this_node(session: &Session) -> Result<String, Failure> {
-    let journal: JournalPage = session.parse(&session.get_page("/node/journal?limit=1").await?)?;
-    let node: Node = session.parse(&session.get(&format!("/node/{}", journal.node_id)).await?)?;
+    let journal: JournalPage =
+        session.parse(&session.query(GetJournal, &JournalQuery { limit: Some(1), after: None }).await?)?;
+    let node: Node = session.parse(&session.call(GetNode(journal.node_id)).await?)?;
     Ok(node.name.to_string())
 }
 
 /// Creates an invitation for the connector of a site, and prints how to use it.
 async fn invite(session: &Session, site: &Site) -> Result<CreatedInvitation, Failure> {
     let request = CreateInvitation { lifetime_seconds: None };
-    let answer = session.put(&format!("/site/{}/invitation", site.site_id), &request).await?;
+    let answer = session.send(PutInvitation(site.site_id), &request).await?;
     let invitation: CreatedInvitation = session.parse(&answer)?;
     if !session.is_json() {
         let (text, until) = (&invitation.invitation, print::moment(invitation.expires_at));

@@ -14,6 +14,9 @@ use pangolin_core::{
 use pangolin_wire::{
     AccessMode, Certificate, CreatedAccessKey, Issuer, Node, Target, TargetCondition,
     client::{VisitError, Visitor},
+    endpoints::{
+        DeleteAccessKey, GetCertificates, GetInternalIssuer, GetNodes, GetSite, GetTarget, PutAccessKey,
+    },
 };
 use serde_json::{Value, json};
 use tokio::{net::lookup_host, time::Instant};
@@ -71,9 +74,9 @@ impl<'a> Check<'a> {
     /// Waits until the site's connector has registered.
     pub(crate) async fn connector(&self, patience: Duration) -> Result<(), Failure> {
         let (site, end) = (&self.published.site, Instant::now() + patience);
-        let path = format!("/site/{}", site.site_id);
         loop {
-            let now: pangolin_wire::Site = self.session.parse(&self.session.get(&path).await?)?;
+            let now: pangolin_wire::Site =
+                self.session.parse(&self.session.call(GetSite(site.site_id)).await?)?;
             if now.connector.is_some() {
                 return Ok(());
             }
@@ -87,7 +90,7 @@ impl<'a> Check<'a> {
 
     /// Waits until the application answers through every node that can be reached from here.
     pub(crate) async fn application(&self, patience: Duration) -> Result<Vec<(String, Found)>, Failure> {
-        let issuer: Issuer = self.session.parse(&self.session.get("/cluster/issuer").await?)?;
+        let issuer: Issuer = self.session.parse(&self.session.call(GetInternalIssuer).await?)?;
         let host = visited(&self.published.resource.full_domain);
         let visitor = Visitor::new(&host, port(&self.places), Some(issuer.pem.as_bytes()))?;
         if self.published.resource.access == AccessMode::Public {
@@ -96,11 +99,11 @@ impl<'a> Check<'a> {
         // If the command is interrupted, the token expires soon.
         let lifetime = (patience + TOKEN_RESERVE).as_secs();
         let request = new_key(AccessKeyKind::Token, Some("pangolinctl publish".to_owned()), Some(lifetime));
-        let path = format!("/resource/{}/access-key", self.published.resource.resource_id);
-        let token: CreatedAccessKey = self.session.parse(&self.session.put(&path, &request).await?)?;
+        let create = PutAccessKey(self.published.resource.resource_id);
+        let token: CreatedAccessKey = self.session.parse(&self.session.send(create, &request).await?)?;
         let visitor = visitor.with_access_token(token.key.unwrap_or_default());
         let found = self.until_it_answers(&visitor, patience).await;
-        let removed = self.session.remove(&format!("/access-key/{}", token.access_key.access_key_id)).await;
+        let removed = self.session.call(DeleteAccessKey(token.access_key.access_key_id)).await;
         found.and_then(|found| removed.map(|_| found))
     }
 
@@ -167,8 +170,8 @@ impl<'a> Check<'a> {
             return Ok(None);
         }
         // The API knows more than the page says.
-        let path = format!("/target/{}", self.published.target.target_id);
-        let target: Target = self.session.parse(&self.session.get(&path).await?)?;
+        let id = self.published.target.target_id;
+        let target: Target = self.session.parse(&self.session.call(GetTarget(id)).await?)?;
         if let Some(state) = target.state
             && !matches!(state.standing, TargetCondition::Healthy | TargetCondition::Unknown)
         {
@@ -194,7 +197,7 @@ impl<'a> Check<'a> {
 
     async fn certificate(&self) -> Result<Option<Certificate>, Failure> {
         let host = &self.published.resource.full_domain;
-        let all: Vec<Certificate> = names::entries(self.session, "/certificates", "certificates").await?;
+        let all: Vec<Certificate> = names::entries(self.session, GetCertificates, "certificates").await?;
         let good = |certificate: &Certificate| {
             certificate.names.iter().any(|name| name == host || name.covers(host))
         };
@@ -258,7 +261,7 @@ fn port(places: &[Destination]) -> u16 {
 
 /// The nodes that serve visitors. Only administrators of the cluster see them; for others, the API's own addresses count.
 async fn places(session: &Session) -> Result<Vec<Destination>, Failure> {
-    let nodes: Vec<Node> = match names::entries(session, "/nodes", "nodes").await {
+    let nodes: Vec<Node> = match names::entries(session, GetNodes, "nodes").await {
         Ok(nodes) => nodes,
         Err(failure) if failure.is("forbidden") => {
             let Some((host, port)) = session.remote() else { return Err(failure) };

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use pangolin_core::{NodeId, record::NodeHealth};
-use pangolin_wire::{ClusterStatus, RaftPart, UpgradeAction};
+use pangolin_wire::{
+    ClusterStatus, RaftPart, UpgradeAction,
+    endpoints::{GetStatus, PostUpgrade},
+};
 use serde_json::json;
 
 use crate::{
@@ -69,12 +72,12 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Plan => plan(session).await,
         Verb::Run(options) => run::run(session, &options, false).await,
         Verb::Rollback(options) => run::run(session, &options, true).await,
-        Verb::Finish => session.done(&session.post("/cluster/upgrade", &UpgradeAction::Finish).await?),
+        Verb::Finish => session.done(&session.send(PostUpgrade, &UpgradeAction::Finish).await?),
     }
 }
 
 async fn plan(session: &Session) -> Result<(), Failure> {
-    let mut answer = session.get("/cluster/status").await?;
+    let mut answer = session.call(GetStatus).await?;
     let status: ClusterStatus = session.parse(&answer)?;
     let remaining = order::remaining_nodes(&status);
     answer.data["plan"] = json!({

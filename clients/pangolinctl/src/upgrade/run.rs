@@ -10,7 +10,10 @@ use pangolin_core::{
     NodeId,
     record::{AdminState, NodeHealth},
 };
-use pangolin_wire::{Backup, ClusterStatus, NodeStatus, Settings, TransferLeader, UpdateNode, UpgradeAction};
+use pangolin_wire::{
+    Backup, ClusterStatus, NodeStatus, Settings, TransferLeader, UpdateNode, UpgradeAction,
+    endpoints::{GetSettings, GetStatus, PostLeaderTransfer, PostNode, PostUpgrade, PutBackup},
+};
 use tokio::{process::Command, time::sleep};
 
 use super::{
@@ -44,7 +47,7 @@ pub(super) async fn run(session: &Session, options: &Run, rollback: bool) -> Res
         remaining = order::remaining_nodes(&fetch_status(session).await?);
     }
     if rollback {
-        session.post("/cluster/upgrade", &UpgradeAction::Finish).await?;
+        session.send(PostUpgrade, &UpgradeAction::Finish).await?;
         return print::line("All nodes run the previous version again.");
     }
     print::line(
@@ -79,13 +82,13 @@ async fn open(session: &Session, options: &Run, rollback: bool) -> Result<Cluste
         }
     }
     let action = if rollback { UpgradeAction::Rollback } else { UpgradeAction::Start };
-    session.post("/cluster/upgrade", &action).await?;
+    session.send(PostUpgrade, &action).await?;
     fetch_status(session).await
 }
 
 /// Creates a backup of the state before the upgrade.
 async fn back_up(session: &Session) -> Result<(), Failure> {
-    let response = session.put_within("/node/backup", &serde_json::json!({}), BACKUP_TIMEOUT).await;
+    let response = session.request(PutBackup, &(), &(), Some(BACKUP_TIMEOUT)).await;
     let answer = response.map_err(|failure| {
         Failure::new(format!("can't create a backup before the upgrade: {}", failure.message())).hint(
             "The upgrade was not started. Fix the problem, or start without a backup: --without-backup.",
@@ -100,7 +103,7 @@ async fn back_up(session: &Session) -> Result<(), Failure> {
 }
 
 async fn fetch_status(session: &Session) -> Result<ClusterStatus, Failure> {
-    session.parse(&session.get("/cluster/status").await?)
+    session.parse(&session.call(GetStatus).await?)
 }
 
 struct Upgrade<'a> {
@@ -121,7 +124,7 @@ impl Upgrade<'_> {
                 node.name, status.quorum.summary
             )));
         }
-        self.session.post("/cluster/upgrade", &UpgradeAction::Begin { node_id: id }).await?;
+        self.session.send(PostUpgrade, &UpgradeAction::Begin { node_id: id }).await?;
         self.transfer_leadership(id, &status).await?;
         self.drain(&node).await?;
         self.hook("--replace", &self.options.replace, &node).await?;
@@ -131,7 +134,7 @@ impl Upgrade<'_> {
         self.wait_until_ready(&node).await?;
         self.restore(&node).await?;
         self.wait_for_tunnels(&node, &status).await?;
-        self.session.post("/cluster/upgrade", &UpgradeAction::Done { node_id: id }).await?;
+        self.session.send(PostUpgrade, &UpgradeAction::Done { node_id: id }).await?;
         Ok(())
     }
 
@@ -158,7 +161,7 @@ impl Upgrade<'_> {
         if !leads(status) || status.quorum.voters < 2 {
             return Ok(());
         }
-        self.session.post("/cluster/leader/transfer", &TransferLeader { to: None }).await?;
+        self.session.send(PostLeaderTransfer, &TransferLeader { to: None }).await?;
         self.wait_until(CLUSTER_TIMEOUT, "another node leads", |status| {
             status.leader.as_ref().is_some_and(|leader| leader.node_id != id && leader.since.is_some())
         })
@@ -170,7 +173,7 @@ impl Upgrade<'_> {
     async fn drain(&self, node: &NodeStatus) -> Result<(), Failure> {
         let id = node.id;
         let drained = UpdateNode { admin: AdminState::Drained };
-        self.session.post(&format!("/node/{id}"), &drained).await?;
+        self.session.send(PostNode(id), &drained).await?;
         self.wait_until(CLUSTER_TIMEOUT, "its sites have moved", |status| {
             let others = status.nodes.iter().any(|other| {
                 other.id != id && other.verdict == NodeHealth::Up && other.admin == AdminState::Active
@@ -181,7 +184,7 @@ impl Upgrade<'_> {
         let time = match self.options.drain_time {
             Some(time) => time,
             None => {
-                let settings: Settings = self.session.parse(&self.session.get("/cluster/settings").await?)?;
+                let settings: Settings = self.session.parse(&self.session.call(GetSettings).await?)?;
                 Duration::from_secs(u64::from(settings.ttl))
             }
         };
@@ -269,7 +272,7 @@ impl Upgrade<'_> {
         let kept =
             status.upgrade.iter().flat_map(|upgrade| &upgrade.nodes).find(|kept| kept.node_id == node.id);
         let admin = kept.map_or(AdminState::Active, |kept| kept.admin);
-        self.session.post(&format!("/node/{}", node.id), &UpdateNode { admin }).await?;
+        self.session.send(PostNode(node.id), &UpdateNode { admin }).await?;
         Ok(())
     }
 

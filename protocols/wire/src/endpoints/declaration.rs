@@ -7,6 +7,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::parameter::{ParameterError, ParameterInfo, Query, encode};
 use crate::REQUEST_BODY_MAX;
 
+/// Characters that are not encoded in a query, because nodes of version 0.1 don't decode all parameters.
+const KEPT_IN_QUERY: &[u8] = b"/:,[]";
+
 /// Who can call an endpoint. The server checks this before it calls the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
@@ -77,11 +80,12 @@ impl Declaration {
     fn uri(&self, values: Vec<String>, query: &[(&str, String)]) -> String {
         let mut values = values.into_iter();
         let segment = |segment: &str| match segment.starts_with('{') {
-            true => encode(&values.next().unwrap_or_default()),
+            true => encode(&values.next().unwrap_or_default(), b""),
             false => segment.to_owned(),
         };
         let path = self.path.split('/').map(segment).collect::<Vec<_>>().join("/");
-        let query: Vec<_> = query.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect();
+        let query: Vec<_> =
+            query.iter().map(|(name, value)| format!("{name}={}", encode(value, KEPT_IN_QUERY))).collect();
         if query.is_empty() { path } else { format!("{path}?{}", query.join("&")) }
     }
 }
@@ -188,7 +192,7 @@ mod tests {
             (DeleteOrgUser(lab(), UserId(3)).uri(&()), "/org/lab/user/3"),
             (GetSites(lab()).uri(&page), "/org/lab/sites?limit=5&offset=10"),
             (DeleteApiKey("../org/lab?x".to_owned()).uri(&()), "/api-key/..%2Forg%2Flab%3Fx"),
-            (GetWhy.uri(&why), "/why?name=lab%2Fa%20b%26kind%3D%C3%BC"),
+            (GetWhy.uri(&why), "/why?name=lab/a%20b%26kind%3D%C3%BC"),
         ] {
             assert_eq!(uri, expected);
         }
