@@ -131,6 +131,7 @@ pub(super) fn user_of<'a>(call: &'a Call, org: &Slug, email: &str) -> Result<&'a
     let known = known.filter(|user| user.memberships.contains_key(org) || call.view().user(user.id).is_ok());
     known.ok_or_else(|| {
         ApiFailure::invalid(format!("org {org} has no user {email:?}"))
+            .field("signIn.users")
             .hint("Administrators of the cluster can add one: pangolinctl user invite EMAIL")
     })
 }
@@ -161,7 +162,7 @@ async fn prepare(
     let stored = settings_of(&call.state, resource.id).rules;
     wanted.guests =
         wanted.guests.map(|guests| guests.iter().map(|guest| guest.trim().to_lowercase()).collect());
-    check(&wanted).map_err(ApiFailure::invalid)?;
+    check(&wanted)?;
     access_rules::prepare(&mut wanted.rules, (&stored, keeps_other_rules), call.state.feature_level())?;
     let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
     let secrets: Vec<&mut String> = shared.chain(wanted.basic.values_mut().flatten()).collect();
@@ -190,17 +191,25 @@ pub(super) fn check_password(password: &str) -> Result<(), String> {
 }
 
 /// Checks the request before its secrets are hashed.
-fn check(wanted: &SetAccess) -> Result<(), String> {
+fn check(wanted: &SetAccess) -> Result<(), ApiFailure> {
     let SetAccess { access, pin, password, basic, .. } = wanted;
-    let passwords = || password.iter().flatten().chain(basic.values().flatten());
     if *access == Some(AccessMode::Public) && adds_method(wanted) {
-        return Err("public contradicts a PIN, a password, users or guests: use one of them".to_owned());
+        return Err(ApiFailure::invalid(
+            "public contradicts a PIN, a password, users or guests: use one of them",
+        )
+        .field("access"));
     }
-    pin.iter().flatten().try_for_each(|pin| check_pin(pin))?;
-    passwords().try_for_each(|password| check_password(password))?;
+    let checked = pin.iter().flatten().try_for_each(|pin| check_pin(pin));
+    checked.map_err(|reason| ApiFailure::invalid(reason).field("pin"))?;
+    let of_users = basic.iter().map(|(user, password)| (format!("basic.{user}"), password));
+    for (field, password) in password.iter().map(|password| ("password".to_owned(), password)).chain(of_users) {
+        let checked = password.as_deref().map_or(Ok(()), check_password);
+        checked.map_err(|reason| ApiFailure::invalid(reason).field(field))?;
+    }
     // Hashing one password takes 20 ms.
     if basic.len() > BASIC_USERS_MAX {
-        return Err(format!("too many users with Basic credentials: the limit is {BASIC_USERS_MAX}"));
+        let text = format!("too many users with Basic credentials: the limit is {BASIC_USERS_MAX}");
+        return Err(ApiFailure::invalid(text).field("basic"));
     }
     Ok(())
 }
@@ -386,7 +395,7 @@ mod tests {
         ] {
             match (check(&request(json)), expected) {
                 (Ok(()), None) => {}
-                (Err(error), Some(part)) => assert!(error.contains(part), "{json}: {error}"),
+                (Err(error), Some(part)) => assert!(error.message.contains(part), "{json}: {error}"),
                 (result, _) => panic!("{json}: {result:?}"),
             }
         }

@@ -112,7 +112,8 @@ fn kind(text: &str) -> Result<RequestKind, ApiFailure> {
         _ => {
             return Err(ApiFailure::invalid(format!(
                 "invalid client {text:?}: use page, script, program, websocket or preflight"
-            )));
+            ))
+            .field("client"));
         }
     })
 }

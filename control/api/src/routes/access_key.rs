@@ -52,8 +52,9 @@ async fn create(call: CallTo<PutAccessKey>) -> Reply<PutAccessKey> {
     };
     let Credential { id, secret } = Credential::given_or_new(access_key_id, secret, "accessKeyId")?;
     let text = format!("{id}.{}", secret.into_text());
-    let (_, digest) = read_access_key(&text)
-        .ok_or_else(|| ApiFailure::invalid("invalid secret: use 32 to 64 letters, digits, - and _"))?;
+    let (_, digest) = read_access_key(&text).ok_or_else(|| {
+        ApiFailure::invalid("invalid secret: use 32 to 64 letters, digits, - and _").field("secret")
+    })?;
     let default_lifetime = if kind == AccessKeyKind::Link { LINK_LIFETIME } else { 0 };
     let lifetime = Some(lifetime_seconds.unwrap_or(default_lifetime)).filter(|seconds| *seconds > 0);
     let created = now();

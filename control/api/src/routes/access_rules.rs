@@ -38,12 +38,11 @@ pub(super) fn prepare(
 
 fn text_to_store(number: u32, rule: &str, level: FeatureLevel) -> Result<String, ApiFailure> {
     let text = format!("{number} {}", rule.trim());
+    let invalid = |message: String| ApiFailure::invalid(message).field(format!("rules.{number}"));
     if text.len() > ACCESS_RULE_MAX {
-        return Err(ApiFailure::invalid(format!(
-            "rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit"
-        )));
+        return Err(invalid(format!("rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit")));
     }
-    let (text, needed) = rule_to_store(&text).map_err(|error| ApiFailure::invalid(error.to_string()))?;
+    let (text, needed) = rule_to_store(&text).map_err(|error| invalid(error.to_string()))?;
     if needed > level {
         return Err(ProposeError::Level { what: "this form of a rule", needed, committed: level }.into());
     }

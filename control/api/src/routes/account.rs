@@ -129,7 +129,9 @@ async fn set_rules(call: CallTo<PostOrgSignIn>) -> Reply<PostOrgSignIn> {
     let PostOrgSignIn(org) = call.path();
     let SetOrgSignIn { second_factor, session_limit_seconds } = call.body()?;
     if session_limit_seconds == Some(Some(0)) {
-        return Err(ApiFailure::invalid("invalid session limit: use 1 second or more"));
+        return Err(
+            ApiFailure::invalid("invalid session limit: use 1 second or more").field("sessionLimitSeconds")
+        );
     }
     let before = call.latest().await.accounts().orgs.get(&org).copied().unwrap_or_default();
     let rules = SignInRules {

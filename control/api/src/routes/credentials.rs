@@ -27,11 +27,13 @@ impl Credential {
                 if id.len() != CREDENTIAL_ID_LEN || !id.bytes().all(|b| b.is_ascii_alphanumeric()) {
                     return Err(ApiFailure::invalid(format!(
                         "{id_field} has {CREDENTIAL_ID_LEN} letters and digits"
-                    )));
+                    ))
+                    .field(id_field));
                 }
                 Ok(Self { id, secret: Secret::given_or_new(Some(secret))? })
             }
-            _ => Err(ApiFailure::invalid(format!("{id_field} and secret go together: give both, or none"))),
+            _ => Err(ApiFailure::invalid(format!("{id_field} and secret go together: give both, or none"))
+                .field(id_field)),
         }
     }
 }
@@ -40,7 +42,7 @@ impl Secret {
     /// Uses the secret from the client, or creates a new one.
     pub(super) fn given_or_new(secret: Option<String>) -> Result<Self, ApiFailure> {
         let secret = secret.unwrap_or_else(random_secret);
-        check_secret(&secret).map_err(ApiFailure::invalid)?;
+        check_secret(&secret).map_err(|reason| ApiFailure::invalid(reason).field("secret"))?;
         Ok(Self(secret))
     }
 

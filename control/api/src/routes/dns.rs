@@ -63,7 +63,7 @@ impl Call {
     /// The zone that contains a name.
     fn zone_of(&self, name: &HostName) -> Result<HostName, ApiFailure> {
         served_below(&self.state, name).cloned().ok_or_else(|| {
-            ApiFailure::invalid(format!("{name} does not lie in a zone of this cluster"))
+            ApiFailure::invalid(format!("{name} does not lie in a zone of this cluster")).field("name")
                 .hint("To list the zones, run `pangolinctl dns zones`. To add one, run `pangolinctl domain create`.")
         })
     }
@@ -86,7 +86,8 @@ impl Call {
         kind: RecordKind,
         value: &str,
     ) -> Result<RecordData, ApiFailure> {
-        let data = self.app.node.dns().read_value(zone, kind, value)?;
+        let data =
+            self.app.node.dns().read_value(zone, kind, value).map_err(|failure| failure.field("value"))?;
         let known = self.state.record_sets().get(&(name.clone(), kind));
         Ok(match known {
             Some(set) => set.known_form(data),
@@ -101,7 +102,7 @@ impl Call {
 }
 
 fn kind(text: &str) -> Result<RecordKind, ApiFailure> {
-    text.parse().map_err(|error| ApiFailure::invalid(format!("kind: {error}")))
+    text.parse().map_err(|error| ApiFailure::invalid(format!("kind: {error}")).field("kind"))
 }
 
 async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
@@ -109,7 +110,8 @@ async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
     call.check_name_access(&name)?;
     let kind = kind(&word)?;
     if kind.needs_host_name() {
-        let _: HostName = name.as_str().parse().map_err(|error| ApiFailure::invalid(format!("{error}")))?;
+        let _: HostName =
+            name.as_str().parse().map_err(|error| ApiFailure::invalid(format!("{error}")).field("name"))?;
     }
     let data = call.read_value(&call.zone_of(&name)?, &name, kind, &value)?;
     let changed = call.change_dns(DnsChange::RecordAdded { name: name.clone(), ttl, data }).await?;

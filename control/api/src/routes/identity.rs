@@ -71,11 +71,16 @@ fn merge(
     known: Option<&IdentityProvider>,
 ) -> Result<IdentityProvider, ApiFailure> {
     let id = wanted.provider_id;
-    let missing = |what| ApiFailure::invalid(format!("the identity provider {id} is new: {what} is missing"));
-    let issuer =
-        wanted.issuer.or(known.map(|known| known.issuer.clone())).ok_or_else(|| missing("its issuer"))?;
+    let missing = |what, field: &str| {
+        ApiFailure::invalid(format!("the identity provider {id} is new: {what} is missing")).field(field)
+    };
+    let issuer = wanted
+        .issuer
+        .or(known.map(|known| known.issuer.clone()))
+        .ok_or_else(|| missing("its issuer", "issuer"))?;
     if !issuer.starts_with("https://") {
-        return Err(ApiFailure::invalid(format!("invalid issuer {issuer:?}: it must start with https://")));
+        return Err(ApiFailure::invalid(format!("invalid issuer {issuer:?}: it must start with https://"))
+            .field("issuer"));
     }
     let client_id = wanted.client_id.or(known.map(|known| known.client_id.clone()));
     let client_secret = match wanted.client_secret {
@@ -93,14 +98,15 @@ fn merge(
     };
     let domains =
         wanted.domains.map(|domains| domains.into_iter().map(domain).collect::<Result<BTreeSet<_>, _>>());
-    let domains = domains.transpose().map_err(|error| ApiFailure::invalid(error.to_string()))?;
+    let domains =
+        domains.transpose().map_err(|error| ApiFailure::invalid(error.to_string()).field("domains"))?;
     let roles = wanted.roles.map(|roles| {
         let role = |RoleOfClaim { claim, value, role_id }| ClaimRole { claim, value, role: role_id };
         roles.into_iter().map(role).collect()
     });
     Ok(IdentityProvider {
         name: wanted.name.or(known.map(|known| known.name.clone())).unwrap_or_else(|| id.to_string()),
-        client_id: client_id.ok_or_else(|| missing("its client ID"))?,
+        client_id: client_id.ok_or_else(|| missing("its client ID", "clientId"))?,
         client_secret,
         roots: match wanted.roots {
             Some(text) => roots(&text)?,
@@ -116,7 +122,8 @@ fn merge(
 }
 
 fn roots(text: &str) -> Result<Vec<Vec<u8>>, ApiFailure> {
-    pem::certificates(text.as_bytes()).map_err(|error| ApiFailure::invalid(format!("roots: {error}")))
+    pem::certificates(text.as_bytes())
+        .map_err(|error| ApiFailure::invalid(format!("roots: {error}")).field("roots"))
 }
 
 fn render(state: &ClusterState, id: &Slug, provider: &IdentityProvider) -> IdentityProviderInfo {
@@ -164,13 +171,17 @@ fn render_mail(mail: Option<&MailServer>) -> MailServerInfo {
 
 async fn set_mail_server(call: CallTo<PutMailServer>) -> Reply<PutMailServer> {
     let wanted = call.body()?;
-    check_sender(&wanted.from).map_err(ApiFailure::invalid)?;
+    check_sender(&wanted.from).map_err(|reason| ApiFailure::invalid(reason).field("from"))?;
     let credentials = match (wanted.user, wanted.password) {
         (Some(user), Some(password)) => {
             Some((user, call.app.node.identity().encrypt(&SealedPlace::MailServer, &password)?))
         }
         (None, None) => None,
-        _ => return Err(ApiFailure::invalid("user and password go together: give both, or none")),
+        _ => {
+            return Err(
+                ApiFailure::invalid("user and password go together: give both, or none").field("password")
+            );
+        }
     };
     let server = MailServer {
         host: wanted.host,
@@ -199,7 +210,7 @@ async fn test_mail(call: CallTo<PostMailTest>) -> Reply<PostMailTest> {
 
 /// Sends a message through the mail server of the cluster.
 pub(super) async fn send(call: &Call, to: &str, subject: &str, text: String) -> Result<(), ApiFailure> {
-    let to = mail_address(to).map_err(|error| ApiFailure::invalid(error.to_string()))?;
+    let to = mail_address(to).map_err(|error| ApiFailure::invalid(error.to_string()).field("to"))?;
     let server = call.state.identity().mail.as_ref().ok_or_else(|| {
         ApiFailure::new(Code::Conflict, "the cluster has no mail server")
             .hint("Add one with `pangolinctl mail set`.")

@@ -69,6 +69,7 @@ async fn update(call: CallTo<PostNode>) -> Reply<PostNode> {
     let UpdateNode { admin } = call.body()?;
     if admin == AdminState::Leaving {
         return Err(ApiFailure::invalid("a node can't be set to leaving")
+            .field("admin")
             .hint("Use `pangolinctl node remove NODE`, or DELETE on this path."));
     }
     let changed = call.propose(Body::NodeAdmin { node, admin }).await?;

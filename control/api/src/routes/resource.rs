@@ -30,9 +30,13 @@ async fn create(call: CallTo<PutResource>) -> Reply<PutResource> {
     let PutResource(org) = call.path();
     let CreateResource { name, nice_id, full_domain, domain_id, subdomain, http, enabled, access } =
         call.body()?;
-    nice_id.iter().try_for_each(|name| check_short_name("resource", name))?;
+    nice_id
+        .iter()
+        .try_for_each(|name| check_short_name("resource", name))
+        .map_err(|error| ApiFailure::from(error).field("niceId"))?;
     if http == Some(false) {
-        return Err(ApiFailure::invalid("invalid value false of http: only HTTP resources are supported"));
+        return Err(ApiFailure::invalid("invalid value false of http: only HTTP resources are supported")
+            .field("http"));
     }
     let (domain, host) = domain_and_host(call.view(), &org, full_domain, domain_id, subdomain.as_deref())?;
     let name = name.unwrap_or_else(|| host.to_string());
@@ -62,7 +66,8 @@ fn domain_and_host(
 ) -> Result<(DomainId, HostName), ApiFailure> {
     match (full, domain) {
         (Some(_), _) if subdomain.is_some() => {
-            Err(ApiFailure::invalid("fullDomain and subdomain exclude each other: use one of them"))
+            Err(ApiFailure::invalid("fullDomain and subdomain exclude each other: use one of them")
+                .field("subdomain"))
         }
         (Some(host), Some(domain)) => Ok((domain, host)),
         (Some(host), None) => {
@@ -74,23 +79,26 @@ fn domain_and_host(
                     let full: Vec<String> =
                         owned().take(3).map(|domain| format!("{host}.{}", domain.name)).collect();
                     let full = if full.is_empty() { format!("{host}.DOMAIN") } else { full.join(" or ") };
-                    Err(ApiFailure::invalid(format!("{host} is not a full name: use {full}")))
+                    Err(ApiFailure::invalid(format!("{host} is not a full name: use {full}"))
+                        .field("fullDomain"))
                 }
                 None => Err(ApiFailure::invalid(format!("{host} is not in a domain of org {org}"))
+                    .field("fullDomain")
                     .hint("To add a domain, run `pangolinctl domain create`.")),
             }
         }
         (None, Some(id)) => {
             let base = &view.domain(id)?.name;
             let host = match subdomain.filter(|subdomain| !subdomain.is_empty()) {
-                Some(subdomain) => base
-                    .child(subdomain)
-                    .map_err(|error| ApiFailure::invalid(format!("invalid subdomain: {error}")))?,
+                Some(subdomain) => base.child(subdomain).map_err(|error| {
+                    ApiFailure::invalid(format!("invalid subdomain: {error}")).field("subdomain")
+                })?,
                 None => base.clone(),
             };
             Ok((id, host))
         }
-        (None, None) => Err(ApiFailure::invalid("missing name: set fullDomain, or domainId and subdomain")),
+        (None, None) => Err(ApiFailure::invalid("missing name: set fullDomain, or domainId and subdomain")
+            .field("fullDomain")),
     }
 }
 

@@ -25,6 +25,7 @@ async fn create(call: CallTo<PutRole>) -> Reply<PutRole> {
     let CreateRole { name } = call.body()?;
     if name.contains(',') {
         return Err(ApiFailure::invalid("invalid name of a role: it must not contain a comma")
+            .field("name")
             .hint("Applications get the roles of a user as a list with commas, in Remote-Role."));
     }
     let changed = call.change(CatalogChange::RoleCreated { id: None, org, name }).await?;

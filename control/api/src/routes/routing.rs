@@ -37,8 +37,16 @@ async fn set_headers(call: CallTo<PostHeaders>) -> Reply<PostHeaders> {
     if request_headers.is_none() && response_headers.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set requestHeaders or responseHeaders"));
     }
-    let request = request_headers.as_deref().map(header_fields).transpose()?;
-    let response = response_headers.as_deref().map(header_fields).transpose()?;
+    let request = request_headers
+        .as_deref()
+        .map(header_fields)
+        .transpose()
+        .map_err(|error| ApiFailure::from(error).field("requestHeaders"))?;
+    let response = response_headers
+        .as_deref()
+        .map(header_fields)
+        .transpose()
+        .map_err(|error| ApiFailure::from(error).field("responseHeaders"))?;
     change_resource(
         &call,
         id,

@@ -36,7 +36,10 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn create(call: CallTo<PutSite>) -> Reply<PutSite> {
     let PutSite(org) = call.path();
     let CreateSite { name, kind: _, nice_id, newt_id, secret, enabled } = call.body()?;
-    nice_id.iter().try_for_each(|name| check_short_name("site", name))?;
+    nice_id
+        .iter()
+        .try_for_each(|name| check_short_name("site", name))
+        .map_err(|error| ApiFailure::from(error).field("niceId"))?;
     let Credential { id: connector_id, secret } = Credential::given_or_new(newt_id, secret, "newtId")?;
     let connector_secret = secret.digest();
     let change = CatalogChange::SiteCreated { id: None, org, nice_id, name, connector_id, connector_secret };

@@ -38,7 +38,8 @@ pub(super) fn lifetime(seconds: Option<u64>) -> Result<Duration, ApiFailure> {
     if !(TOKEN_LIFETIME_MIN..=TOKEN_LIFETIME_MAX).contains(&seconds) {
         return Err(ApiFailure::invalid(format!(
             "invalid lifetimeSeconds: use {TOKEN_LIFETIME_MIN} to {TOKEN_LIFETIME_MAX}"
-        )));
+        ))
+        .field("lifetimeSeconds"));
     }
     Ok(Duration::from_secs(seconds))
 }

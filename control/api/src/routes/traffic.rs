@@ -82,7 +82,7 @@ async fn list(call: CallTo<GetPorts>) -> Reply<GetPorts> {
 }
 
 fn kind(text: &str) -> Result<PortKind, ApiFailure> {
-    text.parse().map_err(|error| ApiFailure::invalid(format!("port: {error}")))
+    text.parse().map_err(|error| ApiFailure::invalid(format!("port: {error}")).field("port"))
 }
 
 async fn open(call: CallTo<PutPort>) -> Reply<PutPort> {
@@ -126,7 +126,8 @@ async fn update(call: CallTo<PostPort>) -> Reply<PostPort> {
     let changed = call.update(Object::Resource(id), Patch::Port(kind, patch)).await?;
     let resource = call.view_of(&changed).resource(id)?;
     let rules = changed.state.traffic().ports.get(&(id, kind));
-    let rules = rules.ok_or_else(|| ApiFailure::invalid(format!("{kind} is not open for resource {id}")))?;
+    let rules = rules
+        .ok_or_else(|| ApiFailure::invalid(format!("{kind} is not open for resource {id}")).field("port"))?;
     let port = render(&changed.state, resource, kind, rules);
     let response = ApiResponse::new(changed.revision, format!("{kind} of {} updated", resource.host), port);
     Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
@@ -137,7 +138,8 @@ fn check_idle(kind: PortKind, seconds: u32) -> Result<(), ApiFailure> {
         return Ok(());
     }
     let most = UDP_IDLE_MAX.as_secs();
-    Err(ApiFailure::invalid(format!("invalid idleSeconds: use {most} s at most for UDP")))
+    Err(ApiFailure::invalid(format!("invalid idleSeconds: use {most} s at most for UDP"))
+        .field("idleSeconds"))
 }
 
 fn opened_message(resource: &record::Resource, kind: PortKind) -> String {

@@ -109,7 +109,8 @@ fn kind_of(text: &str) -> Result<Kind, ApiFailure> {
         "site" => Ok(Kind::Site),
         "certificate" => Ok(Kind::Certificate),
         "node" => Ok(Kind::Node),
-        _ => Err(ApiFailure::invalid(format!("invalid kind {text:?}: use host, site, certificate or node"))),
+        _ => Err(ApiFailure::invalid(format!("invalid kind {text:?}: use host, site, certificate or node"))
+            .field("kind")),
     }
 }
 
@@ -148,6 +149,7 @@ fn observers(call: &Call, text: &str) -> Result<Vec<(NodeId, String)>, ApiFailur
         id => {
             let id = id.parse().map_err(|_| {
                 ApiFailure::invalid(format!("invalid node {id:?}: use the ID of a node, or all"))
+                    .field("node")
             })?;
             vec![super::node::find(&call.state, id)?]
         }
@@ -164,6 +166,7 @@ fn positions(text: &str) -> Result<BTreeMap<NodeId, u64>, ApiFailure> {
     let positions = text.split(',').filter(|part| !part.is_empty()).map(position);
     positions.collect::<Option<_>>().ok_or_else(|| {
         ApiFailure::invalid(format!("invalid after {text:?}: use the value of the previous answer"))
+            .field("after")
     })
 }
 
@@ -209,7 +212,7 @@ fn revision(text: &str, lineage: u64) -> Result<Revision, ApiFailure> {
     let index = text.parse().map(|index| Revision { lineage, index });
     index
         .or_else(|_| text.parse())
-        .map_err(|error| ApiFailure::invalid(format!("invalid since {text:?}: {error}")))
+        .map_err(|error| ApiFailure::invalid(format!("invalid since {text:?}: {error}")).field("since"))
 }
 
 /// Returns existing events, or waits for the next ones up to `wait`.

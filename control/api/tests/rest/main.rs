@@ -5,6 +5,7 @@ mod catalog;
 mod certificates;
 mod cluster;
 mod edits;
+mod fields;
 mod identity;
 mod manifests;
 mod no_backups;

@@ -28,13 +28,13 @@ pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport
     let read = move || app.node.dns().read_zone(&apex, &text);
     let ZoneRecords { mut sets, skipped, invalid, warnings } = without_blocking(read).await?;
     if !invalid.is_empty() && !skip_invalid {
-        return Err(ApiFailure::invalid(invalid.join("\n")).hint(
+        return Err(ApiFailure::invalid(invalid.join("\n")).field("text").hint(
             "Nothing was changed. To import the other records, add --skip-invalid (in the API: \"skipInvalid\": true).",
         ));
     }
     if sets.is_empty() {
         let why = [&["the file contains no records to import".to_owned()][..], &skipped, &invalid].concat();
-        return Err(ApiFailure::invalid(why.join("\n")).hint("Nothing was changed."));
+        return Err(ApiFailure::invalid(why.join("\n")).field("text").hint("Nothing was changed."));
     }
     // Administrators can change all names.
     if call.require_administrator().is_err() {
