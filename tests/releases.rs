@@ -165,11 +165,16 @@ async fn rules_of_an_earlier_release_are_restored_after_the_upgrade() {
         .await;
         let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
         for (path, access) in &objects {
-            let numbers = access["rules"].as_object().expect("rules").keys();
+            // A restore does not bring back rules that can give access.
+            let gives_access = |rule: &Value| {
+                rule.as_str().is_some_and(|rule| rule.starts_with("allow") || rule.starts_with("pass"))
+            };
+            let all = access["rules"].as_object().expect("rules");
+            let numbers = all.iter().filter(|(_, rule)| !gives_access(rule)).map(|(number, _)| number);
             let rules: Map<String, Value> = numbers.map(|number| (number.clone(), Value::Null)).collect();
             if !rules.is_empty() {
                 let changed: Value = client.post(path, &json!({ "rules": rules })).await.expect("removed");
-                assert_eq!(changed["rules"], json!({}));
+                assert!(changed["rules"].as_object().expect("rules").values().all(gives_access), "{changed}");
             }
         }
         let restored =

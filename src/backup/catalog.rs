@@ -1,19 +1,23 @@
-//! Restores an earlier catalog in a running cluster. This is a change like any other, so that it can be reversed.
+//! Restores earlier settings in a running cluster, or undoes one change. Both are changes like any other.
 
 use std::time::Duration;
 
+use pangolin_api::PreparedReversal;
 use pangolin_core::{
-    Body, Cause, Fence, RequestId, Revision, Timestamp,
+    Body, Cause, ClusterState, Fence, RequestId, Revision,
     id::ClientId,
-    record::Digest,
-    state::{Catalog, STAGED_PART_MAX},
+    record::{Digest, Sealed},
+    revert,
 };
+use pangolin_peer::keys::Keyring;
 use pangolin_raft::{Committed, Proposal};
 use pangolin_storage::backup::{Header, Key, Point};
+use pangolin_wire::{Moment, RestoredCatalog};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::{BackupError, Backups, blocking, files_in, point_of, state_at};
+use super::{BackupError, Backups, Inner, archive::Archive, blocking, files_in, point_of, state_at};
+use crate::seal;
 
 /// How long one step is tried while the leadership changes.
 const STEP: Duration = Duration::from_secs(20);
@@ -22,87 +26,104 @@ const RETRY: Duration = Duration::from_millis(200);
 /// How long the changes can take to reach this node.
 const SHOWN: Duration = Duration::from_secs(60);
 
-/// The result.
-#[derive(Debug)]
-pub(super) struct Restored {
-    pub(super) from: Revision,
-    pub(super) time: Timestamp,
-    pub(super) resources: usize,
-    /// Sites whose connectors need new credentials.
-    pub(super) without_credentials: Vec<String>,
-    /// Users who had more permissions then.
-    pub(super) with_fewer_rights: Vec<String>,
-    /// The backup of the previous catalog.
-    pub(super) undo: Revision,
-}
-
 impl Backups {
-    /// Replaces the catalog by that of an earlier point. Creates a backup first.
+    /// Restores the settings of an earlier point. Creates a backup first.
     pub(super) async fn restore(
         &self,
         at: Option<&str>,
         cause: Cause,
         request: RequestId,
-    ) -> Result<Restored, BackupError> {
-        let now = self.inner.cluster.state();
-        let cluster = now.cluster().ok_or(BackupError::NoCluster)?.id;
-        let point = at.map(|text| point_of(text, now.revision().lineage)).transpose()?;
-        let (undo, past) = {
+    ) -> Result<RestoredCatalog, BackupError> {
+        let (undo, (prepared, then)) = {
             // Old backups are deleted only after this one was read, because the new backup might replace it.
             let mut archive = self.inner.archive.lock().await;
-            let inner = self.inner.clone();
-            let point = match point {
-                Some(point) => point,
-                None => blocking(move || newest(&files_in(&inner.place, Some(cluster))?)).await?,
-            };
+            let point = self.point(at).await?;
             let undo = self.add(&mut archive).await?.revision;
             let inner = self.inner.clone();
-            let past = blocking(move || {
-                let files = files_in(&inner.place, Some(cluster))?;
-                state_at(&inner.place, &files, Key::Keyring(&*inner.keyring()?), point)
-            });
-            let past = past.await;
+            let prepared = blocking(move || inner.prepare_restore(point)).await;
             self.prune().await?;
-            (undo, past?)
+            (undo, prepared?)
         };
-        let catalog = past.state.catalog();
-        let without_credentials: Vec<String> = catalog
-            .sites_without_credentials(&now)
-            .map(|site| format!("{}/{}", site.org, site.nice_id))
-            .collect();
-        let with_fewer_rights =
-            catalog.users_with_fewer_rights(&now).map(|user| user.email.clone()).collect();
-        let from = past.state.revision();
-        let resources = catalog.resources();
-        let revision = self.replace(catalog, from, &cause, request).await?;
-        let shown = self.inner.cluster.wait_applied(revision, SHOWN).await;
-        shown.map_err(|error| BackupError::Ended(format!("the catalog was replaced, but {error}")))?;
+        let PreparedReversal { revision: from, now, reversal } = prepared;
+        let revision = self.propose_all(reversal.bodies, &cause, request).await?;
         info!(%from, %revision, "restored an earlier catalog");
-        let time = past.state.time();
-        Ok(Restored { from, time, resources, without_credentials, with_fewer_rights, undo })
+        let catalog = then.catalog();
+        let sites =
+            catalog.sites_without_credentials(&now).map(|site| format!("{}/{}", site.org, site.nice_id));
+        let users = catalog.users_with_fewer_rights(&reversal.after).map(|user| user.email.clone());
+        Ok(RestoredCatalog {
+            from: Some(from),
+            time: Some(Moment(then.time())),
+            resources: catalog.resources(),
+            sites_without_credentials: sites.collect(),
+            users_with_fewer_rights: users.collect(),
+            undo: Some(undo),
+            changes: reversal.changes,
+            withheld: reversal.withheld,
+        })
     }
 
-    async fn replace(
+    /// Prepares a restore, and changes nothing.
+    pub(super) async fn preview_restore(&self, at: Option<&str>) -> Result<PreparedReversal, BackupError> {
+        let mut archive = self.inner.archive.lock().await;
+        let point = self.point(at).await?;
+        self.complete(&mut archive).await?;
+        let inner = self.inner.clone();
+        Ok(blocking(move || inner.prepare_restore(point)).await?.0)
+    }
+
+    /// Prepares the undo of one change, and changes nothing.
+    pub(super) async fn preview_undo(&self, revision: &str) -> Result<PreparedReversal, BackupError> {
+        let Ok(Point::Revision(revision)) = point_of(revision, self.inner.cluster.state().revision().lineage)
+        else {
+            return Err(BackupError::Revision(revision.chars().take(40).collect()));
+        };
+        let mut archive = self.inner.archive.lock().await;
+        self.complete(&mut archive).await?;
+        let inner = self.inner.clone();
+        blocking(move || inner.prepare_undo(revision)).await
+    }
+
+    /// Archives the newest entries, so that every revision up to now can be read.
+    async fn complete(&self, archive: &mut Archive) -> Result<(), BackupError> {
+        self.inner.keyring()?;
+        if !archive.is_open() {
+            self.resume(archive).await?;
+        }
+        self.archive_up_to(&self.inner.cluster.state(), archive).await.map(drop)
+    }
+
+    /// Parses a point. The default is the newest backup.
+    async fn point(&self, at: Option<&str>) -> Result<Point, BackupError> {
+        let inner = self.inner.clone();
+        match at {
+            Some(text) => point_of(text, inner.cluster.state().revision().lineage),
+            None => blocking(move || newest(&inner.files()?)).await,
+        }
+    }
+
+    /// Proposes the parts of a change and then the command that applies them. Waits until this node has applied it.
+    pub(super) async fn propose_all(
         &self,
-        catalog: Catalog,
-        from: Revision,
+        bodies: Vec<Body>,
         cause: &Cause,
         request: RequestId,
     ) -> Result<Revision, BackupError> {
-        let encode = move || catalog.encode().map_err(|error| BackupError::Ended(error.to_string()));
-        let (bytes, digest) = blocking(encode).await?;
-        let client = ClientId(part_client(request, digest));
-        let mut parts = 0;
-        for bytes in bytes.chunks(STAGED_PART_MAX) {
-            let body = Body::CatalogStaged { catalog: digest, part: parts, bytes: bytes.to_vec() };
-            parts += 1;
-            let named = RequestId { client, serial: u64::from(parts) };
-            self.step(Proposal { request: Some(named), cause: cause.clone(), fence: Fence::None, body })
-                .await?;
+        let mut revision = Revision::default();
+        for body in bodies {
+            let named = match &body {
+                Body::CatalogStaged { catalog, part, .. } => RequestId {
+                    client: ClientId(part_client(request, *catalog)),
+                    serial: u64::from(*part) + 1,
+                },
+                _ => request,
+            };
+            let proposal = Proposal { request: Some(named), cause: cause.clone(), fence: Fence::None, body };
+            revision = self.step(proposal).await?.revision;
         }
-        let body = Body::CatalogReplaced { catalog: digest, parts, from };
-        let proposal = Proposal { request: Some(request), cause: cause.clone(), fence: Fence::None, body };
-        Ok(self.step(proposal).await?.revision)
+        let shown = self.inner.cluster.wait_applied(revision, SHOWN).await;
+        shown.map_err(|error| BackupError::Ended(format!("the settings were changed, but {error}")))?;
+        Ok(revision)
     }
 
     /// Proposes a change until its outcome is known. Each step has its own request ID, so that it is executed only
@@ -124,6 +145,57 @@ impl Backups {
             }
         }
     }
+}
+
+/// These functions block the thread.
+impl Inner {
+    fn files(&self) -> Result<Vec<(String, Header)>, BackupError> {
+        files_in(&self.place, Some(self.cluster.state().cluster().ok_or(BackupError::NoCluster)?.id))
+    }
+
+    fn state_at(&self, point: Point) -> Result<ClusterState, BackupError> {
+        Ok(state_at(&self.place, &self.files()?, Key::Keyring(&*self.keyring()?), point)?.state)
+    }
+
+    /// Returns the states before and after a revision.
+    fn states_around(&self, revision: Revision) -> Result<(ClusterState, ClusterState), BackupError> {
+        let after = self.state_at(Point::Revision(revision))?;
+        let previous = Revision { index: revision.index.saturating_sub(1), ..revision };
+        Ok((self.state_at(Point::Revision(previous))?, after))
+    }
+
+    /// Returns the state after the latest restore, if a restore of `then` is its undo.
+    fn undone_by(&self, now: &ClusterState, then: &ClusterState) -> Option<ClusterState> {
+        let latest =
+            now.decisions().since(then.revision()).into_iter().rfind(|decision| decision.is_restore())?;
+        // Without these states, the restore treats all differences as withdrawn, and lists them.
+        let (before, after) = self.states_around(latest.revision).ok()?;
+        (before.specs() == then.specs()).then_some(after)
+    }
+
+    /// Also returns the earlier state.
+    fn prepare_restore(&self, point: Point) -> Result<(PreparedReversal, ClusterState), BackupError> {
+        let (then, keyring) = (self.state_at(point)?, self.keyring()?);
+        let now = self.cluster.state();
+        let undone = self.undone_by(&now, &then);
+        let reversal = revert::restore(&now, &then, undone.as_ref(), &|old| reseal(&keyring, &then, old));
+        let reversal = reversal.map_err(|error| BackupError::Refused(error.to_string()))?;
+        Ok((PreparedReversal { revision: then.revision(), now, reversal }, then))
+    }
+
+    fn prepare_undo(&self, revision: Revision) -> Result<PreparedReversal, BackupError> {
+        let ((before, after), keyring) = (self.states_around(revision)?, self.keyring()?);
+        let now = self.cluster.state();
+        let reversal = revert::undo(&now, &before, &after, &|old| reseal(&keyring, &before, old));
+        let reversal = reversal.map_err(|error| BackupError::NotUndone(revision, error))?;
+        Ok(PreparedReversal { revision, now, reversal })
+    }
+}
+
+/// Encrypts a secret of the state `then` with the active key.
+fn reseal(keyring: &Keyring, then: &ClusterState, old: &Sealed) -> Option<Sealed> {
+    let (place, _) = then.sealed().into_iter().find(|(_, known)| *known == old)?;
+    keyring.rewrap(old, &seal::place(then, &place)?).ok()
 }
 
 /// The newest backup that there is.

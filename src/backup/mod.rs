@@ -66,6 +66,12 @@ pub enum BackupError {
     /// Invalid text for a point.
     #[error("{0:?} is neither a log index, nor LINEAGE.INDEX, nor a time such as 2026-11-21T06:49:05Z")]
     Point(String),
+    /// Invalid text for a revision.
+    #[error("invalid revision {0:?}: use a log index or LINEAGE.INDEX, as `pangolinctl events` shows it")]
+    Revision(String),
+    /// A change can't be undone.
+    #[error("can't undo revision {0}: {1}")]
+    NotUndone(pangolin_core::Revision, pangolin_core::revert::RevertError),
     /// The cluster rejected the earlier catalog.
     #[error("the earlier catalog does not fit the current state of the cluster: {0}")]
     Refused(String),

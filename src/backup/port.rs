@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::future::BoxFuture;
-use pangolin_api::{ApiFailure, BackupPort};
+use pangolin_api::{ApiFailure, BackupPort, PreparedReversal};
 use pangolin_core::{Actor, Body, Cause, Fence, Refusal, RequestId, record::RecoveryPublic};
 use pangolin_peer::keys::{RecoveryKey, fingerprint};
 use pangolin_raft::Proposal;
@@ -16,7 +16,7 @@ use pangolin_wire::{
 use tokio::{sync::oneshot, time::timeout};
 use tracing::{info, warn};
 
-use super::{BackupError, Backups, blocking, catalog::Restored, to_its_end, verify::verify};
+use super::{BackupError, Backups, blocking, to_its_end, verify::verify};
 
 /// How long the response with a new recovery key waits for the first backup that uses it. Before the response arrives,
 /// the key can be lost.
@@ -26,7 +26,9 @@ impl From<BackupError> for ApiFailure {
     fn from(error: BackupError) -> Self {
         let text = error.to_string();
         match error {
-            BackupError::Point(_) => Self::invalid(text),
+            BackupError::Point(_) | BackupError::Revision(_) => Self::invalid(text),
+            BackupError::NotUndone(..) => Self::new(Code::Conflict, text)
+                .hint("Nothing was changed. Undo the later changes first, or change the settings yourself."),
             BackupError::NoSuchPoint(_) => Self::new(Code::NotFound, text),
             BackupError::Refused(_) | BackupError::Witness => Self::new(Code::Conflict, text),
             BackupError::NoCluster => Refusal::NoCluster.into(),
@@ -100,18 +102,11 @@ impl Backups {
                 sites_without_credentials: Vec::new(),
                 users_with_fewer_rights: Vec::new(),
                 undo: None,
+                changes: Vec::new(),
+                withheld: Vec::new(),
             });
         }
-        let Restored { from, time, resources, without_credentials, with_fewer_rights, undo } =
-            self.restore(at.as_deref(), cause, request).await?;
-        Ok(RestoredCatalog {
-            from: Some(from),
-            time: Some(Moment(time)),
-            resources,
-            sites_without_credentials: without_credentials,
-            users_with_fewer_rights: with_fewer_rights,
-            undo: Some(undo),
-        })
+        Ok(Box::pin(self.restore(at.as_deref(), cause, request)).await?)
     }
 
     async fn change_key(&self, cause: Cause, request: RequestId) -> Result<NewRecoveryKey, ApiFailure> {
@@ -205,6 +200,26 @@ impl BackupPort for Backups {
     ) -> BoxFuture<'_, Result<RestoredCatalog, ApiFailure>> {
         let backups = self.clone();
         Box::pin(to_its_end(async move { backups.restore_catalog(at, cause, request).await }))
+    }
+
+    fn prepare_restore(&self, at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move { Ok(backups.preview_restore(at.as_deref()).await?) }))
+    }
+
+    fn prepare_undo(&self, revision: String) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move { Ok(backups.preview_undo(&revision).await?) }))
+    }
+
+    fn undo(
+        &self,
+        bodies: Vec<Body>,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move { Ok(backups.propose_all(bodies, &cause, request).await.map(drop)?) }))
     }
 
     fn inactive_recovery_key(&self) -> Result<NewRecoveryKey, ApiFailure> {

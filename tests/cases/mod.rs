@@ -16,6 +16,7 @@ mod names;
 mod networks;
 mod providers;
 mod publish;
+mod reverts;
 mod routing;
 mod status;
 mod tenants;

@@ -68,7 +68,7 @@ async fn a_protected_application_stays_closed() {
 
     change(&access, json!({ "pin": null, "rules": { "10": "deny" } })).await;
     let restored = pangolinctl(&cluster, 0, &["backup", "restore", "--at", &revision.to_string(), "--yes"]);
-    let warnings = &restored.stderr;
-    assert!(restored.success, "{restored:?}");
-    assert!(warnings.contains("again: the PIN") && warnings.contains("\"10 deny\""), "{warnings}");
+    assert!(restored.success && restored.stderr.contains("access.pin = stored"), "{restored:?}");
+    let left: Value = client.get(&access).await.expect("settings");
+    assert_eq!(left["rules"], json!({ "10": "deny" }));
 }

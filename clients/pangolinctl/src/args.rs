@@ -10,8 +10,8 @@ use pangolin_core::{Slug, typed::short_name};
 
 use crate::{
     access, autopilot, backup, cert, dns, domain, events, failure::Failure, journal, key, keyring, leader,
-    mail, manifest, node, org, port, provider, provisioning_key, proxy, publish, resource, role, site,
-    status, target, token, upgrade, user, why,
+    mail, manifest, node, org, port, provider, provisioning_key, proxy, publish, resource, revert, role,
+    site, status, target, token, upgrade, user, why,
 };
 
 #[derive(Debug, Parser)]
@@ -114,6 +114,11 @@ pub(crate) enum Command {
     /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::Verb),
+    /// Undo one change of settings, also a deletion, and keep the later changes
+    ///
+    /// If a later change has touched the same settings, the command names it and changes nothing. Deleted credentials and
+    /// withdrawn rights of users do not return.
+    Undo(revert::UndoArgs),
     /// Transfer the leadership
     #[command(subcommand)]
     Leader(leader::Verb),

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use pangolin_wire::{
-    ActiveRecoveryKey, Backup, BackupKind, BackupList, ChangeRecoveryKey, NewRecoveryKey, RestoreCatalog,
-    RestoredCatalog, VerifiedBackups,
+    ActiveRecoveryKey, Backup, BackupKind, BackupList, ChangeRecoveryKey, NewRecoveryKey, VerifiedBackups,
 };
 
 use crate::{
-    confirm::{Confirmation, is_interactive},
+    confirm::Confirmation,
     failure::Failure,
     print::{self, cell, or_dash},
+    revert,
     session::Session,
 };
 
 /// Backups contain the whole state, so that reading and writing them takes long.
-const TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
@@ -26,21 +26,13 @@ pub(crate) enum Verb {
     List,
     /// Verify that every backup can be restored: decrypt it, decode it and replay the archived log
     Verify,
-    /// Restore organisations, sites, resources and DNS records from a backup
+    /// Restore the settings of all objects from a backup
     ///
-    /// Restores organisations, users, roles, sites, domains, resources, targets and record sets. API keys, nodes, join
-    /// tokens, certificates and settings stay as they are. Connectors keep their current credentials; connectors of
-    /// sites that were deleted need new ones.
+    /// Lists the changes first. Access, credentials and rights that were withdrawn since stay withdrawn, and are listed, too.
+    /// Nodes, join tokens and certificates stay as they are. To revert only one change, use `pangolinctl undo`.
     ///
     /// The command creates a backup first, so that you can undo the restore.
-    Restore {
-        /// Point to restore: a log index, LINEAGE.INDEX, or a time such as 2026-11-21T06:49:05Z [default: the newest
-        /// backup]
-        #[arg(long, value_name = "POINT")]
-        at: Option<String>,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
+    Restore(revert::RestoreArgs),
     /// Create a new recovery key, for example if the old one was lost or exposed
     ///
     /// The key is shown only once. Backups created earlier can be opened only with the old key. If the new key can't be
@@ -63,17 +55,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     .hint("Create a new backup with `pangolinctl backup create`. Other nodes have their own backups.")),
             }
         }
-        Verb::Restore { at, confirmation } => {
-            // Scripts must also confirm this.
-            if !confirmation.is_given() && !is_interactive() {
-                return Err(Failure::usage("missing confirmation: a restore replaces the current objects")
-                    .hint("To confirm, add --yes."));
-            }
-            confirmation
-                .ask("replace organisations, sites, resources and DNS records with an earlier state")?;
-            let answer = session.post_within("/cluster/restore", &RestoreCatalog { at }, TIMEOUT).await?;
-            session.show(&answer, |done: RestoredCatalog| restored(&done, &answer.message))
-        }
+        Verb::Restore(args) => revert::restore(session, args).await,
         Verb::NewKey(confirmation) => {
             confirmation.ask("replace the recovery key")?;
             let path = "/cluster/recovery-key";
@@ -148,30 +130,6 @@ fn verified(report: &VerifiedBackups, message: &str) -> String {
     );
     for problem in &report.problems {
         text.push_str(&format!("\nPROBLEM  {problem}"));
-    }
-    text
-}
-
-fn restored(done: &RestoredCatalog, message: &str) -> String {
-    let mut text = format!("{message}: {} resources", done.resources);
-    if let Some(time) = done.time {
-        text.push_str(&format!(", as of {}", print::moment(time)));
-    }
-    if let Some(undo) = done.undo {
-        text.push_str(&format!("\nTo undo it: pangolinctl backup restore --at {undo} --yes"));
-    }
-    if !done.sites_without_credentials.is_empty() {
-        text.push_str(&format!(
-            "\nThe connectors of these sites need new credentials (pangolinctl site secret): {}",
-            done.sites_without_credentials.join(", ")
-        ));
-    }
-    if !done.users_with_fewer_rights.is_empty() {
-        text.push_str(&format!(
-            "\nThese users had more rights at that time. Their current rights were kept (to change them: pangolinctl \
-             user assign): {}",
-            done.users_with_fewer_rights.join(", ")
-        ));
     }
     text
 }

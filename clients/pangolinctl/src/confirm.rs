@@ -33,13 +33,21 @@ impl Confirmation {
     /// # Errors
     /// The answer is no.
     pub(crate) fn ask(&self, action: &str) -> Result<(), Failure> {
+        self.confirm(&format!("This will {action}. It can't be undone."))
+    }
+
+    /// Like [`Self::ask`], but with a whole statement, such as `This will make the changes above.`
+    ///
+    /// # Errors
+    /// The answer is no.
+    pub(crate) fn confirm(&self, statement: &str) -> Result<(), Failure> {
         if self.yes || !is_interactive() {
             return Ok(());
         }
-        let action = escape::line(action);
+        let statement = escape::line(statement);
         let mut stderr = io::stderr().lock();
         // If this fails, reading the answer fails, too.
-        let _ = write!(stderr, "This will {action}. It can't be undone. Continue? [y/N] ");
+        let _ = write!(stderr, "{statement} Continue? [y/N] ");
         let mut answer = String::new();
         let read = io::stdin().lock().take(ANSWER_MAX).read_line(&mut answer);
         match (read, answer.trim().to_lowercase().as_str()) {

@@ -32,6 +32,7 @@ mod provisioning_key;
 mod proxy;
 mod publish;
 mod resource;
+mod revert;
 mod role;
 mod secret;
 mod session;
@@ -106,6 +107,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Events(args) => events::run(session, &args).await,
         Command::Token(verb) => token::run(session, verb).await,
         Command::Backup(verb) => backup::run(session, verb).await,
+        Command::Undo(args) => revert::undo(session, args).await,
         Command::Leave(args) => leader::leave(session, &args).await,
         Command::Disband { yes } => leader::disband(session, yes).await,
         Command::Autopilot(verb) => autopilot::run(session, verb).await,

@@ -1,12 +1,25 @@
 //! What the API needs from the node for backups.
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
-use pangolin_core::{Cause, RequestId};
+use pangolin_core::{Body, Cause, ClusterState, RequestId, Revision, revert::Reversal};
 use pangolin_wire::{
     ActiveRecoveryKey, Backup, BackupList, NewRecoveryKey, RestoredCatalog, VerifiedBackups,
 };
 
 use crate::failure::ApiFailure;
+
+/// A restore or an undo that is not proposed yet.
+#[derive(Debug)]
+pub struct PreparedReversal {
+    /// The revision that it restores or undoes.
+    pub revision: Revision,
+    /// The state for which it was prepared.
+    pub now: Arc<ClusterState>,
+    /// The commands and their effect.
+    pub reversal: Reversal,
+}
 
 /// Backups of this node.
 pub trait BackupPort: Send + Sync {
@@ -26,6 +39,20 @@ pub trait BackupPort: Send + Sync {
         cause: Cause,
         request: RequestId,
     ) -> BoxFuture<'_, Result<RestoredCatalog, ApiFailure>>;
+
+    /// Prepares a restore, and changes nothing.
+    fn prepare_restore(&self, at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>>;
+
+    /// Prepares the undo of the change with this revision, and changes nothing.
+    fn prepare_undo(&self, revision: String) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>>;
+
+    /// Proposes the commands of a prepared undo, and waits until this node has applied them.
+    fn undo(
+        &self,
+        bodies: Vec<Body>,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>>;
 
     /// Creates a recovery key that is not active yet.
     fn inactive_recovery_key(&self) -> Result<NewRecoveryKey, ApiFailure>;

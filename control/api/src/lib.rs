@@ -38,7 +38,7 @@ mod view;
 mod widening;
 mod zones;
 
-pub use backups::BackupPort;
+pub use backups::{BackupPort, PreparedReversal};
 pub use caller::{Caller, Credentials};
 pub use certificates::CertificatePort;
 pub use failure::ApiFailure;

@@ -101,6 +101,34 @@ pub struct RestoredCatalog {
     #[serde(default, with = "optional_revision")]
     #[schemars(with = "Option<String>")]
     pub undo: Option<Revision>,
+    /// What was changed, one text for each object.
+    #[serde(default)]
+    pub changes: Vec<String>,
+    /// The changes that were not made, because they would give access or credentials that were withdrawn.
+    #[serde(default)]
+    pub withheld: Vec<String>,
+}
+
+/// Request body of `POST /cluster/undo` and of its preview.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UndoChange {
+    /// The revision of the change: a log index, or `LINEAGE.INDEX`.
+    pub revision: String,
+}
+
+/// The effect of an undo or a restore. Each list has up to 1000 texts, and counts the rest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RevertedChanges {
+    /// The revision that is undone or restored; none in the response to a repeated request.
+    #[serde(default, with = "optional_revision")]
+    #[schemars(with = "Option<String>")]
+    pub revision: Option<Revision>,
+    /// What changes, one text for each object.
+    pub changes: Vec<String>,
+    /// The changes that are not made, because they would give access or credentials that were withdrawn.
+    pub withheld: Vec<String>,
 }
 
 /// Request body of `POST /cluster/recovery-key`. An empty one creates a key and activates it immediately.

@@ -202,7 +202,8 @@ fn check(wanted: &SetAccess) -> Result<(), ApiFailure> {
     let checked = pin.iter().flatten().try_for_each(|pin| check_pin(pin));
     checked.map_err(|reason| ApiFailure::invalid(reason).field("pin"))?;
     let of_users = basic.iter().map(|(user, password)| (format!("basic.{user}"), password));
-    for (field, password) in password.iter().map(|password| ("password".to_owned(), password)).chain(of_users) {
+    for (field, password) in password.iter().map(|password| ("password".to_owned(), password)).chain(of_users)
+    {
         let checked = password.as_deref().map_or(Ok(()), check_password);
         checked.map_err(|reason| ApiFailure::invalid(reason).field(field))?;
     }

@@ -1,15 +1,23 @@
-//! Backups of this node, restoring the catalog, and the recovery key.
+//! Backups of this node, restore and undo, and the recovery key.
 
+use pangolin_core::{Cause, Revision, feature};
+use pangolin_raft::ProposeError;
 use pangolin_wire::{
-    BackupList, ChangeRecoveryKey, ChangedRecoveryKey, RestoreCatalog,
-    endpoints::{GetBackups, PostBackupsVerify, PostRecoveryKey, PostRestore, PutBackup},
+    BackupList, ChangeRecoveryKey, ChangedRecoveryKey, Code, RestoreCatalog, RevertedChanges, UndoChange,
+    endpoints::{
+        GetBackups, PostBackupsVerify, PostRecoveryKey, PostRestore, PostRestorePreview, PostUndo,
+        PostUndoPreview, PutBackup,
+    },
 };
 
 use crate::{
+    backups::PreparedReversal,
+    call::Call,
     call_to::{CallTo, Reply},
+    failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    widening::Change,
+    widening::{Change, shortened},
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -17,6 +25,9 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(create);
     routes.add(verify);
     routes.add(restore);
+    routes.add(preview_restore);
+    routes.add(undo);
+    routes.add(preview_undo);
     routes.add(new_key);
 }
 
@@ -52,6 +63,69 @@ async fn restore(call: CallTo<PostRestore>) -> Reply<PostRestore> {
     let after = call.latest().await;
     let warnings = Change { before: &call.state, after: &after }.of_restore();
     Ok(ApiResponse::new(after.revision(), message, restored).with_warnings(warnings))
+}
+
+async fn preview_restore(call: CallTo<PostRestorePreview>) -> Reply<PostRestorePreview> {
+    let prepared = call.app.node.backups().prepare_restore(call.body()?.at).await?;
+    let message = format!("preview of a restore of revision {}", prepared.revision);
+    Ok(effect(prepared.now.revision(), message, prepared))
+}
+
+async fn preview_undo(call: CallTo<PostUndoPreview>) -> Reply<PostUndoPreview> {
+    let prepared = prepare_undo(&call, call.body()?).await?;
+    let message = format!("preview of the undo of revision {}", prepared.revision);
+    Ok(effect(prepared.now.revision(), message, prepared))
+}
+
+async fn undo(call: CallTo<PostUndo>) -> Reply<PostUndo> {
+    let body = call.body()?;
+    if let Some((revision, outcome)) = call.latest().await.outcome_of(call.request_id()) {
+        outcome.into_result()?;
+        let message = "the change was already undone by an earlier attempt of this request";
+        return Ok(ApiResponse::new(revision, message, RevertedChanges::default()));
+    }
+    let mut prepared = prepare_undo(&call, body).await?;
+    let bodies = std::mem::take(&mut prepared.reversal.bodies);
+    let cause = Cause { because: vec![prepared.revision], ..call.cause() };
+    call.app.node.backups().undo(bodies, cause, call.request_id()).await?;
+    let message = format!("revision {} undone", prepared.revision);
+    Ok(effect(call.app.cluster.state().revision(), message, prepared))
+}
+
+/// Prepares an undo that changes something.
+async fn prepare_undo(
+    call: &Call,
+    UndoChange { revision }: UndoChange,
+) -> Result<PreparedReversal, ApiFailure> {
+    let committed = call.state.feature_level();
+    if committed < feature::THIRD {
+        return Err(ProposeError::Level { what: "undo", needed: feature::THIRD, committed }.into());
+    }
+    let prepared = call.app.node.backups().prepare_undo(revision).await?;
+    if !prepared.reversal.changes.is_empty() {
+        return Ok(prepared);
+    }
+    let reason = match shortened(prepared.reversal.withheld).join("; ") {
+        none if none.is_empty() => {
+            "it has changed no settings, or they have their earlier values again".to_owned()
+        }
+        withheld => {
+            format!("an undo returns no credentials or rights, and keeps the keys of zones ({withheld})")
+        }
+    };
+    Err(ApiFailure::new(
+        Code::Conflict,
+        format!("nothing to undo for revision {}: {reason}", prepared.revision),
+    )
+    .hint("To see changes and their revisions, run `pangolinctl events`."))
+}
+
+fn effect(at: Revision, message: String, prepared: PreparedReversal) -> ApiResponse<RevertedChanges> {
+    let PreparedReversal { revision, now, reversal } = prepared;
+    let warnings = Change { before: &now, after: &reversal.after }.of_restore();
+    let effect =
+        RevertedChanges { revision: Some(revision), changes: reversal.changes, withheld: reversal.withheld };
+    ApiResponse::new(at, message, effect).with_warnings(warnings)
 }
 
 async fn new_key(call: CallTo<PostRecoveryKey>) -> Reply<PostRecoveryKey> {

@@ -107,7 +107,7 @@ impl Change<'_> {
         own.filter_map(warning).collect()
     }
 
-    /// Warns about everything that a restore has opened.
+    /// Warns about everything that a restore or an undo has opened.
     pub(crate) fn of_restore(self) -> Vec<String> {
         let mut warnings = Vec::new();
         for resource in self.after.resources().values() {
@@ -129,6 +129,7 @@ impl Change<'_> {
         let removed =
             self.before.resources().values().filter(|old| !self.after.resources().contains_key(&old.id));
         warnings.extend(removed.filter_map(|resource| self.of_name(&resource.host)));
+        warnings.extend(pangolin_core::revert::widened(self.before, self.after));
         warnings
     }
 

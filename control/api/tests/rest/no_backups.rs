@@ -1,8 +1,8 @@
 //! The node in these tests has no backups, and returns errors. `tests/recovery.rs` tests real ones.
 
 use futures_util::future::BoxFuture;
-use pangolin_api::{ApiFailure, BackupPort};
-use pangolin_core::{Cause, RequestId};
+use pangolin_api::{ApiFailure, BackupPort, PreparedReversal};
+use pangolin_core::{Body, Cause, RequestId};
 use pangolin_wire::{
     ActiveRecoveryKey, Backup, BackupList, Code, NewRecoveryKey, Pagination, RestoredCatalog, VerifiedBackups,
 };
@@ -35,6 +35,23 @@ impl BackupPort for NoBackups {
         _cause: Cause,
         _request: RequestId,
     ) -> BoxFuture<'_, Result<RestoredCatalog, ApiFailure>> {
+        none()
+    }
+
+    fn prepare_restore(&self, _at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
+        none()
+    }
+
+    fn prepare_undo(&self, _revision: String) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
+        none()
+    }
+
+    fn undo(
+        &self,
+        _bodies: Vec<Body>,
+        _cause: Cause,
+        _request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
         none()
     }
 

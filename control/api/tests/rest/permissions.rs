@@ -23,6 +23,7 @@ const FORBIDDEN: &str = "
     GetStatus GetSettings GetAutopilot PostAutopilot PostLeave PostDisband PostLeaderTransfer PostUpgrade PutToken
     GetTokens DeleteToken GetProxies PostProxy PostProxyRemove GetNodes GetNode PostNode DeleteNode PostNodePromote
     PutNodeReplacement PostNodeCapacity GetJournal PutNodeService GetBackups PutBackup PostBackupsVerify PostRestore
+    PostRestorePreview PostUndo PostUndoPreview
     PostRecoveryKey GetKeyring PostKeyringRotate PostKeyringRetire PostKeyringEscrow PostReplaceAuthority PutOrg
     PostOrg DeleteOrg PostOrgLimits PutUser GetUsers GetUser PostUser DeleteUser PutUserLink PutAdministratorLink
     GetUserSessions DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser GetIdentityProviders

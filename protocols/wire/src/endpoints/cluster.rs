@@ -7,8 +7,8 @@ use crate::{
     Autopilot, Backup, BackupList, ChangeRecoveryKey, ChangedRecoveryKey, ClusterStatus, CreateToken,
     CreatedToken, Disband, EventPage, Explanation, Health, Issuer, JournalPage, KeyringEscrow, KeyringStatus,
     Leave, Node, NodeList, ProxyList, PublishService, PublishedService, RemoveProxy, ReplaceNode,
-    RestoreCatalog, RestoredCatalog, SetCapacity, Settings, TokenList, TransferLeader, TransferredLeader,
-    TrustProxy, UpdateAutopilot, UpdateNode, UpgradeAction, VerifiedBackups,
+    RestoreCatalog, RestoredCatalog, RevertedChanges, SetCapacity, Settings, TokenList, TransferLeader,
+    TransferredLeader, TrustProxy, UndoChange, UpdateAutopilot, UpdateNode, UpgradeAction, VerifiedBackups,
 };
 
 endpoints! {
@@ -81,6 +81,14 @@ endpoints! {
     /// Restore the catalog from a backup.
     PostRestore = POST "/cluster/restore"
         { permission: Administrator, body: RestoreCatalog, response: 200 RestoredCatalog }
+    /// List what a restore would change.
+    PostRestorePreview = POST "/cluster/restore/preview"
+        { permission: Administrator, body: RestoreCatalog, response: 200 RevertedChanges }
+    /// Undo one change of settings, and keep the later ones.
+    PostUndo = POST "/cluster/undo" { permission: Administrator, body: UndoChange, response: 200 RevertedChanges }
+    /// List what an undo would change.
+    PostUndoPreview = POST "/cluster/undo/preview"
+        { permission: Administrator, body: UndoChange, response: 200 RevertedChanges }
     /// Create or activate a recovery key.
     PostRecoveryKey = POST "/cluster/recovery-key"
         { permission: Administrator, body: ChangeRecoveryKey, response: 200 ChangedRecoveryKey }

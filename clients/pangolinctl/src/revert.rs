@@ -1,0 +1,116 @@
+//! `pangolinctl backup restore` and `pangolinctl undo`: return to earlier settings.
+
+use clap::Args;
+use pangolin_wire::{RestoreCatalog, RestoredCatalog, RevertedChanges, UndoChange};
+
+use crate::{
+    backup::TIMEOUT,
+    confirm::{Confirmation, is_interactive},
+    failure::Failure,
+    print,
+    session::Session,
+};
+
+const QUESTION: &str = "This will make the changes above.";
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// Point to restore: a log index, LINEAGE.INDEX, or a time such as 2026-11-21T06:49:05Z [default: the newest backup]
+    #[arg(long, value_name = "POINT")]
+    at: Option<String>,
+    /// List the changes, but do not make them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UndoArgs {
+    /// Revision of the change, as `pangolinctl events` shows it: LINEAGE.INDEX, or a log index
+    revision: String,
+    /// List the changes, but do not make them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub(crate) async fn restore(session: &Session, args: RestoreArgs) -> Result<(), Failure> {
+    let RestoreArgs { at, dry_run, confirmation } = args;
+    // Scripts must also confirm this.
+    if !dry_run && !confirmation.is_possible() {
+        return Err(Failure::usage("missing confirmation: a restore replaces the current objects")
+            .hint("To confirm, add --yes. To list the changes, add --dry-run."));
+    }
+    let mut request = RestoreCatalog { at };
+    let mut question =
+        "This will replace organisations, sites, resources and DNS records with an earlier state.";
+    // With JSON, the result contains the lists.
+    if dry_run || !(session.is_json() && confirmation.is_given()) {
+        match session.post_within("/cluster/restore/preview", &request, TIMEOUT).await {
+            Ok(answer) if dry_run => return session.show(&answer, |effect| listed(&answer.message, &effect)),
+            Ok(answer) => {
+                let effect: RevertedChanges = session.parse(&answer)?;
+                print::remark(&listed(&answer.message, &effect));
+                // The newest backup can change before the answer.
+                (request.at, question) = (effect.revision.map(|revision| revision.to_string()), QUESTION);
+            }
+            // Nodes of earlier versions have no preview. If the point does not exist, the restore reports it.
+            Err(failure) if !dry_run && failure.is("not_found") => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    confirmation.confirm(question)?;
+    let answer = session.post_within("/cluster/restore", &request, TIMEOUT).await?;
+    session.show(&answer, |done: RestoredCatalog| restored(&done, &answer.message))
+}
+
+pub(crate) async fn undo(session: &Session, args: UndoArgs) -> Result<(), Failure> {
+    let request = UndoChange { revision: args.revision };
+    if args.dry_run || (is_interactive() && !args.confirmation.is_given()) {
+        let answer = session.post_within("/cluster/undo/preview", &request, TIMEOUT).await?;
+        if args.dry_run {
+            return session.show(&answer, |effect| listed(&answer.message, &effect));
+        }
+        print::remark(&listed(&answer.message, &session.parse(&answer)?));
+        args.confirmation.confirm(QUESTION)?;
+    }
+    let answer = session.post_within("/cluster/undo", &request, TIMEOUT).await?;
+    session.show(&answer, |effect| listed(&answer.message, &effect))
+}
+
+fn listed(message: &str, effect: &RevertedChanges) -> String {
+    let lines = |texts: &[String]| texts.iter().flat_map(|text| ["\n  ", text]).collect::<String>();
+    let changes = if effect.changes.is_empty() { " no changes".to_owned() } else { lines(&effect.changes) };
+    match effect.withheld.is_empty() {
+        true => format!("{message}:{changes}"),
+        false => {
+            format!("{message}:{changes}\nWithheld (these changes are not made):{}", lines(&effect.withheld))
+        }
+    }
+}
+
+fn restored(done: &RestoredCatalog, message: &str) -> String {
+    let mut text = format!("{message}: {} resources", done.resources);
+    if let Some(time) = done.time {
+        text.push_str(&format!(", as of {}", print::moment(time)));
+    }
+    if let Some(undo) = done.undo {
+        text.push_str(&format!("\nTo undo it: pangolinctl backup restore --at {undo} --yes"));
+    }
+    if !done.sites_without_credentials.is_empty() {
+        text.push_str(&format!(
+            "\nThe connectors of these sites need new credentials (pangolinctl site secret): {}",
+            done.sites_without_credentials.join(", ")
+        ));
+    }
+    if !done.users_with_fewer_rights.is_empty() {
+        text.push_str(&format!(
+            "\nThese users had more rights at that time. Their current rights were kept (to change them: pangolinctl \
+             user assign): {}",
+            done.users_with_fewer_rights.join(", ")
+        ));
+    }
+    text
+}
