@@ -28,7 +28,7 @@ async fn checks_of_handlers_name_the_invalid_field() {
         (Method::PUT, "/identity-provider", json!({ "providerId": "new" }), "issuer"),
     ] {
         let refused = server.send(method, path, body.to_string()).await;
-        let found = (refused.status, &refused.body["error"]["field"]);
+        let found = (refused.status, &refused.body["field"]);
         assert_eq!(found, (StatusCode::BAD_REQUEST, &json!(field)), "{path} {body}");
     }
 }
