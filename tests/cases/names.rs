@@ -84,8 +84,8 @@ async fn the_commands_of_the_readme_work_as_they_are_written() {
     };
     ctl_ok(&cluster, "publish wiki.lab.example.com --site home --to http://10.0.0.5:8080 --public --no-wait");
     for line in section("## Use it").lines() {
-        // One command never ends, and one needs a time.
-        if !line.contains("--follow") && !line.contains("TIME") {
+        // One command never ends, and one needs a revision.
+        if !line.contains("--follow") && !line.contains("REVISION") {
             shell(&cluster, line, "").ok(line).expect("done");
         }
     }

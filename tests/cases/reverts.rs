@@ -116,7 +116,7 @@ async fn a_restore_keeps_withdrawals_and_an_undo_reverts_one_change() {
 
     // A deleted resource returns with its target and its PIN.
     client.delete(&resource).await.expect("deleted");
-    ok(&format!("undo {}", latest(&format!("DELETE {resource}")).await));
+    ok(&format!("undo {}", latest(&format!("DELETE /api/v1{resource}")).await));
     expect(&sign_in().await, "200").await;
 
     // The resource does not become public, and the undo of the restore returns the organisation with its requirement.
