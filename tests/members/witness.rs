@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::lab::*;
 
-/// Memory limit of a witness, so that it can run on a very small host. Debug builds need 50 % more.
-const WITNESS_MEMORY_MAX_KIB: u64 = if cfg!(debug_assertions) { 96 } else { 64 } * 1024;
+/// Memory limit of a witness, so that it can run on a very small host. It includes the code, which is much larger in debug builds.
+const WITNESS_MEMORY_MAX_KIB: u64 = if cfg!(debug_assertions) { 112 } else { 64 } * 1024;
 /// Position of the witness among the nodes.
 const WITNESS: usize = 2;
 
