@@ -102,14 +102,14 @@ async fn a_restore_without_a_point_uses_the_newest_backup() {
     host.org("kept").await;
     let newest = host.backups.create().await.expect("made").revision;
     host.org("undone").await;
-    let done = host.backups.restore(None, cause(), request(1)).await.expect("restored");
+    let done = Box::pin(host.backups.restore(None, cause(), request(1))).await.expect("restored");
     assert_eq!(done.from, Some(newest));
     let state = host.cluster.state();
     let orgs: Vec<String> = state.orgs().keys().map(ToString::to_string).collect();
     assert_eq!(orgs, ["kept"]);
     // The catalog from before the restore can also be restored.
     let undo = done.undo.expect("a backup").to_string();
-    host.backups.restore(Some(&undo), cause(), request(2)).await.expect("restored");
+    Box::pin(host.backups.restore(Some(&undo), cause(), request(2))).await.expect("restored");
     assert_eq!(host.cluster.state().orgs().len(), 2);
 }
 
