@@ -1,7 +1,7 @@
 //! The associated data (AAD) of encrypted secrets. It binds a secret to its purpose, so that it can't be decrypted in another
 //! place.
 
-use pangolin_core::{ClusterState, HostName, TokenId, cluster::keyring::SealedPlace};
+use pangolin_core::{ClusterState, HostName, TokenId, cluster::keyring::SealedPlace, model::Key};
 use pangolin_pages::seal::{MAIL_SERVER, identity_provider, totp};
 
 /// The nodes' certificate authority.
@@ -39,6 +39,12 @@ pub fn external_account(directory: &str) -> String {
     format!("external account|{directory}")
 }
 
+/// The password of the connection to Postgres or Valkey.
+#[must_use]
+pub fn password(key: &Key) -> String {
+    format!("password|{key:?}")
+}
+
 /// The private key of a certificate for these names.
 #[must_use]
 pub fn certificate(names: &[HostName]) -> String {
@@ -61,6 +67,7 @@ pub fn place(state: &ClusterState, place: &SealedPlace) -> Option<String> {
         SealedPlace::Totp(user) => totp(*user),
         SealedPlace::IdentityProvider(id) => identity_provider(id),
         SealedPlace::MailServer => MAIL_SERVER.to_owned(),
+        SealedPlace::Password(key) => password(key),
         SealedPlace::ZoneKey(zone) | SealedPlace::NextZoneKey(zone) => zone_key(zone),
         SealedPlace::TransferKey(name) => transfer_key(name),
     })

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     id::{CertificateId, NodeId, TokenId, UserId},
+    model::Key,
     name::{HostName, Slug},
     record::{AdminState, Digest, Node, NodeHealth, NodeRole, Sealed},
     state::ClusterState,
@@ -109,6 +110,8 @@ pub enum SealedPlace {
     IdentityProvider(Slug),
     /// Password for the mail server.
     MailServer,
+    /// Password of a connection that is stored by name.
+    Password(Key),
 }
 
 /// A secret whose data key was encrypted with another KEK.

@@ -83,9 +83,18 @@ keys! {
     Provider(Slug) = "identity provider",
     /// The mail server.
     Mail = "mail server",
+    /// The connection to Postgres.
+    Postgres = "Postgres connection",
+    /// The connection to Valkey.
+    Valkey = "Valkey connection",
 }
 
 impl Kind {
+    /// Returns whether the kind is newer than the tables of format 2.
+    pub(crate) fn is_stored_by_name(self) -> bool {
+        self.shape().level.is_some()
+    }
+
     /// Returns the object of this kind with a numeric ID. `None` if the kind has no such IDs.
     #[must_use]
     pub fn key(self, id: u64) -> Option<Key> {
@@ -118,7 +127,7 @@ impl Key {
         }
     }
 
-    /// Returns the object that decisions and outcomes name. Zones, identity providers and the mail server count as parts of
+    /// Returns the object that decisions and outcomes name. Zones, identity providers and outside servers count as parts of
     /// the cluster.
     #[must_use]
     pub fn object(&self) -> Object {
@@ -134,7 +143,12 @@ impl Key {
             Self::Resource(id) => Object::Resource(id),
             Self::Target(id) => Object::Target(id),
             Self::Issuer(name) => Object::Issuer(name),
-            Self::Cluster | Self::Zone(_) | Self::Provider(_) | Self::Mail => Object::Cluster,
+            Self::Cluster
+            | Self::Zone(_)
+            | Self::Provider(_)
+            | Self::Mail
+            | Self::Postgres
+            | Self::Valkey => Object::Cluster,
         }
     }
 

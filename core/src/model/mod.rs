@@ -5,7 +5,8 @@
 //! these types through their [`Shape`], so they never list fields.
 //!
 //! To add a setting, add a field with a default and `#[schemars(extend("x-level" = N))]`, where `N` is the feature level of
-//! the next release. It is stored by name. A released default never changes.
+//! the next release. It is stored by name. A released default never changes. A new kind has `x-level` on its
+//! type, and is stored by name completely.
 
 mod access;
 mod batch;
@@ -23,6 +24,7 @@ mod resource;
 pub mod routing;
 mod schemas;
 mod secret;
+mod services;
 mod shape;
 mod site;
 mod spec;
@@ -43,6 +45,7 @@ pub use problem::{Fault, Problem};
 pub use provider::{MailCredentials, MailSpec, ProviderSpec};
 pub use resource::{RedirectSpec, ResourceSpec};
 pub use secret::{Der, STORED, Secret};
+pub use services::{PostgresSpec, ValkeySpec};
 pub use shape::{FieldChange, Form, Shape};
 pub use site::SiteSpec;
 pub use spec::{OfKind, Settings, Spec};

@@ -9,8 +9,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::{
     ApiKeySpec, CapacitySpec, ClusterSpec, DomainSpec, FieldChange, InvalidSetting, IssuerSpec, Key, Kind,
-    MailSpec, OrgSpec, ProviderSpec, RecordSetSpec, ResourceSpec, RoleSpec, Shape, SiteSpec, TargetSpec,
-    UserSpec, ZoneSpec,
+    MailSpec, OrgSpec, PostgresSpec, ProviderSpec, RecordSetSpec, ResourceSpec, RoleSpec, Shape, SiteSpec,
+    TargetSpec, UserSpec, ValkeySpec, ZoneSpec,
 };
 use crate::{feature::FeatureLevel, name::Slug, record::Digest};
 
@@ -143,6 +143,8 @@ specs! {
     Issuer(IssuerSpec),
     Provider(ProviderSpec),
     Mail(MailSpec),
+    Postgres(PostgresSpec),
+    Valkey(ValkeySpec),
 }
 
 fn read<T: DeserializeOwned>(json: &Value) -> Result<T, InvalidSetting> {

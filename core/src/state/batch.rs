@@ -119,6 +119,7 @@ impl ClusterState {
         let issuers = resolved.puts.keys().filter(|key| key.kind() == Kind::Issuer);
         for key in resolved.deletes.iter().chain(issuers) {
             self.erase_from_tables(key);
+            self.named_fields.remove(key);
         }
         let mut allocator = Allocator::for_objects(resolved.puts.len());
         let mut puts: Vec<_> = resolved.puts.iter().collect();
@@ -131,8 +132,10 @@ impl ClusterState {
         });
         for (key, (spec, created)) in puts {
             let created = before.created_at(key).or(*created).unwrap_or(self.time);
-            let written = self.write_tables(key, spec, created, &mut allocator);
-            written.map_err(|(field, fault)| Problem::new(key, field, fault))?;
+            if !key.kind().is_stored_by_name() {
+                let written = self.write_tables(key, spec, created, &mut allocator);
+                written.map_err(|(field, fault)| Problem::new(key, field, fault))?;
+            }
             self.write_named_fields(key, spec);
         }
         self.check_relations(before, resolved)?;

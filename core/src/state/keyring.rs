@@ -1,10 +1,13 @@
 //! Commands that change key-encryption keys (KEKs), and move stored secrets to the active KEK.
 
+use std::sync::Arc;
+
 use super::{Applied, ClusterState};
 use crate::{
     certificates::Issuance,
     cluster::keyring::{Kek, KeyringChange, Keys, REWRAPPED_MAX, Rewrapped, SealedPlace},
     id::NodeId,
+    model::{Key, Spec},
     outcome::{Object, Refusal},
     record::{AdminState, Digest, NodeRole, Sealed},
 };
@@ -60,7 +63,30 @@ impl ClusterState {
         }));
         let password = self.identity.mail.as_ref().and_then(|mail| mail.credentials.as_ref());
         found.extend(password.map(|(_, password)| (SealedPlace::MailServer, password)));
+        let passwords = [Key::Postgres, Key::Valkey].into_iter().filter_map(|key| {
+            let password = match self.spec(&key)? {
+                Spec::Postgres(spec) => &spec.password,
+                Spec::Valkey(spec) => &spec.password,
+                _ => return None,
+            };
+            Some((SealedPlace::Password(key), &password.as_ref()?.0))
+        });
+        found.extend(passwords);
         found
+    }
+
+    /// Stores the password of a connection again, after `change` was called with it.
+    fn change_password(&mut self, key: &Key, change: impl FnOnce(&mut Sealed)) {
+        let Some(mut spec) = self.spec(key).cloned() else { return };
+        let password = match &mut spec {
+            Spec::Postgres(spec) => &mut Arc::make_mut(spec).password,
+            Spec::Valkey(spec) => &mut Arc::make_mut(spec).password,
+            _ => return,
+        };
+        if let Some(password) = password {
+            change(&mut password.0);
+            self.write_named_fields(key, &spec);
+        }
     }
 
     fn sealed_mut(&mut self, place: &SealedPlace) -> Option<&mut Sealed> {
@@ -88,6 +114,7 @@ impl ClusterState {
                 let credentials = self.identity.mail.as_mut()?.credentials.as_mut();
                 credentials.map(|(_, password)| password)
             }
+            SealedPlace::Password(_) => None,
             SealedPlace::Totp(user) => {
                 self.accounts.credentials.get_mut(user)?.totp.as_mut().map(|totp| &mut totp.secret)
             }
@@ -149,9 +176,14 @@ impl ClusterState {
         }
         let active = self.keys.active_number();
         for Rewrapped { place, sealed } in rewrapped {
-            let Some(known) = self.sealed_mut(place) else { continue };
-            if sealed.kek == active && known.kek != active && known.content == sealed.content {
-                *known = sealed.clone();
+            let replace = |known: &mut Sealed| {
+                if sealed.kek == active && known.kek != active && known.content == sealed.content {
+                    *known = sealed.clone();
+                }
+            };
+            match place {
+                SealedPlace::Password(key) => self.change_password(key, replace),
+                _ => self.sealed_mut(place).into_iter().for_each(replace),
             }
         }
         Ok(None)

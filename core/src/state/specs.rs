@@ -126,6 +126,10 @@ impl ClusterState {
     }
 
     fn read_spec(&self, key: &Key) -> Option<Spec> {
+        if key.kind().is_stored_by_name() {
+            return Spec::from_json(key.kind(), &serde_json::from_str(self.named_fields.get(key)?).ok()?)
+                .ok();
+        }
         let spec = self.read_tables(key)?;
         let Some(named) = self.named_fields.get(key) else { return Some(spec) };
         let mut json = spec.to_json();

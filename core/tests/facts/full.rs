@@ -147,6 +147,11 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "roots": ["AQID"], "from": "lab@example.com",
             }),
         ),
+        (
+            Key::Postgres,
+            json!({ "url": "postgres://db.test/lab", "password": sealed(), "roots": ["AQID"], "synchronous": true }),
+        ),
+        (Key::Valkey, json!({ "url": "rediss://cache.test", "password": sealed(), "roots": ["AQID"] })),
     ]
 }
 

@@ -82,6 +82,7 @@ impl ClusterState {
                 let server = MailSpec::new(mail.host, mail.port, mail.encryption, mail.from);
                 MailSpec { credentials, roots: certificates(&mail.roots), ..server }.into()
             }
+            _ => return None,
         })
     }
 

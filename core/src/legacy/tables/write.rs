@@ -403,7 +403,6 @@ impl ClusterState {
     /// to it remain.
     pub(crate) fn erase_from_tables(&mut self, key: &Key) {
         match key {
-            Key::Cluster | Key::Node(_) => {}
             Key::Org(id) => {
                 self.orgs.remove(id);
                 self.tenancy.remove(id);
@@ -434,6 +433,7 @@ impl ClusterState {
                 self.forget_provider(id);
             }
             Key::Mail => self.identity.mail = None,
+            _ => {}
         }
     }
 }

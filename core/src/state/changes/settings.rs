@@ -48,6 +48,8 @@ fn prefix(key: &Key) -> Option<String> {
         Key::Issuer(name) => format!("issuers.{name}"),
         Key::Provider(name) => format!("providers.{name}"),
         Key::Mail => "mail".to_owned(),
+        Key::Postgres => "postgres".to_owned(),
+        Key::Valkey => "valkey".to_owned(),
         _ => return None,
     })
 }
@@ -70,7 +72,7 @@ fn subject(key: &Key, state: &ClusterState) -> Subject {
         }
         Key::Resource(id) => of(state.resources.get(id), state),
         Key::Target(id) => of(state.targets.get(id), state),
-        Key::Cluster | Key::Issuer(_) | Key::Provider(_) | Key::Mail => None,
+        Key::Cluster | Key::Issuer(_) | Key::Provider(_) | Key::Mail | Key::Postgres | Key::Valkey => None,
     };
     subject.unwrap_or_else(Subject::cluster)
 }
