@@ -178,3 +178,31 @@ fn every_crate_uses_the_lints_of_the_workspace() {
         assert_eq!(taken, Some(true), "{name} has no `[lints] workspace = true`");
     }
 }
+
+/// The commands that changed settings before batches existed. They can't be private, because the log contains them.
+const EARLIER_COMMANDS: &str = "legacy::commands legacy::object legacy::tables legacy_tables Body::Catalog( Body::Object \
+    Body::Traffic Body::Routing Body::LimitsSet AutopilotChanged RecordAdded RecordRemoved RecordsImported PolicySet RegionSet \
+    SecondarySet CapacitySet AccessChange::Set AccessSet RulesSet ProviderSet ProviderRemoved MailSet IssuerSet IssuerRemoved";
+
+#[test]
+fn only_core_uses_earlier_commands_and_tables() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut paths = ["src", "control", "clients", "layers", "protocols", "raft", "storage"]
+        .map(|dir| root.join(dir))
+        .to_vec();
+    let (mut wrong, mut files) = (Vec::new(), 0);
+    while let Some(path) = paths.pop() {
+        if path.file_stem().is_some_and(|name| name == "tests") {
+            continue;
+        }
+        if path.is_dir() {
+            paths.extend(path.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            files += 1;
+            let code = std::fs::read_to_string(&path).expect("source code");
+            let used = EARLIER_COMMANDS.split_whitespace().filter(|name| code.contains(name));
+            wrong.extend(used.map(|name| format!("{}: {name}", path.display())));
+        }
+    }
+    assert!(files > 100 && wrong.is_empty(), "use batches and specs instead:\n{}", wrong.join("\n"));
+}

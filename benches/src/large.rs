@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use pangolin_chaos::cluster::Cluster;
 use pangolin_core::{
-    Actor, Body, CatalogChange, Cause, ClusterState, Command, Fence, Outcome, Revision, SiteId,
-    outcome::Object, record::Method,
+    Actor, Body, Cause, ClusterState, Command, Fence, Outcome, Revision, SiteId,
+    legacy::commands::CatalogChange, outcome::Object, record::Method,
 };
 use pangolin_peer::keys::Keyring;
 use pangolin_storage::backup::{self, BackupFolder, Content, Header, Key, Kind, Opened};

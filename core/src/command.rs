@@ -8,20 +8,20 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::{AccessChange, account::AccountChange, identity::IdentityChange, tenancy::LimitsSet},
+    access::{AccessChange, account::AccountChange, identity::IdentityChange},
     certificates::CertificatesChange,
     cluster::{keyring::KeyringChange, node_authority::AuthorityChange, tunnels::TunnelsChange},
     feature::{self, FeatureLevel},
-    id::{
-        CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
-        TokenId, UserId,
+    id::{CertificateId, Epoch, NodeId, RequestId, Revision, SiteId, TokenId, UserId},
+    legacy::{
+        commands::{CatalogChange, LimitsSet, RoutingChange, TrafficChange},
+        object::ObjectChange,
     },
-    legacy::object::ObjectChange,
-    model::{Batch, dns::DnsChange, routing::RoutingChange, traffic::TrafficChange},
+    model::{Batch, dns::DnsChange},
     name::{HostName, Slug},
     record::{
-        AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
-        NodeSpec, RecordKind, RecordSet, RecoveryPublic, Sealed, Settings, TunnelKey,
+        AdminState, Authority, Autopilot, Digest, JoinToken, NodeHealth, NodeSpec, RecoveryPublic, Sealed,
+        Settings, TunnelKey,
     },
     time::Timestamp,
 };
@@ -427,193 +427,4 @@ pub struct LineageBegun {
     pub spec: Option<NodeSpec>,
     /// Last known revision of the previous lineage.
     pub from: Revision,
-}
-
-/// A change of the catalog. Without an optional `id`, `apply` assigns the next free one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CatalogChange {
-    /// An organisation was created, with its administrator role.
-    OrgCreated {
-        /// Short name.
-        id: Slug,
-        /// Display name.
-        name: String,
-    },
-    /// An organisation was renamed.
-    OrgChanged {
-        /// The organisation.
-        id: Slug,
-        /// Display name.
-        name: String,
-    },
-    /// An organisation without sites, resources and domains was removed.
-    OrgRemoved(Slug),
-    /// A user was created.
-    UserCreated {
-        /// ID.
-        id: Option<UserId>,
-        /// E-mail address.
-        email: String,
-        /// Display name.
-        name: String,
-        /// Whether the user has all permissions.
-        administrator: bool,
-    },
-    /// A user was changed.
-    UserChanged {
-        /// The user.
-        id: UserId,
-        /// Display name.
-        name: String,
-        /// Whether the user has all permissions.
-        administrator: bool,
-    },
-    /// A user was removed.
-    UserRemoved(UserId),
-    /// A role was created.
-    RoleCreated {
-        /// ID.
-        id: Option<RoleId>,
-        /// Organisation of the role.
-        org: Slug,
-        /// Name.
-        name: String,
-    },
-    /// A role was removed, also from all users.
-    RoleRemoved(RoleId),
-    /// The roles of a user in an organisation were changed.
-    MembershipSet {
-        /// The user.
-        user: UserId,
-        /// The organisation.
-        org: Slug,
-        /// All roles of the user in the organisation. `None`: the user is no longer a member.
-        roles: Option<Vec<RoleId>>,
-    },
-    /// An API key was created.
-    ApiKeyCreated {
-        /// Public half.
-        id: String,
-        /// Display name.
-        name: String,
-        /// Scope of its permissions.
-        scope: KeyScope,
-        /// SHA-256 of the secret half.
-        secret: Digest,
-    },
-    /// An API key was removed.
-    ApiKeyRemoved(String),
-    /// A site was created.
-    SiteCreated {
-        /// ID.
-        id: Option<SiteId>,
-        /// Owner.
-        org: Slug,
-        /// Short name. `None`: derived from the display name.
-        nice_id: Option<Slug>,
-        /// Display name.
-        name: String,
-        /// Public half of the connector's credentials.
-        connector_id: String,
-        /// SHA-256 of the secret half.
-        connector_secret: Digest,
-    },
-    /// A site was changed.
-    SiteChanged {
-        /// The site.
-        id: SiteId,
-        /// Display name.
-        name: String,
-        /// A disabled site has no tunnel.
-        enabled: bool,
-    },
-    /// The connector of a site has new credentials. The old ones are invalid.
-    SiteSecretChanged {
-        /// The site.
-        id: SiteId,
-        /// SHA-256 of the new secret half.
-        connector_secret: Digest,
-    },
-    /// A site without targets was removed.
-    SiteRemoved(SiteId),
-    /// A domain was created.
-    DomainCreated {
-        /// ID.
-        id: Option<DomainId>,
-        /// Owner.
-        org: Slug,
-        /// The domain.
-        name: HostName,
-    },
-    /// A domain without resources was removed.
-    DomainRemoved(DomainId),
-    /// A resource was created.
-    ResourceCreated {
-        /// ID.
-        id: Option<ResourceId>,
-        /// Owner.
-        org: Slug,
-        /// Short name. `None`: derived from the display name.
-        nice_id: Option<Slug>,
-        /// Display name.
-        name: String,
-        /// Domain that contains `host`.
-        domain: DomainId,
-        /// Full host name.
-        host: HostName,
-    },
-    /// A resource was changed.
-    ResourceChanged {
-        /// The resource.
-        id: ResourceId,
-        /// Display name.
-        name: String,
-        /// A disabled resource is neither in DNS nor routed.
-        enabled: bool,
-    },
-    /// A resource was removed, with its targets.
-    ResourceRemoved(ResourceId),
-    /// A target was created.
-    TargetCreated {
-        /// ID.
-        id: Option<TargetId>,
-        /// The resource of the target.
-        resource: ResourceId,
-        /// The site whose connector reaches it.
-        site: SiteId,
-        /// Protocol.
-        method: Method,
-        /// Host name or address as seen from the site.
-        host: String,
-        /// Port of the service.
-        port: u16,
-        /// Health check. `None`: the target always counts as healthy.
-        health_check: Option<HealthCheck>,
-    },
-    /// A target was changed.
-    TargetChanged {
-        /// The target.
-        id: TargetId,
-        /// Protocol.
-        method: Method,
-        /// Host name or address as seen from the site.
-        host: String,
-        /// Port of the service.
-        port: u16,
-        /// A disabled target gets no traffic.
-        enabled: bool,
-        /// Health check. `None`: the target always counts as healthy.
-        health_check: Option<HealthCheck>,
-    },
-    /// A target was removed.
-    TargetRemoved(TargetId),
-    /// A DNS record set of an operator was created, replaced or removed.
-    RecordSetSet {
-        /// Owner name.
-        name: HostName,
-        /// Record type.
-        kind: RecordKind,
-        /// New values. `None`: the record set was removed.
-        set: Option<RecordSet>,
-    },
 }

@@ -43,7 +43,7 @@ pub use cluster::{
     observation::{Observations, Report},
 };
 pub use codec::CodecError;
-pub use command::{Actor, Body, CatalogChange, Cause, Command, Fence};
+pub use command::{Actor, Body, Cause, Command, Fence};
 pub use feature::FeatureLevel;
 pub use id::{
     CertificateId, ClusterId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId,

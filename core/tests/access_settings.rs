@@ -5,9 +5,11 @@ mod facts;
 
 use facts::{applied, beginning, command, host};
 use pangolin_core::{
-    Body, CatalogChange, ClusterState, NodeId, Outcome, ResourceId, Timestamp,
+    Body, ClusterState, NodeId, Outcome, ResourceId, Timestamp,
     access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
-    feature, plan,
+    feature,
+    legacy::commands::CatalogChange,
+    plan,
     record::Digest,
     state::{ACCESS_RULES_MAX, RESOURCE_KEYS_MAX},
 };
@@ -95,17 +97,18 @@ fn invalid_access_settings_are_refused_with_the_reason() {
     }
     let mut state = cluster();
     set(&mut state, Some(rules(&["10 deny", "5 allow"])));
-    assert_eq!(state.accesses().settings[&RESOURCE].rules, ["5 allow", "10 deny"]);
+    assert_eq!(state.legacy_tables().access[&RESOURCE].rules, ["5 allow", "10 deny"]);
     set(&mut state, Some(AccessSettings::public()));
-    assert!(state.accesses().settings.is_empty(), "the default has no entry");
+    assert!(state.legacy_tables().access.is_empty(), "the default has no entry");
 }
 
 #[test]
 fn a_pin_has_a_new_generation_after_each_change() {
     let mut state = cluster();
     let with = |pin| Some(AccessSettings { pin, ..AccessSettings::default() });
-    let generation =
-        |state: &ClusterState| state.accesses().settings[&RESOURCE].pin.as_ref().expect("a PIN").generation;
+    let generation = |state: &ClusterState| {
+        state.legacy_tables().access[&RESOURCE].pin.as_ref().expect("a PIN").generation
+    };
     set(&mut state, with(secret("a")));
     let first = generation(&state);
     set(

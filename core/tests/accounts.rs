@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use facts::{applied, beginning, command, sealed};
 use pangolin_core::{
-    Body, CatalogChange, ClusterState, Outcome, ResourceId, Revision, Slug, Timestamp, UserId,
+    Body, ClusterState, Outcome, ResourceId, Revision, Slug, Timestamp, UserId,
     access::{
         AccessSettings,
         account::{
@@ -19,6 +19,7 @@ use pangolin_core::{
     command::LineageBegun,
     feature,
     id::{RoleId, SessionId},
+    legacy::commands::CatalogChange,
     record::Digest,
     state::USER_SESSIONS_MAX,
 };
@@ -220,7 +221,7 @@ fn selected_users_members_and_administrators_have_access() {
     let planned = PlannedSignIn::of(&cluster.state, &cluster.state.resources()[&RESOURCE]);
     assert!(planned.is_some_and(|planned| planned.second_factor), "the organisation requires it");
     assert_eq!(cluster.change(set(None, None)), "done");
-    assert!(cluster.state.accounts().resources.is_empty());
+    assert!(cluster.state.access_of(RESOURCE).sign_in.is_none());
 }
 
 #[test]
@@ -389,9 +390,9 @@ fn guests_belong_to_a_protected_resource() {
         let result = set(&mut cluster, settings, guests);
         assert!(result.contains(expected), "{guests:?}: {result}");
     }
-    assert_eq!(cluster.state.identity().guests[&RESOURCE].len(), 2, "refused changes have no effect");
+    assert_eq!(cluster.state.access_of(RESOURCE).guests.len(), 2, "refused changes have no effect");
     assert_eq!(set(&mut cluster, AccessSettings::public(), &[]), "done");
-    assert!(cluster.state.identity().guests.is_empty());
+    assert!(cluster.state.access_of(RESOURCE).guests.is_empty());
 }
 
 #[test]
@@ -443,7 +444,8 @@ fn a_passkey_counts_as_two_factors_and_copies_are_detected() {
 
 #[test]
 fn accounts_at_a_provider_count_as_objects_from_level_3_on() {
-    use pangolin_core::access::tenancy::{Limits, LimitsSet, usage};
+    use pangolin_core::access::tenancy::{Limits, usage};
+    use pangolin_core::legacy::commands::LimitsSet;
 
     let org: Slug = "acme".parse().expect("a name");
     for (level, expected) in [(feature::SECOND, "done"), (feature::THIRD, "objects of org acme")] {

@@ -93,8 +93,8 @@ fn every_object_can_be_deleted_and_created_again() {
     let mut state = full.clone();
     commit(&mut state, difference(&full, &small)).expect("deleted");
     assert_eq!(
-        (state.traffic(), state.routing(), state.dns()),
-        (small.traffic(), small.routing(), small.dns())
+        (state.legacy_tables().traffic, state.legacy_tables().routing, state.dns()),
+        (small.legacy_tables().traffic, small.legacy_tables().routing, small.dns())
     );
     assert_eq!(
         (state.accesses(), state.accounts(), state.identity()),
@@ -361,8 +361,8 @@ proptest! {
             let mut other = before.clone();
             prop_assert_eq!(commit(&mut other, difference(&before, &state)).err(), None, "{:?}", command.body);
             prop_assert_eq!(other.specs(), state.specs());
-            prop_assert_eq!((other.traffic(), other.routing(), other.targets()), (state.traffic(), state.routing(), state.targets()));
-            prop_assert_eq!(&other.accesses().settings, &state.accesses().settings);
+            prop_assert_eq!((other.legacy_tables().traffic, other.legacy_tables().routing, other.targets()), (state.legacy_tables().traffic, state.legacy_tables().routing, state.targets()));
+            prop_assert_eq!(&other.legacy_tables().access, &state.legacy_tables().access);
             prop_assert_eq!(other.record_sets(), state.record_sets());
         }
         prop_assert_eq!(&ClusterState::decode(&state.encode()?)?, &state);

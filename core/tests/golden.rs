@@ -13,14 +13,13 @@ use std::{
 
 use facts::{admitted, beginning, certificate, command, host, settings, slug, spec, token};
 use pangolin_core::{
-    Actor, Body, CatalogChange, Cause, CertificateId, ClusterState, Command, DomainId, Epoch, FeatureLevel,
-    Fence, NodeId, Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId,
-    UserId,
+    Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Epoch, FeatureLevel, Fence, NodeId,
+    Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId, UserId,
     access::{
         AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret,
         account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
         identity::{Confirmation, IdentityChange, IdentityProvider, MailEncryption, MailServer, Passkey},
-        tenancy::{Limits, LimitsSet},
+        tenancy::Limits,
     },
     certificates::{CertificatesChange, Issuer, OrderStep, Window},
     cluster::{
@@ -32,15 +31,16 @@ use pangolin_core::{
     codec,
     command::{LineageBegun, UpgradeChange},
     id::{ClientId, SessionId},
-    legacy::object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
+    legacy::{
+        commands::{CatalogChange, LimitsSet, RoutingChange, TrafficChange},
+        object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
+        tables::{TargetRouting, TargetRoutingPatch},
+    },
     model::{
         Batch, Key,
         dns::{AnswerPolicy, DnsChange},
-        routing::{
-            ClientSource, HeaderField, PathMatch, PathRule, Redirect, RoutingChange, TargetRouting,
-            TargetRoutingPatch,
-        },
-        traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share, TrafficChange},
+        routing::{ClientSource, HeaderField, PathMatch, PathRule, Redirect},
+        traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
     },
     record::{
         AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,

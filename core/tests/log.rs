@@ -67,9 +67,9 @@ fn same_content(before: &ClusterState, after: &ClusterState) -> bool {
         && before.placements() == after.placements()
         && before.connectors() == after.connectors()
         && before.dns() == after.dns()
-        && before.traffic() == after.traffic()
-        && before.routing() == after.routing()
-        && before.proxies() == after.proxies()
+        && before.legacy_tables().traffic == after.legacy_tables().traffic
+        && before.legacy_tables().routing == after.legacy_tables().routing
+        && before.specs() == after.specs()
         && visible_access(before) == visible_access(after)
         && visible_accounts(before) == visible_accounts(after)
         && before.identity().providers == after.identity().providers
@@ -91,7 +91,7 @@ fn visible_access(state: &ClusterState) -> Accesses {
     accesses
 }
 
-/// Returns the data of accounts that decisions contain: passwords, whether a user has a second factor, and access settings.
+/// Returns the data of accounts that decisions contain: passwords, and whether a user has a second factor.
 /// Sessions, links and recovery codes are not included.
 fn visible_accounts(state: &ClusterState) -> impl PartialEq {
     let accounts = state.accounts();
@@ -99,7 +99,7 @@ fn visible_accounts(state: &ClusterState) -> impl PartialEq {
         state.users().contains_key(*user) && (known.has_password() || known.totp.is_some())
     });
     let credentials = credentials.map(|(user, known)| (*user, known.password.clone(), known.totp.is_some()));
-    (credentials.collect::<Vec<_>>(), accounts.resources.clone(), accounts.orgs.clone())
+    credentials.collect::<Vec<_>>()
 }
 
 /// Returns the settings for tunnels without data that decisions do not contain: the last site of each provisioning key.
@@ -209,18 +209,18 @@ fn check(state: &ClusterState) {
     for placement in state.placements().values() {
         assert!(!placement.standbys.contains(&placement.home));
     }
-    let traffic = state.traffic();
+    let traffic = state.legacy_tables().traffic;
     assert!(traffic.balancing.keys().all(|resource| state.resources().contains_key(resource)));
     assert!(traffic.shares.keys().all(|target| state.targets().contains_key(target)));
     assert!(traffic.local_sites.keys().all(|site| state.sites().contains_key(site)));
     assert!(traffic.ports.keys().all(|(resource, _)| state.resources().contains_key(resource)));
     assert!(traffic.ports.iter().all(|((_, kind), rules)| rules.check(*kind).is_ok()));
     assert_unique("port", traffic.ports.keys().map(|(_, kind)| *kind).filter(|kind| *kind != PortKind::Tls));
-    let tunnels = state.tunnels();
+    let tunnels = state.legacy_tables();
     assert!(tunnels.capacities.keys().all(|node| state.nodes().contains_key(node)));
     assert!(tunnels.capacities.values().all(|c| c.check().is_ok() && *c != Capacity::default()));
     assert!(tunnels.regions.keys().all(|site| state.sites().contains_key(site)));
-    for (id, key) in &tunnels.provisioning_keys {
+    for (id, key) in &state.tunnels().provisioning_keys {
         org(&key.org);
         assert!(*id == key.id && key.uses.is_none_or(|uses| key.used <= uses));
     }

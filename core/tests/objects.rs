@@ -5,10 +5,13 @@ mod facts;
 
 use facts::{applied, beginning, command};
 use pangolin_core::{
-    Body, CatalogChange, ClusterState, Object, Outcome, Refusal, ResourceId, SiteId, TargetId,
+    Body, ClusterState, Object, Outcome, Refusal, ResourceId, SiteId, TargetId,
     feature::{FIRST, SECOND},
-    legacy::object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
-    model::traffic::{PortKind, PortRules, Share, TrafficChange},
+    legacy::{
+        commands::{CatalogChange, TrafficChange},
+        object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
+    },
+    model::traffic::{PortKind, PortRules, Share},
     record::{HealthCheck, Method},
 };
 
@@ -40,7 +43,7 @@ fn changes_of_different_settings_are_all_kept() {
     let target = &state.targets()[&TARGET];
     assert_eq!((target.port, target.enabled, target.method), (81, false, Method::Https));
     assert_eq!(target.host, "127.0.0.1");
-    assert_eq!(state.traffic().share(TARGET), Share { weight: 7, priority: 1 });
+    assert_eq!(state.legacy_tables().traffic.share(TARGET), Share { weight: 7, priority: 1 });
 }
 
 #[test]
@@ -83,7 +86,7 @@ fn the_rules_of_a_port_keep_other_settings() {
     let patch = |kind| Patch::Port(kind, PortPatch { connections: Some(200), ..Default::default() });
     let object = Object::Resource(resource);
     assert_eq!(apply_action(&mut state, Action::Update(object.clone(), patch(kind))), Outcome::Done(None));
-    let rules = &state.traffic().ports[&(resource, kind)];
+    let rules = &state.legacy_tables().traffic.ports[&(resource, kind)];
     assert_eq!((rules.connections, rules.idle), (200, 77));
     let closed = apply_action(&mut state, Action::Update(object, patch(PortKind::Tls)));
     assert!(matches!(closed, Outcome::Refused(Refusal::Invalid(_))), "{closed:?}");
@@ -113,7 +116,7 @@ fn an_object_is_created_with_all_its_settings_or_not_at_all() {
         panic!("no target was created")
     };
     assert!(!state.targets()[&id].enabled);
-    assert_eq!(state.traffic().share(id).weight, 9);
+    assert_eq!(state.legacy_tables().traffic.share(id).weight, 9);
 }
 
 #[test]

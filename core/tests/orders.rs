@@ -9,15 +9,16 @@ use facts::{
     DIRECTORY, beginning, certificate, command, failed_step, host, issuer, order_steps, sealed, slug,
 };
 use pangolin_core::{
-    Body, CatalogChange, CertificateId, ClusterState, Fence, HostName, NodeId, Outcome, Refusal, Revision,
-    Timestamp,
+    Body, CertificateId, ClusterState, Fence, HostName, NodeId, Outcome, Refusal, Revision, Timestamp,
     certificates::{
         CertificateStatus, CertificatesChange as C, Issuer, OrderStep, Problem, ProblemKind, Rate, Rates,
         RenewalState, Step, Task, Window, again_at, certificate_status, certificates_due, may_give_up,
         next_wake, order_cause, order_planned, tasks, untrusted,
     },
     command::CertificateIssued,
-    feature, plan,
+    feature,
+    legacy::commands::CatalogChange,
+    plan,
     record::{RecordData, RecordKind, RecordSet},
     why::{About, why},
 };

@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 
 use facts::{admitted, command, created, slug, spec, token};
 use pangolin_core::{
-    Body, CatalogChange, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
+    Body, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
     cluster::{
         decide::decide,
         observation::Reachability,
         tunnels::{Capacity, TunnelsChange},
     },
+    legacy::commands::CatalogChange,
     outcome::Object,
     record::{AdminState, Digest, JoinToken, NodeHealth, NodeSpec, TunnelKey},
 };
@@ -231,7 +232,7 @@ proptest! {
         // A node has more sites than its capacity only if no other node has free capacity for them.
         let homes = |node: &NodeId| cluster.state.placements().values().filter(|p| p.home == *node).count();
         let sites_max = |node: &NodeId| {
-            let sites_max = cluster.state.tunnels().capacity(*node).sites;
+            let sites_max = cluster.state.capacity(*node).sites;
             sites_max.map_or(usize::MAX, |sites_max| usize::try_from(sites_max).expect("few"))
         };
         let free_nodes: Vec<NodeId> =

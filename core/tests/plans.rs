@@ -7,13 +7,16 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use facts::{admitted, beginning, certificate, command, host, slug, spec, token};
 use pangolin_core::{
-    Body, CatalogChange as C, ClusterState, DomainId, NodeId, Object, Outcome, Plan, ResourceId, SiteId,
-    TargetId, Timestamp,
-    legacy::object::{Action, ObjectChange, Patch, TargetPatch},
+    Body, ClusterState, DomainId, NodeId, Object, Outcome, Plan, ResourceId, SiteId, TargetId, Timestamp,
+    legacy::{
+        commands::{CatalogChange as C, RoutingChange, TrafficChange},
+        object::{Action, ObjectChange, Patch, TargetPatch},
+        tables::TargetRouting,
+    },
     model::{
         dns::{AnswerPolicy, DnsChange},
-        routing::{PathMatch, PathRule, RoutingChange, TargetRouting},
-        traffic::{Balancing, PortKind, PortRules, Share, TrafficChange},
+        routing::{PathMatch, PathRule},
+        traffic::{Balancing, PortKind, PortRules, Share},
     },
     plan,
     plan::{PlannedSet, ZonePlan},
@@ -568,7 +571,7 @@ fn routes_depend_on_the_paths_of_targets() {
     assert!(cluster.plan().edge.routes[&name].paths[0].1.targets.is_empty());
     cluster.catalog(C::TargetRemoved(target));
     assert_eq!(cluster.plan().edge.routes[&name].paths.len(), 1);
-    assert!(!cluster.state.routing().targets.contains_key(&target));
+    assert!(!cluster.state.legacy_tables().routing.targets.contains_key(&target));
 }
 
 #[test]

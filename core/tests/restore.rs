@@ -7,20 +7,25 @@ use std::collections::BTreeMap;
 
 use facts::{any, beginning, command, spec};
 use pangolin_core::{
-    Body, CatalogChange, ClusterState, Command, Epoch, NodeId, Object, Outcome, Refusal, ResourceId,
-    Revision, SiteId, TargetId,
+    Body, ClusterState, Command, Epoch, NodeId, Object, Outcome, Refusal, ResourceId, Revision, SiteId,
+    TargetId,
     access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
     certificates::CertificatesChange,
     codec::FORMAT,
     command::LineageBegun,
     feature,
+    legacy::{
+        Catalog,
+        commands::{CatalogChange, RoutingChange, TrafficChange},
+        tables::{Routing, TargetRouting},
+    },
     model::{
         dns::{AnswerPolicy, DnsChange},
-        routing::{PathMatch, PathRule, Redirect, Routing, RoutingChange, TargetRouting},
-        traffic::{Balancing, PortKind, PortRules, Share, TrafficChange},
+        routing::{PathMatch, PathRule, Redirect},
+        traffic::{Balancing, PortKind, PortRules, Share},
     },
     record::{Digest, KeyScope, NodeSpec},
-    state::{Catalog, begin_index},
+    state::begin_index,
 };
 use proptest::prelude::*;
 
@@ -220,17 +225,17 @@ fn a_restore_brings_back_ports_weights_and_local_sites() {
     ] {
         apply(&mut state, Body::Traffic(Box::new(change)));
     }
-    let (catalog, expected) = (state.catalog(), state.traffic().clone());
+    let (catalog, expected) = (state.catalog(), state.legacy_tables().traffic.clone());
     apply(&mut state, Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
     apply(&mut state, Body::Catalog(Box::new(CatalogChange::SiteRemoved(SiteId(2)))));
     assert!(
-        state.traffic().is_empty(),
+        state.legacy_tables().traffic.is_empty(),
         "the settings were removed with their objects: {:?}",
-        state.traffic()
+        state.legacy_tables().traffic
     );
     let outcome = restore(&mut state, &catalog);
     assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
-    assert_eq!(state.traffic(), &expected);
+    assert_eq!(state.legacy_tables().traffic, &expected);
 }
 
 #[test]
@@ -252,11 +257,11 @@ fn a_restore_brings_back_routing_settings() {
     ] {
         apply(&mut state, Body::Routing(Box::new(change)));
     }
-    let (catalog, expected) = (state.catalog(), state.routing().clone());
+    let (catalog, expected) = (state.catalog(), state.legacy_tables().routing.clone());
     apply(&mut state, Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
-    assert_eq!(state.routing(), &Routing::default());
+    assert_eq!(state.legacy_tables().routing, &Routing::default());
     assert_eq!(restore(&mut state, &catalog), Outcome::Done(None));
-    assert_eq!(state.routing(), &expected);
+    assert_eq!(state.legacy_tables().routing, &expected);
 }
 
 #[test]
@@ -299,27 +304,27 @@ fn a_restore_brings_back_access_settings_but_not_changed_secrets_or_revoked_keys
     apply(&mut state, AccessChange::KeyRevoked(format!("{:0>15}", "a")));
     let now = state.clone();
     assert_eq!(restore(&mut state, &backup), Outcome::Done(None));
-    let settings = &state.accesses().settings[&resource];
+    let settings = &state.legacy_tables().access[&resource];
     assert_eq!(settings.rules, ["1 deny"]);
-    assert_eq!(settings.pin, now.accesses().settings[&resource].pin);
+    assert_eq!(settings.pin, now.legacy_tables().access[&resource].pin);
     assert_eq!(state.accesses().keys, now.accesses().keys);
 
     // A backup from a version before 0.2 contains no settings.
     assert_eq!(restore(&mut state, &before), Outcome::Done(None));
-    assert_eq!(state.accesses().settings[&resource].rules, ["1 deny"]);
+    assert_eq!(state.legacy_tables().access[&resource].rules, ["1 deny"]);
 
     let removal = Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource)));
     let (mut later, index) = (state.clone(), state.revision().index + 1);
     later.apply(index, &command(0, removal));
     let without = later.catalog();
     assert_eq!(restore(&mut later, &backup), Outcome::Done(None));
-    let pin = later.accesses().settings[&resource].pin.as_ref().expect("a PIN");
+    let pin = later.legacy_tables().access[&resource].pin.as_ref().expect("a PIN");
     assert!(pin.hash.ends_with("old"));
     assert!(later.accesses().keys.is_empty(), "the keys were deleted with the resource");
 
     let last_backup = state.catalog();
     assert_eq!(restore(&mut state, &without), Outcome::Done(None));
-    assert!(state.accesses().keys.is_empty() && state.accesses().settings.is_empty());
+    assert!(state.accesses().keys.is_empty() && state.legacy_tables().access.is_empty());
     assert_eq!(restore(&mut state, &last_backup), Outcome::Done(None));
     assert_eq!(state.accesses().keys, now.accesses().keys);
 }
@@ -372,7 +377,10 @@ fn a_restore_brings_back_dns_settings_but_not_removed_keys() {
         earlier.catalog()
     };
     assert!(matches!(restore(&mut other, &catalog), Outcome::Done(_)));
-    assert!(other.dns().transfer_keys.is_empty() && other.dns().secondaries.is_empty());
+    assert!(
+        other.dns().transfer_keys.is_empty()
+            && other.specs().keys().all(|key| key.kind() != pangolin_core::model::Kind::Zone)
+    );
     assert!(matches!(restore(&mut other, &with_other_key), Outcome::Done(_)));
     assert_eq!(other.dns().zone_keys[&zone].public, vec![7; 64]);
     apply(&mut other, dns(DnsChange::SigningStopped(zone.clone())));

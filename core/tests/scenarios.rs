@@ -57,8 +57,7 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use facts::{admitted, command, created, slug, spec, token};
 use pangolin_core::{
-    Body, CatalogChange, ClusterState, Command, FeatureLevel, NodeId, Observations, Outcome, Report, SiteId,
-    Timestamp,
+    Body, ClusterState, Command, FeatureLevel, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
     access::principal::Principal,
     cluster::{
         decide::{Step, Voting, better_leader, check_removal, decide, next_step, remarks},
@@ -66,6 +65,7 @@ use pangolin_core::{
         tunnels::{Capacity, TunnelsChange},
     },
     command::UpgradeChange,
+    legacy::commands::CatalogChange,
     outcome::Object,
     record::{AdminState, Autopilot, Digest, NodeHealth, NodeRole, NodeSpec, TunnelKey},
     why::{About, why},
@@ -182,7 +182,7 @@ impl Scenario {
 
     fn set_capacity(&mut self, name: &str, change: impl Fn(Capacity) -> Capacity) {
         let node = self.node(name);
-        let capacity = change(self.state.tunnels().capacity(node));
+        let capacity = change(self.state.legacy_tables().capacities.get(&node).copied().unwrap_or_default());
         self.change(Body::Tunnels(Box::new(TunnelsChange::CapacitySet { node, capacity })));
     }
 

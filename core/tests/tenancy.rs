@@ -5,16 +5,18 @@ mod facts;
 
 use facts::{applied, beginning, command, created, host, sealed, slug, spec};
 use pangolin_core::{
-    Actor, Body, CatalogChange as C, Cause, CertificateId, ClusterState, Command, DomainId, Outcome, Refusal,
-    ResourceId,
-    access::tenancy::{Limits, LimitsSet, usage},
+    Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Outcome, Refusal, ResourceId,
+    access::tenancy::{Limits, usage},
     certificates::CertificatesChange,
     cluster::tunnels::TunnelsChange,
     feature,
-    legacy::object::{Action, ObjectChange},
+    legacy::{
+        commands::{CatalogChange as C, LimitsSet, TrafficChange},
+        object::{Action, ObjectChange},
+    },
     model::{
         dns::DnsChange as D,
-        traffic::{PortKind, PortRules, TrafficChange},
+        traffic::{PortKind, PortRules},
     },
     record::{Digest, KeyScope, NodeSpec, RecordData, RecordKind, RecordSet},
 };

@@ -16,7 +16,7 @@ const SOURCES: &[&str] = &[
     "src/cluster/tunnels.rs",
     "src/access/identity.rs",
     "src/name.rs",
-    "src/legacy/object.rs",
+    "src/legacy",
     "src/model/routing",
     "src/model/routing.rs",
     "src/access/tenancy.rs",

@@ -153,9 +153,15 @@ impl Machine {
     }
 }
 
+/// Most operations of a batch that is applied without leaving the thread: a few milliseconds.
+const SHORT_BATCH_MAX: usize = 32;
+
 /// Whether a command can take so long that it would delay other tasks on the same thread.
 fn is_long(command: &Command) -> bool {
-    matches!(command.body, Body::CatalogReplaced { .. })
+    match &command.body {
+        Body::Batch(batch) => batch.operations.len() > SHORT_BATCH_MAX,
+        body => matches!(body, Body::CatalogReplaced { .. } | Body::StagedBatch { .. }),
+    }
 }
 
 fn decode_state(bytes: &[u8]) -> io::Result<ClusterState> {

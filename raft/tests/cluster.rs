@@ -280,10 +280,11 @@ async fn a_node_creates_a_snapshot_on_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_large_and_too_many_changes_are_not_proposed() {
     let group = Group::with_one_node().await;
-    let huge = proposal(Body::Catalog(Box::new(pangolin_core::CatalogChange::OrgChanged {
-        id: "x".parse().expect("slug"),
-        name: "x".repeat(COMMAND_MAX),
-    })));
+    let huge =
+        proposal(Body::Catalog(Box::new(pangolin_core::legacy::commands::CatalogChange::OrgChanged {
+            id: "x".parse().expect("slug"),
+            name: "x".repeat(COMMAND_MAX),
+        })));
     let error = group.node(1).propose(huge).await.expect_err("too large");
     assert!(matches!(error, ProposeError::TooLarge { .. }), "{error}");
     let behind =

@@ -55,8 +55,8 @@ pub(super) fn dropped_probes(state: &ClusterState, seen: &Observations, now: Tim
 /// Remarks about ports that nodes can't open.
 pub(super) fn closed_ports(state: &ClusterState, seen: &Observations, now: Timestamp) -> Vec<String> {
     let host = |kind: &PortKind| {
-        let (resource, _) = state.traffic().ports.keys().find(|(_, known)| known == kind)?;
-        state.resources().get(resource).map(|resource| format!(" of {}", resource.host))
+        let (resource, ..) = state.open_ports().find(|(_, known, _)| known == kind)?;
+        state.resources().get(&resource).map(|resource| format!(" of {}", resource.host))
     };
     let closed =
         seen.fresh(now).flat_map(|(node, report)| report.closed_ports.iter().map(move |port| (node, port)));
@@ -116,8 +116,8 @@ pub(super) fn cut_off_nodes(
 
 /// Remarks about open ports without a target.
 pub(super) fn unused_ports(state: &ClusterState) -> Vec<String> {
-    let ports = state.traffic().ports.keys().filter_map(|(resource, kind)| {
-        let resource = state.resources().get(resource).filter(|resource| resource.enabled)?;
+    let ports = state.open_ports().filter_map(|(resource, kind, _)| {
+        let resource = state.resources().get(&resource).filter(|resource| resource.enabled)?;
         let method = kind.target_method();
         let served = state.targets_of(resource.id).any(|target| target.method == method);
         let method = if method == Method::Udp { "udp" } else { "tcp" };
@@ -208,7 +208,7 @@ pub(super) fn cluster_status(
                     standbys: placement.map(|placement| placement.standbys.clone()).unwrap_or_default(),
                     tunnels: seen.tunnels_to(site.id, now).collect(),
                     socket: seen.fresh(now).find(|(_, r)| r.sockets.contains(&site.id)).map(|(id, _)| id),
-                    local: state.traffic().local_sites.contains_key(&site.id),
+                    local: state.local_nodes(site.id).is_some(),
                 }
             })
             .collect(),

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use pangolin_api::BackupPort;
-use pangolin_core::{Body, CatalogChange, Cause, Fence, RequestId, Revision, command::Actor, id::ClientId};
+use pangolin_core::{
+    Body, Cause, Fence, RequestId, Revision, command::Actor, id::ClientId, legacy::commands::CatalogChange,
+};
 use pangolin_peer::{BoundPeers, keys::fingerprint};
 use pangolin_raft::{Cluster, Proposal, RaftConfig};
 use tokio::{

@@ -254,7 +254,7 @@ impl LiveUpdates {
         let own = own.borrow();
         let carries = |site: &SiteId| own.get(site).is_some_and(|seen| seen.alive);
         let state = self.ctx.cluster.state();
-        let local = |site: &SiteId| state.traffic().local_sites.contains_key(site);
+        let local = |site: &SiteId| state.local_nodes(*site).is_some();
         let is_unreachable = |site: &SiteId| !reached.contains(site) && !carries(site) && !local(site);
         state.sites().keys().filter(|site| is_unreachable(site)).copied().collect()
     }
@@ -269,7 +269,7 @@ impl LiveUpdates {
             let state = self.ctx.cluster.state();
             let tunnels = self.tunnel.seen();
             let tunnels = tunnels.borrow();
-            let local = |site| state.traffic().local_sites.get(&site);
+            let local = |site| state.local_nodes(site);
             let near =
                 |site| local(site).is_some_and(|nodes| nodes.is_empty() || nodes.contains(&self.ctx.node));
             let reached = |site| near(site) || tunnels.get(&site).is_some_and(|seen| seen.alive);

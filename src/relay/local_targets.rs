@@ -121,7 +121,8 @@ pub(crate) fn former_targets(state: &ClusterState, policy: &LocalTargets) -> Vec
     let tunnels = state.settings().map(|settings| IpNet::V4(settings.tunnel_network));
     let nodes = state.nodes().values().flat_map(|node| node.spec.public_addresses.iter().copied());
     let own: Vec<IpNet> = nodes.map(IpNet::from).chain(tunnels).collect();
-    let targets = state.traffic().local_sites.keys().flat_map(|site| state.targets_at(*site));
+    let sites = state.sites().keys().filter(|site| state.local_nodes(**site).is_some());
+    let targets = sites.flat_map(|site| state.targets_at(*site));
     let former = targets.filter(|target| state.is_former_target(target.id)).filter_map(|target| {
         let address: IpAddr = target.host.parse().ok()?;
         let refused = policy.check(address, None).is_ok() && policy.check(address, Some(&own)).is_err();

@@ -96,7 +96,7 @@ fn decode(bytes: &[u8]) -> Result<Allowed, String> {
 /// Whether a site has a connector or targets, or is a local site already.
 fn is_used(state: &ClusterState, site: SiteId) -> bool {
     state.connectors().contains_key(&site)
-        || state.traffic().local_sites.contains_key(&site)
+        || state.local_nodes(site).is_some()
         || state.targets_at(site).next().is_some()
 }
 

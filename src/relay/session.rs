@@ -94,7 +94,7 @@ impl Session {
 
     fn limit_to_target(&self) -> Limit {
         let state = self.ctx.cluster.state();
-        let has_tunnel = !state.traffic().local_sites.contains_key(&self.site);
+        let has_tunnel = state.local_nodes(self.site).is_none();
         let connector = state.connectors().get(&self.site).filter(|_| has_tunnel);
         if connector.is_some_and(|connector| is_old_connector(&connector.version)) {
             Limit(self.unfragmented_max, OLD_CONNECTOR)

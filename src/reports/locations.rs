@@ -20,7 +20,7 @@ pub(crate) fn rule_warnings<'a>(
     resources: impl IntoIterator<Item = &'a Resource>,
 ) -> Vec<String> {
     let uses = resources.into_iter().filter_map(|resource| {
-        let policy = state.accesses().settings.get(&resource.id)?.policy(None).ok()?;
+        let policy = state.edge_settings_of(resource.id).policy(None).ok()?;
         Some((&resource.host, policy.uses_location()))
     });
     warnings(&data_nodes(state, seen, now), &uses.collect::<Vec<_>>())

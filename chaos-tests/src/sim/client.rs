@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use pangolin_core::{
-    Actor, Body, CatalogChange, Cause, ClusterState, DnsName, Fence, HostName, NodeId, Outcome, Refusal,
-    Revision,
+    Actor, Body, Cause, ClusterState, DnsName, Fence, HostName, NodeId, Outcome, Refusal, Revision,
     id::{ClientId, RequestId},
+    legacy::commands::CatalogChange,
     plan::DnsPlan,
     record::{RecordData, RecordKind, RecordSet},
 };

@@ -3,9 +3,10 @@
 use std::net::Ipv4Addr;
 
 use pangolin_core::{
-    Actor, Body, CatalogChange, Cause, Fence, HostName, Slug, Timestamp,
+    Actor, Body, Cause, Fence, HostName, Slug, Timestamp,
     command::NodeAdmitted,
     id::TokenId,
+    legacy::commands::CatalogChange,
     record::{Digest, JoinToken, NodeRole},
     samples,
 };

@@ -5,13 +5,11 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use pangolin_core::{
-    Actor, Body, CatalogChange, Cause, ClusterState, Fence, Object, Refusal, RequestId, Revision,
+    Actor, Body, Cause, ClusterState, Fence, Object, Refusal, RequestId, Revision,
     access::{
         principal::{self, Principal},
         tenancy,
     },
-    feature,
-    legacy::object::{Action, ObjectChange, Patch},
     record::{Digest, KeyScope},
 };
 use pangolin_raft::{Cluster, Proposal};
@@ -20,7 +18,7 @@ use uuid::Uuid;
 
 use crate::{
     caller::{Caller, Credentials},
-    failure::{ApiFailure, CHANGED},
+    failure::ApiFailure,
     node_port::NodePort,
     tags,
     view::View,
@@ -32,9 +30,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longest path in the journal, in characters. All routes are shorter.
 const PATH_MAX: usize = 256;
-
-/// Most attempts for a change that conflicts with concurrent changes.
-const ATTEMPTS_MAX: u64 = 10;
 
 /// How new the state must be for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +64,8 @@ pub(crate) struct ApiRequest {
 pub(crate) struct App {
     pub(crate) cluster: Cluster,
     pub(crate) node: Arc<dyn NodePort>,
+    /// Held while a change is repeated after a conflict, so that repetitions don't conflict with each other.
+    pub(crate) retrying: tokio::sync::Mutex<()>,
 }
 
 /// An authenticated request with a state that is new enough.
@@ -175,7 +172,7 @@ impl Call {
         Cause::new(self.actor(), format!("{method} {path}{key}{from}"))
     }
 
-    fn actor(&self) -> Actor {
+    pub(crate) fn actor(&self) -> Actor {
         match &self.principal {
             Principal::Operator(name) => Actor::Operator(name.clone()),
             Principal::ApiKey { id, .. } => Actor::ApiKey(id.clone()),
@@ -208,32 +205,6 @@ impl Call {
         if self.state.outcome_of(self.request_id()).is_some() { Ok(()) } else { check(self.view()) }
     }
 
-    /// Changes the catalog; see [`Self::propose`].
-    pub(crate) async fn change(&self, change: CatalogChange) -> Result<AppliedChange, ApiFailure> {
-        let condition = self.condition()?;
-        if condition.is_none() {
-            return self.propose(Body::Catalog(Box::new(change))).await;
-        }
-        self.change_object(ObjectChange { condition, action: Action::Catalog(change) }).await
-    }
-
-    /// Creates an object, with settings that are not part of its own command.
-    pub(crate) async fn create(
-        &self,
-        change: CatalogChange,
-        settings: Option<Patch>,
-    ) -> Result<AppliedChange, ApiFailure> {
-        let Some(settings) = settings else { return self.change(change).await };
-        let action = Action::Create(change, settings);
-        self.change_object(ObjectChange { condition: self.condition()?, action }).await
-    }
-
-    /// Changes only the given settings of an object.
-    pub(crate) async fn update(&self, object: Object, settings: Patch) -> Result<AppliedChange, ApiFailure> {
-        let action = Action::Update(object, settings);
-        self.change_object(ObjectChange { condition: self.condition()?, action }).await
-    }
-
     /// Whether the client has sent the tag of the object that it has read.
     pub(crate) fn has_condition(&self) -> bool {
         self.request.if_match.as_ref().is_some_and(|header| header.as_bytes().trim_ascii() != b"*")
@@ -253,65 +224,10 @@ impl Call {
         self.app.cluster.state()
     }
 
-    async fn change_object(&self, change: ObjectChange) -> Result<AppliedChange, ApiFailure> {
-        let condition = change.condition.clone();
-        let body = match self.state.feature_level() < feature::SECOND {
-            // During an upgrade, this node adds the current values of the other settings.
-            true => change.into_body(&*self.latest().await)?,
-            false => change.into_body(&self.state)?,
-        };
-        let changed = self.propose(body).await;
-        match (changed, condition) {
-            (Err(failure), Some((object, _))) if failure.reason == Some(CHANGED) => {
-                Err(tags::changed(&object))
-            }
-            (changed, _) => changed,
-        }
-    }
-
     /// Proposes a change with the id of the request, and waits until this node has applied it. Handlers call this only
     /// once, because a repeated request gets the result of the first proposal.
     pub(crate) async fn propose(&self, body: Body) -> Result<AppliedChange, ApiFailure> {
         self.propose_as(self.request_id(), body).await
-    }
-
-    /// Makes a change that depends on the current state. If there is a conflict with a concurrent change, it is retried
-    /// with the new state.
-    pub(crate) async fn propose_from_latest(
-        &self,
-        body: impl Fn(&ClusterState) -> Result<Body, ApiFailure>,
-    ) -> Result<AppliedChange, ApiFailure> {
-        let mut request = self.request_id();
-        loop {
-            let body = body(&*self.latest().await)?;
-            match self.propose_as(request, body).await {
-                // A repeated request repeats the same attempts.
-                Err(failure) if failure.reason == Some(CHANGED) && request.serial < ATTEMPTS_MAX => {
-                    request.serial += 1;
-                }
-                done => return done,
-            }
-        }
-    }
-
-    /// Changes settings of an object, based on the current ones. With `If-Match`, these are the ones that the client
-    /// has read.
-    pub(crate) async fn update_from_latest(
-        &self,
-        object: Object,
-        settings: impl Fn(&ClusterState) -> Patch,
-    ) -> Result<AppliedChange, ApiFailure> {
-        let action = |state: &ClusterState| Action::Update(object.clone(), settings(state));
-        if self.has_condition() {
-            let change = ObjectChange { condition: self.condition()?, action: action(&self.state) };
-            return self.change_object(change).await;
-        }
-        let change = |state: &ClusterState| {
-            let tag = state.tag(&object).ok_or_else(|| ApiFailure::not_found(&object))?;
-            let condition = Some((object.clone(), tag));
-            Ok(Body::Object(Box::new(ObjectChange { condition, action: action(state) })))
-        };
-        self.propose_from_latest(change).await
     }
 
     /// Like [`Self::propose`] with another id, for changes that a repeated request makes again.
@@ -320,7 +236,7 @@ impl Call {
         request: RequestId,
         body: Body,
     ) -> Result<AppliedChange, ApiFailure> {
-        let (revision, outcome) = match self.state.outcome_of(request) {
+        let (revision, outcome) = match self.app.cluster.state().outcome_of(request) {
             Some(known) => known,
             None => {
                 // The cluster would store the rejection, and return it even if a repeated request could succeed.

@@ -46,6 +46,13 @@ impl ApiFailure {
         self
     }
 
+    /// Names the field as a request does that only contains this part of the settings.
+    pub(crate) fn inside(self, part: &str) -> Self {
+        let inner = self.field.as_deref().and_then(|field| field.strip_prefix(part));
+        let Some(inner) = inner.map(|inner| inner.trim_start_matches('.').to_owned()) else { return self };
+        Self { field: Some(inner).filter(|inner| !inner.is_empty()), ..self }
+    }
+
     /// The request is invalid.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Code::Invalid, message)

@@ -1,11 +1,10 @@
 //! Changes settings with batches.
 
-use std::sync::Arc;
-
 use pangolin_core::{
-    ClusterState, RequestId,
+    ClusterState, Refusal, RequestId, feature,
     id::ClientId,
-    model::{Batch, Key, Spec},
+    legacy,
+    model::{Batch, Key, OfKind, Spec},
 };
 use pangolin_raft::ProposeError;
 use pangolin_wire::Code;
@@ -52,44 +51,140 @@ impl Call {
     /// Creates an object. `key` returns its key for a temporary ID.
     pub(crate) async fn create_object(
         &self,
-        key: fn(u64) -> Key,
-        mut spec: Spec,
+        key: impl Fn(u64) -> Key,
+        spec: Spec,
     ) -> Result<AppliedChange, ApiFailure> {
-        let mut batch = Batch::default();
-        let key = key(batch.new_id());
-        spec.prepare(&key, None)?;
-        batch.put(&self.state, key, &spec);
-        self.propose_batch(batch).await
+        self.propose_from_latest(|state| {
+            let (mut batch, mut spec) = (Batch::default(), spec.clone());
+            let key = key(batch.new_id());
+            if state.spec(&key).is_some() {
+                return Err(Refusal::Exists(key.object()).into());
+            }
+            spec.prepare(&key, None)?;
+            batch.put(state, key, &spec);
+            Ok(batch)
+        })
+        .await
     }
 
-    /// Changes the current settings of an object. After a concurrent change, this is repeated with the new settings, unless the
-    /// client has sent `If-Match`.
+    /// Changes the settings of an existing object.
+    pub(crate) async fn update<T: OfKind>(
+        &self,
+        key: Key,
+        change: impl Fn(&mut T) -> Result<(), ApiFailure>,
+    ) -> Result<AppliedChange, ApiFailure> {
+        self.change_settings(&key, |before| {
+            let mut spec = T::of(before).cloned().ok_or_else(|| ApiFailure::not_found(&key.object()))?;
+            change(&mut spec)?;
+            Ok(spec.into())
+        })
+        .await
+    }
+
+    /// Like [`Self::update`], for a change that can't fail.
+    pub(crate) async fn set<T: OfKind>(
+        &self,
+        key: Key,
+        change: impl Fn(&mut T),
+    ) -> Result<AppliedChange, ApiFailure> {
+        self.update(key, |spec| {
+            change(spec);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Like [`Self::update`], for settings of any kind.
     pub(crate) async fn change_settings(
         &self,
         key: &Key,
         change: impl Fn(&Spec) -> Result<Spec, ApiFailure>,
     ) -> Result<AppliedChange, ApiFailure> {
+        let missing = || ApiFailure::not_found(&key.object());
+        self.replace(key, |state| change(state.spec(key).ok_or_else(missing)?).map(Some)).await
+    }
+
+    /// Deletes an existing object.
+    pub(crate) async fn delete(&self, key: Key) -> Result<AppliedChange, ApiFailure> {
+        let missing = || ApiFailure::not_found(&key.object());
+        self.replace(&key, |state| state.spec(&key).map(|_| None).ok_or_else(missing)).await
+    }
+
+    /// Creates, changes or deletes an object. `wanted` returns its settings, or `None` if it must not exist.
+    pub(crate) async fn replace(
+        &self,
+        key: &Key,
+        wanted: impl Fn(&ClusterState) -> Result<Option<Spec>, ApiFailure>,
+    ) -> Result<AppliedChange, ApiFailure> {
+        self.propose_from_latest(|state| {
+            let (mut batch, before) = (Batch::default(), state.spec(key));
+            match wanted(state)? {
+                Some(mut spec) => {
+                    spec.prepare(key, before)?;
+                    batch.put(state, key.clone(), &spec);
+                }
+                None if before.is_some() => batch.delete(state, key.clone()),
+                None => batch.keep(state, key.clone()),
+            }
+            Ok(batch)
+        })
+        .await
+    }
+
+    /// Proposes the batch that `edit` returns for the current state. After a concurrent change, this is repeated with the new
+    /// state, unless the client has sent `If-Match`.
+    async fn propose_from_latest(
+        &self,
+        edit: impl Fn(&ClusterState) -> Result<Batch, ApiFailure>,
+    ) -> Result<AppliedChange, ApiFailure> {
         self.condition()?;
-        let (mut request, mut state): (_, Arc<ClusterState>) = (self.request_id(), self.state.clone());
-        loop {
-            let mut batch = Batch::default();
-            // A repeated request gets the outcomes of its first attempts.
-            if self.state.outcome_of(request).is_none() {
-                let before = state.spec(key).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
-                let mut spec = change(before)?;
-                spec.prepare(key, Some(before))?;
-                batch.put(&state, key.clone(), &spec);
-            }
-            match self.propose_batch_as(request, batch).await {
-                Err(failure) if failure.reason == Some(CHANGED) && self.has_condition() => {
-                    return Err(tags::changed(&key.object()));
-                }
-                Err(failure) if failure.reason == Some(CHANGED) && request.serial < ATTEMPTS_MAX => {
-                    request.serial += 1;
-                    state = self.latest().await;
-                }
-                done => return done,
-            }
+        let (mut request, mut state) = (self.request_id(), self.state.clone());
+        // Most commands of earlier levels have no condition, so they must not be based on an old state.
+        if state.feature_level() < feature::THIRD && !self.has_condition() {
+            state = self.latest().await;
         }
+        let mut turn = None;
+        loop {
+            let changed = match state.outcome_of(request) {
+                // A repeated request gets the outcomes of its first attempts.
+                Some(_) => self.propose_batch_as(request, Batch::default()).await,
+                None => self.propose_at_level(request, &state, edit(&state)?).await,
+            };
+            match (changed, self.object.as_ref().filter(|_| self.has_condition())) {
+                (Err(failure), Some(object)) if failure.reason == Some(CHANGED) => {
+                    return Err(tags::changed(object));
+                }
+                (Err(failure), None) if failure.reason == Some(CHANGED) && request.serial < ATTEMPTS_MAX => {}
+                (done, _) => return done,
+            }
+            if turn.is_none() {
+                turn = Some(self.app.retrying.lock().await);
+            }
+            request.serial += 1;
+            state = self.latest().await;
+        }
+    }
+
+    /// Proposes a batch, or during an upgrade the earlier command with the same effect.
+    async fn propose_at_level(
+        &self,
+        request: RequestId,
+        state: &ClusterState,
+        batch: Batch,
+    ) -> Result<AppliedChange, ApiFailure> {
+        let (needed, committed) = (batch.feature_level(), state.feature_level());
+        if committed >= feature::THIRD {
+            return self.propose_batch_as(request, batch).await;
+        }
+        let body = legacy::command_for(state, &batch, &self.actor())?;
+        self.propose_as(request, body.ok_or(ProposeError::Level { what: "this change", needed, committed })?)
+            .await
+    }
+}
+
+/// Replaces a setting if the request contains it.
+pub(crate) fn assign<T: Clone>(setting: &mut T, given: &Option<T>) {
+    if let Some(value) = given {
+        setting.clone_from(value);
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::{ADMINISTRATORS, AccessSettings, Member, is_listed},
     id::{ResourceId, RoleId, SessionId, UserId},
+    model::UsersSpec,
     name::Slug,
     record::{Digest, Resource, Sealed, User},
     state::ClusterState,
@@ -27,9 +28,9 @@ pub struct Accounts {
     /// Unused one-time links, by the public half of their text.
     pub links: OrdMap<String, AccountLink>,
     /// Resources that users can access after signing in.
-    pub resources: OrdMap<ResourceId, SignIn>,
+    pub(crate) resources: OrdMap<ResourceId, SignIn>,
     /// Requirements of organisations. One without an entry has none.
-    pub orgs: OrdMap<Slug, SignInRules>,
+    pub(crate) orgs: OrdMap<Slug, SignInRules>,
 }
 
 /// How a user proves who they are.
@@ -121,7 +122,7 @@ impl PlannedSignIn {
     /// Returns who can access a resource. `None`: accounts give no access.
     #[must_use]
     pub fn of(state: &ClusterState, resource: &Resource) -> Option<Self> {
-        let SignIn { members, users, roles, .. } = state.accounts().resources.get(&resource.id)?;
+        let UsersSpec { members, users, roles, .. } = state.access_of(resource.id).sign_in.as_ref()?;
         let fixed = [Some(ADMINISTRATORS), members.then_some(MEMBERS)].into_iter().flatten();
         let roles = fixed.map(str::to_owned).chain(roles.iter().map(ToString::to_string)).map(Member::Role);
         let users = users.iter().filter_map(|id| state.users().get(id));
@@ -140,10 +141,10 @@ impl PlannedSignIn {
 /// password, Basic credentials and codes of guests give no access. Share links and access tokens still do.
 #[must_use]
 pub fn needs_second_factor(state: &ClusterState, resource: &Resource) -> bool {
-    let accounts = state.accounts();
-    let is_required = accounts.resources.get(&resource.id).is_some_and(|sign_in| sign_in.second_factor)
-        || accounts.orgs.get(&resource.org).is_some_and(|rules| rules.second_factor);
-    is_required && state.accesses().settings.get(&resource.id).is_some_and(|settings| !settings.public)
+    let access = state.access_of(resource.id);
+    let is_required = access.sign_in.as_ref().is_some_and(|users| users.second_factor)
+        || state.org_spec(&resource.org).is_some_and(|org| org.second_factor);
+    is_required && !access.public
 }
 
 /// Returns the roles of a user in an organisation, as access policies name them.

@@ -31,7 +31,7 @@ pub struct Identity {
     /// Passkeys of users by credential ID.
     pub passkeys: OrdMap<Vec<u8>, Passkey>,
     /// Guests of resources, see [`IdentityChange::AccessSet`].
-    pub guests: OrdMap<ResourceId, BTreeSet<String>>,
+    pub(crate) guests: OrdMap<ResourceId, BTreeSet<String>>,
 }
 
 /// A passkey: a key pair on a device of the user.

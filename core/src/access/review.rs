@@ -58,8 +58,7 @@ pub fn rule_warnings(stored: &str) -> Vec<String> {
 /// Names the rules from version 0.2.0 that have a mistake, or another meaning now.
 #[must_use]
 pub fn rules_to_review(state: &ClusterState) -> Vec<String> {
-    let resources = state.accesses().settings.iter();
-    let resources = resources.filter_map(|(id, settings)| Some((&state.resources().get(id)?.host, settings)));
+    let resources = state.resource_specs().map(|(_, spec)| (&spec.full_domain, &spec.access));
     let mut found = resources.flat_map(|(host, settings)| {
         settings.rules.iter().filter_map(move |stored| {
             let parsed = ParsedRule::stored(stored).ok().filter(|parsed| parsed.rule.action.is_some())?;

@@ -136,7 +136,7 @@ pub struct AccessKey {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accesses {
     /// Settings by resource.
-    pub settings: OrdMap<ResourceId, AccessSettings>,
+    pub(crate) settings: OrdMap<ResourceId, AccessSettings>,
     /// Share links and access tokens by the public half of their text.
     pub keys: OrdMap<String, AccessKey>,
 }

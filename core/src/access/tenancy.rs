@@ -10,18 +10,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::{AccessSettings, Accesses, identity::IdentityChange},
+    access::{Accesses, identity::IdentityChange},
     certificates::CertificatesChange,
     cluster::tunnels::TunnelsChange,
-    command::{Actor, Body, CatalogChange, Command},
+    command::{Actor, Body, Command},
     feature,
-    legacy::object::{Action, Patch},
-    model::{
-        self, Fault, Key, Problem,
-        dns::DnsChange,
-        routing::RoutingChange,
-        traffic::{PortKind, TrafficChange},
+    legacy::{
+        commands::{CatalogChange, RoutingChange, TrafficChange},
+        object::{Action, Patch},
     },
+    model::{self, AccessSpec, Fault, Key, Problem, dns::DnsChange, traffic::PortKind},
     name::{HostName, Slug},
     outcome::Refusal,
     record::{KeyScope, RecordData, RecordKind},
@@ -84,15 +82,6 @@ pub struct Usage {
 
 /// Limits by organisation. Default limits are not stored.
 pub type Tenancy = OrdMap<Slug, Limits>;
-
-/// See [`Body::LimitsSet`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LimitsSet {
-    /// The organisation.
-    pub org: Slug,
-    /// New limits.
-    pub limits: Limits,
-}
 
 /// Checks a command. `before` and `after` are the states before and after it.
 ///
@@ -322,7 +311,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         }
         Body::Traffic(change) => match &**change {
             TrafficChange::PortOpened { resource, kind, .. }
-                if !state.traffic().ports.contains_key(&(*resource, *kind)) =>
+                if state.port_spec(*resource, *kind).is_none() =>
             {
                 check_port(state, org, *kind)
             }
@@ -443,14 +432,13 @@ pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
     for resource in state.resources().values().filter(|resource| resource.org == *org) {
         hosts += 1;
         targets += state.targets_of(resource.id).count() as u64;
-        ports += state.traffic().ports_of(resource.id).count() as u64;
-        let headers = state.routing().headers.get(&resource.id);
-        let headers = headers.into_iter().flat_map(|headers| headers.request.iter().chain(&headers.response));
-        routing += headers.map(|field| units(field.value.len())).sum::<u64>();
-        let redirects = state.routing().redirects_of(resource.id);
-        routing += redirects.map(|(_, redirect)| units(redirect.to.len())).sum::<u64>();
-        access += state.accesses().settings.get(&resource.id).map_or(0, access_weight);
-        access += state.identity().guests.get(&resource.id).map_or(0, BTreeSet::len) as u64;
+        if let Some(spec) = state.resource_spec(resource.id) {
+            ports += spec.ports.len() as u64;
+            let headers = spec.request_headers.iter().chain(&spec.response_headers);
+            routing += headers.map(|field| units(field.value.len())).sum::<u64>();
+            routing += spec.redirects.iter().map(|redirect| units(redirect.to.len())).sum::<u64>();
+            access += access_weight(&spec.access);
+        }
         apart += u64::from(!below(&resource.host) && !domains.contains(resource.host.as_str()));
     }
     let Accesses { keys, .. } = state.accesses();
@@ -484,9 +472,9 @@ pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
     }
 }
 
-fn access_weight(settings: &AccessSettings) -> u64 {
+fn access_weight(settings: &AccessSpec) -> u64 {
     let rules: u64 = settings.rules.iter().map(|rule| units(rule.len())).sum();
-    rules + (settings.basic.len() + settings.origins.len()) as u64
+    rules + (settings.basic.len() + settings.origins.len() + settings.guests.len()) as u64
 }
 
 fn weight(data: &RecordData) -> u64 {

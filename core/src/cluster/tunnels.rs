@@ -97,17 +97,16 @@ pub type Invitations = OrdMap<SiteId, Vec<Invitation>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelSettings {
     /// Capacities of nodes, if they are not the default.
-    pub capacities: OrdMap<NodeId, Capacity>,
+    pub(crate) capacities: OrdMap<NodeId, Capacity>,
     /// Regions of sites. The names are the same as for nodes.
-    pub regions: OrdMap<SiteId, Slug>,
+    pub(crate) regions: OrdMap<SiteId, Slug>,
     /// Provisioning keys by their public half.
     pub provisioning_keys: OrdMap<String, ProvisioningKey>,
 }
 
 impl TunnelSettings {
     /// Returns the capacity of a node.
-    #[must_use]
-    pub fn capacity(&self, node: NodeId) -> Capacity {
+    pub(crate) fn capacity(&self, node: NodeId) -> Capacity {
         self.capacities.get(&node).copied().unwrap_or_default()
     }
 }

@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::{
+    commands::{CatalogChange, RoutingChange, TrafficChange},
+    tables::TargetRoutingPatch,
+};
 use crate::{
     access::{
         AccessChange, AccessSettings,
@@ -12,12 +16,9 @@ use crate::{
         identity::IdentityChange,
     },
     cluster::tunnels::{Capacity, TunnelsChange},
-    command::{Body, CatalogChange},
+    command::Body,
     feature,
-    model::{
-        routing::{RoutingChange, TargetRoutingPatch},
-        traffic::{PortKind, PortRules, ProxyProtocol, Share, TrafficChange},
-    },
+    model::traffic::{PortKind, PortRules, ProxyProtocol, Share},
     outcome::{Object, Refusal},
     record::{Autopilot, Digest, HealthCheck, Method},
     state::ClusterState,
@@ -242,7 +243,7 @@ impl Patch {
                     });
                 }
                 if weight.is_some() || priority.is_some() {
-                    let before = state.traffic().share(id);
+                    let before = state.traffic.share(id);
                     let share = Share {
                         weight: weight.unwrap_or(before.weight),
                         priority: priority.unwrap_or(before.priority),
@@ -254,7 +255,7 @@ impl Patch {
             }
             (Self::RoutedTarget(patch, routing), &Object::Target(target)) => {
                 let mut whole = Self::Target(patch.clone()).whole(object, state)?;
-                let routing = routing.over(&state.routing().target(target))?;
+                let routing = routing.over(&state.routing.target(target))?;
                 whole.push(Body::Routing(Box::new(RoutingChange::TargetSet { target, routing })));
                 whole
             }
@@ -289,7 +290,7 @@ impl Patch {
                 vec![Body::Tunnels(Box::new(TunnelsChange::CapacitySet { node, capacity }))]
             }
             (Self::Port(kind, patch), &Object::Resource(resource)) => {
-                let before = state.traffic().ports.get(&(resource, *kind));
+                let before = state.traffic.ports.get(&(resource, *kind));
                 let before = before
                     .ok_or_else(|| Refusal::Invalid(format!("{kind} is not open for resource {resource}")))?;
                 let change = TrafficChange::PortOpened { resource, kind: *kind, rules: patch.over(before) };
@@ -317,6 +318,19 @@ impl HealthCheckPatch {
             interval: self.interval.unwrap_or(before.interval),
             timeout: self.timeout.unwrap_or(before.timeout),
             unhealthy_threshold: self.unhealthy_threshold.unwrap_or(before.unhealthy_threshold),
+        }
+    }
+}
+
+impl From<PortRules> for PortPatch {
+    fn from(PortRules { proxy_protocol, allow, deny, connections, per_source, idle }: PortRules) -> Self {
+        Self {
+            proxy_protocol: Some(proxy_protocol),
+            allow: Some(allow),
+            deny: Some(deny),
+            connections: Some(connections),
+            per_source: Some(per_source),
+            idle: Some(idle),
         }
     }
 }

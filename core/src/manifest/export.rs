@@ -134,7 +134,7 @@ fn shorten_resource(resource: &ResourceSpec, fields: &mut Value) {
     }
 }
 
-/// Returns the short form of `sign_in`, if it only has users and roles that can be told apart.
+/// Returns the short form of `sign_in`, if it only has users and roles with distinct names.
 fn users(sign_in: &Value) -> Option<Value> {
     let mut names = Vec::new();
     for (field, list) in sign_in.as_object()? {

@@ -145,7 +145,7 @@ impl AccessSpec {
         for (position, rule) in self.rules.iter().enumerate() {
             let field = format!("rules[{position}]");
             let invalid = |reason: String| InvalidSetting::new(&field, reason);
-            let (number, _, rest) = split_rule(rule).map_err(in_field(&field))?;
+            let (number, is_marked, rest) = split_rule(rule).map_err(in_field(&field))?;
             let check_length = |text: &str| match text.len() <= ACCESS_RULE_MAX {
                 true => Ok(()),
                 false => {
@@ -158,7 +158,10 @@ impl AccessSpec {
             }
             // Programs send back what they have read, also rules that an earlier version has accepted.
             let printed = Some((number, rest.to_owned()));
-            let text = match stored.iter().find(|known| *known == rule || print_rule(known) == printed) {
+            let text = match stored
+                .iter()
+                .find(|known| *known == rule || (!is_marked && print_rule(known) == printed))
+            {
                 Some(known) => known.clone(),
                 None => rule_to_store(rule).map_err(in_field(&field))?.0,
             };

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Key, Settings,
+    InvalidSetting, Key, Settings,
     dns::REGION_RULES_MAX,
     invalid::{Checked, at_most, in_range, refused},
     port::check_network,
@@ -41,7 +41,12 @@ impl Settings for ClusterSpec {
         for (field, delay) in
             [("autopilot.exchangeAfterS", exchange_after_s), ("autopilot.removeAfterS", remove_after_s)]
         {
-            in_range(field, "delay in seconds", delay.unwrap_or(u32::MAX), DOWN_TIME_MIN_S..=u32::MAX)?;
+            if let Some(delay) = delay.filter(|delay| *delay < DOWN_TIME_MIN_S) {
+                let reason = format!(
+                    "invalid delay {delay} s: use at least {DOWN_TIME_MIN_S} s, because a node might be restarting"
+                );
+                return Err(InvalidSetting::new(field, reason));
+            }
         }
         at_most("proxies", "networks of proxies", self.proxies.len(), PROXIES_MAX)?;
         self.proxies.keys().try_for_each(check_proxy).map_err(refused("proxies"))?;

@@ -92,26 +92,25 @@ pub struct ZoneKey {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dns {
     /// Policies of resources, if they are not the default.
-    pub policies: OrdMap<ResourceId, AnswerPolicy>,
+    pub(crate) policies: OrdMap<ResourceId, AnswerPolicy>,
     /// Regions of client networks. The longest prefix is used.
-    pub regions: OrdMap<IpNet, Slug>,
+    pub(crate) regions: OrdMap<IpNet, Slug>,
     /// Keys of signed zones, by zone.
     pub zone_keys: OrdMap<HostName, ZoneKey>,
     /// Shared secrets for zone transfers (TSIG, HMAC-SHA256), by name.
     pub transfer_keys: OrdMap<HostName, Sealed>,
     /// Secondaries by zone and address, with the name of their TSIG key.
-    pub secondaries: OrdMap<(HostName, SocketAddr), HostName>,
+    pub(crate) secondaries: OrdMap<(HostName, SocketAddr), HostName>,
 }
 
 impl Dns {
     /// Returns the answer policy of a resource.
-    #[must_use]
-    pub fn policy(&self, resource: ResourceId) -> AnswerPolicy {
+    pub(crate) fn policy(&self, resource: ResourceId) -> AnswerPolicy {
         self.policies.get(&resource).copied().unwrap_or_default()
     }
 
     /// Returns the secondaries of a zone, with the names of their keys.
-    pub fn secondaries_of(&self, zone: &HostName) -> impl Iterator<Item = (SocketAddr, &HostName)> {
+    pub(crate) fn secondaries_of(&self, zone: &HostName) -> impl Iterator<Item = (SocketAddr, &HostName)> {
         let of_zone = self.secondaries.iter().filter(move |((owner, _), _)| owner == zone);
         of_zone.map(|((_, address), key)| (*address, key))
     }

@@ -11,9 +11,9 @@ use super::{
     invalid::{Checked, fixed, in_field, refused},
 };
 use crate::{
+    legacy::check_record_set,
     name::{HostName, Slug},
     record::{RecordData, RecordKind, RecordSet},
-    state::check_record_set,
     typed::check_domain,
 };
 

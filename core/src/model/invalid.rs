@@ -77,7 +77,11 @@ pub(super) fn in_range<T: PartialOrd + Display>(
 }
 
 /// Checks a display name, and removes the spaces around it.
-pub(super) fn title(name: &mut String) -> Checked {
+pub(super) fn title(name: &mut String, before: Option<&String>) -> Checked {
+    // An earlier version might have had other rules.
+    if before == Some(name) {
+        return Ok(());
+    }
     check_title("name", name, feature::NEWEST).map_err(in_field("name"))?;
     *name = name.trim().to_owned();
     Ok(())

@@ -27,8 +27,8 @@ pub struct OrgSpec {
 }
 
 impl Settings for OrgSpec {
-    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
-        title(&mut self.name)?;
+    fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
+        title(&mut self.name, before.map(|before| &before.name))?;
         in_range("limits.firstPort", "first port", self.limits.first_port, 1..=self.limits.last_port)
     }
 }

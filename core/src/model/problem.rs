@@ -88,7 +88,12 @@ impl Problem {
                 format!("{domain} contains the cluster's control host: use another domain")
             }
             Fault::NodePort(port) => {
-                format!("{port} can't be opened, because the nodes use it: choose another port")
+                let purpose = match port.as_str() {
+                    "53/tcp" | "53/udp" => "DNS",
+                    "80/tcp" => "plain HTTP",
+                    _ => "HTTPS, tunnels or connections between nodes",
+                };
+                format!("{port} can't be opened, because the nodes use it for {purpose}: choose another port")
             }
             Fault::Alias => {
                 format!("{this} is not possible: a name with a CNAME has no other records (RFC 2181 §10.1)")

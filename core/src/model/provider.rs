@@ -10,7 +10,7 @@ use super::{
     invalid::{Checked, at_most, text},
 };
 use crate::{
-    access::identity::{ClaimRole, MailEncryption},
+    access::identity::{ClaimRole, IdentityProvider, MailEncryption, MailServer},
     name::Slug,
     record::Sealed,
     state::CLAIM_ROLES_MAX,
@@ -48,6 +48,25 @@ pub struct ProviderSpec {
     #[serde(default)]
     #[schemars(length(max = CLAIM_ROLES_MAX))]
     pub roles: Vec<ClaimRole>,
+}
+
+#[allow(clippy::needless_update, reason = "later settings get their defaults")]
+impl From<IdentityProvider> for ProviderSpec {
+    fn from(provider: IdentityProvider) -> Self {
+        Self {
+            name: provider.name,
+            issuer: provider.issuer,
+            client_id: provider.client_id,
+            client_secret: provider.client_secret.map(Secret),
+            roots: provider.roots.into_iter().map(Der).collect(),
+            domains: provider.domains,
+            org_id: provider.org,
+            emails_verified: provider.emails_verified,
+            second_factor: provider.second_factor,
+            roles: provider.roles,
+            ..Self::default()
+        }
+    }
 }
 
 impl Settings for ProviderSpec {
@@ -99,6 +118,18 @@ impl MailSpec {
     #[must_use]
     pub fn new(host: String, port: u16, encryption: MailEncryption, from: String) -> Self {
         Self { host, port, encryption, credentials: None, roots: Vec::new(), from }
+    }
+}
+
+impl From<MailServer> for MailSpec {
+    fn from(mail: MailServer) -> Self {
+        Self {
+            credentials: mail
+                .credentials
+                .map(|(user, password)| MailCredentials { user, password: Secret(password) }),
+            roots: mail.roots.into_iter().map(Der).collect(),
+            ..Self::new(mail.host, mail.port, mail.encryption, mail.from)
+        }
     }
 }
 

@@ -45,7 +45,7 @@ pub struct ResourceSpec {
     /// Who has access. By default, nobody.
     #[serde(default)]
     pub access: AccessSpec,
-    /// Open ports besides HTTPS, such as `25565/tcp`, `53/udp` or `tls`.
+    /// Open ports other than HTTPS, such as `25565/tcp`, `53/udp` or `tls`.
     #[serde(default)]
     pub ports: BTreeMap<PortName, PortSpec>,
     /// Header fields that the edge sets in requests to targets.
@@ -161,7 +161,7 @@ impl Settings for ResourceSpec {
         {
             check_short_name("resource", name).map_err(in_field("niceId"))?;
         }
-        title(&mut self.name)?;
+        title(&mut self.name, before.map(|before| &before.name))?;
         self.access.prepare(before.map(|before| &before.access)).map_err(|error| error.within("access"))?;
         at_most("ports", "open ports", self.ports.len(), PORTS_MAX)?;
         for (name, port) in &mut self.ports {

@@ -77,6 +77,6 @@ impl Settings for SiteSpec {
             let reason = format!("invalid id of the connector: use {CONNECTOR_ID_LEN} letters and digits");
             return Err(InvalidSetting::new("connectorId", reason));
         }
-        title(&mut self.name)
+        title(&mut self.name, before.map(|before| &before.name))
     }
 }

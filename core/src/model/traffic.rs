@@ -2,15 +2,11 @@
 
 use std::{fmt, net::IpAddr, str::FromStr, time::Duration};
 
-use imbl::{OrdMap, OrdSet};
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    id::{NodeId, ResourceId, SiteId, TargetId},
-    record::Method,
-};
+use crate::record::Method;
 
 /// Maximum number of open ports of a cluster. Each one needs a listener per address on every node.
 pub const PORTS_MAX: usize = 1024;
@@ -244,105 +240,6 @@ impl PortRules {
             return Err(format!("a connection may be idle for 1 to {IDLE_MAX} seconds"));
         }
         Ok(())
-    }
-}
-
-/// Load balancing, ports and local sites. Default settings are not stored, so equal states have equal bytes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Traffic {
-    /// Load-balancing methods of resources, if they are not the default.
-    pub balancing: OrdMap<ResourceId, Balancing>,
-    /// Weight and priority of targets, if they are not the default.
-    pub shares: OrdMap<TargetId, Share>,
-    /// Open ports by resource.
-    pub ports: OrdMap<(ResourceId, PortKind), PortRules>,
-    /// Sites whose targets nodes reach directly, without a connector, and these nodes. An empty set means all data
-    /// nodes.
-    pub local_sites: OrdMap<SiteId, OrdSet<NodeId>>,
-}
-
-impl Traffic {
-    /// Returns the load-balancing method of a resource.
-    #[must_use]
-    pub fn balancing(&self, resource: ResourceId) -> Balancing {
-        self.balancing.get(&resource).copied().unwrap_or_default()
-    }
-
-    /// Returns the weight and priority of a target.
-    #[must_use]
-    pub fn share(&self, target: TargetId) -> Share {
-        self.shares.get(&target).copied().unwrap_or_default()
-    }
-
-    /// Returns the open ports of a resource.
-    pub fn ports_of(&self, resource: ResourceId) -> impl Iterator<Item = (PortKind, &PortRules)> {
-        let (first, last) = ((resource, PortKind::Tcp(0)), (resource, PortKind::Tls));
-        self.ports.range(first..=last).map(|((_, kind), rules)| (*kind, rules))
-    }
-
-    /// Returns whether all settings have their default.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.balancing.is_empty()
-            && self.shares.is_empty()
-            && self.ports.is_empty()
-            && self.local_sites.is_empty()
-    }
-}
-
-/// A change of load balancing, ports or local sites.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TrafficChange {
-    /// The load-balancing method of a resource was changed.
-    BalancingSet {
-        /// The resource.
-        resource: ResourceId,
-        /// New method.
-        balancing: Balancing,
-    },
-    /// The weight or priority of a target was changed.
-    ShareSet {
-        /// The target.
-        target: TargetId,
-        /// New values.
-        share: Share,
-    },
-    /// A port of a resource was opened, or its rules were changed.
-    PortOpened {
-        /// The resource.
-        resource: ResourceId,
-        /// Protocol and port number.
-        kind: PortKind,
-        /// Allowed clients, and limits.
-        rules: PortRules,
-    },
-    /// A port of a resource was closed.
-    PortClosed {
-        /// The resource.
-        resource: ResourceId,
-        /// Protocol and port number.
-        kind: PortKind,
-    },
-    /// A site was made local, so that nodes reach its targets directly, or it uses its connector again.
-    LocalSiteSet {
-        /// The site.
-        site: SiteId,
-        /// Nodes that can reach the targets. An empty list means all data nodes. `None`: the connector is used.
-        nodes: Option<Vec<NodeId>>,
-    },
-}
-
-impl TrafficChange {
-    /// The variant's name, for logs.
-    #[must_use]
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::BalancingSet { .. } => "BalancingSet",
-            Self::ShareSet { .. } => "ShareSet",
-            Self::PortOpened { .. } => "PortOpened",
-            Self::PortClosed { .. } => "PortClosed",
-            Self::LocalSiteSet { .. } => "LocalSiteSet",
-        }
     }
 }
 

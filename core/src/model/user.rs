@@ -40,7 +40,7 @@ impl Settings for UserSpec {
             self.email = mail_address(&self.email).map_err(in_field("email"))?.to_lowercase();
             check_title("email address", &self.email, feature::NEWEST).map_err(in_field("email"))?;
         }
-        title(&mut self.name)
+        title(&mut self.name, before.map(|before| &before.name))
     }
 }
 
@@ -69,7 +69,7 @@ impl Settings for RoleSpec {
     fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
         fixed("orgId", &self.org_id, before.map(|before| &before.org_id))?;
         fixed("administrators", &self.administrators, before.map(|before| &before.administrators))?;
-        title(&mut self.name)
+        title(&mut self.name, before.map(|before| &before.name))
     }
 }
 
@@ -97,6 +97,6 @@ impl ApiKeySpec {
 impl Settings for ApiKeySpec {
     fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
         fixed("orgId", &self.org_id, before.map(|before| &before.org_id))?;
-        title(&mut self.name)
+        title(&mut self.name, before.map(|before| &before.name))
     }
 }

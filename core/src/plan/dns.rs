@@ -10,7 +10,10 @@ use ipnet::IpNet;
 use super::challenges;
 use crate::{
     id::{NodeId, ResourceId},
-    model::dns::{AnswerPolicy, ZoneKey},
+    model::{
+        Key, ZoneSpec,
+        dns::{AnswerPolicy, ZoneKey},
+    },
     name::{HostName, Slug},
     record::{AdminState, Node, NodeHealth, NodeRole, RecordData, RecordKind, RecordSet, Sealed, Settings},
     state::ClusterState,
@@ -93,9 +96,13 @@ pub(super) fn plan(state: &ClusterState) -> DnsPlan {
     let zones = state.settings().map(|settings| zones(state, settings)).unwrap_or_default();
     DnsPlan {
         zones,
-        regions: dns.regions.iter().map(|(network, region)| (*network, region.clone())).collect(),
+        regions: state.cluster_spec().into_iter().flat_map(|spec| spec.regions.clone()).collect(),
         transfer_keys: dns.transfer_keys.iter().map(|(name, key)| (name.clone(), key.clone())).collect(),
     }
+}
+
+fn answer_policy(state: &ClusterState, resource: ResourceId) -> AnswerPolicy {
+    state.resource_spec(resource).map(|spec| spec.answers).unwrap_or_default()
 }
 
 /// Returns the names of all zones: the cluster's own zone and the domains of organisations, except those within another
@@ -197,8 +204,9 @@ impl ZoneContext<'_> {
     fn zone(&self, apex: &HostName, content: Content<'_>) -> ZonePlan {
         let state = self.state;
         let dns = state.dns();
+        let spec = state.get::<ZoneSpec>(&Key::Zone(apex.clone()));
         let secondaries: Vec<(SocketAddr, HostName)> =
-            dns.secondaries_of(apex).map(|(address, key)| (address, key.clone())).collect();
+            spec.into_iter().flat_map(|spec| spec.secondaries.clone()).collect();
         let mut sets = Sets { apex, by_name: BTreeMap::new() };
         let mut fail_open = Sets { apex, by_name: BTreeMap::new() };
         let mut regional: BTreeMap<HostName, BTreeMap<Slug, BTreeMap<RecordKind, PlannedSet>>> =
@@ -341,7 +349,7 @@ pub(crate) fn nodes_in_order<'a>(
     serving: &Serving<'a>,
 ) -> Vec<&'a Node> {
     let Some(resource) = resource else { return serving.nodes.clone() };
-    match state.dns().policy(resource) {
+    match answer_policy(state, resource) {
         AnswerPolicy::HomeFirst | AnswerPolicy::Nearest => home_first(state, resource, serving),
         AnswerPolicy::Home => {
             let mut nodes = home_first(state, resource, serving);
@@ -369,7 +377,7 @@ fn nodes_by_region<'a>(
     serving: &Serving<'a>,
 ) -> BTreeMap<Slug, Vec<&'a Node>> {
     let mut regions: BTreeMap<Slug, Vec<&Node>> = BTreeMap::new();
-    let Some(resource) = resource.filter(|id| state.dns().policy(*id) == AnswerPolicy::Nearest) else {
+    let Some(resource) = resource.filter(|id| answer_policy(state, *id) == AnswerPolicy::Nearest) else {
         return regions;
     };
     for node in home_first(state, resource, serving).into_iter().filter(|node| node.in_service()) {

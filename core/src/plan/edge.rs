@@ -172,7 +172,7 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
         local_sites: local_sites(state),
         own_networks: own_networks(state, node),
         proxies: TrustedProxies(
-            state.proxies().iter().map(|(network, source)| (*network, *source)).collect(),
+            state.cluster_spec().into_iter().flat_map(|spec| spec.proxies.clone()).collect(),
         ),
     }
 }
@@ -180,9 +180,9 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
 /// Returns whether a resource refuses some of the clients that connect to its name.
 #[must_use]
 pub fn is_restricted(state: &ClusterState, resource: ResourceId) -> bool {
-    let settings = state.accesses().settings.get(&resource);
-    let tls = state.traffic().ports.get(&(resource, PortKind::Tls));
-    settings.is_some_and(|settings| !settings.public || !settings.rules.is_empty())
+    let (access, tls) = (state.access_of(resource), state.port_spec(resource, PortKind::Tls));
+    !access.public
+        || !access.rules.is_empty()
         || tls.is_some_and(|rules| !rules.allow.is_empty() || !rules.deny.is_empty())
 }
 
@@ -215,12 +215,12 @@ fn access(state: &ClusterState) -> BTreeMap<ResourceId, PlannedAccess> {
     for (id, key) in &state.accesses().keys {
         keys.entry(key.resource).or_default().insert(id.clone(), key.clone());
     }
-    let planned = state.accesses().settings.iter().filter_map(|(id, settings)| {
+    let planned = state.edge_settings().iter().filter_map(|(id, settings)| {
         let resource = state.resources().get(id)?;
         let keys = Arc::new(keys.remove(id).unwrap_or_default());
         let sign_in = PlannedSignIn::of(state, resource).map(Arc::new);
         let mut settings = settings.clone();
-        let mut guests = state.identity().guests.get(id).cloned().unwrap_or_default();
+        let mut guests = state.access_of(*id).guests.clone();
         // Without the methods that have one factor, the edge neither accepts them nor asks for them.
         if needs_second_factor(state, resource) {
             (settings.pin, settings.password, guests) = (None, None, BTreeSet::new());
@@ -248,8 +248,8 @@ fn own_networks(state: &ClusterState, node: NodeId) -> Vec<IpNet> {
 
 fn local_sites(state: &ClusterState) -> BTreeMap<SiteId, LocalSite> {
     let data = || state.nodes().values().filter(|node| node.spec.role == NodeRole::Data).map(|node| node.id);
-    let planned = state.traffic().local_sites.iter().filter_map(|(id, named)| {
-        let site = state.sites().get(id).filter(|site| site.enabled)?;
+    let planned = state.sites().values().filter(|site| site.enabled).filter_map(|site| {
+        let named = state.local_nodes(site.id)?;
         let nodes = data().filter(|node| named.is_empty() || named.contains(node)).collect();
         let targets = tunnel::targets(state, site.id);
         let former = targets.iter().filter(|target| state.is_former_target(target.id));
@@ -261,10 +261,10 @@ fn local_sites(state: &ClusterState) -> BTreeMap<SiteId, LocalSite> {
 }
 
 fn ports(state: &ClusterState) -> Vec<PlannedPort> {
-    let planned = state.traffic().ports.iter().filter_map(|((id, kind), rules)| {
-        let resource = state.resources().get(id).filter(|resource| resource.enabled)?;
+    let planned = state.open_ports().filter_map(|(id, kind, port)| {
+        let resource = state.resources().get(&id).filter(|resource| resource.enabled)?;
         let route = route(state, resource, |target| target.method == kind.target_method());
-        Some(PlannedPort { host: resource.host.clone(), kind: *kind, rules: rules.clone(), route })
+        Some(PlannedPort { host: resource.host.clone(), kind, rules: port.rules(kind), route })
     });
     planned.collect()
 }
@@ -273,9 +273,8 @@ fn ports(state: &ClusterState) -> Vec<PlannedPort> {
 #[must_use]
 pub fn is_routed(state: &ClusterState, site: SiteId, port: u16, datagrams: bool) -> bool {
     let Some(target) = state.target_at(site, port) else { return false };
-    let has_port = |method: Method| {
-        state.traffic().ports_of(target.resource).any(|(kind, _)| kind.target_method() == method)
-    };
+    let has_port =
+        |method: Method| state.ports_of(target.resource).any(|kind| kind.target_method() == method);
     target.enabled
         && state.sites().get(&site).is_some_and(|site| site.enabled)
         && state.resources().get(&target.resource).is_some_and(|resource| resource.enabled)
@@ -289,19 +288,22 @@ pub fn is_routed(state: &ClusterState, site: SiteId, port: u16, datagrams: bool)
 /// Returns the route of a resource. If all targets of a path are disabled, its requests do not go to other targets.
 fn route_by_path(state: &ClusterState, resource: &Resource) -> Route {
     let is_http = |target: &Target| !matches!(target.method, Method::Tcp | Method::Udp);
-    let rule_of = |target: &Target| state.routing().path(target.id);
-    let rules = state.targets_of(resource.id).filter(|target| is_http(target)).filter_map(rule_of);
-    let redirects: BTreeMap<&PathRule, &Redirect> = state.routing().redirects_of(resource.id).collect();
-    let rules = rules.chain(redirects.keys().copied());
-    let mut rules: Vec<&PathRule> = rules.collect::<BTreeSet<_>>().into_iter().collect();
+    let Some(spec) = state.resource_spec(resource.id) else { return Route::default() };
+    let targets = state.targets_of(resource.id).filter(|target| is_http(target));
+    let paths: BTreeMap<TargetId, PathRule> =
+        targets.filter_map(|target| Some((target.id, state.target_spec(target.id)?.rule()?))).collect();
+    let redirects: BTreeMap<PathRule, Redirect> =
+        spec.redirects.iter().map(|redirect| (redirect.rule(), redirect.redirect())).collect();
+    let rules: BTreeSet<&PathRule> = paths.values().chain(redirects.keys()).collect();
+    let mut rules: Vec<&PathRule> = rules.into_iter().collect();
     rules.sort_by_key(|rule| rule.rank());
-    let of =
-        |rule: Option<&PathRule>| route(state, resource, |target| is_http(target) && rule_of(target) == rule);
-    let of_path = |rule: &PathRule| {
-        let redirect = redirects.get(rule).map(|redirect| (*redirect).clone());
-        (rule.clone(), Route { redirect, ..of(Some(rule)) })
+    let of = |rule: Option<&PathRule>| {
+        route(state, resource, |target| is_http(target) && paths.get(&target.id) == rule)
     };
-    let headers = state.routing().headers(resource.id);
+    let of_path =
+        |rule: &PathRule| (rule.clone(), Route { redirect: redirects.get(rule).cloned(), ..of(Some(rule)) });
+    let headers =
+        HeaderFields { request: spec.request_headers.clone(), response: spec.response_headers.clone() };
     Route { headers, paths: rules.into_iter().map(of_path).collect(), ..of(None) }
 }
 
@@ -326,11 +328,13 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
             })
         })
         .collect();
-    let traffic = state.traffic();
-    let shares = targets.iter().filter_map(|target| Some((target.id, *traffic.shares.get(&target.id)?)));
+    let shares = targets.iter().filter_map(|target| {
+        let TargetSpec { weight, priority, .. } = **settings(target.id)?;
+        Some((target.id, Share { weight, priority })).filter(|(_, share)| *share != Share::default())
+    });
     Route {
         resource: resource.id,
-        balancing: traffic.balancing(resource.id),
+        balancing: state.resource_spec(resource.id).map(|spec| spec.balancing).unwrap_or_default(),
         shares: shares.collect(),
         settings: targets
             .iter()

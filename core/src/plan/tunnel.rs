@@ -109,7 +109,7 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> TunnelPlan {
         .sites()
         .values()
         // Nodes reach the targets of local sites directly.
-        .filter(|site| site.enabled && !state.traffic().local_sites.contains_key(&site.id))
+        .filter(|site| site.enabled && state.local_nodes(site.id).is_none())
         .map(|site| {
             let placement = state.placements().get(&site.id);
             let connector = state.connectors().get(&site.id);

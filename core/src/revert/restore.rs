@@ -6,8 +6,9 @@ use super::{
 };
 use crate::{
     Body, Cause, ClusterState, Command, Fence, Revision, feature,
+    legacy::Catalog,
     model::{Key, Spec},
-    state::{Catalog, STAGED_PART_MAX},
+    state::STAGED_PART_MAX,
 };
 
 /// Prepares a restore of the settings of `then`.

@@ -1,18 +1,16 @@
-//! Commands that change accounts: credentials, sessions, one-time links, and which users can access a resource.
+//! Commands that change accounts: credentials, sessions and one-time links.
 
 use std::collections::BTreeSet;
 
 use imbl::OrdMap;
 
-use super::{Applied, ClusterState, access::check_hash, catalog::credential_id, retain};
+use super::{Applied, ClusterState, access::check_hash, retain};
 use crate::{
-    access::{
-        AccessSettings,
-        account::{
-            AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInRules, Totp,
-        },
+    access::account::{
+        AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInRules, Totp,
     },
     id::{ResourceId, SessionId, UserId},
+    legacy::apply::credential_id,
     name::Slug,
     outcome::{Object, Refusal},
     record::Digest,
@@ -41,7 +39,7 @@ fn no_credentials(user: UserId) -> Refusal {
 }
 
 impl ClusterState {
-    pub(super) fn change_account(&mut self, change: &AccountChange) -> Applied {
+    pub(crate) fn change_account(&mut self, change: &AccountChange) -> Applied {
         match change {
             AccountChange::LinkCreated { id, link } => self.create_account_link(id, link),
             AccountChange::LinkUsed { id, administrator, password } => {
@@ -69,14 +67,7 @@ impl ClusterState {
             AccountChange::AccessSet { resource, settings, sign_in } => {
                 self.set_access_and_sign_in(*resource, settings.as_deref(), sign_in.as_ref())
             }
-            AccountChange::RulesSet { org, rules } => {
-                self.need_org(org)?;
-                match *rules == SignInRules::default() {
-                    true => self.accounts.orgs.remove(org),
-                    false => self.accounts.orgs.insert(org.clone(), *rules),
-                };
-                Ok(None)
-            }
+            AccountChange::RulesSet { org, rules } => self.set_sign_in_rules(org, *rules),
         }
     }
 
@@ -251,60 +242,16 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn set_access_and_sign_in(
-        &mut self,
-        id: ResourceId,
-        settings: Option<&AccessSettings>,
-        sign_in: Option<&SignIn>,
-    ) -> Applied {
-        self.set_access(id, settings)?;
-        let Some(sign_in) = sign_in else { return Ok(None) };
-        if settings.is_none_or(|settings| settings.public) {
-            return Err(invalid("a public resource needs no users: use one of them"));
-        }
-        if let Some(user) = sign_in.users.iter().find(|id| !self.users.contains_key(*id)) {
-            return Err(Refusal::NotFound(Object::User(*user)));
-        }
-        let org = self.resources.get(&id).map(|resource| &resource.org);
-        let is_own = |role: &crate::record::Role| Some(&role.org) == org;
-        if let Some(role) = sign_in.roles.iter().find(|id| !self.roles.get(*id).is_some_and(is_own)) {
-            return Err(Refusal::NotFound(Object::Role(*role)));
-        }
-        if sign_in.users.len() + sign_in.roles.len() > SIGN_IN_LIST_MAX {
-            return Err(Refusal::Limit {
-                what: "users and roles with access to the resource".to_owned(),
-                limit: SIGN_IN_LIST_MAX as u64,
-            });
-        }
-        self.accounts.resources.insert(id, sign_in.clone());
-        Ok(None)
-    }
-
     /// Removes the data of a removed user.
-    pub(super) fn forget_account(&mut self, user: UserId) {
+    pub(crate) fn forget_account(&mut self, user: UserId) {
         self.end_sessions(user, |_| true);
         self.accounts.credentials.remove(&user);
         retain(&mut self.accounts.links, |_, link| link.user != Some(user));
         self.tidy_sign_in();
     }
 
-    /// Restores the access of users to resources, together with the access `settings`. Credentials, sessions and links stay as they are, and are only removed
-    /// with their user. A user that a restore removes keeps the password, so that another restore can undo it.
-    pub(super) fn restore_sign_in(
-        &mut self,
-        then: OrdMap<ResourceId, SignIn>,
-        settings: &OrdMap<ResourceId, AccessSettings>,
-    ) {
-        let mut now = std::mem::take(&mut self.accounts.resources);
-        retain(&mut now, |id, _| !settings.contains_key(id));
-        self.accounts.resources = then.union(now);
-        let users = &self.users;
-        retain(&mut self.accounts.sessions, |(user, _), _| users.contains_key(user));
-        self.tidy_sign_in();
-    }
-
     /// Removes references to resources, users, roles and organisations that do not exist any more.
-    pub(super) fn tidy_sign_in(&mut self) {
+    pub(crate) fn tidy_sign_in(&mut self) {
         let Self { resources, users, roles, orgs, accesses, .. } = &*self;
         let is_protected =
             |id: &ResourceId| accesses.settings.get(id).is_some_and(|settings| !settings.public);

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::{Applied, ClusterState, catalog::ADMINISTRATORS, retain};
+use super::{Applied, ClusterState, retain};
 use crate::{
     codec,
     id::RoleId,
-    legacy::tables::Allocator,
+    legacy::{apply::ADMINISTRATORS, tables::Allocator},
     model::{Action, BATCH_MAX, Batch, Fault, Key, Kind, Operation, Problem, RoleSpec, Spec, is_new_id},
     outcome::Refusal,
     record::{Digest, KeyScope},

@@ -7,26 +7,24 @@ mod accounts;
 mod dns;
 mod issuance;
 mod keyring;
-mod routing;
 pub(super) mod settings;
-mod tenancy;
-mod traffic;
 mod tunnels;
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
-use self::dns::{Difference, differences};
+pub(crate) use self::dns::{Difference, differences};
 use crate::{
     cluster::keyring::KeyringChange,
     command::Body,
     feature,
     id::{CertificateId, NodeId},
+    legacy::labels::autopilot_edits,
     name::{HostName, Slug, url_host},
     outcome::Object,
     record::{
-        ApiKey, Autopilot, Certificate, Connector, Digest, Domain, HealthCheck, JoinToken, KeyScope, Method,
-        Node, Org, Placement, RecordKind, RecordSet, RecoveryPublic, Resource, Role, Settings, Site, Target,
-        Upgrade, UpgradeNode, UpgradeStep, User,
+        ApiKey, Certificate, Connector, Digest, Domain, HealthCheck, JoinToken, KeyScope, Method, Node, Org,
+        Placement, RecoveryPublic, Resource, Role, Settings, Site, Target, Upgrade, UpgradeNode, UpgradeStep,
+        User,
     },
     state::ClusterState,
     why::decision::{Aspect, CHANGES_MAX, Change, ChangeKind, Edit, NodeName, Subject, VALUE_MAX, cut},
@@ -122,14 +120,14 @@ impl Changed {
 }
 
 /// Collects the changes between two states.
-struct Changes<'a> {
-    before: &'a ClusterState,
-    after: &'a ClusterState,
+pub(crate) struct Changes<'a> {
+    pub(crate) before: &'a ClusterState,
+    pub(crate) after: &'a ClusterState,
     found: Changed,
 }
 
 /// A record that can be the subject of a change.
-trait Record: Clone + PartialEq {
+pub(crate) trait Record: Clone + PartialEq {
     fn subject(&self, state: &ClusterState) -> Subject;
 
     /// Returns the values that differ.
@@ -145,10 +143,10 @@ trait Record: Clone + PartialEq {
 
 /// Collects values that differ.
 #[derive(Default)]
-struct Edits(Vec<Edit>);
+pub(crate) struct Edits(Vec<Edit>);
 
 impl Edits {
-    fn value<T: PartialEq>(
+    pub(crate) fn value<T: PartialEq>(
         mut self,
         field: &str,
         before: &T,
@@ -162,15 +160,20 @@ impl Edits {
         self
     }
 
-    fn text<T: PartialEq + ToString>(self, field: &str, before: &T, after: &T) -> Self {
+    pub(crate) fn text<T: PartialEq + ToString>(self, field: &str, before: &T, after: &T) -> Self {
         self.value(field, before, after, ToString::to_string)
     }
 
-    fn optional<T: PartialEq + ToString>(self, field: &str, before: &Option<T>, after: &Option<T>) -> Self {
+    pub(crate) fn optional<T: PartialEq + ToString>(
+        self,
+        field: &str,
+        before: &Option<T>,
+        after: &Option<T>,
+    ) -> Self {
         self.value(field, before, after, |value| value.as_ref().map(ToString::to_string).unwrap_or_default())
     }
 
-    fn flag(self, field: &str, before: bool, after: bool) -> Self {
+    pub(crate) fn flag(self, field: &str, before: bool, after: bool) -> Self {
         self.value(field, &before, &after, |flag| if *flag { "yes" } else { "no" }.to_owned())
     }
 
@@ -183,29 +186,29 @@ impl Edits {
         self.secret(field, Digest([0; 32]), Digest([1; 32]))
     }
 
-    fn into_change(self) -> Option<ChangeKind> {
+    pub(crate) fn into_change(self) -> Option<ChangeKind> {
         (!self.0.is_empty()).then_some(ChangeKind::Edited(self.0))
     }
 }
 
 impl Changes<'_> {
     /// Returns whether changes of settings have the English labels of earlier versions, instead of the names of fields.
-    fn has_labels(&self) -> bool {
+    pub(crate) fn has_labels(&self) -> bool {
         self.before.feature_level < feature::THIRD
     }
 
-    fn push(&mut self, subject: Subject, what: ChangeKind) {
+    pub(crate) fn push(&mut self, subject: Subject, what: ChangeKind) {
         self.found.push(|| Change { subject, what });
     }
 
     /// Adds edits, if there are any. Edits of removed objects are ignored.
-    fn edited(&mut self, subject: impl Into<Option<Subject>>, edits: Edits) {
+    pub(crate) fn edited(&mut self, subject: impl Into<Option<Subject>>, edits: Edits) {
         if let Some((subject, what)) = subject.into().zip(edits.into_change()) {
             self.push(subject, what);
         }
     }
 
-    fn records<K: Ord, V: Record>(&mut self, of: impl Fn(&ClusterState) -> &OrdMap<K, V>) {
+    pub(crate) fn records<K: Ord, V: Record>(&mut self, of: impl Fn(&ClusterState) -> &OrdMap<K, V>) {
         let (before, after) = (self.before, self.after);
         for item in of(before).diff(of(after)) {
             match item {
@@ -293,13 +296,6 @@ impl Changes<'_> {
         self.records(|state| &state.tokens);
     }
 
-    fn users_and_orgs(&mut self) {
-        self.records(|state| &state.orgs);
-        self.records(|state| &state.users);
-        self.records(|state| &state.roles);
-        self.records(|state| &state.api_keys);
-    }
-
     fn sites(&mut self) {
         let (before, after) = (self.before, self.after);
         if self.has_labels() {
@@ -319,22 +315,6 @@ impl Changes<'_> {
         }
     }
 
-    fn published(&mut self) {
-        if !self.has_labels() {
-            return;
-        }
-        let (before, after) = (self.before, self.after);
-        self.records(|state| &state.domains);
-        self.records(|state| &state.resources);
-        self.records(|state| &state.targets);
-        for Difference { key: (name, kind), old, new } in differences(&before.record_sets, &after.record_sets)
-        {
-            let org = after.owner_of(name).or_else(|| before.owner_of(name)).cloned();
-            let subject = Subject { object: Object::RecordSet(name.clone()), name: String::new(), org };
-            self.push(subject, record_set_edit(*kind, old, new));
-        }
-    }
-
     fn certificates(&mut self) {
         let (before, after) = (self.before, self.after);
         for Difference { key, old, new } in differences(&before.certificates, &after.certificates) {
@@ -350,21 +330,6 @@ impl Changes<'_> {
             self.push(certificate_named(*key, names.unwrap_or_default(), after), what);
         }
     }
-}
-
-fn autopilot_edits(before: &Autopilot, after: &Autopilot) -> Edits {
-    let millis = |value: &u32| format!("{value} ms");
-    let seconds =
-        |value: &Option<u32>| value.map_or_else(|| "never".to_owned(), |value| format!("{value} s"));
-    Edits::default()
-        .value("a learner votes after", &before.stable_ms, &after.stable_ms, millis)
-        .value(
-            "a voter that is down is replaced after",
-            &before.exchange_after_s,
-            &after.exchange_after_s,
-            seconds,
-        )
-        .value("a node that is down is removed after", &before.remove_after_s, &after.remove_after_s, seconds)
 }
 
 fn settings_edits(before: &Settings, after: &Settings) -> Edits {
@@ -398,18 +363,6 @@ fn registered(old: Option<&Connector>, new: &Connector) -> Option<ChangeKind> {
             first: old.is_none(),
         }),
     }
-}
-
-fn record_set_edit(kind: RecordKind, old: Option<&RecordSet>, new: Option<&RecordSet>) -> ChangeKind {
-    let text = |set: Option<&RecordSet>| {
-        set.map(|set| {
-            let data: Vec<String> = set.data.iter().map(ToString::to_string).collect();
-            cut(&format!("{} (TTL {})", data.join(", "), set.ttl), VALUE_MAX)
-        })
-        .unwrap_or_default()
-    };
-    let field = kind.to_string();
-    ChangeKind::Edited(vec![Edit { field, before: text(old), after: text(new) }])
 }
 
 fn certificate_named(id: CertificateId, names: &[HostName], state: &ClusterState) -> Subject {

@@ -1,4 +1,4 @@
-//! Commands that change identity providers, passkeys, guests and the mail server, and sign-ins at providers.
+//! Commands that change passkeys, and sign-ins at providers.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,11 +21,11 @@ const CREDENTIAL_MAX: usize = 1100;
 /// Maximum length of IDs at providers, in bytes (OpenID Connect Core §2).
 const SUBJECT_MAX: usize = 255;
 /// Maximum length of URLs, client IDs and host names, in bytes.
-const TEXT_MAX: usize = 500;
+pub(crate) const TEXT_MAX: usize = 500;
 /// Maximum number of guests of a resource. Larger groups share a domain, or have accounts.
 pub const GUESTS_MAX: usize = 200;
 /// Maximum length of an email address, in bytes (RFC 5321 §4.5.3.1.3).
-const EMAIL_MAX: usize = 254;
+pub(crate) const EMAIL_MAX: usize = 254;
 /// How long people can take to finish a sign-in after a provider has confirmed them.
 const SIGN_IN_TIME: Duration = Duration::from_secs(900);
 
@@ -34,7 +34,7 @@ fn invalid(reason: impl Into<String>) -> Refusal {
 }
 
 impl ClusterState {
-    pub(super) fn change_identity(&mut self, change: &IdentityChange) -> Applied {
+    pub(crate) fn change_identity(&mut self, change: &IdentityChange) -> Applied {
         match change {
             IdentityChange::ProviderSet { id, provider } => self.set_provider(id, provider),
             IdentityChange::ProviderRemoved(id) => self.remove_provider(id),
@@ -59,69 +59,8 @@ impl ClusterState {
                 self.set_access_and_sign_in(*resource, settings.as_deref(), sign_in.as_ref())?;
                 self.set_guests(*resource, guests)
             }
-            IdentityChange::MailSet(server) => {
-                if let Some(server) = server {
-                    check_texts(
-                        [&server.host, &server.from]
-                            .into_iter()
-                            .chain(server.credentials.iter().map(|(user, _)| user)),
-                    )?;
-                }
-                self.identity.mail = server.as_deref().cloned();
-                Ok(None)
-            }
+            IdentityChange::MailSet(server) => self.set_mail_server(server.as_deref()),
         }
-    }
-
-    fn set_provider(&mut self, id: &Slug, provider: &IdentityProvider) -> Applied {
-        check_texts(
-            [&provider.name, &provider.issuer, &provider.client_id].into_iter().chain(&provider.domains),
-        )?;
-        if let Some(org) = &provider.org {
-            self.need_org(org)?;
-        }
-        if let Some(unknown) = provider.roles.iter().find(|role| !self.roles.contains_key(&role.role)) {
-            return Err(Refusal::NotFound(Object::Role(unknown.role)));
-        }
-        check_texts(provider.roles.iter().flat_map(|role| [&role.claim, &role.value]))?;
-        let providers = &mut self.identity.providers;
-        for (count, limit, what) in [
-            (provider.roles.len(), CLAIM_ROLES_MAX, "roles of an identity provider"),
-            (providers.len() + usize::from(!providers.contains_key(id)), PROVIDERS_MAX, "identity providers"),
-        ] {
-            if count > limit {
-                return Err(Refusal::Limit { what: what.to_owned(), limit: limit as u64 });
-            }
-        }
-        let before = providers.insert(id.clone(), provider.clone());
-        // Other people can have the same IDs at another issuer.
-        if before.is_some_and(|before| before.issuer != provider.issuer) {
-            self.forget_provider(id);
-        }
-        Ok(None)
-    }
-
-    fn set_guests(&mut self, resource: ResourceId, guests: &BTreeSet<String>) -> Applied {
-        if guests.is_empty() {
-            return Ok(None);
-        }
-        if self.accesses.settings.get(&resource).is_none_or(|settings| settings.public) {
-            return Err(invalid("a public resource needs no guests: use one of them"));
-        }
-        if guests.len() > GUESTS_MAX {
-            return Err(Refusal::Limit {
-                what: "guests of the resource".to_owned(),
-                limit: GUESTS_MAX as u64,
-            });
-        }
-        if let Some(guest) = guests.iter().find(|guest| !is_guest(guest)) {
-            let guest: String = guest.chars().take(EMAIL_MAX).collect();
-            return Err(invalid(format!(
-                "invalid guest {guest:?}: use an email address in lower case, or *@DOMAIN for everyone there"
-            )));
-        }
-        self.identity.guests.insert(resource, guests.clone());
-        Ok(None)
     }
 
     fn add_passkey(&mut self, id: &[u8], passkey: &Passkey) -> Applied {
@@ -142,14 +81,6 @@ impl ClusterState {
             return Err(Refusal::Limit { what: "passkeys of a user".to_owned(), limit: PASSKEYS_MAX as u64 });
         }
         self.identity.passkeys.insert(id.to_vec(), passkey.clone());
-        Ok(None)
-    }
-
-    fn remove_provider(&mut self, id: &Slug) -> Applied {
-        if self.identity.providers.remove(id).is_none() {
-            return Err(invalid(format!("there is no identity provider {id}")));
-        }
-        self.forget_provider(id);
         Ok(None)
     }
 
@@ -274,7 +205,7 @@ impl ClusterState {
     }
 
     /// Removes data of removed users, roles and organisations.
-    pub(super) fn tidy_identity(&mut self) {
+    pub(crate) fn tidy_identity(&mut self) {
         let Self { users, roles, orgs, identity, accesses, .. } = self;
         let is_protected =
             |id: &ResourceId| accesses.settings.get(id).is_some_and(|settings| !settings.public);
@@ -309,15 +240,4 @@ pub(crate) fn is_guest(text: &str) -> bool {
     text.len() <= EMAIL_MAX
         && text == text.to_lowercase()
         && parts.is_some_and(|(local, domain)| is_valid(local) && is_valid(domain))
-}
-
-fn check_texts<'a>(texts: impl Iterator<Item = &'a String>) -> Result<(), Refusal> {
-    for text in texts {
-        if text.trim().is_empty() || text.len() > TEXT_MAX || text.contains(char::is_control) {
-            return Err(invalid(format!(
-                "names and addresses have 1 to {TEXT_MAX} bytes, without control characters"
-            )));
-        }
-    }
-    Ok(())
 }

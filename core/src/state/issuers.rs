@@ -1,4 +1,4 @@
-//! Commands that change issuers, and the cluster's accounts there.
+//! Checks of issuers, and commands that change the cluster's accounts there.
 
 use super::{
     Applied, ClusterState,
@@ -7,9 +7,8 @@ use super::{
 use crate::{
     certificates::{Account, ISSUERS_MAX, Issuer},
     id::CertificateId,
-    name::Slug,
-    outcome::{Object, Refusal},
-    record::{Digest, Sealed},
+    outcome::Refusal,
+    record::Sealed,
     time::Timestamp,
 };
 
@@ -38,7 +37,7 @@ pub(crate) fn check_issuer(issuer: &Issuer) -> Result<(), Refusal> {
 }
 
 /// Checks a list of issuers.
-pub(super) fn check_issuers(issuers: &[Issuer]) -> Result<(), Refusal> {
+pub(crate) fn check_issuers(issuers: &[Issuer]) -> Result<(), Refusal> {
     if issuers.len() > ISSUERS_MAX {
         return Err(Refusal::Limit { what: "issuers".into(), limit: ISSUERS_MAX as u64 });
     }
@@ -53,40 +52,6 @@ pub(super) fn check_issuers(issuers: &[Issuer]) -> Result<(), Refusal> {
 }
 
 impl ClusterState {
-    pub(super) fn set_issuer(&mut self, issuer: &Issuer, first: bool, before: Option<&Digest>) -> Applied {
-        let mut issuers = self.issuance.issuers.clone();
-        let at = issuers.iter().position(|known| known.name == issuer.name);
-        if at.map(|at| issuers[at].digest()).as_ref() != before {
-            return Err(Refusal::Changed(Object::Issuer(issuer.name.clone())));
-        }
-        match at {
-            Some(at) if !first => issuers[at] = issuer.clone(),
-            at => {
-                if let Some(at) = at {
-                    issuers.remove(at);
-                }
-                issuers.insert(if first { 0 } else { issuers.len() }, issuer.clone());
-            }
-        }
-        self.set_issuers(issuers)
-    }
-
-    pub(super) fn remove_issuer(&mut self, name: &Slug) -> Applied {
-        let kept: Vec<Issuer> =
-            self.issuance.issuers.iter().filter(|issuer| issuer.name != *name).cloned().collect();
-        if kept.len() == self.issuance.issuers.len() {
-            return Err(Refusal::NotFound(Object::Issuer(name.clone())));
-        }
-        self.set_issuers(kept)
-    }
-
-    pub(super) fn set_issuers(&mut self, issuers: Vec<Issuer>) -> Applied {
-        check_issuers(&issuers)?;
-        self.issuance.issuers = issuers;
-        self.resume_parked_certificates();
-        Ok(None)
-    }
-
     /// New settings of issuers might solve the problems of parked certificates.
     pub(crate) fn resume_parked_certificates(&mut self) {
         let parked: Vec<CertificateId> = self
@@ -104,7 +69,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn create_account(&mut self, directory: &str, key: &Sealed) -> Applied {
+    pub(crate) fn create_account(&mut self, directory: &str, key: &Sealed) -> Applied {
         check_url(directory)?;
         check_sealed(key)?;
         if self.issuance.accounts.contains_key(directory) {
@@ -118,7 +83,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn create_next_account_key(&mut self, directory: &str, key: &Sealed) -> Applied {
+    pub(crate) fn create_next_account_key(&mut self, directory: &str, key: &Sealed) -> Applied {
         check_sealed(key)?;
         if !self.issuance.accounts.contains_key(directory) {
             return Err(invalid(format!("there is no account at {directory}")));
@@ -130,7 +95,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn change_account_key(&mut self, directory: &str) -> Applied {
+    pub(crate) fn change_account_key(&mut self, directory: &str) -> Applied {
         let key = self.next_account_key(directory)?;
         if let Some(account) = self.issuance.accounts.get_mut(directory) {
             account.key = key;
@@ -139,12 +104,12 @@ impl ClusterState {
     }
 
     /// Takes out the next key of an account.
-    pub(super) fn next_account_key(&mut self, directory: &str) -> Result<Sealed, Refusal> {
+    pub(crate) fn next_account_key(&mut self, directory: &str) -> Result<Sealed, Refusal> {
         let key = self.rollovers.account_keys.remove(directory);
         key.ok_or_else(|| invalid(format!("the key of the account at {directory} is not being exchanged")))
     }
 
-    pub(super) fn register_account(&mut self, directory: &str, url: &str, caa: &[String]) -> Applied {
+    pub(crate) fn register_account(&mut self, directory: &str, url: &str, caa: &[String]) -> Applied {
         check_url(url)?;
         check_texts("CAA names", caa.iter())?;
         let account = self.issuance.accounts.get_mut(directory);
@@ -155,7 +120,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn unregister_account(&mut self, directory: &str, url: &str) -> Applied {
+    pub(crate) fn unregister_account(&mut self, directory: &str, url: &str) -> Applied {
         let account = self.issuance.accounts.get_mut(directory);
         let account = account.filter(|account| account.url.as_deref() == Some(url));
         let account = account.ok_or_else(|| invalid(format!("{url} is not the account at {directory}")))?;

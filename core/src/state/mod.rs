@@ -3,34 +3,29 @@
 //! Architecture invariant: `apply` never fails and never panics. It always returns an [`Outcome`], which is the same on
 //! every node. The maps are persistent, so a clone for a snapshot is cheap.
 
-mod access;
-mod accounts;
+pub(crate) mod access;
+pub(crate) mod accounts;
 mod batch;
-mod catalog;
 mod certificates;
-mod changes;
+pub(crate) mod changes;
 mod decisions;
-mod dns;
+pub(crate) mod dns;
 mod encoding;
-mod identity;
+pub(crate) mod identity;
 mod index;
 mod issuance;
-mod issuers;
+pub(crate) mod issuers;
 mod keyring;
 mod lineage;
-mod naming;
 mod node_authority;
-mod nodes;
-mod object;
+pub(crate) mod nodes;
 mod relations;
 mod requests;
-mod restore;
 mod rollover;
-mod routing;
 mod set_aside;
 mod sites;
 mod specs;
-mod traffic;
+mod staging;
 mod tunnels;
 mod upgrade;
 
@@ -42,8 +37,6 @@ pub use access::{
     RESOURCE_KEYS_MAX,
 };
 pub use accounts::{ACCOUNT_LINKS_MAX, DEVICE_MAX, RECOVERY_CODES_MAX, SIGN_IN_LIST_MAX, USER_SESSIONS_MAX};
-pub use catalog::check_record_set;
-pub(crate) use catalog::{SITE_FIRST, TUNNEL_PORT_FIRST};
 pub use changes::settings::edits;
 pub(crate) use changes::url;
 pub use decisions::{Decisions, PER_KIND_MAX, PER_TOPIC_MAX, RECENT_MAX};
@@ -55,9 +48,9 @@ pub(crate) use issuers::check_issuer;
 pub use lineage::begin_index;
 pub(crate) use nodes::{DOWN_TIME_MIN_S, STABLE_MAX_MS};
 pub use requests::{REQUEST_LIFETIME, REQUESTS_MAX};
-pub use restore::{CATALOG_MAX, Catalog, STAGED_PART_MAX};
 use specs::NamedFields;
 pub use specs::SpecChange;
+pub use staging::{CATALOG_MAX, STAGED_PART_MAX};
 
 use crate::{
     access::{
@@ -80,12 +73,8 @@ use crate::{
         CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
         TokenId, UserId,
     },
-    model::{
-        Batch, Key, Spec,
-        dns::Dns,
-        routing::{Proxies, Routing},
-        traffic::Traffic,
-    },
+    legacy::tables::{Routing, Traffic},
+    model::{Batch, Key, Spec, dns::Dns, routing::Proxies},
     name::{DnsName, Slug},
     outcome::{Outcome, Refusal},
     record::{
@@ -96,19 +85,19 @@ use crate::{
     time::Timestamp,
 };
 use requests::Requests;
-use restore::Staged;
 use set_aside::SetAside;
+pub(crate) use staging::Staged;
 
 /// The state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterState {
-    revision: Revision,
-    time: Timestamp,
-    sequence: u64,
-    cluster: Option<Cluster>,
-    settings: Option<Settings>,
+    pub(crate) revision: Revision,
+    pub(crate) time: Timestamp,
+    pub(crate) sequence: u64,
+    pub(crate) cluster: Option<Cluster>,
+    pub(crate) settings: Option<Settings>,
     leadership: Option<Leadership>,
-    nodes: OrdMap<NodeId, Node>,
+    pub(crate) nodes: OrdMap<NodeId, Node>,
     tokens: OrdMap<TokenId, JoinToken>,
     pub(crate) orgs: OrdMap<Slug, Org>,
     pub(crate) users: OrdMap<UserId, User>,
@@ -119,16 +108,16 @@ pub struct ClusterState {
     pub(crate) resources: OrdMap<ResourceId, Resource>,
     pub(crate) targets: OrdMap<TargetId, Target>,
     pub(crate) record_sets: OrdMap<(DnsName, RecordKind), RecordSet>,
-    placements: OrdMap<SiteId, Placement>,
-    connectors: OrdMap<SiteId, Connector>,
+    pub(crate) placements: OrdMap<SiteId, Placement>,
+    pub(crate) connectors: OrdMap<SiteId, Connector>,
     certificates: OrdMap<CertificateId, Certificate>,
     requests: Requests,
-    feature_level: FeatureLevel,
+    pub(crate) feature_level: FeatureLevel,
     upgrade: Option<Upgrade>,
     recovery: Option<RecoveryPublic>,
     /// The highest epoch of removed sites. A site that is restored from a backup starts above it.
-    epoch_floor: Epoch,
-    staged: Option<Staged>,
+    pub(crate) epoch_floor: Epoch,
+    pub(crate) staged: Option<Staged>,
     pub(crate) autopilot: Autopilot,
     decisions: Decisions,
     pub(crate) dns: Dns,
@@ -138,12 +127,12 @@ pub struct ClusterState {
     pub(crate) rollovers: Rollovers,
     pub(crate) tunnels: TunnelSettings,
     pub(crate) tenancy: Tenancy,
-    set_aside: SetAside,
+    pub(crate) set_aside: SetAside,
     /// Targets of local sites that were created before the current rules for addresses that nodes can reach directly.
     pub(crate) former_targets: OrdSet<TargetId>,
     pub(crate) routing: Routing,
     pub(crate) proxies: Proxies,
-    invitations: Invitations,
+    pub(crate) invitations: Invitations,
     pub(crate) accesses: Accesses,
     pub(crate) accounts: Accounts,
     authority_replacement: AuthorityReplacement,
@@ -195,21 +184,15 @@ impl ClusterState {
         connectors: OrdMap<SiteId, Connector>;
         /// Certificates.
         certificates: OrdMap<CertificateId, Certificate>;
-        /// DNS settings other than record sets.
+        /// Keys of zones, and keys for zone transfers.
         dns: Dns;
-        /// Load balancing, ports and local sites.
-        traffic: Traffic;
-        /// Capacities of nodes, regions of sites, and provisioning keys.
+        /// Provisioning keys.
         tunnels: TunnelSettings;
-        /// Paths, header fields and redirects.
-        routing: Routing;
-        /// Networks of trusted proxies, which can report the address of the client.
-        proxies: Proxies;
         /// Invitations for the connectors of sites.
         invitations: Invitations;
-        /// Access settings and access keys of resources.
+        /// Share links and access tokens.
         accesses: Accesses;
-        /// Credentials and sessions of users, and the resources that they can access.
+        /// Credentials, sessions and one-time links of users.
         accounts: Accounts;
         /// Replacement of the authority for connections between nodes.
         authority_replacement: AuthorityReplacement;
@@ -220,7 +203,7 @@ impl ClusterState {
     /// Returns the limits of an organisation.
     #[must_use]
     pub fn limits_of(&self, org: &Slug) -> Limits {
-        self.tenancy.get(org).copied().unwrap_or_default()
+        self.org_spec(org).map(|spec| spec.limits).unwrap_or_default()
     }
 
     /// Returns the revision up to which the log is applied.
@@ -390,7 +373,15 @@ impl ClusterState {
     /// # Errors
     /// The batch would be refused.
     pub fn preview(&self, batch: &Batch, actor: Actor) -> Result<Self, Refusal> {
-        let (cause, body) = (Cause::new(actor, ""), Body::Batch(Box::new(batch.clone())));
+        self.after(Body::Batch(Box::new(batch.clone())), actor)
+    }
+
+    /// Returns the state after a command of an actor, without proposing it.
+    ///
+    /// # Errors
+    /// The command would be refused.
+    pub fn after(&self, body: Body, actor: Actor) -> Result<Self, Refusal> {
+        let cause = Cause::new(actor, "");
         let command = Command { request: None, at: self.time, cause, fence: Fence::None, body };
         self.changed_by(&command).map(|(next, _)| next)
     }
@@ -409,7 +400,7 @@ impl ClusterState {
         }
     }
 
-    fn change(&mut self, command: &Command) -> Applied {
+    pub(crate) fn change(&mut self, command: &Command) -> Applied {
         if !matches!(command.body, Body::ClusterCreated(_) | Body::LeaderStarted { .. })
             && self.cluster.is_none()
         {
@@ -466,13 +457,13 @@ impl ClusterState {
     }
 
     /// Returns the next free number for objects.
-    fn next_number(&mut self) -> u64 {
+    pub(crate) fn next_number(&mut self) -> u64 {
         self.sequence += 1;
         self.sequence
     }
 
     /// Returns the given number if it is free, or the next free one.
-    fn number<K: Ord + Clone, V: Clone>(
+    pub(crate) fn number<K: Ord + Clone, V: Clone>(
         &mut self,
         given: Option<u64>,
         taken: impl Fn(&Self) -> &OrdMap<K, V>,
@@ -488,7 +479,12 @@ impl ClusterState {
     }
 
     /// Returns the lowest free address of the tunnel network in a range of host numbers, both included.
-    fn free_address(&self, first: u32, last: u32, taken: impl Iterator<Item = Ipv4Addr>) -> Option<Ipv4Addr> {
+    pub(crate) fn free_address(
+        &self,
+        first: u32,
+        last: u32,
+        taken: impl Iterator<Item = Ipv4Addr>,
+    ) -> Option<Ipv4Addr> {
         let base = u32::from(self.settings.as_ref()?.tunnel_network.network());
         let taken: std::collections::BTreeSet<u32> = taken.map(|a| u32::from(a).wrapping_sub(base)).collect();
         (first..=last).find(|n| !taken.contains(n)).map(|n| Ipv4Addr::from(base.wrapping_add(n)))
@@ -505,4 +501,4 @@ pub(crate) fn retain<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, keep: imp
 }
 
 /// The object that a command created, if any, or the reason why the command was refused.
-type Applied = Result<Option<crate::outcome::Object>, Refusal>;
+pub(crate) type Applied = Result<Option<crate::outcome::Object>, Refusal>;

@@ -18,11 +18,11 @@ use crate::{
 };
 
 /// Maximum number of nodes. Their tunnel addresses are in the first block of the tunnel network.
-pub(super) const NODES_MAX: u32 = 250;
+pub(crate) const NODES_MAX: u32 = 250;
 /// Maximum number of join tokens.
-pub(super) const TOKENS_MAX: usize = 1000;
+pub(crate) const TOKENS_MAX: usize = 1000;
 /// Maximum number of public addresses of a node.
-pub(super) const PUBLIC_ADDRESSES_MAX: usize = 16;
+pub(crate) const PUBLIC_ADDRESSES_MAX: usize = 16;
 /// If a node goes down within this time after it came up, it counts as flapping.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// Maximum time for which a learner is observed before it votes, in ms: ten minutes.
@@ -35,7 +35,7 @@ const RENAMES_MAX: usize = 16;
 const TUNNEL_PREFIX_MAX: u8 = 22;
 
 impl ClusterState {
-    pub(super) fn create_cluster(&mut self, created: &ClusterCreated, cause: &Cause) -> Applied {
+    pub(crate) fn create_cluster(&mut self, created: &ClusterCreated, cause: &Cause) -> Applied {
         if self.cluster.is_some() {
             return Err(Refusal::ClusterExists);
         }
@@ -58,7 +58,7 @@ impl ClusterState {
         Ok(Some(Object::Cluster))
     }
 
-    pub(super) fn start_leader(&mut self, term: u64, node: NodeId) -> Applied {
+    pub(crate) fn start_leader(&mut self, term: u64, node: NodeId) -> Applied {
         let current = self.leadership.map_or(0, |leadership| leadership.term);
         if term < current {
             return Err(Refusal::StaleTerm { decided: term, current });
@@ -67,7 +67,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn create_token(&mut self, token: &JoinToken) -> Applied {
+    pub(crate) fn create_token(&mut self, token: &JoinToken) -> Applied {
         let now = self.time;
         // Expired tokens are removed here, because only this command increases their number.
         let dead: Vec<TokenId> = self.tokens.values().filter(|t| t.expires_at < now).map(|t| t.id).collect();
@@ -84,11 +84,11 @@ impl ClusterState {
         Ok(Some(Object::Token(token.id)))
     }
 
-    pub(super) fn revoke_token(&mut self, id: TokenId) -> Applied {
+    pub(crate) fn revoke_token(&mut self, id: TokenId) -> Applied {
         self.tokens.remove(&id).map(|_| None).ok_or(Refusal::NotFound(Object::Token(id)))
     }
 
-    pub(super) fn admit_node(&mut self, admitted: &NodeAdmitted, cause: &Cause) -> Applied {
+    pub(crate) fn admit_node(&mut self, admitted: &NodeAdmitted, cause: &Cause) -> Applied {
         let token =
             self.tokens.get(&admitted.token).ok_or(Refusal::NotFound(Object::Token(admitted.token)))?.clone();
         if let Some((csr, node)) = token.used {
@@ -169,7 +169,7 @@ impl ClusterState {
         free.next().ok_or_else(|| Refusal::NameTaken { name: name.to_string(), by: Object::Node(id) })
     }
 
-    pub(super) fn add_node(
+    pub(crate) fn add_node(
         &mut self,
         id: NodeId,
         spec: &NodeSpec,
@@ -251,7 +251,7 @@ impl ClusterState {
         self.nodes.get_mut(&id).ok_or(Refusal::NotFound(Object::Node(id)))
     }
 
-    pub(super) fn change_node(&mut self, id: NodeId, spec: &NodeSpec) -> Applied {
+    pub(crate) fn change_node(&mut self, id: NodeId, spec: &NodeSpec) -> Applied {
         check_spec(spec)?;
         self.check_level(spec)?;
         self.check_peer_address(id, spec.peer_address)?;
@@ -266,7 +266,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn set_node_admin(&mut self, id: NodeId, admin: AdminState, cause: &Cause) -> Applied {
+    pub(crate) fn set_node_admin(&mut self, id: NodeId, admin: AdminState, cause: &Cause) -> Applied {
         let now = self.time;
         let node = self.node_mut(id)?;
         let (address, replaced_by) = (node.spec.peer_address, node.replaced_by);
@@ -303,7 +303,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn promote_node(&mut self, id: NodeId) -> Applied {
+    pub(crate) fn promote_node(&mut self, id: NodeId) -> Applied {
         let node = self.node_mut(id)?;
         if node.admin == AdminState::Leaving {
             return Err(Refusal::Invalid(format!("node {id} is on its way out of the cluster")));
@@ -312,7 +312,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn change_autopilot(&mut self, autopilot: Autopilot) -> Applied {
+    pub(crate) fn change_autopilot(&mut self, autopilot: Autopilot) -> Applied {
         if autopilot.stable_ms > STABLE_MAX_MS {
             return Err(Refusal::Invalid(format!(
                 "a learner is watched for {STABLE_MAX_MS} ms at most before it votes"
@@ -329,7 +329,7 @@ impl ClusterState {
     }
 
     /// Makes all nodes except one leave, and removes all join tokens.
-    pub(super) fn disband(&mut self, survivor: NodeId, cause: &Cause) -> Applied {
+    pub(crate) fn disband(&mut self, survivor: NodeId, cause: &Cause) -> Applied {
         if self.node_mut(survivor)?.spec.role == NodeRole::Witness {
             return Err(Refusal::Invalid(format!(
                 "node {survivor} is a witness: a cluster cannot live on it alone"
@@ -345,11 +345,11 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn check_leadership_transfer(&self, to: NodeId) -> Applied {
+    pub(crate) fn check_leadership_transfer(&self, to: NodeId) -> Applied {
         self.nodes.get(&to).map(|_| None).ok_or(Refusal::NotFound(Object::Node(to)))
     }
 
-    pub(super) fn set_node_verdict(&mut self, id: NodeId, verdict: NodeHealth, cause: &Cause) -> Applied {
+    pub(crate) fn set_node_verdict(&mut self, id: NodeId, verdict: NodeHealth, cause: &Cause) -> Applied {
         let now = self.time;
         let upgrading = self
             .upgrade
@@ -373,7 +373,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn remove_node(&mut self, id: NodeId) -> Applied {
+    pub(crate) fn remove_node(&mut self, id: NodeId) -> Applied {
         if self.nodes.len() == 1 && self.nodes.contains_key(&id) {
             return Err(Refusal::Invalid("the last node of a cluster cannot leave it".into()));
         }
@@ -387,7 +387,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn change_settings(&mut self, settings: &Settings) -> Applied {
+    pub(crate) fn change_settings(&mut self, settings: &Settings) -> Applied {
         check_settings(settings)?;
         if self.settings.as_ref().is_some_and(|current| current.tunnel_network != settings.tunnel_network) {
             return Err(Refusal::Invalid("the tunnel network is fixed when the cluster is made".into()));

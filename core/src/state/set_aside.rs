@@ -3,11 +3,12 @@
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, ClusterState, batch::Resolved, retain};
+use super::{ClusterState, batch::Resolved, retain};
 use crate::{
     access::AccessKey,
     cluster::tunnels::ProvisioningKey,
     id::{SiteId, UserId},
+    legacy::Catalog,
     model::Key,
     name::Slug,
     record::{ApiKey, Digest, KeyScope, Site, User},
@@ -16,7 +17,7 @@ use crate::{
 
 /// Credentials and permissions of objects that earlier restores removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SetAside {
+pub(crate) struct SetAside {
     /// Creation times of the organisations. A different time means another organisation with the same name.
     orgs: OrdMap<Slug, Timestamp>,
     users: OrdMap<UserId, User>,
@@ -28,7 +29,7 @@ pub(super) struct SetAside {
 }
 
 impl SetAside {
-    pub(super) fn secret_of(&self, site: &Site) -> Option<Digest> {
+    pub(crate) fn secret_of(&self, site: &Site) -> Option<Digest> {
         let (connector_id, secret) = self.sites.get(&site.id)?;
         (*connector_id == site.connector_id).then_some(*secret)
     }
@@ -47,7 +48,7 @@ impl ClusterState {
 
     /// Stores the credentials of objects that the catalog does not contain, and restores those of objects that it
     /// contains again.
-    pub(super) fn set_aside(&mut self, catalog: &Catalog) {
+    pub(crate) fn set_aside(&mut self, catalog: &Catalog) {
         let mut aside = std::mem::take(&mut self.set_aside);
         let back = |org: &Slug| {
             catalog.orgs.get(org).is_some_and(|known| aside.orgs.get(org) == Some(&known.created_at))

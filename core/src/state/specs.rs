@@ -1,12 +1,16 @@
 //! Reads the settings of objects. They are derived from the tables and from the fields that are stored by name.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::LazyLock};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::ClusterState;
 use crate::{
-    model::{Key, OfKind, Spec},
+    id::{NodeId, ResourceId, SiteId, TargetId},
+    model::{
+        AccessSpec, CapacitySpec, ClusterSpec, Key, OfKind, OrgSpec, PortName, PortSpec, ResourceSpec,
+        SiteSpec, Spec, TargetSpec, traffic::PortKind,
+    },
     name::Slug,
     time::Timestamp,
 };
@@ -43,6 +47,78 @@ impl ClusterState {
     #[must_use]
     pub fn get<T: OfKind>(&self, key: &Key) -> Option<&T> {
         T::of(self.specs.get(key)?)
+    }
+
+    /// Returns the settings of the whole cluster, or `None` before `init`.
+    #[must_use]
+    pub fn cluster_spec(&self) -> Option<&ClusterSpec> {
+        self.get(&Key::Cluster)
+    }
+
+    /// Returns the settings of an organisation.
+    #[must_use]
+    pub fn org_spec(&self, id: &Slug) -> Option<&OrgSpec> {
+        self.get(&Key::Org(id.clone()))
+    }
+
+    /// Returns the settings of a site.
+    #[must_use]
+    pub fn site_spec(&self, id: SiteId) -> Option<&SiteSpec> {
+        self.get(&Key::Site(id))
+    }
+
+    /// Returns the settings of a resource.
+    #[must_use]
+    pub fn resource_spec(&self, id: ResourceId) -> Option<&ResourceSpec> {
+        self.get(&Key::Resource(id))
+    }
+
+    /// Returns the settings of a target.
+    #[must_use]
+    pub fn target_spec(&self, id: TargetId) -> Option<&TargetSpec> {
+        self.get(&Key::Target(id))
+    }
+
+    /// Returns the settings of all resources, sorted by ID.
+    pub fn resource_specs(&self) -> impl Iterator<Item = (ResourceId, &ResourceSpec)> {
+        let all = self.specs.range(Key::Resource(ResourceId(0))..=Key::Resource(ResourceId(u64::MAX)));
+        all.filter_map(|(key, spec)| Some((ResourceId(key.id()?), ResourceSpec::of(spec)?)))
+    }
+
+    /// Returns who has access to a resource. One that does not exist counts as public.
+    #[must_use]
+    pub fn access_of(&self, id: ResourceId) -> &AccessSpec {
+        static PUBLIC: LazyLock<AccessSpec> = LazyLock::new(AccessSpec::public);
+        self.resource_spec(id).map_or(&PUBLIC, |spec| &spec.access)
+    }
+
+    /// Returns the open ports of a resource.
+    pub fn ports_of(&self, id: ResourceId) -> impl Iterator<Item = PortKind> {
+        self.resource_spec(id).into_iter().flat_map(|spec| spec.ports.keys().map(|name| name.0))
+    }
+
+    /// Returns the open ports of all resources.
+    pub fn open_ports(&self) -> impl Iterator<Item = (ResourceId, PortKind, &PortSpec)> {
+        self.resource_specs()
+            .flat_map(|(id, spec)| spec.ports.iter().map(move |(name, port)| (id, name.0, port)))
+    }
+
+    /// Returns the settings of an open port.
+    #[must_use]
+    pub fn port_spec(&self, id: ResourceId, kind: PortKind) -> Option<&PortSpec> {
+        self.resource_spec(id)?.ports.get(&PortName(kind))
+    }
+
+    /// Returns the nodes that reach the targets of a site directly. Empty: all data nodes. `None`: it has a connector.
+    #[must_use]
+    pub fn local_nodes(&self, id: SiteId) -> Option<&BTreeSet<NodeId>> {
+        self.site_spec(id)?.local.as_ref()
+    }
+
+    /// Returns the capacity of a node for sites.
+    #[must_use]
+    pub fn capacity(&self, id: NodeId) -> CapacitySpec {
+        self.get(&Key::Node(id)).cloned().unwrap_or_default()
     }
 
     /// Returns the objects whose settings differ in `after`, sorted by key.

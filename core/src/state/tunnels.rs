@@ -1,17 +1,16 @@
-//! Commands that change capacities, regions, provisioning keys and invitations.
+//! Commands that change provisioning keys and invitations.
 
 use std::time::Duration;
 
-use super::{Applied, ClusterState, catalog::credential_id, retain};
+use super::{Applied, ClusterState, retain};
 use crate::{
-    access::tenancy::{Limits, LimitsSet},
     cluster::tunnels::{
-        Capacity, INVITATION_LIFETIME_MAX, INVITATIONS_MAX, Invitation, PROVISIONING_KEYS_MAX,
+        INVITATION_LIFETIME_MAX, INVITATIONS_MAX, Invitation, PROVISIONING_KEYS_MAX,
         PROVISIONING_LIFETIME_MAX, ProvisioningKey, TunnelsChange,
     },
     feature,
-    id::{NodeId, SiteId},
-    name::Slug,
+    id::SiteId,
+    legacy::apply::credential_id,
     outcome::{Object, Refusal},
     record::Digest,
 };
@@ -30,7 +29,7 @@ fn checked_lifetime(seconds: u64) -> Result<Duration, Refusal> {
 }
 
 impl ClusterState {
-    pub(super) fn change_tunnels(&mut self, change: &TunnelsChange) -> Applied {
+    pub(crate) fn change_tunnels(&mut self, change: &TunnelsChange) -> Applied {
         match change {
             TunnelsChange::CapacitySet { node, capacity } => self.set_capacity(*node, *capacity),
             TunnelsChange::SiteRegionSet { site, region } => self.set_site_region(*site, region.as_ref()),
@@ -62,30 +61,6 @@ impl ClusterState {
                 self.use_invitation(*site, *secret, *connector_secret)
             }
         }
-    }
-
-    fn set_capacity(&mut self, node: NodeId, capacity: Capacity) -> Applied {
-        if !self.nodes.contains_key(&node) {
-            return Err(Refusal::NotFound(Object::Node(node)));
-        }
-        capacity.check().map_err(Refusal::Invalid)?;
-        if capacity == Capacity::default() {
-            self.tunnels.capacities.remove(&node);
-        } else {
-            self.tunnels.capacities.insert(node, capacity);
-        }
-        Ok(None)
-    }
-
-    fn set_site_region(&mut self, site: SiteId, region: Option<&Slug>) -> Applied {
-        if !self.sites.contains_key(&site) {
-            return Err(Refusal::NotFound(Object::Site(site)));
-        }
-        match region {
-            Some(region) => drop(self.tunnels.regions.insert(site, region.clone())),
-            None => drop(self.tunnels.regions.remove(&site)),
-        }
-        Ok(None)
     }
 
     fn create_provisioning_key(&mut self, key: ProvisioningKey) -> Applied {
@@ -187,20 +162,8 @@ impl ClusterState {
         Ok(Some(Object::Site(site)))
     }
 
-    pub(super) fn set_limits(&mut self, set: &LimitsSet) -> Applied {
-        self.need_org(&set.org)?;
-        set.limits.check().map_err(Refusal::Invalid)?;
-        // Default limits are not stored, so equal states have equal bytes.
-        if set.limits == Limits::default() {
-            self.tenancy.remove(&set.org);
-        } else {
-            self.tenancy.insert(set.org.clone(), set.limits);
-        }
-        Ok(None)
-    }
-
     /// Removes the settings of nodes, sites and organisations that no longer exist.
-    pub(super) fn tidy_tunnels(&mut self) {
+    pub(crate) fn tidy_tunnels(&mut self) {
         let (nodes, sites, orgs) = (&self.nodes, &self.sites, &self.orgs);
         retain(&mut self.tunnels.capacities, |node, _| nodes.contains_key(node));
         retain(&mut self.tunnels.regions, |site, _| sites.contains_key(site));

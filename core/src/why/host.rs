@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use super::{Explanation, Fact, certificate, history::History, node, site};
 use crate::{
-    access::{AccessSettings, account::needs_second_factor},
+    access::account::needs_second_factor,
     model::{
+        RedirectSpec, TargetSpec,
         dns::AnswerPolicy,
-        routing::{HeaderField, HeaderFields, PathMatch, PathRule, Redirect, TargetRouting},
-        traffic::{Balancing, PortKind, Share},
+        routing::{HeaderField, PathMatch, PathRule},
+        traffic::{Balancing, PortKind},
     },
     name::HostName,
     outcome::Object,
@@ -150,7 +151,7 @@ fn addresses(history: &History<'_>, resource: Option<&Resource>, own: &[RecordKi
 
 /// Explains how the nodes are chosen and sorted, if this is not the default.
 fn policy(history: &History<'_>, resource: &Resource) -> Option<Fact> {
-    let how = match history.state.dns().policy(resource.id) {
+    let how = match history.state.resource_spec(resource.id)?.answers {
         AnswerPolicy::HomeFirst => return None,
         AnswerPolicy::Home => "only the node with the site's tunnel, while it is in service",
         AnswerPolicy::All => "all nodes, in a different order for each resource",
@@ -197,15 +198,14 @@ fn route(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
 /// Explains the access settings.
 fn access(history: &History<'_>, resource: &Resource) -> Fact {
     let accesses = history.state.accesses();
-    let none = AccessSettings::public();
-    let settings = accesses.settings.get(&resource.id).unwrap_or(&none);
+    let settings = history.state.access_of(resource.id);
     let has_key = |is_token| {
         accesses.keys.values().any(|key| key.resource == resource.id && key.kind.is_token() == is_token)
     };
     let one_factor = !needs_second_factor(history.state, resource);
     let methods = [
-        ("an account", history.state.accounts().resources.contains_key(&resource.id)),
-        ("a code sent by mail", one_factor && history.state.identity().guests.contains_key(&resource.id)),
+        ("an account", settings.sign_in.is_some()),
+        ("a code sent by mail", one_factor && !settings.guests.is_empty()),
         ("the PIN", one_factor && settings.pin.is_some()),
         ("the password", one_factor && settings.password.is_some()),
         ("Basic credentials", one_factor && !settings.basic.is_empty()),
@@ -230,8 +230,9 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
 
 /// Lists the redirects.
 fn redirects(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
-    let redirects = history.state.routing().redirects_of(resource.id).map(|(path, redirect)| {
-        let Redirect { to, status, keep_path } = redirect;
+    let redirects = history.state.resource_spec(resource.id).into_iter().flat_map(|spec| &spec.redirects);
+    let redirects = redirects.map(|redirect| {
+        let (path, RedirectSpec { to, status, keep_path, .. }) = (redirect.rule(), redirect);
         let kept = if *keep_path { ", with the path and query" } else { "" };
         let text = format!("requests for {path} are redirected to {to} ({status}){kept}");
         let field = format!("redirect of {path}");
@@ -242,16 +243,16 @@ fn redirects(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
 
 /// Lists the names of header fields. Their values can be secret.
 fn headers(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
-    let HeaderFields { request, response } = history.state.routing().headers(resource.id);
-    let fact = |(messages, labels, fields): (&str, [&str; 2], Vec<HeaderField>)| {
+    let Some(spec) = history.state.resource_spec(resource.id) else { return Vec::new() };
+    let fact = |(messages, labels, fields): (&str, [&str; 2], &Vec<HeaderField>)| {
         let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
         let text = format!("{messages} get the header fields {}", names.join(", "));
         let decision = history.edit(&Object::Resource(resource.id), &labels);
         (!names.is_empty()).then(|| history.fact(text, [decision]))
     };
     [
-        ("requests", ["requestHeaders", "request headers"], request),
-        ("responses", ["responseHeaders", "response headers"], response),
+        ("requests", ["requestHeaders", "request headers"], &spec.request_headers),
+        ("responses", ["responseHeaders", "response headers"], &spec.response_headers),
     ]
     .into_iter()
     .filter_map(fact)
@@ -260,7 +261,7 @@ fn headers(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
 
 /// Explains how targets are chosen, if this is not the default.
 fn balancing(history: &History<'_>, resource: &Resource) -> Option<Fact> {
-    let how = match history.state.traffic().balancing(resource.id) {
+    let how = match history.state.resource_spec(resource.id)?.balancing {
         Balancing::RoundRobin => return None,
         Balancing::LeastConnections => "the least busy one",
         Balancing::Cookie => "the same one for each browser, with a cookie",
@@ -272,9 +273,9 @@ fn balancing(history: &History<'_>, resource: &Resource) -> Option<Fact> {
 
 /// Lists the open ports.
 fn ports(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
-    let ports = history.state.traffic().ports_of(resource.id);
+    let ports = history.state.ports_of(resource.id);
     ports
-        .map(|(kind, _)| {
+        .map(|kind| {
             let text = match kind {
                 PortKind::Tcp(_) => format!("port {kind} of every node is forwarded to its tcp targets"),
                 PortKind::Udp(_) => format!("port {kind} of every node is forwarded to its udp targets"),
@@ -310,8 +311,9 @@ const TARGET_FIELDS: &[&str] = &[
 ];
 
 /// Returns the paths for which a target receives requests, and the changes in these requests, as texts.
-fn routing(routing: &TargetRouting) -> (String, String) {
-    let TargetRouting { path, rewrite, host_header, server_name } = routing;
+fn routing(spec: &TargetSpec) -> (String, String) {
+    let TargetSpec { rewrite_path: rewrite, host_header, tls_server_name: server_name, .. } = spec;
+    let path = &spec.rule();
     let mut changed = String::new();
     match (rewrite.as_deref(), path) {
         (Some("/"), Some(PathRule { kind: PathMatch::Prefix, path })) => {
@@ -337,12 +339,13 @@ fn target_fact(history: &History<'_>, target: &Target) -> Fact {
     let behind = site.map_or_else(String::new, |site| format!(" behind site {}/{}", site.org, site.nice_id));
     let address = format!("{}{behind}", url(target));
     let off = site.filter(|site| !site.enabled);
-    let share = match history.state.traffic().share(target.id) {
-        Share { weight: 1, priority: 0 } => String::new(),
-        Share { weight, priority: 0 } => format!(", weight {weight}"),
-        Share { weight, priority } => format!(", weight {weight}, backup with priority {priority}"),
+    let spec = history.state.target_spec(target.id);
+    let share = match spec.map(|spec| (spec.weight, spec.priority)) {
+        None | Some((1, 0)) => String::new(),
+        Some((weight, 0)) => format!(", weight {weight}"),
+        Some((weight, priority)) => format!(", weight {weight}, backup with priority {priority}"),
     };
-    let (paths, changed) = routing(&history.state.routing().target(target.id));
+    let (paths, changed) = spec.map(routing).unwrap_or_default();
     let text = match (target.enabled, off) {
         (false, _) => format!("target {address} (id {}) gets no requests: it is disabled", target.id),
         (true, Some(_)) => {

@@ -2,8 +2,8 @@
 
 use super::{Explanation, Fact, history::History};
 use crate::{
-    cluster::tunnels::Capacity,
     id::NodeId,
+    model::CapacitySpec,
     outcome::Object,
     plan::Serving,
     record::{AdminState, Node, NodeHealth, NodeRole},
@@ -20,14 +20,16 @@ pub(super) fn why(history: &History<'_>, id: NodeId) -> Option<Explanation> {
     facts.extend(leadership(history, node));
     facts.push(sites(history, id));
     facts.extend(capacity(history, id));
-    facts.extend(history.state.proxies().iter().map(|(network, source)| {
-        let decision = history
-            .edit(&Object::Cluster, &[&format!("proxies.{network}"), &format!("proxies at {network}")]);
-        history.fact(
-            format!("proxies in {network} are trusted to send the client address with {source}"),
-            [decision],
-        )
-    }));
+    facts.extend(history.state.cluster_spec().into_iter().flat_map(|spec| &spec.proxies).map(
+        |(network, source)| {
+            let decision = history
+                .edit(&Object::Cluster, &[&format!("proxies.{network}"), &format!("proxies at {network}")]);
+            history.fact(
+                format!("proxies in {network} are trusted to send the client address with {source}"),
+                [decision],
+            )
+        },
+    ));
     let joined = format!("in the cluster since {}", node.admitted_at);
     facts.push(history.fact(joined, [history.creation(&object)]));
     facts.extend(history.earlier(&object, &facts));
@@ -85,7 +87,8 @@ fn leadership(history: &History<'_>, node: &Node) -> Option<Fact> {
 
 /// Explains the capacity and weight of a node, if they are not the default.
 fn capacity(history: &History<'_>, id: NodeId) -> Option<Fact> {
-    let Capacity { weight, sites } = *history.state.tunnels().capacities.get(&id)?;
+    let CapacitySpec { weight, sites } =
+        Some(history.state.capacity(id)).filter(|spec| *spec != CapacitySpec::default())?;
     let most = sites
         .map(|most| format!(", at most {most} while other nodes have free capacity"))
         .unwrap_or_default();

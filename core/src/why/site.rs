@@ -31,7 +31,7 @@ fn removed_site(history: &History<'_>, object: &Object) -> Option<Explanation> {
 
 /// Explains that nodes reach the targets directly, if the site is local.
 fn local(history: &History<'_>, site: &Site) -> Option<Fact> {
-    let nodes = history.state.traffic().local_sites.get(&site.id)?;
+    let nodes = history.state.local_nodes(site.id)?;
     let names: Vec<String> = nodes.iter().map(|id| history.node(*id).to_string()).collect();
     let who = if names.is_empty() { "every node".to_owned() } else { names.join(", ") };
     let text = format!("local: {who} can reach its targets without a tunnel");
@@ -70,7 +70,7 @@ fn connector(history: &History<'_>, site: &Site) -> Fact {
 
 /// Returns the region of the site, if it is set.
 fn region(history: &History<'_>, site: &Site) -> Option<Fact> {
-    let region = history.state.tunnels().regions.get(&site.id)?;
+    let region = history.state.site_spec(site.id)?.region.as_ref()?;
     let text = format!("in region {region}: nodes in that region are preferred");
     Some(history.fact(text, [history.edit(&Object::Site(site.id), &["region"])]))
 }

@@ -6,9 +6,9 @@ pub(crate) mod full;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use pangolin_core::{
-    Actor, Body, CatalogChange, Cause, CertificateId, ClusterId, ClusterState, Command, DnsName, DomainId,
-    Epoch, Fence, HostName, NodeId, Object, Outcome, RequestId, ResourceId, Revision, RoleId, SiteId, Slug,
-    TargetId, Timestamp, TokenId, UserId,
+    Actor, Body, Cause, CertificateId, ClusterId, ClusterState, Command, DnsName, DomainId, Epoch, Fence,
+    HostName, NodeId, Object, Outcome, RequestId, ResourceId, Revision, RoleId, SiteId, Slug, TargetId,
+    Timestamp, TokenId, UserId,
     access::{
         AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret,
         account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
@@ -26,11 +26,15 @@ use pangolin_core::{
     command::{CertificateIssued, ClusterCreated, LineageBegun, NodeAdmitted, UpgradeChange},
     feature::{self, FeatureLevel},
     id::{ClientId, SessionId},
-    legacy::object::{Action, HealthCheckPatch, ObjectChange, Patch, TargetPatch},
+    legacy::{
+        commands::{CatalogChange, RoutingChange, TrafficChange},
+        object::{Action, HealthCheckPatch, ObjectChange, Patch, TargetPatch},
+        tables::TargetRouting,
+    },
     model::{
         dns::{AnswerPolicy, DnsChange},
-        routing::{HeaderField, PathMatch, PathRule, Redirect, RoutingChange, TargetRouting},
-        traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share, TrafficChange},
+        routing::{HeaderField, PathMatch, PathRule, Redirect},
+        traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
     },
     record::{
         AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,

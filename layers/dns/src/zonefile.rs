@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     DnsName, HostName, decode_text,
+    legacy::check_record_set,
     model::dns::ZONE_FILE_MAX,
     record::{RecordData, RecordKind, RecordSet},
-    state::check_record_set,
 };
 pub use print::print_zone;
 pub(crate) use print::record_lines;

@@ -6,11 +6,10 @@ use std::net::Ipv4Addr;
 
 use pangolin_core::{
     DomainId, HostName, NodeId, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
-    legacy::object::{HealthCheckPatch, TargetPatch},
     model::{
         TargetSpec,
         dns::AnswerPolicy,
-        routing::{HeaderField, PathMatch, TargetRoutingPatch},
+        routing::{HeaderField, PathMatch},
         traffic::Balancing,
     },
     record::{KeyScope, Method},
@@ -648,33 +647,6 @@ impl HealthCheck {
 impl Default for HealthCheck {
     fn default() -> Self {
         pangolin_core::record::HealthCheck::default().into()
-    }
-}
-
-impl From<UpdateHealthCheck> for HealthCheckPatch {
-    fn from(update: UpdateHealthCheck) -> Self {
-        let UpdateHealthCheck { path, interval, timeout, unhealthy_threshold } = update;
-        Self { path, interval, timeout, unhealthy_threshold }
-    }
-}
-
-impl From<UpdateTarget> for TargetPatch {
-    fn from(update: UpdateTarget) -> Self {
-        let UpdateTarget { ip: host, port, method, enabled, health_check, weight, priority, .. } = update;
-        let health_check = health_check.map(|check| check.map(Into::into));
-        Self { method, host, port, enabled, health_check, weight, priority }
-    }
-}
-
-impl From<&UpdateTarget> for TargetRoutingPatch {
-    fn from(update: &UpdateTarget) -> Self {
-        Self {
-            path: update.path.clone(),
-            kind: update.path_match_type,
-            rewrite: update.rewrite_path.clone(),
-            host_header: update.host_header.clone(),
-            server_name: update.tls_server_name.clone(),
-        }
     }
 }
 

@@ -6,7 +6,6 @@ use ipnet::Ipv4Net;
 use pangolin_core::{
     ClusterId, FeatureLevel, HostName, NodeId, Revision, SiteId, Slug, TokenId,
     cluster::agreement::StateHash,
-    legacy::object::Patch,
     record,
     record::{AdminState, NodeHealth, NodeRole, UpgradeStep},
 };
@@ -408,16 +407,6 @@ pub struct UpdateAutopilot {
     /// Seconds until a node that is down is removed; null = never.
     #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
     pub remove_after_seconds: Option<Option<u32>>,
-}
-
-impl From<UpdateAutopilot> for Patch {
-    fn from(update: UpdateAutopilot) -> Self {
-        Self::Autopilot {
-            stable_ms: update.stable_milliseconds,
-            exchange_after_s: update.exchange_after_seconds,
-            remove_after_s: update.remove_after_seconds,
-        }
-    }
 }
 
 /// Default lifetime of a join token, in seconds.

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use pangolin_core::{
     HostName, NodeId, ResourceId, SiteId,
-    legacy::object::PortPatch,
     model::traffic::{Balancing, PortKind, PortRules, ProxyProtocol},
 };
 use schemars::JsonSchema;
@@ -223,12 +222,27 @@ impl OpenPort {
 }
 
 impl UpdatePort {
-    /// Converts the changes for a port of this kind.
+    /// Returns whether the request changes nothing.
     #[must_use]
-    pub fn patch(self, kind: PortKind) -> PortPatch {
-        let Self { port: _, proxy_protocol, allow, deny, connections, per_source, idle_seconds: idle } = self;
-        let proxy_protocol = proxy_protocol.map(|given| given.map(|version| version_for(kind, version)));
-        PortPatch { proxy_protocol, allow, deny, connections, per_source, idle }
+    pub fn is_empty(&self) -> bool {
+        let Self { port: _, proxy_protocol, allow, deny, connections, per_source, idle_seconds } = self;
+        proxy_protocol.is_none()
+            && [allow, deny].iter().all(|networks| networks.is_none())
+            && [connections, per_source, idle_seconds].iter().all(|number| number.is_none())
+    }
+
+    /// Returns the rules of a port of this kind after the changes.
+    #[must_use]
+    pub fn over(&self, kind: PortKind, before: PortRules) -> PortRules {
+        let protocol = self.proxy_protocol.map(|given| given.map(|version| version_for(kind, version)));
+        PortRules {
+            proxy_protocol: protocol.unwrap_or(before.proxy_protocol),
+            allow: self.allow.clone().unwrap_or(before.allow),
+            deny: self.deny.clone().unwrap_or(before.deny),
+            connections: self.connections.unwrap_or(before.connections),
+            per_source: self.per_source.unwrap_or(before.per_source),
+            idle: self.idle_seconds.unwrap_or(before.idle),
+        }
     }
 }
 

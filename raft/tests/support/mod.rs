@@ -10,8 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{
-    command::{Actor, Body, CatalogChange, Cause, ClusterCreated, Fence},
+    command::{Actor, Body, Cause, ClusterCreated, Fence},
     id::{ClientId, ClusterId, NodeId, RequestId},
+    legacy::commands::CatalogChange,
     plan::{PeerPlan, PlannedPeer},
     samples,
 };

@@ -1,15 +1,9 @@
 //! Access settings of resources.
 
-use std::collections::BTreeSet;
-
 use pangolin_core::{
-    ClusterState, Object, ResourceId, Slug, Timestamp,
-    access::{
-        AccessSettings, Action, ParsedRule, SharedSecret,
-        account::{PlannedSignIn, SignIn},
-        print_rule, rule_warnings,
-    },
-    legacy::object::Patch,
+    ClusterState, ResourceId, Slug, Timestamp,
+    access::{Action, ParsedRule, account::PlannedSignIn, print_rule, rule_warnings},
+    model::{AccessSpec, Key, ResourceSpec, Secret, UsersSpec},
     record,
     state::BASIC_USERS_MAX,
 };
@@ -26,6 +20,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
     widening::{blocked_by_second_factor, unprotected_ports},
 };
 
@@ -52,10 +47,8 @@ async fn show(call: CallTo<GetAccess>) -> Reply<GetAccess> {
 async fn replace(call: CallTo<PutAccess>) -> Reply<PutAccess> {
     let PutAccess(id) = call.path();
     let wanted = prepare(&call, id, call.body()?, false).await?;
-    let sign_in = Some(sign_in(&call, id, &wanted)?.flatten());
-    let guests = Some(wanted.guests.clone().unwrap_or_default());
-    let settings = |_| Some(apply_changes(&wanted, AccessSettings::default()));
-    let changed = change(&call, id, (sign_in, guests), false, settings).await?;
+    let users = sign_in(&call, id, &wanted)?;
+    let changed = change(&call, id, |_| apply_changes(&wanted, &users, AccessSpec::default())).await?;
     respond(&call, &changed, id, &wanted)
 }
 
@@ -67,17 +60,14 @@ async fn update(call: CallTo<PostAccess>) -> Reply<PostAccess> {
             "nothing to change: set access, pin, password, basic, rules or others",
         ));
     }
-    let sign_in = sign_in(&call, id, &wanted)?;
-    let visitors = (sign_in, wanted.guests.clone());
-    let keeps_factor = matches!(wanted.sign_in, Some(Some(SetSignIn { second_factor: None, .. })));
-    let changed =
-        change(&call, id, visitors, keeps_factor, |before| Some(apply_changes(&wanted, before))).await?;
+    let users = sign_in(&call, id, &wanted)?;
+    let changed = change(&call, id, |before| apply_changes(&wanted, &users, before)).await?;
     respond(&call, &changed, id, &wanted)
 }
 
 async fn remove(call: CallTo<DeleteAccess>) -> Reply<DeleteAccess> {
     let DeleteAccess(id) = call.path();
-    let changed = change(&call, id, (None, None), false, |_| None).await?;
+    let changed = change(&call, id, |_| AccessSpec::public()).await?;
     respond(&call, &changed, id, &SetAccess { access: Some(AccessMode::Public), ..SetAccess::default() })
 }
 
@@ -100,29 +90,13 @@ fn respond(
     Ok(ApiResponse::new(changed.revision, message, access).with_warnings(opened))
 }
 
-/// Changes the current settings; none = public. `sign_in` and `guests`: the new users and guests, if they change.
-/// `keeps_factor`: the new users need a second factor if the current ones do.
 async fn change(
     call: &Call,
     id: ResourceId,
-    (sign_in, guests): (Option<Option<SignIn>>, Option<BTreeSet<String>>),
-    keeps_factor: bool,
-    settings: impl Fn(AccessSettings) -> Option<AccessSettings>,
+    settings: impl Fn(AccessSpec) -> AccessSpec,
 ) -> Result<AppliedChange, ApiFailure> {
-    let patch = |state: &ClusterState| {
-        let settings = settings(settings_of(state, id));
-        // A public resource needs neither users nor guests.
-        let is_protected = settings.as_ref().is_some_and(|settings| !settings.public);
-        let before = || state.accounts().resources.get(&id).cloned();
-        let mut sign_in = sign_in.clone().unwrap_or_else(before).filter(|_| is_protected);
-        if let Some(sign_in) = sign_in.as_mut().filter(|_| keeps_factor) {
-            sign_in.second_factor = before().is_some_and(|before| before.second_factor);
-        }
-        let before = || state.identity().guests.get(&id).cloned().unwrap_or_default();
-        let guests = if is_protected { guests.clone().unwrap_or_else(before) } else { BTreeSet::new() };
-        Patch::AccessOfGuests { settings: settings.map(Box::new), sign_in, guests }
-    };
-    call.update_from_latest(Object::Resource(id), patch).await
+    let change = |resource: &mut ResourceSpec| resource.access = settings(resource.access.clone());
+    call.set(Key::Resource(id), change).await.map_err(|failure| failure.inside("access"))
 }
 
 /// Finds a user of an organisation. Administrators of the cluster can name all users.
@@ -137,13 +111,13 @@ pub(super) fn user_of<'a>(call: &'a Call, org: &Slug, email: &str) -> Result<&'a
 }
 
 /// Finds the users that a request names.
-fn sign_in(call: &Call, id: ResourceId, wanted: &SetAccess) -> Result<Option<Option<SignIn>>, ApiFailure> {
+fn sign_in(call: &Call, id: ResourceId, wanted: &SetAccess) -> Result<Option<Option<UsersSpec>>, ApiFailure> {
     let Some(Some(SetSignIn { members, users, role_ids, second_factor })) = &wanted.sign_in else {
         return Ok(wanted.sign_in.as_ref().map(|_| None));
     };
     let org = &call.view().resource(id)?.org;
     let user = |email: &String| user_of(call, org, email).map(|user| user.id);
-    Ok(Some(Some(SignIn {
+    Ok(Some(Some(UsersSpec {
         members: *members,
         users: users.iter().map(user).collect::<Result<_, _>>()?,
         roles: role_ids.iter().copied().collect(),
@@ -159,11 +133,9 @@ async fn prepare(
     keeps_other_rules: bool,
 ) -> Result<SetAccess, ApiFailure> {
     let resource = call.view().resource(id)?;
-    let stored = settings_of(&call.state, resource.id).rules;
-    wanted.guests =
-        wanted.guests.map(|guests| guests.iter().map(|guest| guest.trim().to_lowercase()).collect());
+    let stored = &call.state.access_of(id).rules;
     check(&wanted)?;
-    access_rules::prepare(&mut wanted.rules, (&stored, keeps_other_rules), call.state.feature_level())?;
+    access_rules::prepare(&mut wanted.rules, (stored, keeps_other_rules), call.state.feature_level())?;
     let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
     let secrets: Vec<&mut String> = shared.chain(wanted.basic.values_mut().flatten()).collect();
     for secret in secrets {
@@ -222,52 +194,43 @@ fn adds_method(SetAccess { pin, password, basic, sign_in, guests, .. }: &SetAcce
         || guests.as_ref().is_some_and(|guests| !guests.is_empty())
 }
 
-/// Applies a request to settings. Its secrets are already hashes.
-fn apply_changes(wanted: &SetAccess, before: AccessSettings) -> AccessSettings {
-    let SetAccess {
-        access,
-        pin,
-        password,
-        basic,
-        rules,
-        origins,
-        isolated_grace_seconds,
-        requests_per_minute,
-        ..
-    } = wanted;
+/// Applies a request to settings. Its secrets are already hashes, and `users` are those that it names.
+fn apply_changes(wanted: &SetAccess, users: &Option<Option<UsersSpec>>, before: AccessSpec) -> AccessSpec {
     let mut after = before;
-    after.public = access.map_or(after.public && !adds_method(wanted), |access| access == AccessMode::Public);
-    // The generation is set when the change is applied.
-    let shared = |hash: &Option<String>| hash.clone().map(|hash| SharedSecret { generation: 0, hash });
-    after.pin = pin.as_ref().map_or(after.pin, shared);
-    after.password = password.as_ref().map_or(after.password, shared);
-    for (user, hash) in basic {
+    after.public =
+        wanted.access.map_or(after.public && !adds_method(wanted), |access| access == AccessMode::Public);
+    assign(&mut after.pin, &wanted.pin.clone().map(|hash| hash.map(Secret)));
+    assign(&mut after.password, &wanted.password.clone().map(|hash| hash.map(Secret)));
+    for (user, hash) in &wanted.basic {
         match hash {
-            Some(hash) => after.basic.insert(user.clone(), hash.clone()),
+            Some(hash) => after.basic.insert(user.clone(), Secret(hash.clone())),
             None => after.basic.remove(user),
         };
     }
-    after.rules.retain(|rule| !access_rules::is_named(rules, rule));
-    after.rules.extend(rules.values().flatten().cloned());
-    after.origins = origins.clone().unwrap_or(after.origins);
-    after.isolated_grace = isolated_grace_seconds.unwrap_or(after.isolated_grace);
-    after.requests_per_minute = requests_per_minute.unwrap_or(after.requests_per_minute);
+    let keeps_factor = matches!(wanted.sign_in, Some(Some(SetSignIn { second_factor: None, .. })))
+        && after.sign_in.as_ref().is_some_and(|users| users.second_factor);
+    assign(&mut after.sign_in, users);
+    after.sign_in.iter_mut().for_each(|users| users.second_factor |= keeps_factor);
+    assign(&mut after.guests, &wanted.guests);
+    // A public resource needs neither users nor guests.
+    if after.public {
+        after.sign_in = None;
+        after.guests.clear();
+    }
+    after.rules.retain(|rule| !access_rules::is_named(&wanted.rules, rule));
+    after.rules.extend(wanted.rules.values().flatten().cloned());
+    assign(&mut after.origins, &wanted.origins);
+    assign(&mut after.isolated_grace_seconds, &wanted.isolated_grace_seconds);
+    assign(&mut after.requests_per_minute, &wanted.requests_per_minute);
     after
 }
 
-pub(super) fn settings_of(state: &ClusterState, resource: ResourceId) -> AccessSettings {
-    state.accesses().settings.get(&resource).cloned().unwrap_or_else(AccessSettings::public)
-}
-
 pub(super) fn mode(state: &ClusterState, resource: ResourceId) -> AccessMode {
-    match state.accesses().settings.get(&resource) {
-        Some(settings) if !settings.public => AccessMode::Protected,
-        _ => AccessMode::Public,
-    }
+    if state.access_of(resource).public { AccessMode::Public } else { AccessMode::Protected }
 }
 
 fn render(state: &ClusterState, resource: &record::Resource) -> ResourceAccess {
-    let settings = settings_of(state, resource.id);
+    let settings = state.access_of(resource.id);
     ResourceAccess {
         resource_id: resource.id,
         full_domain: resource.host.clone(),
@@ -275,17 +238,17 @@ fn render(state: &ClusterState, resource: &record::Resource) -> ResourceAccess {
         pin: settings.pin.is_some(),
         password: settings.password.is_some(),
         basic: settings.basic.keys().cloned().collect(),
-        sign_in: state.accounts().resources.get(&resource.id).map(|sign_in| render_sign_in(state, sign_in)),
-        guests: state.identity().guests.get(&resource.id).into_iter().flatten().cloned().collect(),
+        sign_in: settings.sign_in.as_ref().map(|sign_in| render_sign_in(state, sign_in)),
+        guests: settings.guests.iter().cloned().collect(),
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
-        warnings: warnings(state, resource, &settings),
-        origins: settings.origins,
-        isolated_grace_seconds: settings.isolated_grace,
+        warnings: warnings(state, resource),
+        origins: settings.origins.clone(),
+        isolated_grace_seconds: settings.isolated_grace_seconds,
         requests_per_minute: settings.requests_per_minute,
     }
 }
 
-fn render_sign_in(state: &ClusterState, sign_in: &SignIn) -> SignInAccess {
+fn render_sign_in(state: &ClusterState, sign_in: &UsersSpec) -> SignInAccess {
     let users = sign_in.users.iter().filter_map(|id| state.users().get(id));
     SignInAccess {
         members: sign_in.members,
@@ -296,11 +259,8 @@ fn render_sign_in(state: &ClusterState, sign_in: &SignIn) -> SignInAccess {
 }
 
 /// Settings that probably have another effect than expected.
-pub(super) fn warnings(
-    state: &ClusterState,
-    resource: &record::Resource,
-    settings: &AccessSettings,
-) -> Vec<String> {
+pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec<String> {
+    let settings = state.access_of(resource.id);
     let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
     warnings.extend(unprotected_ports(state, resource, |_| true));
     let rules = || settings.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
@@ -313,7 +273,7 @@ pub(super) fn warnings(
         }));
         return warnings;
     }
-    let has_guests = state.identity().guests.contains_key(&resource.id);
+    let has_guests = !settings.guests.is_empty();
     if has_guests && state.identity().mail.is_none() {
         warnings.push(
             "guests get no codes, because the cluster has no mail server: run `pangolinctl mail set`"
@@ -362,24 +322,24 @@ mod tests {
     #[test]
     fn only_given_settings_change() {
         let first = r#"{"pin": "hash", "basic": {"ada": "a", "bob": "b"}, "rules": {"10": "10 deny net ::/0", "20": "20 deny"}}"#;
-        let first = apply_changes(&request(first), AccessSettings::public());
+        let first = apply_changes(&request(first), &None, AccessSpec::public());
         assert!(!first.public, "a PIN protects the resource");
-        assert_eq!(apply_changes(&request("{}"), first.clone()), first);
+        assert_eq!(apply_changes(&request("{}"), &None, first.clone()), first);
         let second = r#"{"pin": null, "basic": {"bob": null}, "rules": {"10": "10 allow", "20": null, "30": "30 deny"},
             "isolatedGraceSeconds": null, "requestsPerMinute": 60, "origins": ["https://a.example"]}"#;
-        let second = apply_changes(&request(second), first);
-        let expected = AccessSettings {
-            basic: [("ada".to_owned(), "a".to_owned())].into(),
+        let second = apply_changes(&request(second), &None, first);
+        let expected = AccessSpec {
+            basic: [("ada".to_owned(), Secret("a".to_owned()))].into(),
             rules: vec!["10 allow".to_owned(), "30 deny".to_owned()],
-            isolated_grace: None,
+            isolated_grace_seconds: None,
             requests_per_minute: Some(60),
             origins: vec!["https://a.example".to_owned()],
-            ..AccessSettings::default()
+            ..AccessSpec::default()
         };
         assert_eq!(second, expected);
-        let rule = apply_changes(&request(r#"{"rules": {"1": "deny"}}"#), AccessSettings::public());
+        let rule = apply_changes(&request(r#"{"rules": {"1": "deny"}}"#), &None, AccessSpec::public());
         assert!(rule.public, "a rule alone does not protect it");
-        assert!(apply_changes(&request(r#"{"access": "public"}"#), second).public);
+        assert!(apply_changes(&request(r#"{"access": "public"}"#), &None, second).public);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use pangolin_wire::{
     endpoints::{ExplainQuery, GetAccessExplanation},
 };
 
-use super::access::{now, settings_of, user_of};
+use super::access::{now, user_of};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
@@ -49,9 +49,9 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         guest,
     } = call.query()?;
     let [pin, password, basic] = [pin, password, basic].map(Option::unwrap_or_default);
-    let settings = settings_of(&call.state, resource.id);
+    let settings = call.state.edge_settings_of(resource.id);
     let sign_in = PlannedSignIn::of(&call.state, resource);
-    let guests = call.state.identity().guests.get(&resource.id).into_iter().flatten().cloned().collect();
+    let guests = call.state.access_of(resource.id).guests.iter().cloned().collect();
     let policy = settings.policy(sign_in.as_ref()).map_err(ApiFailure::internal)?;
     let policy =
         AccessPolicy { mail: guests, second_factor: needs_second_factor(&call.state, resource), ..policy };

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    Body, RequestId, Revision, Slug, UserId,
+    Body, ClusterState, RequestId, Revision, Slug, UserId,
     access::{
-        account::{AccountChange, AccountLink, Credentials, SignInRules},
+        account::{AccountChange, AccountLink, Credentials},
         read_access_key,
     },
     id::ClientId,
+    model::{Key, OrgSpec},
 };
 use pangolin_wire::{
     CreateAccountLink, CreatedAccountLink, OrgSignIn, SetOrgSignIn, UserSession, UserSessionList,
@@ -26,6 +27,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
     widening::Change,
 };
 
@@ -119,10 +121,9 @@ async fn propose(call: &Call, change: AccountChange) -> Result<AppliedChange, Ap
 
 async fn show_rules(call: CallTo<GetOrgSignIn>) -> Reply<GetOrgSignIn> {
     let GetOrgSignIn(org) = call.path();
-    let rules = call.state.accounts().orgs.get(&org).copied().unwrap_or_default();
     let message = format!("sign-in requirements of {org}");
     let warnings = Change { before: &call.state, after: &call.state }.of_org(&org);
-    Ok(ApiResponse::new(call.state.revision(), message, render(&org, rules)).with_warnings(warnings))
+    Ok(ApiResponse::new(call.state.revision(), message, render(&call.state, &org)).with_warnings(warnings))
 }
 
 async fn set_rules(call: CallTo<PostOrgSignIn>) -> Reply<PostOrgSignIn> {
@@ -133,21 +134,21 @@ async fn set_rules(call: CallTo<PostOrgSignIn>) -> Reply<PostOrgSignIn> {
             ApiFailure::invalid("invalid session limit: use 1 second or more").field("sessionLimitSeconds")
         );
     }
-    let before = call.latest().await.accounts().orgs.get(&org).copied().unwrap_or_default();
-    let rules = SignInRules {
-        second_factor: second_factor.unwrap_or(before.second_factor),
-        session_limit: session_limit_seconds.unwrap_or(before.session_limit),
+    let change = |org: &mut OrgSpec| {
+        assign(&mut org.second_factor, &second_factor);
+        assign(&mut org.session_limit_seconds, &session_limit_seconds);
     };
-    let changed = propose(&call, AccountChange::RulesSet { org: org.clone(), rules }).await?;
+    let changed = call.set(Key::Org(org.clone()), change).await?;
     let message = format!("sign-in requirements of {org} changed");
     let warnings = call.compare(&changed).of_org(&org);
-    Ok(ApiResponse::new(changed.revision, message, render(&org, rules)).with_warnings(warnings))
+    Ok(ApiResponse::new(changed.revision, message, render(&changed.state, &org)).with_warnings(warnings))
 }
 
-fn render(org: &Slug, rules: SignInRules) -> OrgSignIn {
+fn render(state: &ClusterState, org: &Slug) -> OrgSignIn {
+    let rules = state.org_spec(org).cloned().unwrap_or_default();
     OrgSignIn {
         org_id: org.clone(),
         second_factor: rules.second_factor,
-        session_limit_seconds: rules.session_limit,
+        session_limit_seconds: rules.session_limit_seconds,
     }
 }

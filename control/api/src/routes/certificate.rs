@@ -8,6 +8,7 @@ use pangolin_core::{
         CertificateStatus, CertificatesChange, Issuer, Source, certificate_status, certificates_wanted,
         renew_at,
     },
+    model::{IssuerSpec, Key},
 };
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, Code, ImportedCertificate, IssuerList, Moment,
@@ -188,14 +189,12 @@ async fn issuers(call: CallTo<GetIssuers>) -> Reply<GetIssuers> {
 
 async fn set_issuer(call: CallTo<PutIssuer>) -> Reply<PutIssuer> {
     let wanted = call.body()?;
-    // Other settings stay unchanged: the command contains the version of the issuer on which it is based.
     let change = |state: &ClusterState| {
-        let known = issuer_named(state, &wanted.name);
-        let issuer = Box::new(call.app.node.certificates().issuer(&wanted, known)?);
-        let before = known.map(Issuer::digest);
-        Ok(body(CertificatesChange::IssuerSet { issuer, first: wanted.first, before }))
+        let issuer = call.app.node.certificates().issuer(&wanted, issuer_named(state, &wanted.name))?;
+        let before = state.issuance().issuers.iter().take_while(|known| known.name != wanted.name).count();
+        Ok(Some(IssuerSpec::of(if wanted.first { 0 } else { before }, &issuer).into()))
     };
-    let changed = call.propose_from_latest(change).await?;
+    let changed = call.replace(&Key::Issuer(wanted.name.clone()), change).await?;
     let state = &changed.state;
     let issuer = issuer_named(state, &wanted.name).ok_or_else(|| {
         ApiFailure::new(Code::NotFound, format!("issuer {} was deleted at the same time", wanted.name))
@@ -213,7 +212,7 @@ fn issuer_named<'a>(state: &'a ClusterState, name: &Slug) -> Option<&'a Issuer> 
 
 async fn remove_issuer(call: CallTo<DeleteIssuer>) -> Reply<DeleteIssuer> {
     let DeleteIssuer(name) = call.path();
-    let changed = call.propose(body(CertificatesChange::IssuerRemoved(name.clone()))).await?;
+    let changed = call.delete(Key::Issuer(name.clone())).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("issuer {name} deleted")))
 }
 

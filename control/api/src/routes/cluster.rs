@@ -1,6 +1,10 @@
 //! The cluster as a whole: health, status, settings, leaving and leadership.
 
-use pangolin_core::{Body, Object, command::UpgradeChange};
+use pangolin_core::{
+    Body, Object,
+    command::UpgradeChange,
+    model::{ClusterSpec, Key},
+};
 use pangolin_raft::ServerState;
 use pangolin_wire::{
     Autopilot, Checkpoint, Disband, Health, Issuer, Leave, Settings, TransferLeader, TransferredLeader,
@@ -17,6 +21,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -77,7 +82,13 @@ async fn set_autopilot(call: CallTo<PostAutopilot>) -> Reply<PostAutopilot> {
             "nothing to change: set stableMilliseconds, exchangeAfterSeconds or removeAfterSeconds",
         ));
     }
-    let changed = call.update(Object::Cluster, update.into()).await?;
+    let change = |ClusterSpec { autopilot, .. }: &mut ClusterSpec| {
+        assign(&mut autopilot.stable_ms, &update.stable_milliseconds);
+        assign(&mut autopilot.exchange_after_s, &update.exchange_after_seconds);
+        assign(&mut autopilot.remove_after_s, &update.remove_after_seconds);
+    };
+    let changed =
+        call.set(Key::Cluster, change).await.map_err(|failure| ApiFailure { field: None, ..failure })?;
     let message = "autopilot settings updated";
     Ok(ApiResponse::new(changed.revision, message, Autopilot::from(changed.state.autopilot())))
 }

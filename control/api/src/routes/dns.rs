@@ -4,8 +4,11 @@ mod import;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_core::{
-    Body, ClusterState, DnsName, HostName,
-    model::dns::DnsChange,
+    Body, ClusterState, DnsName, HostName, Object,
+    model::{
+        ClusterSpec, Key, RecordSetSpec, ResourceSpec, ZoneSpec,
+        dns::{DEFAULT_TTL, DnsChange},
+    },
     plan::{DnsPlan, ZonePlan, dns_of, served_below},
     record::{self, RecordData, RecordKind},
 };
@@ -78,26 +81,38 @@ impl Call {
             .hint("To list the zones, run `pangolinctl dns zones`."))
     }
 
-    /// Parses a value for a record set. If the set already contains the value, its existing form is returned.
-    fn read_value(
+    fn read_value(&self, zone: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, ApiFailure> {
+        self.app.node.dns().read_value(zone, kind, value).map_err(|failure| failure.field("value"))
+    }
+
+    /// Changes a record set. `change` gets one without values if it does not exist, and deletes it by removing all.
+    async fn change_records(
         &self,
-        zone: &HostName,
-        name: &DnsName,
-        kind: RecordKind,
-        value: &str,
-    ) -> Result<RecordData, ApiFailure> {
-        let data =
-            self.app.node.dns().read_value(zone, kind, value).map_err(|failure| failure.field("value"))?;
-        let known = self.state.record_sets().get(&(name.clone(), kind));
-        Ok(match known {
-            Some(set) => set.known_form(data),
-            None => data,
-        })
+        (name, kind): (&DnsName, RecordKind),
+        change: impl Fn(&mut record::RecordSet) -> Result<(), ApiFailure>,
+    ) -> Result<AppliedChange, ApiFailure> {
+        let key = Key::RecordSet(name.clone(), kind);
+        let wanted = |state: &ClusterState| {
+            let known = state.record_sets().get(&(name.clone(), kind)).cloned();
+            let mut set = known.unwrap_or(record::RecordSet { ttl: DEFAULT_TTL, data: Vec::new() });
+            change(&mut set)?;
+            Ok((!set.data.is_empty()).then(|| with_records(state, &key, &set).into()))
+        };
+        self.replace(&key, wanted).await.map_err(|failure| failure.inside("values"))
     }
 
     fn dns_plan(&self) -> DnsPlan {
         // The zones are derived from the state, so every node returns the same.
         dns_of(&self.state)
+    }
+}
+
+/// Returns the settings of a record set with other records.
+fn with_records(state: &ClusterState, key: &Key, set: &record::RecordSet) -> RecordSetSpec {
+    let new = RecordSetSpec::from(set);
+    match state.get::<RecordSetSpec>(key) {
+        Some(known) => RecordSetSpec { ttl: new.ttl, values: new.values, ..known.clone() },
+        None => new,
     }
 }
 
@@ -113,8 +128,18 @@ async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
         let _: HostName =
             name.as_str().parse().map_err(|error| ApiFailure::invalid(format!("{error}")).field("name"))?;
     }
-    let data = call.read_value(&call.zone_of(&name)?, &name, kind, &value)?;
-    let changed = call.change_dns(DnsChange::RecordAdded { name: name.clone(), ttl, data }).await?;
+    let data = call.read_value(&call.zone_of(&name)?, kind, &value)?;
+    let change = |set: &mut record::RecordSet| {
+        let data = set.known_form(data.clone());
+        if !set.data.contains(&data) {
+            set.data.push(data);
+        } else if ttl.is_none_or(|ttl| ttl == set.ttl) {
+            return Err(ApiFailure::invalid(format!("{name} has this {kind} record already")));
+        }
+        set.ttl = ttl.unwrap_or(set.ttl);
+        Ok(())
+    };
+    let changed = call.change_records((&name, kind), change).await?;
     let set = changed.state.record_sets().get(&(name.clone(), kind));
     let set = set.map(|set| render_set(&name, kind, set));
     Ok(ApiResponse::new(changed.revision, format!("{kind} record of {name} added"), set))
@@ -125,8 +150,19 @@ async fn remove_record(call: CallTo<PostRecordRemove>) -> Reply<PostRecordRemove
     call.check_name_access(&name)?;
     let kind = kind(&word)?;
     let zone = call.zone_of(&name)?;
-    let data = value.map(|value| call.read_value(&zone, &name, kind, &value)).transpose()?;
-    let changed = call.change_dns(DnsChange::RecordRemoved { name: name.clone(), kind, data }).await?;
+    let data = value.map(|value| call.read_value(&zone, kind, &value)).transpose()?;
+    let change = |set: &mut record::RecordSet| {
+        let (count, data) = (set.data.len(), data.clone().map(|data| set.known_form(data)));
+        set.data.retain(|known| data.as_ref().is_some_and(|data| known != data));
+        match count {
+            0 => Err(ApiFailure::not_found(&Object::RecordSet(name.clone()))),
+            _ if count == set.data.len() => {
+                Err(ApiFailure::invalid(format!("{name} has no such {kind} record")))
+            }
+            _ => Ok(()),
+        }
+    };
+    let changed = call.change_records((&name, kind), change).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("{kind} record of {name} deleted")))
 }
 
@@ -175,7 +211,17 @@ async fn set_secondary(call: CallTo<PostSecondary>) -> Reply<PostSecondary> {
         Some(key) => format!("{address} can now transfer {zone} with the key {key}"),
         None => format!("{address} can no longer transfer {zone}"),
     };
-    let changed = call.change_dns(DnsChange::SecondarySet { zone, address, key }).await?;
+    let of_zone = Key::Zone(zone.clone());
+    let change = |state: &ClusterState| {
+        let mut spec = state.get::<ZoneSpec>(&of_zone).cloned().unwrap_or_default();
+        match key.clone() {
+            Some(key) => drop(spec.secondaries.insert(address, key)),
+            None if spec.secondaries.remove(&address).is_some() => {}
+            None => return Err(ApiFailure::invalid(format!("{address} is no secondary of {zone}"))),
+        }
+        Ok((spec != ZoneSpec::default()).then(|| spec.into()))
+    };
+    let changed = call.replace(&of_zone, change).await.map_err(|failure| failure.inside("secondaries"))?;
     Ok(ApiResponse::without_data(changed.revision, message))
 }
 
@@ -188,7 +234,7 @@ async fn query(call: CallTo<GetDnsAnswer>) -> Reply<GetDnsAnswer> {
 }
 
 async fn regions(call: CallTo<GetRegions>) -> Reply<GetRegions> {
-    let rules = call.state.dns().regions.iter();
+    let rules = call.state.cluster_spec().into_iter().flat_map(|spec| &spec.regions);
     let rules = rules.map(|(network, region)| RegionRule { network: *network, region: region.clone() });
     let (rules, pagination) = call.page(rules)?;
     Ok(ApiResponse::new(call.state.revision(), "client regions", RegionRuleList { rules, pagination }))
@@ -200,7 +246,15 @@ async fn set_region(call: CallTo<PostRegion>) -> Reply<PostRegion> {
         Some(region) => format!("clients in {network} assigned to region {region}"),
         None => format!("region of clients in {network} deleted"),
     };
-    let changed = call.change_dns(DnsChange::RegionSet { network, region }).await?;
+    let change = |cluster: &mut ClusterSpec| {
+        match region.clone() {
+            Some(region) => drop(cluster.regions.insert(network, region)),
+            None if cluster.regions.remove(&network).is_some() => {}
+            None => return Err(ApiFailure::invalid(format!("clients in {network} have no region"))),
+        }
+        Ok(())
+    };
+    let changed = call.update(Key::Cluster, change).await.map_err(|failure| failure.inside("regions"))?;
     Ok(ApiResponse::without_data(changed.revision, message))
 }
 
@@ -230,7 +284,8 @@ async fn set_answers(call: CallTo<PostAnswers>) -> Reply<PostAnswers> {
     let PostAnswers(resource) = call.path();
     let SetAnswers { policy } = call.body()?;
     let host = call.view().resource(resource)?.host.clone();
-    let changed = call.change_dns(DnsChange::PolicySet { resource, policy }).await?;
+    let changed =
+        call.set(Key::Resource(resource), |resource: &mut ResourceSpec| resource.answers = policy).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("answer policy of {host} set to {policy}")))
 }
 

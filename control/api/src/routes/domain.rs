@@ -1,6 +1,10 @@
 //! Domains.
 
-use pangolin_core::{CatalogChange, Object, record, typed::check_domain};
+use pangolin_core::{
+    DomainId, Object,
+    model::{DomainSpec, Key},
+    record,
+};
 use pangolin_wire::{
     CreateDomain, Domain, DomainList,
     endpoints::{DeleteDomain, GetDomain, GetDomains, PutDomain},
@@ -22,8 +26,8 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn create(call: CallTo<PutDomain>) -> Reply<PutDomain> {
     let PutDomain(org) = call.path();
     let CreateDomain { base_domain: name } = call.body()?;
-    check_domain(&name)?;
-    let changed = call.change(CatalogChange::DomainCreated { id: None, org, name }).await?;
+    let changed =
+        call.create_object(|id| Key::Domain(DomainId(id)), DomainSpec::new(org, name).into()).await?;
     let id = changed.created(|object| match object {
         Object::Domain(id) => Some(*id),
         _ => None,
@@ -54,7 +58,7 @@ async fn show(call: CallTo<GetDomain>) -> Reply<GetDomain> {
 
 async fn remove(call: CallTo<DeleteDomain>) -> Reply<DeleteDomain> {
     let DeleteDomain(id) = call.path();
-    let changed = call.change(CatalogChange::DomainRemoved(id)).await?;
+    let changed = call.delete(Key::Domain(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")))
 }
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Body, ClusterState, Slug,
-    access::identity::{ANY_DOMAIN, ClaimRole, IdentityChange, IdentityProvider, MailEncryption, MailServer},
+    ClusterState, Slug,
+    access::identity::{ANY_DOMAIN, ClaimRole, IdentityProvider, MailEncryption, MailServer},
     certificates::pem,
     cluster::keyring::SealedPlace,
+    model::{Key, MailSpec, ProviderSpec},
     typed::{host_name, mail_address},
 };
 use pangolin_identity::mail::check_sender;
@@ -21,7 +22,7 @@ use pangolin_wire::{
 
 use super::site;
 use crate::{
-    call::{AppliedChange, Call},
+    call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
@@ -38,10 +39,6 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(test_mail);
 }
 
-async fn propose(call: &Call, change: IdentityChange) -> Result<AppliedChange, ApiFailure> {
-    call.propose(Body::Identity(Box::new(change))).await
-}
-
 async fn list(call: CallTo<GetIdentityProviders>) -> Reply<GetIdentityProviders> {
     let providers = call.state.identity().providers.iter();
     let identity_providers = providers.map(|(id, provider)| render(&call.state, id, provider)).collect();
@@ -53,12 +50,14 @@ async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
     let wanted = call.body()?;
     let id = wanted.provider_id.clone();
     let latest = call.latest().await;
-    let provider = merge(&call, wanted, latest.identity().providers.get(&id))?;
+    let provider = merge(&call, wanted.clone(), latest.identity().providers.get(&id))?;
     // A wrong address or secret is easier to find now than when the first user signs in.
     call.app.node.identity().check_provider(&id, &provider).await?;
-    let changed =
-        propose(&call, IdentityChange::ProviderSet { id: id.clone(), provider: Box::new(provider.clone()) })
-            .await?;
+    let change = |state: &ClusterState| {
+        let provider = merge(&call, wanted.clone(), state.identity().providers.get(&id))?;
+        Ok(Some(ProviderSpec::from(provider).into()))
+    };
+    let changed = call.replace(&Key::Provider(id.clone()), change).await?;
     let provider = render(&changed.state, &id, &provider);
     let response = ApiResponse::new(changed.revision, format!("identity provider {id} set"), provider);
     Ok(response.with_warnings(call.compare(&changed).of_provider(&id)))
@@ -150,7 +149,9 @@ fn render(state: &ClusterState, id: &Slug, provider: &IdentityProvider) -> Ident
 
 async fn remove(call: CallTo<DeleteIdentityProvider>) -> Reply<DeleteIdentityProvider> {
     let DeleteIdentityProvider(id) = call.path();
-    let changed = propose(&call, IdentityChange::ProviderRemoved(id.clone())).await?;
+    let key = Key::Provider(id.clone());
+    let missing = || ApiFailure::invalid(format!("there is no identity provider {id}"));
+    let changed = call.replace(&key, |state| state.spec(&key).map(|_| None).ok_or_else(missing)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("identity provider {id} deleted")))
 }
 
@@ -191,12 +192,12 @@ async fn set_mail_server(call: CallTo<PutMailServer>) -> Reply<PutMailServer> {
         roots: wanted.roots.as_deref().map(roots).transpose()?.unwrap_or_default(),
         from: wanted.from,
     };
-    let changed = propose(&call, IdentityChange::MailSet(Some(Box::new(server.clone())))).await?;
+    let changed = call.replace(&Key::Mail, |_| Ok(Some(MailSpec::from(server.clone()).into()))).await?;
     Ok(ApiResponse::new(changed.revision, "mail server set", render_mail(Some(&server))))
 }
 
 async fn remove_mail_server(call: CallTo<DeleteMailServer>) -> Reply<DeleteMailServer> {
-    let changed = propose(&call, IdentityChange::MailSet(None)).await?;
+    let changed = call.replace(&Key::Mail, |_| Ok(None)).await?;
     Ok(ApiResponse::without_data(changed.revision, "mail server deleted".to_owned()))
 }
 

@@ -1,6 +1,10 @@
 //! API keys.
 
-use pangolin_core::{CatalogChange, Object, record};
+use pangolin_core::{
+    Object,
+    model::{ApiKeySpec, Key},
+    record::{self, KeyScope},
+};
 use pangolin_wire::{
     ApiKey, ApiKeyList, Code, CreateApiKey, CreatedApiKey,
     endpoints::{DeleteApiKey, GetApiKey, GetApiKeys, PutApiKey},
@@ -27,8 +31,9 @@ async fn create(call: CallTo<PutApiKey>) -> Reply<PutApiKey> {
         return Err(ApiFailure::new(Code::Forbidden, "a key can't create a key with a wider scope"));
     }
     let Credential { id, secret } = Credential::given_or_new(api_key_id, secret, "apiKeyId")?;
-    let change = CatalogChange::ApiKeyCreated { id, name, scope, secret: secret.digest() };
-    let changed = call.change(change).await?;
+    let org = if let KeyScope::Org(org) = scope { Some(org) } else { None };
+    let spec = ApiKeySpec::new(name, org, secret.digest());
+    let changed = call.create_object(|_| Key::ApiKey(id.clone()), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::ApiKey(id) => Some(id.clone()),
         _ => None,
@@ -53,7 +58,7 @@ async fn show(call: CallTo<GetApiKey>) -> Reply<GetApiKey> {
 
 async fn remove(call: CallTo<DeleteApiKey>) -> Reply<DeleteApiKey> {
     let DeleteApiKey(id) = call.path();
-    let changed = call.change(CatalogChange::ApiKeyRemoved(id.clone())).await?;
+    let changed = call.delete(Key::ApiKey(id.clone())).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("API key {id} deleted")))
 }
 

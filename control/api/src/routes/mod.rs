@@ -75,5 +75,5 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
     for add_routes in modules {
         add_routes(&mut routes);
     }
-    RouteTable::new(App { cluster, node }, routes)
+    RouteTable::new(App { cluster, node, retrying: Default::default() }, routes)
 }

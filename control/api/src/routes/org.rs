@@ -1,8 +1,9 @@
 //! Organisations.
 
 use pangolin_core::{
-    Body, CatalogChange, ClusterState, Object, Slug,
-    access::tenancy::{Limits, LimitsSet, usage},
+    ClusterState, Object, Slug,
+    access::tenancy::{Limits, usage},
+    model::{Key, OrgSpec},
     record,
 };
 use pangolin_wire::{
@@ -29,7 +30,8 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn create(call: CallTo<PutOrg>) -> Reply<PutOrg> {
     let CreateOrg { org_id, name } = call.body()?;
     let name = name.unwrap_or_else(|| org_id.to_string());
-    let changed = call.change(CatalogChange::OrgCreated { id: org_id, name }).await?;
+    let spec = OrgSpec { name, ..OrgSpec::default() };
+    let changed = call.create_object(|_| Key::Org(org_id.clone()), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::Org(id) => Some(id.clone()),
         _ => None,
@@ -53,14 +55,14 @@ async fn show(call: CallTo<GetOrg>) -> Reply<GetOrg> {
 async fn update(call: CallTo<PostOrg>) -> Reply<PostOrg> {
     let PostOrg(id) = call.path();
     let UpdateOrg { name } = call.body()?;
-    let changed = call.change(CatalogChange::OrgChanged { id: id.clone(), name }).await?;
+    let changed = call.set(Key::Org(id.clone()), |org: &mut OrgSpec| org.name.clone_from(&name)).await?;
     let org = render(call.view_of(&changed).org(&id)?);
     Ok(ApiResponse::new(changed.revision, format!("org {id} updated"), org))
 }
 
 async fn remove(call: CallTo<DeleteOrg>) -> Reply<DeleteOrg> {
     let DeleteOrg(id) = call.path();
-    let changed = call.change(CatalogChange::OrgRemoved(id.clone())).await?;
+    let changed = call.delete(Key::Org(id.clone())).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("org {id} deleted")))
 }
 
@@ -76,8 +78,7 @@ async fn limits(call: CallTo<GetOrgLimits>) -> Reply<GetOrgLimits> {
 async fn set_limits(call: CallTo<PostOrgLimits>) -> Reply<PostOrgLimits> {
     let PostOrgLimits(id) = call.path();
     let wanted = call.body()?;
-    let known = call.state.limits_of(&id);
-    let limits = Limits {
+    let merged = |known: Limits| Limits {
         objects: wanted.objects.unwrap_or(known.objects),
         ports: wanted.ports.unwrap_or(known.ports),
         provisioning_keys: wanted.provisioning_keys.unwrap_or(known.provisioning_keys),
@@ -85,7 +86,8 @@ async fn set_limits(call: CallTo<PostOrgLimits>) -> Reply<PostOrgLimits> {
         first_port: wanted.first_port.unwrap_or(known.first_port),
         last_port: wanted.last_port.unwrap_or(known.last_port),
     };
-    let changed = call.propose(Body::LimitsSet(Box::new(LimitsSet { org: id.clone(), limits }))).await?;
+    let changed = call.set(Key::Org(id.clone()), |org: &mut OrgSpec| org.limits = merged(org.limits)).await;
+    let changed = changed.map_err(|failure| failure.inside("limits"))?;
     Ok(ApiResponse::new(
         changed.revision,
         format!("limits of org {id} set"),

@@ -1,8 +1,9 @@
 //! Resources.
 
 use pangolin_core::{
-    CatalogChange, ClusterState, DomainId, HostName, Object, Slug, legacy::object::Patch,
-    model::routing::HeaderFields, record, typed::check_short_name,
+    ClusterState, DomainId, HostName, Object, ResourceId, Slug,
+    model::{AccessSpec, Key, ResourceSpec},
+    record,
 };
 use pangolin_wire::{
     AccessMode, CreateResource, Redirect, Resource, ResourceList, UpdateResource,
@@ -15,6 +16,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
     view::View,
 };
 
@@ -30,22 +32,18 @@ async fn create(call: CallTo<PutResource>) -> Reply<PutResource> {
     let PutResource(org) = call.path();
     let CreateResource { name, nice_id, full_domain, domain_id, subdomain, http, enabled, access } =
         call.body()?;
-    nice_id
-        .iter()
-        .try_for_each(|name| check_short_name("resource", name))
-        .map_err(|error| ApiFailure::from(error).field("niceId"))?;
     if http == Some(false) {
         return Err(ApiFailure::invalid("invalid value false of http: only HTTP resources are supported")
             .field("http"));
     }
     let (domain, host) = domain_and_host(call.view(), &org, full_domain, domain_id, subdomain.as_deref())?;
-    let name = name.unwrap_or_else(|| host.to_string());
-    let change = CatalogChange::ResourceCreated { id: None, org, nice_id, name, domain, host };
-    let settings = match access {
-        Some(AccessMode::Protected) => Some(Patch::Access { enabled, settings: Some(Box::default()) }),
-        _ => enabled.map(|enabled| Patch::Resource { name: None, enabled: Some(enabled) }),
-    };
-    let changed = call.create(change, settings).await?;
+    let mut spec = ResourceSpec { nice_id, ..ResourceSpec::new(org, domain, host) };
+    assign(&mut spec.name, &name);
+    assign(&mut spec.enabled, &enabled);
+    if access != Some(AccessMode::Protected) {
+        spec.access = AccessSpec::public();
+    }
+    let changed = call.create_object(|id| Key::Resource(ResourceId(id)), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::Resource(id) => Some(*id),
         _ => None,
@@ -123,7 +121,11 @@ async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     if name.is_none() && enabled.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set name or enabled"));
     }
-    let changed = call.update(Object::Resource(id), Patch::Resource { name, enabled }).await?;
+    let change = |resource: &mut ResourceSpec| {
+        assign(&mut resource.name, &name);
+        assign(&mut resource.enabled, &enabled);
+    };
+    let changed = call.set(Key::Resource(id), change).await?;
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
     let warning = call.compare(&changed).of_name(&resource.full_domain);
     Ok(ApiResponse::new(changed.revision, format!("resource {id} updated"), resource).with_warnings(warning))
@@ -131,7 +133,7 @@ async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
 
 async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
     let DeleteResource(id) = call.path();
-    let changed = call.change(CatalogChange::ResourceRemoved(id)).await?;
+    let changed = call.delete(Key::Resource(id)).await?;
     let warning = call.state.resources().get(&id).and_then(|old| call.compare(&changed).of_name(&old.host));
     Ok(ApiResponse::without_data(changed.revision, format!("resource {id} deleted")).with_warnings(warning))
 }
@@ -139,11 +141,13 @@ async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
 pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resource {
     let base = state.domains().get(&resource.domain).map(|domain| domain.name.as_str()).unwrap_or_default();
     let front = resource.host.as_str().strip_suffix(base).map(|front| front.trim_end_matches('.'));
-    let HeaderFields { request, response } = state.routing().headers(resource.id);
-    let redirects = state.routing().redirects_of(resource.id).map(|(rule, redirect)| Redirect {
-        path: rule.path.clone(),
-        path_match_type: rule.kind,
-        to: redirect.to.clone(),
+    let spec = state.resource_spec(resource.id).cloned();
+    let spec = spec
+        .unwrap_or_else(|| ResourceSpec::new(resource.org.clone(), resource.domain, resource.host.clone()));
+    let redirects = spec.redirects.into_iter().map(|redirect| Redirect {
+        path: redirect.path,
+        path_match_type: redirect.path_match_type,
+        to: redirect.to,
         status: redirect.status,
         keep_path: redirect.keep_path,
     });
@@ -158,11 +162,11 @@ pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resou
         enabled: resource.enabled,
         target_ids: state.targets_of(resource.id).map(|target| target.id).collect(),
         created_at: resource.created_at.into(),
-        answers: state.dns().policy(resource.id),
-        balancing: state.traffic().balancing(resource.id),
-        ports: state.traffic().ports_of(resource.id).map(|(kind, _)| kind.to_string()).collect(),
-        request_headers: request,
-        response_headers: response,
+        answers: spec.answers,
+        balancing: spec.balancing,
+        ports: spec.ports.keys().map(ToString::to_string).collect(),
+        request_headers: spec.request_headers,
+        response_headers: spec.response_headers,
         redirects: redirects.collect(),
         access: access::mode(state, resource.id),
     }

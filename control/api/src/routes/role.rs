@@ -1,6 +1,10 @@
 //! Roles of organisations.
 
-use pangolin_core::{CatalogChange, Object, record};
+use pangolin_core::{
+    Object, RoleId,
+    model::{Key, RoleSpec},
+    record,
+};
 use pangolin_wire::{
     CreateRole, Role, RoleList,
     endpoints::{DeleteRole, GetRole, GetRoles, PutRole},
@@ -28,7 +32,7 @@ async fn create(call: CallTo<PutRole>) -> Reply<PutRole> {
             .field("name")
             .hint("Applications get the roles of a user as a list with commas, in Remote-Role."));
     }
-    let changed = call.change(CatalogChange::RoleCreated { id: None, org, name }).await?;
+    let changed = call.create_object(|id| Key::Role(RoleId(id)), RoleSpec::new(org, name).into()).await?;
     let id = changed.created(|object| match object {
         Object::Role(id) => Some(*id),
         _ => None,
@@ -51,7 +55,7 @@ async fn show(call: CallTo<GetRole>) -> Reply<GetRole> {
 
 async fn remove(call: CallTo<DeleteRole>) -> Reply<DeleteRole> {
     let DeleteRole(id) = call.path();
-    let changed = call.change(CatalogChange::RoleRemoved(id)).await?;
+    let changed = call.delete(Key::Role(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("role {id} deleted")))
 }
 

@@ -1,8 +1,11 @@
 //! Header fields and redirects of resources, and proxies in front of the cluster.
 
 use pangolin_core::{
-    Body, ClusterState, ResourceId, Revision,
-    model::routing::{PathMatch, PathRule, Redirect, RoutingChange, header_fields},
+    ClusterState, ResourceId, Revision,
+    model::{
+        ClusterSpec, Key, RedirectSpec, ResourceSpec,
+        routing::{PathMatch, PathRule, Redirect},
+    },
 };
 use pangolin_wire::{
     Proxy, ProxyList, RemoveProxy, RemoveRedirect, Resource, SetHeaders, SetRedirect, TrustProxy,
@@ -16,6 +19,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
     widening,
 };
 
@@ -37,23 +41,12 @@ async fn set_headers(call: CallTo<PostHeaders>) -> Reply<PostHeaders> {
     if request_headers.is_none() && response_headers.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set requestHeaders or responseHeaders"));
     }
-    let request = request_headers
-        .as_deref()
-        .map(header_fields)
-        .transpose()
-        .map_err(|error| ApiFailure::from(error).field("requestHeaders"))?;
-    let response = response_headers
-        .as_deref()
-        .map(header_fields)
-        .transpose()
-        .map_err(|error| ApiFailure::from(error).field("responseHeaders"))?;
-    change_resource(
-        &call,
-        id,
-        RoutingChange::HeadersSet { resource: id, request, response },
-        "header fields set",
-    )
-    .await
+    let change = |resource: &mut ResourceSpec| {
+        assign(&mut resource.request_headers, &request_headers);
+        assign(&mut resource.response_headers, &response_headers);
+        Ok(())
+    };
+    change_resource(&call, id, change, "header fields set").await
 }
 
 async fn set_redirect(call: CallTo<PostRedirect>) -> Reply<PostRedirect> {
@@ -64,13 +57,12 @@ async fn set_redirect(call: CallTo<PostRedirect>) -> Reply<PostRedirect> {
     let redirect =
         Redirect { to, status: status.unwrap_or(DEFAULT_STATUS), keep_path: keep_path.unwrap_or_default() };
     redirect.check()?;
-    change_resource(
-        &call,
-        id,
-        RoutingChange::RedirectSet { resource: id, path, redirect: Some(redirect) },
-        &message,
-    )
-    .await
+    let change = |resource: &mut ResourceSpec| {
+        resource.redirects.retain(|known| known.rule() != path);
+        resource.redirects.push(RedirectSpec::of(&path, &redirect));
+        Ok(())
+    };
+    change_resource(&call, id, change, &message).await
 }
 
 async fn remove_redirect(call: CallTo<PostRedirectRemove>) -> Reply<PostRedirectRemove> {
@@ -78,8 +70,13 @@ async fn remove_redirect(call: CallTo<PostRedirectRemove>) -> Reply<PostRedirect
     let RemoveRedirect { path, path_match_type } = call.body()?;
     let path = rule(path.as_deref(), path_match_type)?;
     let message = format!("redirect from {path} deleted");
-    change_resource(&call, id, RoutingChange::RedirectSet { resource: id, path, redirect: None }, &message)
-        .await
+    let change = |resource: &mut ResourceSpec| {
+        let position = resource.redirects.iter().position(|known| known.rule() == path);
+        let missing = || ApiFailure::invalid(format!("resource {id} has no redirect of {path}"));
+        resource.redirects.remove(position.ok_or_else(missing)?);
+        Ok(())
+    };
+    change_resource(&call, id, change, &message).await
 }
 
 fn rule(path: Option<&str>, kind: Option<PathMatch>) -> Result<PathRule, ApiFailure> {
@@ -90,10 +87,10 @@ fn rule(path: Option<&str>, kind: Option<PathMatch>) -> Result<PathRule, ApiFail
 async fn change_resource(
     call: &Call,
     id: ResourceId,
-    change: RoutingChange,
+    change: impl Fn(&mut ResourceSpec) -> Result<(), ApiFailure>,
     message: &str,
 ) -> Result<ApiResponse<Resource>, ApiFailure> {
-    let changed = call.propose(Body::Routing(Box::new(change))).await?;
+    let changed = call.update(Key::Resource(id), change).await?;
     let resource = resource::render(&changed.state, call.view_of(&changed).resource(id)?);
     Ok(ApiResponse::new(changed.revision, format!("{}: {message}", resource.full_domain), resource))
 }
@@ -104,16 +101,17 @@ async fn list_proxies(call: CallTo<GetProxies>) -> Reply<GetProxies> {
 
 async fn trust_proxy(call: CallTo<PostProxy>) -> Reply<PostProxy> {
     let TrustProxy { network, source } = call.body()?;
-    let change = RoutingChange::ProxySet { network, source: Some(source) };
-    let changed = call.propose(Body::Routing(Box::new(change))).await?;
+    let change = |cluster: &mut ClusterSpec| _ = cluster.proxies.insert(network, source);
+    let changed = call.set(Key::Cluster, change).await?;
     let message = format!("proxies in {network} are now trusted to send the client address with {source}");
     proxies(&changed.state, changed.revision, &message)
 }
 
 async fn remove_proxy(call: CallTo<PostProxyRemove>) -> Reply<PostProxyRemove> {
     let RemoveProxy { network } = call.body()?;
-    let change = RoutingChange::ProxySet { network, source: None };
-    let changed = call.propose(Body::Routing(Box::new(change))).await?;
+    let missing = || ApiFailure::invalid(format!("{network} is not a network of trusted proxies"));
+    let change = |cluster: &mut ClusterSpec| cluster.proxies.remove(&network).map(drop).ok_or_else(missing);
+    let changed = call.update(Key::Cluster, change).await?;
     let message = format!("proxies in {network} are no longer trusted");
     let response = proxies(&changed.state, changed.revision, &message)?;
     Ok(response.with_warnings(widening::of_untrusted_proxy(&changed.state)))
@@ -124,7 +122,7 @@ fn proxies(
     revision: Revision,
     message: &str,
 ) -> Result<ApiResponse<ProxyList>, ApiFailure> {
-    let proxies =
-        state.proxies().iter().map(|(network, source)| Proxy { network: *network, source: *source });
+    let proxies = state.cluster_spec().into_iter().flat_map(|spec| &spec.proxies);
+    let proxies = proxies.map(|(network, source)| Proxy { network: *network, source: *source });
     Ok(ApiResponse::new(revision, message, ProxyList { proxies: proxies.collect() }))
 }

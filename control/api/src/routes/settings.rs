@@ -106,7 +106,7 @@ fn warnings(call: &Call, changed: &AppliedChange, id: ResourceId) -> Vec<String>
     let ports = ports.into_iter().filter(|name| before.ports.get(name) != after.ports.get(name));
     warnings.extend(ports.flat_map(|name| compared.of_port(resource, name.0)));
     if before.access != after.access {
-        warnings.extend(access::warnings(&changed.state, resource, &access::settings_of(&changed.state, id)));
+        warnings.extend(access::warnings(&changed.state, resource));
     }
     let mut seen = BTreeSet::new();
     warnings.retain(|warning| seen.insert(warning.clone()));

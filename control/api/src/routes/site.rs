@@ -1,8 +1,9 @@
 //! Sites.
 
 use pangolin_core::{
-    CatalogChange, ClusterState, HostName, Object, SiteId, legacy::object::Patch, record,
-    typed::check_short_name,
+    ClusterState, HostName, Object, SiteId,
+    model::{self, Key, SiteSpec},
+    record,
 };
 use pangolin_wire::{
     ChangeSiteSecret, Code, Connector, CreateSite, CreatedSite, Site, SiteList, UpdateSite,
@@ -18,6 +19,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
 };
 
 /// Default port of `https://`.
@@ -36,15 +38,14 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn create(call: CallTo<PutSite>) -> Reply<PutSite> {
     let PutSite(org) = call.path();
     let CreateSite { name, kind: _, nice_id, newt_id, secret, enabled } = call.body()?;
-    nice_id
-        .iter()
-        .try_for_each(|name| check_short_name("site", name))
-        .map_err(|error| ApiFailure::from(error).field("niceId"))?;
     let Credential { id: connector_id, secret } = Credential::given_or_new(newt_id, secret, "newtId")?;
-    let connector_secret = secret.digest();
-    let change = CatalogChange::SiteCreated { id: None, org, nice_id, name, connector_id, connector_secret };
-    let settings = enabled.map(|enabled| Patch::Site { name: None, enabled: Some(enabled) });
-    let changed = call.create(change, settings).await?;
+    let spec = SiteSpec {
+        nice_id,
+        enabled: enabled.unwrap_or(true),
+        connector_secret: Some(model::Secret(secret.digest())),
+        ..SiteSpec::new(org, name, connector_id)
+    };
+    let changed = call.create_object(|id| Key::Site(SiteId(id)), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::Site(id) => Some(*id),
         _ => None,
@@ -81,14 +82,18 @@ async fn update(call: CallTo<PostSite>) -> Reply<PostSite> {
     if name.is_none() && enabled.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set name or enabled"));
     }
-    let changed = call.update(Object::Site(id), Patch::Site { name, enabled }).await?;
+    let change = |site: &mut SiteSpec| {
+        assign(&mut site.name, &name);
+        assign(&mut site.enabled, &enabled);
+    };
+    let changed = call.set(Key::Site(id), change).await?;
     let site = render(&changed.state, call.view_of(&changed).site(id)?);
     Ok(ApiResponse::new(changed.revision, format!("site {id} updated"), site))
 }
 
 async fn remove(call: CallTo<DeleteSite>) -> Reply<DeleteSite> {
     let DeleteSite(id) = call.path();
-    let changed = call.change(CatalogChange::SiteRemoved(id)).await?;
+    let changed = call.delete(Key::Site(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("site {id} deleted")))
 }
 
@@ -107,8 +112,8 @@ async fn change_secret(call: CallTo<PostSiteSecret>) -> Reply<PostSiteSecret> {
         let message = format!("the new secret of site {id} is not active yet: send it without inactive");
         return Ok(ApiResponse::new(call.state.revision(), message, site));
     }
-    let change = CatalogChange::SiteSecretChanged { id, connector_secret: secret.digest() };
-    let changed = call.change(change).await?;
+    let change = |site: &mut SiteSpec| site.connector_secret = Some(model::Secret(secret.digest()));
+    let changed = call.set(Key::Site(id), change).await?;
     let site = with_secret(&call, &changed, id, secret)?;
     let message = format!("site {id} has a new secret");
     Ok(ApiResponse::new(changed.revision, credentials::message(&message, site.secret.as_ref()), site))
@@ -154,7 +159,7 @@ pub(super) fn https_port(state: &ClusterState) -> u16 {
 }
 
 pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
-    let local = state.traffic().local_sites.get(&site.id);
+    let local = state.local_nodes(site.id);
     let connector = state.connectors().get(&site.id).map(|connector| Connector {
         version: connector.version.clone(),
         multi_homed: connector.multi_homed,
@@ -175,6 +180,6 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         standbys: placement.map(|placement| placement.standbys.clone()).unwrap_or_default(),
         created_at: site.created_at.into(),
         local: local.map(|nodes| nodes.iter().copied().collect()),
-        region: state.tunnels().regions.get(&site.id).cloned(),
+        region: state.site_spec(site.id).and_then(|spec| spec.region.clone()),
     }
 }

@@ -1,11 +1,11 @@
 //! Open ports, and the distribution of traffic among targets.
 
-use std::time::Duration;
-
 use pangolin_core::{
-    Body, ClusterState, Object, ResourceId,
-    legacy::object::{Patch, PortPatch, TargetPatch},
-    model::traffic::{PortKind, PortRules, TrafficChange, UDP_IDLE_MAX},
+    ClusterState, ResourceId,
+    model::{
+        Key, PortName, PortSpec, ResourceSpec, SiteSpec, TargetSpec,
+        traffic::{PortKind, PortRules},
+    },
     record::{self, Method},
 };
 use pangolin_wire::{
@@ -20,6 +20,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -32,14 +33,11 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(set_local);
 }
 
-async fn change(call: &Call, change: TrafficChange) -> Result<AppliedChange, ApiFailure> {
-    call.propose(Body::Traffic(Box::new(change))).await
-}
-
 async fn set_balancing(call: CallTo<PostBalancing>) -> Reply<PostBalancing> {
     let PostBalancing(id) = call.path();
     let SetBalancing { balancing } = call.body()?;
-    let changed = change(&call, TrafficChange::BalancingSet { resource: id, balancing }).await?;
+    let changed =
+        call.set(Key::Resource(id), |resource: &mut ResourceSpec| resource.balancing = balancing).await?;
     let resource = resource::render(&changed.state, call.view_of(&changed).resource(id)?);
     Ok(ApiResponse::new(
         changed.revision,
@@ -54,8 +52,11 @@ async fn set_share(call: CallTo<PostTargetShare>) -> Reply<PostTargetShare> {
     if weight.is_none() && priority.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set weight or priority"));
     }
-    let patch = TargetPatch { weight, priority, ..TargetPatch::default() };
-    let changed = call.update(Object::Target(id), Patch::Target(patch)).await?;
+    let change = |target: &mut TargetSpec| {
+        assign(&mut target.weight, &weight);
+        assign(&mut target.priority, &priority);
+    };
+    let changed = call.set(Key::Target(id), change).await?;
     let target = target::render(&call, &changed.state, call.view_of(&changed).target(id)?);
     let message = format!("target {id} updated: weight {}, priority {}", target.weight, target.priority);
     Ok(ApiResponse::new(changed.revision, message, target))
@@ -63,13 +64,13 @@ async fn set_share(call: CallTo<PostTargetShare>) -> Reply<PostTargetShare> {
 
 async fn list(call: CallTo<GetPorts>) -> Reply<GetPorts> {
     let GetPorts(org) = call.path();
-    let of_org = call.state.traffic().ports.iter().filter_map(|(key, rules)| {
-        let resource = call.state.resources().get(&key.0).filter(|resource| resource.org == org)?;
-        Some((*key, resource, rules))
+    let of_org = call.state.open_ports().filter_map(|(id, kind, port)| {
+        let resource = call.state.resources().get(&id).filter(|resource| resource.org == org)?;
+        Some(((id, kind), resource, port))
     });
     let dropped = call.app.node.dropped_datagrams();
-    let shown = |((id, kind), resource, rules): ((ResourceId, PortKind), _, _)| {
-        let port = render(&call.state, resource, kind, rules);
+    let shown = |((id, kind), resource, port): ((ResourceId, PortKind), _, &PortSpec)| {
+        let port = render(&call.state, resource, kind, &port.rules(kind));
         let dropped = dropped.get(&id).filter(|_| matches!(kind, PortKind::Udp(_)));
         Port { warning: port.warning.or_else(|| dropped.cloned()), ..port }
     };
@@ -90,13 +91,31 @@ async fn open(call: CallTo<PutPort>) -> Reply<PutPort> {
     let wanted = call.body()?;
     let kind = kind(&wanted.port)?;
     let rules = wanted.rules(kind);
-    check_idle(kind, rules.idle)?;
-    let change_to = TrafficChange::PortOpened { resource: id, kind, rules: rules.clone() };
-    let changed = change(&call, change_to).await?;
+    let changed = change_port(&call, id, kind, |_| Ok(Some(PortSpec::of(kind, &rules)))).await?;
     let resource = call.view_of(&changed).resource(id)?;
     let port = render(&changed.state, resource, kind, &rules);
     let response = ApiResponse::new(changed.revision, opened_message(resource, kind), port);
     Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
+}
+
+/// Opens, changes or closes a port. `change` gets its settings, or an error if it is not open.
+async fn change_port(
+    call: &Call,
+    id: ResourceId,
+    kind: PortKind,
+    change: impl Fn(Result<PortSpec, ApiFailure>) -> Result<Option<PortSpec>, ApiFailure>,
+) -> Result<AppliedChange, ApiFailure> {
+    let change = |resource: &mut ResourceSpec| {
+        let before = resource.ports.remove(&PortName(kind)).ok_or_else(|| not_open(id, kind));
+        resource.ports.extend(change(before)?.map(|port| (PortName(kind), port)));
+        Ok(())
+    };
+    let changed = call.update(Key::Resource(id), change).await;
+    changed.map_err(|failure| failure.inside(&format!("ports.{kind}")).inside("ports"))
+}
+
+fn not_open(id: ResourceId, kind: PortKind) -> ApiFailure {
+    ApiFailure::invalid(format!("{kind} is not open for resource {id}")).field("port")
 }
 
 fn render(state: &ClusterState, resource: &record::Resource, kind: PortKind, rules: &PortRules) -> Port {
@@ -116,30 +135,19 @@ async fn update(call: CallTo<PostPort>) -> Reply<PostPort> {
     let PostPort(id) = call.path();
     let wanted = call.body()?;
     let kind = kind(&wanted.port)?;
-    let patch = wanted.patch(kind);
-    if patch == PortPatch::default() {
+    if wanted.is_empty() {
         return Err(ApiFailure::invalid(
             "nothing to change: set proxyProtocol, allow, deny, connections, perSource or idleSeconds",
         ));
     }
-    check_idle(kind, patch.idle.unwrap_or_default())?;
-    let changed = call.update(Object::Resource(id), Patch::Port(kind, patch)).await?;
+    let change =
+        |before: Result<PortSpec, _>| Ok(Some(PortSpec::of(kind, &wanted.over(kind, before?.rules(kind)))));
+    let changed = change_port(&call, id, kind, change).await?;
     let resource = call.view_of(&changed).resource(id)?;
-    let rules = changed.state.traffic().ports.get(&(id, kind));
-    let rules = rules
-        .ok_or_else(|| ApiFailure::invalid(format!("{kind} is not open for resource {id}")).field("port"))?;
-    let port = render(&changed.state, resource, kind, rules);
+    let rules = changed.state.port_spec(id, kind).ok_or_else(|| not_open(id, kind))?.rules(kind);
+    let port = render(&changed.state, resource, kind, &rules);
     let response = ApiResponse::new(changed.revision, format!("{kind} of {} updated", resource.host), port);
     Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
-}
-
-fn check_idle(kind: PortKind, seconds: u32) -> Result<(), ApiFailure> {
-    if !matches!(kind, PortKind::Udp(_)) || Duration::from_secs(seconds.into()) <= UDP_IDLE_MAX {
-        return Ok(());
-    }
-    let most = UDP_IDLE_MAX.as_secs();
-    Err(ApiFailure::invalid(format!("invalid idleSeconds: use {most} s at most for UDP"))
-        .field("idleSeconds"))
 }
 
 fn opened_message(resource: &record::Resource, kind: PortKind) -> String {
@@ -161,7 +169,7 @@ async fn close(call: CallTo<PostPortClose>) -> Reply<PostPortClose> {
     let resource = call.view().resource(id)?;
     let ClosePort { port } = call.body()?;
     let kind = kind(&port)?;
-    let changed = change(&call, TrafficChange::PortClosed { resource: id, kind }).await?;
+    let changed = change_port(&call, id, kind, |before| before.map(|_| None)).await?;
     let response =
         ApiResponse::without_data(changed.revision, format!("port {kind} of resource {id} closed"));
     Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
@@ -177,7 +185,9 @@ async fn set_local(call: CallTo<PostSiteLocal>) -> Reply<PostSiteLocal> {
         Some(nodes) if nodes.is_empty() => format!("all nodes reach the targets of site {id} directly"),
         Some(_) => format!("these nodes reach the targets of site {id} directly"),
     };
-    let changed = change(&call, TrafficChange::LocalSiteSet { site: id, nodes }).await?;
+    let change =
+        |site: &mut SiteSpec| site.local = nodes.as_ref().map(|nodes| nodes.iter().copied().collect());
+    let changed = call.set(Key::Site(id), change).await?;
     let site = site::render(&changed.state, call.view_of(&changed).site(id)?);
     Ok(ApiResponse::new(changed.revision, message, site))
 }

@@ -7,7 +7,7 @@ use pangolin_core::{
         tunnels::{ProvisioningKey as Record, TunnelsChange},
     },
     id::ClientId,
-    legacy::object::Patch,
+    model::{CapacitySpec, Key, SiteSpec},
     record::Digest,
 };
 use pangolin_wire::{
@@ -31,6 +31,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
 };
 
 /// Default lifetime of a provisioning key and of an invitation, in seconds: a day.
@@ -58,8 +59,15 @@ async fn set_capacity(call: CallTo<PostNodeCapacity>) -> Reply<PostNodeCapacity>
         return Err(ApiFailure::invalid("nothing to change: set weight or capacity"));
     }
     let sites = capacity.map(|most| (most > 0).then_some(most));
-    let changed = call.update(Object::Node(id), Patch::Node { weight, sites }).await?;
-    let capacity = changed.state.tunnels().capacity(id);
+    let change = |node: &mut CapacitySpec| {
+        assign(&mut node.weight, &weight);
+        assign(&mut node.sites, &sites);
+    };
+    let changed = call.set(Key::Node(id), change).await.map_err(|failure| match weight {
+        Some(0) => failure.hint("To move all sites away from a node, drain it."),
+        _ => failure,
+    })?;
+    let capacity = changed.state.capacity(id);
     let most = capacity.sites;
     let most = most.map_or_else(|| "any number of sites".to_owned(), |most| format!("at most {most} sites"));
     let message = format!("node {id} has weight {} and is home to {most}", capacity.weight);
@@ -74,7 +82,7 @@ async fn set_region(call: CallTo<PostSiteRegion>) -> Reply<PostSiteRegion> {
         Some(region) => format!("site {id} is in region {region}"),
         None => format!("site {id} is in no region"),
     };
-    let changed = change(&call, TunnelsChange::SiteRegionSet { site: id, region }).await?;
+    let changed = call.set(Key::Site(id), |site: &mut SiteSpec| site.region.clone_from(&region)).await?;
     let site = site::render(&changed.state, call.view_of(&changed).site(id)?);
     Ok(ApiResponse::new(changed.revision, message, site))
 }

@@ -1,6 +1,10 @@
 //! Users, and their membership in organisations.
 
-use pangolin_core::{CatalogChange, Object, UserId, legacy::object::Patch, record, typed::mail_address};
+use pangolin_core::{
+    Object, UserId,
+    model::{Key, UserSpec},
+    record,
+};
 use pangolin_wire::{
     CreateUser, Membership, SetMembership, UpdateUser, User, UserList,
     endpoints::{DeleteOrgUser, DeleteUser, GetOrgUsers, GetUser, GetUsers, PostOrgUser, PostUser, PutUser},
@@ -12,6 +16,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -21,14 +26,14 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(update);
     routes.add(remove);
     routes.add(members);
-    routes.add(assign);
-    routes.add(unassign);
+    routes.add(set_roles);
+    routes.add(remove_member);
 }
 
 async fn create(call: CallTo<PutUser>) -> Reply<PutUser> {
     let CreateUser { email, name, administrator } = call.body()?;
-    let email = mail_address(&email)?;
-    let changed = call.change(CatalogChange::UserCreated { id: None, email, name, administrator }).await?;
+    let spec = UserSpec { email, name, administrator, ..UserSpec::default() };
+    let changed = call.create_object(|id| Key::User(UserId(id)), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::User(id) => Some(*id),
         _ => None,
@@ -67,28 +72,34 @@ async fn update(call: CallTo<PostUser>) -> Reply<PostUser> {
         return Err(ApiFailure::invalid("nothing to change: set name or administrator"));
     }
     call.view().user(id)?;
-    let changed = call.update(Object::User(id), Patch::User { name, administrator }).await?;
+    let change = |user: &mut UserSpec| {
+        assign(&mut user.name, &name);
+        assign(&mut user.administrator, &administrator);
+    };
+    let changed = call.set(Key::User(id), change).await?;
     respond(&call, &changed, id, "updated")
 }
 
 async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
     let DeleteUser(id) = call.path();
-    let changed = call.change(CatalogChange::UserRemoved(id)).await?;
+    let changed = call.delete(Key::User(id)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("user {id} deleted")))
 }
 
-async fn assign(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {
+async fn set_roles(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {
     let PostOrgUser(org, user) = call.path();
     let SetMembership { role_ids } = call.body()?;
-    let roles = Some(role_ids);
-    let changed = call.change(CatalogChange::MembershipSet { user, org, roles }).await?;
+    let change =
+        |user: &mut UserSpec| drop(user.memberships.insert(org.clone(), role_ids.iter().copied().collect()));
+    let changed = call.set(Key::User(user), change).await?;
     respond(&call, &changed, user, "updated")
 }
 
-async fn unassign(call: CallTo<DeleteOrgUser>) -> Reply<DeleteOrgUser> {
+async fn remove_member(call: CallTo<DeleteOrgUser>) -> Reply<DeleteOrgUser> {
     let DeleteOrgUser(org, user) = call.path();
     let message = format!("user {user} removed from org {org}");
-    let changed = call.change(CatalogChange::MembershipSet { user, org: org.clone(), roles: None }).await?;
+    let changed =
+        call.set(Key::User(user), |user: &mut UserSpec| drop(user.memberships.remove(&org))).await?;
     let warning = crate::widening::of_former_member(&changed.state, &org, user);
     Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
 }

@@ -54,8 +54,8 @@ impl fmt::Display for Grant<'_> {
 
 /// Returns the stored settings that prove only one factor.
 fn with_one_factor<'a>(state: &'a ClusterState, resource: &Resource) -> BTreeSet<Grant<'a>> {
-    let Some(settings) = state.accesses().settings.get(&resource.id) else { return BTreeSet::new() };
-    let guests = state.identity().guests.get(&resource.id).into_iter().flatten();
+    let settings = state.access_of(resource.id);
+    let guests = settings.guests.iter();
     let shared =
         [settings.pin.as_ref().map(|_| Grant::Pin), settings.password.as_ref().map(|_| Grant::Password)];
     let basic = settings.basic.keys().map(|user| Grant::Basic(user));
@@ -65,13 +65,15 @@ fn with_one_factor<'a>(state: &'a ClusterState, resource: &Resource) -> BTreeSet
 /// Returns the settings that give access, except for access keys. A public resource uses none.
 fn in_effect<'a>(state: &'a ClusterState, resource: &Resource) -> BTreeSet<Grant<'a>> {
     let mut grants = BTreeSet::new();
-    let settings = state.accesses().settings.get(&resource.id);
-    let Some(settings) = settings.filter(|settings| !settings.public) else { return grants };
+    let settings = state.access_of(resource.id);
+    if settings.public {
+        return grants;
+    }
     grants.extend(settings.origins.iter().map(|origin| Grant::Origin(origin)));
     if !needs_second_factor(state, resource) {
         grants.extend(with_one_factor(state, resource));
     }
-    if let Some(sign_in) = state.accounts().resources.get(&resource.id) {
+    if let Some(sign_in) = &settings.sign_in {
         grants.extend(sign_in.members.then_some(Grant::Members));
         grants.extend(sign_in.roles.iter().filter_map(|id| Some(Grant::Role(&state.roles().get(id)?.name))));
         grants.extend(sign_in.users.iter().filter_map(|id| Some(Grant::User(&state.users().get(id)?.email))));
@@ -85,7 +87,7 @@ pub(crate) fn blocked_by_second_factor(state: &ClusterState, resource: &Resource
         return None;
     }
     let (host, blocked) = (&resource.host, listed(with_one_factor(state, resource))?);
-    let advice = match state.accounts().resources.contains_key(&resource.id) {
+    let advice = match state.access_of(resource.id).sign_in.is_some() {
         true => String::new(),
         false => format!(". To give users access: pangolinctl access set {host} --sign-in"),
     };

@@ -8,11 +8,12 @@ mod ports;
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Slug, UserId,
     access::{
-        AccessSettings, Action, ParsedRule, Rule,
+        Action, ParsedRule, Rule,
         account::needs_second_factor,
         identity::{ANY_DOMAIN, IdentityProvider},
         split_rule,
     },
+    model::AccessSpec,
     plan::{is_restricted, serving_resource},
     record::Resource,
 };
@@ -33,19 +34,17 @@ pub(crate) struct Change<'a> {
 impl Change<'_> {
     /// Warns about a change of access settings. `named` is what the request has asked for.
     pub(crate) fn of_access(self, resource: &Resource, named: &SetAccess) -> Vec<String> {
-        let (host, public) = (&resource.host, AccessSettings::public());
-        let [was, is] = [self.before, self.after]
-            .map(|state| state.accesses().settings.get(&resource.id).unwrap_or(&public));
+        let host = &resource.host;
+        let [was, is] = [self.before, self.after].map(|state| state.access_of(resource.id));
         let mut warnings: Vec<String> = self.of_name(host).into_iter().collect();
         if is.public && !was.public && named.access != Some(AccessMode::Public) {
             warnings.push(format!("{host} was protected, and is now public"));
         }
         warnings.extend(self.new_grants(resource, named));
         // Clients of version 0.2 name `false` without being asked, so this is reported in any case.
-        let own_factor = |state: &ClusterState| {
-            state.accounts().resources.get(&resource.id).is_some_and(|users| users.second_factor)
-        };
-        if own_factor(self.before) && !own_factor(self.after) && !needs_second_factor(self.after, resource) {
+        let own_factor =
+            |access: &AccessSpec| access.sign_in.as_ref().is_some_and(|users| users.second_factor);
+        if own_factor(was) && !own_factor(is) && !needs_second_factor(self.after, resource) {
             warnings.push(format!(
                 "{host} no longer requires a second factor, also not of users whom you add later"
             ));
@@ -61,7 +60,7 @@ impl Change<'_> {
         }
         if named.isolated_grace_seconds.is_none()
             && !is.public
-            && let Some(grace) = raised(was.isolated_grace, is.isolated_grace)
+            && let Some(grace) = raised(was.isolated_grace_seconds, is.isolated_grace_seconds)
         {
             warnings
                 .push(format!("isolated nodes now accept credentials for {host} for more than {grace} s"));
@@ -119,9 +118,9 @@ impl Change<'_> {
                 // The resource was public, so its credentials open nothing.
                 warnings.extend(self.of_name(&resource.host));
             }
-            for (kind, _) in self.after.traffic().ports_of(resource.id) {
+            for kind in self.after.ports_of(resource.id) {
                 warnings.extend(self.lost_port_rules(resource, kind));
-                if !self.before.traffic().ports.contains_key(&(resource.id, kind)) {
+                if self.before.port_spec(resource.id, kind).is_none() {
                     warnings.extend(unprotected_ports(self.after, resource, |open| open == kind));
                 }
             }
@@ -167,9 +166,8 @@ pub(crate) fn of_untrusted_proxy(state: &ClusterState) -> Option<String> {
         rule.split_whitespace()
             .any(|word| ["net", "country", "asn"].iter().any(|kind| word.eq_ignore_ascii_case(kind)))
     };
-    let settings =
-        state.accesses().settings.iter().filter(|(_, settings)| settings.rules.iter().any(checks_address));
-    let hosts = listed(settings.filter_map(|(id, _)| Some(&state.resources().get(id)?.host)))?;
+    let resources = state.resource_specs().filter(|(_, spec)| spec.access.rules.iter().any(checks_address));
+    let hosts = listed(resources.map(|(_, spec)| &spec.full_domain))?;
     Some(format!(
         "clients behind these proxies now have the proxy's address, which might pass the access rules of {hosts}"
     ))
@@ -178,8 +176,9 @@ pub(crate) fn of_untrusted_proxy(state: &ClusterState) -> Option<String> {
 /// Names the access methods that don't work because an organisation or a resource requires a second factor.
 #[must_use]
 pub fn blocked_methods(state: &ClusterState) -> Vec<String> {
-    let with_settings = state.accesses().settings.keys().filter_map(|id| state.resources().get(id));
-    shortened(with_settings.filter_map(|resource| blocked_by_second_factor(state, resource)).collect())
+    shortened(
+        state.resources().values().filter_map(|resource| blocked_by_second_factor(state, resource)).collect(),
+    )
 }
 
 /// Shortens a long list of texts, and counts the rest.
@@ -198,7 +197,7 @@ fn listed(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
 }
 
 fn is_protected(state: &ClusterState, resource: ResourceId) -> bool {
-    state.accesses().settings.get(&resource).is_some_and(|settings| !settings.public)
+    !state.access_of(resource).public
 }
 
 /// Returns the former limit if the new one is higher. `None` is unlimited.
@@ -207,7 +206,7 @@ fn raised<T: Ord + Copy>(was: Option<T>, is: Option<T>) -> Option<T> {
 }
 
 /// Warns about users and rules that a request removes, but that did not exist: the intended ones might still give access.
-fn removes_nothing(was: &AccessSettings, named: &SetAccess) -> Vec<String> {
+fn removes_nothing(was: &AccessSpec, named: &SetAccess) -> Vec<String> {
     let users = named.basic.iter().filter(|(user, hash)| hash.is_none() && !was.basic.contains_key(*user));
     let known = listed(was.basic.keys()).unwrap_or_else(|| "none".to_owned());
     let users = users
@@ -224,8 +223,12 @@ fn removes_nothing(was: &AccessSettings, named: &SetAccess) -> Vec<String> {
 
 /// Warns about the applications that a user can still use after leaving their organisation.
 pub(crate) fn of_former_member(state: &ClusterState, org: &Slug, user: UserId) -> Option<String> {
-    let naming = state.accounts().resources.iter().filter(|(_, sign_in)| sign_in.users.contains(&user));
-    let own = naming.filter_map(|(id, _)| state.resources().get(id)).filter(|resource| resource.org == *org);
+    let is_named =
+        |access: &AccessSpec| access.sign_in.as_ref().is_some_and(|named| named.users.contains(&user));
+    let own = state
+        .resources()
+        .values()
+        .filter(|resource| resource.org == *org && is_named(state.access_of(resource.id)));
     let (hosts, email) = (listed(own.map(|resource| &resource.host))?, &state.users().get(&user)?.email);
     Some(format!(
         "{email} still has access to these applications, which name the user: {hosts}. To end it, replace their users with \
@@ -234,15 +237,15 @@ pub(crate) fn of_former_member(state: &ClusterState, org: &Slug, user: UserId) -
 }
 
 /// Returns the rules that are used.
-fn enabled_rules(settings: &AccessSettings) -> impl Iterator<Item = Rule> {
+fn enabled_rules(settings: &AccessSpec) -> impl Iterator<Item = Rule> {
     let parsed = settings.rules.iter().filter_map(|text| Some(ParsedRule::stored(text).ok()?.rule));
     parsed.filter(|rule| rule.action.is_some())
 }
 
 /// Returns the rules that kept visitors out, and were replaced or removed without being named.
 fn lost_rules<'a>(
-    was: &'a AccessSettings,
-    is: &AccessSettings,
+    was: &'a AccessSpec,
+    is: &AccessSpec,
     named: &'a SetAccess,
 ) -> impl Iterator<Item = Rule> + use<'a> {
     let kept: Vec<Rule> = enabled_rules(is).collect();

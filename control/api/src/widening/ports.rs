@@ -15,11 +15,11 @@ pub(crate) fn unprotected_ports(
     resource: &Resource,
     is_meant: impl Fn(PortKind) -> bool,
 ) -> Vec<String> {
-    let Some(settings) = state.accesses().settings.get(&resource.id) else { return Vec::new() };
+    let settings = state.access_of(resource.id);
     if settings.public && !enabled_rules(settings).any(|rule| rule.action == Some(Action::Deny)) {
         return Vec::new();
     }
-    let ports = state.traffic().ports_of(resource.id).map(|(kind, _)| kind).filter(|kind| is_meant(*kind));
+    let ports = state.ports_of(resource.id).filter(|kind| is_meant(*kind));
     let (tls, others): (Vec<_>, Vec<_>) = ports.partition(|kind| *kind == PortKind::Tls);
     let host = &resource.host;
     let tls = (!tls.is_empty()).then(|| {
@@ -44,9 +44,9 @@ impl Change<'_> {
 
     /// Warns about clients that a port has refused, and that can now connect.
     pub(super) fn lost_port_rules(self, resource: &Resource, kind: PortKind) -> Vec<String> {
-        let (host, key) = (&resource.host, (resource.id, kind));
-        let Some(was) = self.before.traffic().ports.get(&key) else { return Vec::new() };
-        let Some(is) = self.after.traffic().ports.get(&key) else {
+        let host = &resource.host;
+        let Some(was) = self.before.port_spec(resource.id, kind) else { return Vec::new() };
+        let Some(is) = self.after.port_spec(resource.id, kind) else {
             // Without the port tls, the edge itself answers for the name.
             let is_served = || {
                 self.after

@@ -127,7 +127,7 @@ async fn a_user_gets_roles_in_an_org_and_loses_them() {
     server
         .send(Method::DELETE, &format!("/role/{}", admin.role_id), "")
         .await
-        .assert_error(Code::Invalid, "stays");
+        .assert_error(Code::Invalid, "exactly one role for administrators");
     client.delete(&format!("/role/{}", role.role_id)).await.expect("the role is deleted");
     client.delete(&path).await.expect("the membership is deleted");
     let update = UpdateUser { name: Some("Ada L.".into()), administrator: Some(true) };

@@ -132,7 +132,7 @@ async fn autopilot_settings_can_be_changed() {
     assert_eq!(client.get::<Autopilot>("/cluster/autopilot").await.expect("a setting"), wanted);
     let hasty = json!({"stableMilliseconds": 0, "exchangeAfterSeconds": 1, "removeAfterSeconds": null});
     let response = server.send(Method::POST, "/cluster/autopilot", hasty.to_string()).await;
-    response.assert_error(Code::Invalid, "it may be restarting");
+    response.assert_error(Code::Invalid, "might be restarting");
 }
 
 #[tokio::test]

@@ -74,7 +74,7 @@ async fn port_updates_keep_the_other_rules() {
     for (body, text) in [
         (json!({ "port": "22/tcp" }), "nothing to change"),
         (json!({ "port": "23/tcp", "allow": [] }), "not open"),
-        (json!({ "port": "22/udp", "idleSeconds": 91 }), "90 s at most"),
+        (json!({ "port": "22/tcp", "idleSeconds": 0 }), "invalid idle time 0"),
     ] {
         server.send(Method::POST, &path, body.to_string()).await.assert_error(Code::Invalid, text);
     }

@@ -7,6 +7,7 @@ mod cluster;
 mod edits;
 mod fields;
 mod identity;
+mod levels;
 mod manifests;
 mod no_backups;
 mod no_dns;

@@ -1,4 +1,4 @@
-//! The node in these tests has no DNS, and returns errors. `tests/dns.rs` tests the real one.
+//! The node in these tests has no DNS, and only reads values in their printed form. `tests/dns.rs` tests the real one.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -18,8 +18,8 @@ fn none() -> ApiFailure {
 }
 
 impl DnsPort for NoDns {
-    fn read_value(&self, _: &HostName, _: RecordKind, _: &str) -> Result<RecordData, ApiFailure> {
-        Err(none())
+    fn read_value(&self, _: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, ApiFailure> {
+        RecordData::from_printed(kind, value).ok_or_else(none)
     }
 
     fn read_zone(&self, _: &HostName, _: &str) -> Result<ZoneRecords, ApiFailure> {

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use pangolin_core::{ClusterId, NodeId, plan::PeerPlan};
+use pangolin_core::{ClusterId, FeatureLevel, NodeId, plan::PeerPlan};
 use pangolin_peer::{
     BoundPeers,
     keys::{AuthorityKey, NodeIdentity, NodeKey},
@@ -22,7 +22,7 @@ const TIMING: Timing = Timing {
 };
 
 /// Creates a cluster with node 1 as its leader. The task for its peers runs in `tasks`.
-pub(crate) async fn cluster(dir: &Path, tasks: &mut JoinSet<()>) -> Cluster {
+pub(crate) async fn cluster(dir: &Path, level: FeatureLevel, tasks: &mut JoinSet<()>) -> Cluster {
     let (node, id) = (NodeId(1), ClusterId([7; 16]));
     let authority = AuthorityKey::create("test").expect("an authority");
     let key = NodeKey::generate().expect("a key");
@@ -45,7 +45,7 @@ pub(crate) async fn cluster(dir: &Path, tasks: &mut JoinSet<()>) -> Cluster {
     let config = RaftConfig { timing: TIMING, ..RaftConfig::new(node, dir) };
     let cluster = Cluster::start(config, peers).await.expect("a cluster");
     cluster.bootstrap().await.expect("the first node");
-    let created = crate::server::proposal(crate::server::cluster_created());
+    let created = crate::server::proposal(crate::server::cluster_created(level));
     cluster.propose(created).await.expect("a leader and its first entry");
     cluster
 }

@@ -18,6 +18,7 @@ use pangolin_api::{
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Fence, NodeId, Object, Outcome, RequestId, Slug, TokenId,
     command::ClusterCreated,
+    feature::{self, FeatureLevel},
     record::{self, JoinToken, NodeSpec},
     samples,
 };
@@ -68,9 +69,14 @@ pub(crate) struct TestResponse {
 impl Server {
     /// Starts a one-node cluster with its API on loopback.
     pub(crate) async fn start() -> Self {
+        Self::at_level(feature::NEWEST).await
+    }
+
+    /// Like [`Self::start`], for a cluster that an earlier version has created.
+    pub(crate) async fn at_level(level: FeatureLevel) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let mut tasks = JoinSet::new();
-        let cluster = crate::one_node::cluster(&dir.path().join("node"), &mut tasks).await;
+        let cluster = crate::one_node::cluster(&dir.path().join("node"), level, &mut tasks).await;
         let writes = Writes::default();
         let node = OneNode { cluster: cluster.clone(), writes: writes.clone() };
         let api = Api::new(cluster.clone(), Arc::new(node));
@@ -196,9 +202,9 @@ fn acceptor() -> (tokio_rustls::TlsAcceptor, String) {
 }
 
 /// The command that `init` commits.
-pub(crate) fn cluster_created() -> Body {
+pub(crate) fn cluster_created(feature_level: FeatureLevel) -> Body {
     let sample = samples::cluster_created("lab.example.com");
-    let spec = NodeSpec { https_port: 8443, ..sample.spec };
+    let spec = NodeSpec { https_port: 8443, feature_level, ..sample.spec };
     Body::ClusterCreated(Box::new(ClusterCreated { spec, ..sample }))
 }
 

@@ -33,7 +33,7 @@ async fn balancing_and_shares_of_targets_can_be_changed() {
     let share = format!("/target/{}/share", objects.target.target_id);
     for (path, body, code, text) in [
         (share.as_str(), "{}", Code::Invalid, "nothing to change"),
-        (&share, r#"{"weight":0}"#, Code::Invalid, "between 1 and 256"),
+        (&share, r#"{"weight":0}"#, Code::Invalid, "use 1 to 256"),
         (&share, r#"{"priority":300}"#, Code::Invalid, "at priority"),
         ("/target/4711/share", r#"{"weight":2}"#, Code::NotFound, "target 4711"),
         (&format!("{path}/balancing"), r#"{"balancing":"dice"}"#, Code::Invalid, "at balancing"),
@@ -81,10 +81,10 @@ async fn ports_are_opened_changed_listed_and_closed() {
         (&other_path, json!({ "port": "25565/tcp" }), Code::Conflict, "is taken by resource"),
         (&other_path, json!({ "port": "53/udp" }), Code::Invalid, "for DNS"),
         (&other_path, json!({ "port": "80/tcp" }), Code::Invalid, "for plain HTTP"),
-        (&other_path, json!({ "port": "0/tcp" }), Code::Invalid, "between 1 and 65535"),
+        (&other_path, json!({ "port": "0/tcp" }), Code::Invalid, "use 1 to 65535"),
         (&other_path, json!({ "port": "22" }), Code::Invalid, "is no port"),
-        (&other_path, json!({ "port": "22/udp", "proxyProtocol": "v1" }), Code::Invalid, "no datagrams"),
-        (&other_path, json!({ "port": "22/tcp", "deny": ["192.0.2.1/24"] }), Code::Invalid, "bits behind"),
+        (&other_path, json!({ "port": "22/udp", "proxyProtocol": "v1" }), Code::Invalid, "has no UDP"),
+        (&other_path, json!({ "port": "22/tcp", "deny": ["192.0.2.1/24"] }), Code::Invalid, "bits after"),
         (&other_path, json!({ "port": "22/udp", "idleSeconds": 91 }), Code::Invalid, "90 s at most"),
         (&"/resource/4711/port".to_owned(), json!({ "port": "22/tcp" }), Code::NotFound, "resource 4711"),
     ] {

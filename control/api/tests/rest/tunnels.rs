@@ -25,8 +25,8 @@ async fn a_node_has_a_weight_and_a_capacity() {
     assert_eq!((set.weight, set.capacity), (1, None));
     for (path, body, code, text) in [
         (path.as_str(), "{}", Code::Invalid, "nothing to change"),
-        (&path, r#"{"weight":0}"#, Code::Invalid, "between 1 and 256"),
-        (&path, r#"{"weight":257}"#, Code::Invalid, "between 1 and 256"),
+        (&path, r#"{"weight":0}"#, Code::Invalid, "use 1 to 256"),
+        (&path, r#"{"weight":257}"#, Code::Invalid, "use 1 to 256"),
         ("/node/4711/capacity", r#"{"weight":2}"#, Code::NotFound, "node 4711"),
     ] {
         server.send(Method::POST, path, body).await.assert_error(code, text);

@@ -22,7 +22,7 @@ async fn access_settings_are_changed_in_part_replaced_and_removed() {
     assert_eq!((set.access, set.pin, set.password), (AccessMode::Protected, true, false));
     assert_eq!((&set.basic[..], &set.rules[&10][..]), (&["ada".to_owned()][..], "deny country not DE"));
     assert_eq!(set.warnings, Vec::<String>::new());
-    let stored = server.cluster.state().accesses().settings[&resource.resource_id].clone();
+    let stored = server.cluster.state().legacy_tables().access[&resource.resource_id].clone();
     assert!(password::verify("123456", &stored.pin.as_ref().expect("a PIN").hash));
     assert!(password::verify("correct horse", &stored.basic["ada"]));
 
@@ -31,7 +31,7 @@ async fn access_settings_are_changed_in_part_replaced_and_removed() {
     assert!(set.pin && set.rules.len() == 1 && set.isolated_grace_seconds.is_none());
     assert!(set.warnings[0].contains("rule 5 gives access without signing in"), "{:?}", set.warnings);
     let state = server.cluster.state();
-    assert_eq!(state.accesses().settings[&resource.resource_id].pin, stored.pin);
+    assert_eq!(state.legacy_tables().access[&resource.resource_id].pin, stored.pin);
     let resource: Resource =
         client.get(&format!("/resource/{}", resource.resource_id)).await.expect("the resource");
     assert_eq!(resource.access, AccessMode::Protected);

@@ -72,7 +72,7 @@ async fn a_request_without_a_body_replaces_nothing() {
     accepted.sort_unstable();
     assert_eq!(accepted, actions);
     let after = server.cluster.state();
-    assert_eq!((after.accesses(), after.routing()), (before.accesses(), before.routing()));
+    assert_eq!((after.accesses(), after.specs()), (before.accesses(), before.specs()));
     let access = format!("{resource}/access");
     server.send(Method::PUT, &access, "").await.assert_error(Code::Invalid, "missing request body");
     for path in ["/cluster/restore", "/cluster/recovery-key", "/cluster/leave"] {

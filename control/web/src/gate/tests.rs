@@ -5,7 +5,7 @@ use std::{net::Ipv4Addr, time::SystemTime};
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use pangolin_core::{
-    Body, CatalogChange, Cause, Fence, HostName, ResourceId,
+    Body, Cause, Fence, HostName, ResourceId,
     access::{
         AccessChange, AccessKey, AccessKeyKind, AccessSettings, PlannedAccess, SharedSecret,
         account::{AccountChange, Session},
@@ -13,6 +13,7 @@ use pangolin_core::{
     },
     command::Actor,
     id::SessionId,
+    legacy::commands::CatalogChange,
     outcome::Object,
     plan::plan,
     record::Digest,

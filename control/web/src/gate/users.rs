@@ -10,10 +10,7 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use form_urlencoded::Serializer;
 use http::{Request, Response, StatusCode};
-use pangolin_core::{
-    ClusterState, ResourceId,
-    access::account::{SignInRules, roles_in},
-};
+use pangolin_core::{ClusterState, ResourceId, access::account::roles_in};
 use pangolin_edge::{SessionState, SignedInUser, UserVisit, Visit, Visitor};
 
 use super::{
@@ -39,7 +36,7 @@ pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVi
     let Some(org) = state.resources().get(&resource).map(|resource| &resource.org) else {
         return SessionState::Ended;
     };
-    let SignInRules { session_limit, .. } = accounts.orgs.get(org).copied().unwrap_or_default();
+    let session_limit = state.org_spec(org).and_then(|org| org.session_limit_seconds);
     let limit = session_limit.map(|limit| session.created + Duration::from_secs(limit.into()));
     let names = user.memberships.get(org).into_iter().flatten().filter_map(|role| state.roles().get(role));
     SessionState::Open(Box::new(SignedInUser {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::{
     cluster::observation::Observations,
     id::{NodeId, SiteId},
+    model::CapacitySpec,
     name::Slug,
     state::ClusterState,
     time::Timestamp,
@@ -91,7 +92,7 @@ impl<'a> Ranking<'a> {
         let mut ranking = Self {
             state,
             load,
-            region: state.tunnels().regions.get(&site),
+            region: state.site_spec(site).and_then(|spec| spec.region.as_ref()),
             distances: seen.distances(site, now),
             home: state.placements().get(&site).map(|placement| placement.home),
             best: candidates.to_vec(),
@@ -135,13 +136,13 @@ impl<'a> Ranking<'a> {
     /// its capacity.
     pub(super) fn is_full(&self, node: NodeId) -> bool {
         let others = self.load.sites(node).saturating_sub(u64::from(self.home == Some(node)));
-        self.state.tunnels().capacity(node).sites.is_some_and(|most| others >= u64::from(most))
+        self.state.capacity(node).sites.is_some_and(|most| others >= u64::from(most))
     }
 
     /// Returns the load of the node with this site, relative to its weight, in units of 1/65,536.
     fn relative_load(&self, node: NodeId) -> u64 {
         let others = self.load.sites(node).saturating_sub(u64::from(self.home == Some(node)));
-        (others + 1) * 65_536 / u64::from(self.state.tunnels().capacity(node).weight.max(1))
+        (others + 1) * 65_536 / u64::from(self.state.capacity(node).weight.max(1))
     }
 
     /// Returns the reason for moving the site from one node in service to another one with free capacity, or `None` if
@@ -164,7 +165,7 @@ impl<'a> Ranking<'a> {
             _ => {}
         }
         let sites = |node| self.load.sites(node);
-        let weight = |node| u64::from(self.state.tunnels().capacity(node).weight);
+        let weight = |node| u64::from(self.state.capacity(node).weight);
         let uneven = sites(from) >= sites(to) + BALANCE_SLACK
             && sites(from) * weight(to) >= BALANCE_FACTOR * (sites(to) + 1) * weight(from);
         uneven.then_some(Gain::Balance)
@@ -179,7 +180,8 @@ impl<'a> Ranking<'a> {
         if let Some(distance) = self.distances.get(&node).filter(|_| self.distance(node) == Distance::Near) {
             texts.push(format!("is {distance} ms away"));
         }
-        let weighted = !self.state.tunnels().capacities.is_empty();
+        let weighted =
+            self.state.nodes().keys().any(|id| self.state.capacity(*id) != CapacitySpec::default());
         let weight = if weighted { " for its weight and capacity" } else { "" };
         texts.push(format!("has the fewest sites{weight}"));
         texts.join(", ")
@@ -192,7 +194,7 @@ impl<'a> Ranking<'a> {
         let (here, there) = (name(from), name(to));
         match gain {
             Gain::Room => {
-                let most = self.state.tunnels().capacity(from).sites.unwrap_or_default();
+                let most = self.state.capacity(from).sites.unwrap_or_default();
                 format!("{here} has more sites than its capacity of {most}, and {there} has free capacity")
             }
             Gain::Region => {
@@ -208,8 +210,8 @@ impl<'a> Ranking<'a> {
                 "{here} has {} sites and {there} has {}, with weights {} and {}",
                 self.load.sites(from),
                 self.load.sites(to),
-                self.state.tunnels().capacity(from).weight,
-                self.state.tunnels().capacity(to).weight
+                self.state.capacity(from).weight,
+                self.state.capacity(to).weight
             ),
         }
     }

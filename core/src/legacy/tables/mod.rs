@@ -1,7 +1,52 @@
-//! The tables of formats 1 and 2, as storage for the settings that these formats have. Newer settings are stored by name, so
-//! nothing is ever added here.
+//! The tables in which formats 1 and 2 store settings. Other code reads [`Spec`](crate::model::Spec)s instead.
 
 mod read;
+mod routing;
+mod traffic;
 mod write;
 
+use imbl::OrdMap;
+pub use routing::{Routing, TargetRouting, TargetRoutingPatch};
+pub use traffic::Traffic;
 pub(crate) use write::Allocator;
+
+use crate::{
+    ClusterState, NodeId, ResourceId, SiteId, Slug, access::AccessSettings, cluster::tunnels::Capacity,
+};
+
+/// Some tables of a state, for tests of the stored formats.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tables<'a> {
+    pub traffic: &'a Traffic,
+    pub routing: &'a Routing,
+    pub access: &'a OrdMap<ResourceId, AccessSettings>,
+    pub capacities: &'a OrdMap<NodeId, Capacity>,
+    pub regions: &'a OrdMap<SiteId, Slug>,
+}
+
+impl ClusterState {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn legacy_tables(&self) -> Tables<'_> {
+        Tables {
+            traffic: &self.traffic,
+            routing: &self.routing,
+            access: &self.accesses.settings,
+            capacities: &self.tunnels.capacities,
+            regions: &self.tunnels.regions,
+        }
+    }
+
+    /// Returns the access settings as the edge needs them, with the generations of PINs and passwords. Resources without
+    /// access control are omitted.
+    pub(crate) fn edge_settings(&self) -> &OrdMap<ResourceId, AccessSettings> {
+        &self.accesses.settings
+    }
+
+    /// Returns the access settings of a resource as the edge needs them.
+    #[must_use]
+    pub fn edge_settings_of(&self, resource: ResourceId) -> AccessSettings {
+        self.edge_settings().get(&resource).cloned().unwrap_or_else(AccessSettings::public)
+    }
+}

@@ -9,18 +9,14 @@ use crate::{
     access::AccessSettings,
     id::{ResourceId, SiteId, TargetId},
     model::{
-        AccessSpec, ApiKeySpec, CapacitySpec, ClusterSpec, Der, DomainSpec, IssuerSpec, Key, MailCredentials,
-        MailSpec, OrgSpec, PortName, PortSpec, ProviderSpec, RecordSetSpec, RedirectSpec, ResourceSpec,
-        RoleSpec, Secret, SiteSpec, Spec, TargetSpec, UserSpec, UsersSpec, ZoneSpec,
+        AccessSpec, ApiKeySpec, CapacitySpec, ClusterSpec, DomainSpec, IssuerSpec, Key, MailSpec, OrgSpec,
+        PortName, PortSpec, ProviderSpec, RecordSetSpec, RedirectSpec, ResourceSpec, RoleSpec, Secret,
+        SiteSpec, Spec, TargetSpec, UserSpec, UsersSpec, ZoneSpec,
     },
     name::{HostName, Slug},
     record::KeyScope,
     state::ClusterState,
 };
-
-fn certificates(roots: &[Vec<u8>]) -> Vec<Der> {
-    roots.iter().cloned().map(Der).collect()
-}
 
 #[allow(clippy::needless_update, reason = "later settings get their defaults")]
 impl ClusterState {
@@ -73,15 +69,8 @@ impl ClusterState {
                     self.issuance.issuers.iter().enumerate().find(|(_, known)| known.name == *name)?;
                 IssuerSpec::of(position, issuer).into()
             }
-            Key::Provider(id) => self.read_provider(id)?.into(),
-            Key::Mail => {
-                let mail = self.identity.mail.clone()?;
-                let credentials = mail
-                    .credentials
-                    .map(|(user, password)| MailCredentials { user, password: Secret(password) });
-                let server = MailSpec::new(mail.host, mail.port, mail.encryption, mail.from);
-                MailSpec { credentials, roots: certificates(&mail.roots), ..server }.into()
-            }
+            Key::Provider(id) => ProviderSpec::from(self.identity.providers.get(id)?.clone()).into(),
+            Key::Mail => MailSpec::from(self.identity.mail.clone()?).into(),
             _ => return None,
         })
     }
@@ -100,7 +89,7 @@ impl ClusterState {
         let rules = self.accounts.orgs.get(id).copied().unwrap_or_default();
         Some(OrgSpec {
             name: self.orgs.get(id)?.name.clone(),
-            limits: self.limits_of(id),
+            limits: self.tenancy.get(id).copied().unwrap_or_default(),
             second_factor: rules.second_factor,
             session_limit_seconds: rules.session_limit,
             ..OrgSpec::default()
@@ -189,23 +178,6 @@ impl ClusterState {
             host_header: routing.host_header,
             tls_server_name: routing.server_name.map(String::from),
             ..TargetSpec::new(target.resource, target.site, target.host, target.port)
-        })
-    }
-
-    fn read_provider(&self, id: &Slug) -> Option<ProviderSpec> {
-        let provider = self.identity.providers.get(id)?.clone();
-        Some(ProviderSpec {
-            name: provider.name,
-            issuer: provider.issuer,
-            client_id: provider.client_id,
-            client_secret: provider.client_secret.map(Secret),
-            roots: certificates(&provider.roots),
-            domains: provider.domains,
-            org_id: provider.org,
-            emails_verified: provider.emails_verified,
-            second_factor: provider.second_factor,
-            roles: provider.roles,
-            ..ProviderSpec::default()
         })
     }
 

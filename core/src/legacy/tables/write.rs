@@ -7,6 +7,7 @@ use std::{
 
 use imbl::OrdMap;
 
+use super::TargetRouting;
 use crate::{
     access::{
         AccessSettings, SharedSecret,
@@ -15,16 +16,17 @@ use crate::{
     },
     cluster::tunnels::Capacity,
     id::{ResourceId, RoleId, SiteId, TargetId, UserId},
+    legacy::apply::{SITE_FIRST, TUNNEL_PORT_FIRST},
     model::{
         AccessSpec, Der, Fault, IssuerSpec, Key, ProviderSpec, ResourceSpec, RoleSpec, Secret, SiteSpec,
         Spec, TargetSpec, UserSpec, ZoneSpec,
-        routing::{HeaderFields, TargetRouting},
+        routing::HeaderFields,
         traffic::{PORTS_MAX, PortKind, Share},
     },
     name::{HostName, Slug},
     outcome::Object,
     record::{ApiKey, Digest, Domain, KeyScope, Org, Resource, Role, Site, Target, User},
-    state::{ClusterState, SITE_FIRST, TUNNEL_PORT_FIRST, retain},
+    state::{ClusterState, retain},
     time::Timestamp,
 };
 

@@ -11,13 +11,13 @@ use crate::{
 };
 
 /// An entry that differs between two maps.
-pub(super) struct Difference<'a, K, V> {
-    pub(super) key: &'a K,
-    pub(super) old: Option<&'a V>,
-    pub(super) new: Option<&'a V>,
+pub(crate) struct Difference<'a, K, V> {
+    pub(crate) key: &'a K,
+    pub(crate) old: Option<&'a V>,
+    pub(crate) new: Option<&'a V>,
 }
 
-pub(super) fn differences<'a, K: Ord, V: PartialEq>(
+pub(crate) fn differences<'a, K: Ord, V: PartialEq>(
     old: &'a OrdMap<K, V>,
     new: &'a OrdMap<K, V>,
 ) -> impl Iterator<Item = Difference<'a, K, V>> {
@@ -35,7 +35,7 @@ fn is_set<T>(value: Option<&T>) -> bool {
 }
 
 impl Changes<'_> {
-    pub(super) fn dns(&mut self) {
+    pub(crate) fn dns(&mut self) {
         let (before, after) = (&self.before.dns, &self.after.dns);
         self.rollovers();
         if before == after {

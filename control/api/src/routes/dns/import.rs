@@ -1,25 +1,27 @@
 //! Import of a zone file.
 
-use pangolin_core::{
-    Body, Cause, ClusterState, Command, DnsName, Fence, HostName, Outcome, RequestId, Timestamp, codec,
-    model::dns::DnsChange, record::RecordSet,
-};
-use pangolin_raft::{Proposal, ProposeError};
-use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport};
+use std::collections::BTreeMap;
 
+use pangolin_core::{
+    Actor, Body, ClusterState, DnsName, HostName, RequestId, feature,
+    id::ClientId,
+    legacy,
+    model::{Batch, Key, Spec},
+    record::RecordSet,
+};
+use pangolin_raft::ProposeError;
+use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport, random_bytes};
+
+use super::with_records;
 use crate::{
-    call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
     zones::ZoneRecords,
 };
 
-/// Largest encoded size of the record sets in one command, in bytes. While a node applies a command, it does nothing
-/// else for the cluster.
-const PART_MAX: usize = 32 * 1024;
-/// Most values of one set in one command: four of the largest values use half of [`PART_MAX`].
-const VALUES_MAX: usize = 4;
+/// Most record sets in one batch. While a node applies a batch, later changes wait.
+const PART_MAX: usize = 500;
 
 pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport> {
     let PostZoneImport(zone) = call.path();
@@ -44,12 +46,18 @@ pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport
     if !replace {
         sets.iter_mut().for_each(|(name, set)| keep_known_forms(&call.state, name, set));
     }
-    let mut parts = split_into_changes(&zone, replace, sets);
-    let last = parts.pop().ok_or_else(|| ApiFailure::internal("there is nothing to import"))?;
-    if !parts.is_empty() {
-        propose_all_but_last(&call, parts, &last).await?;
+    let (state, actor, apex) = (ClusterState::clone(&*call.latest().await), call.actor(), zone.clone());
+    let mut bodies = without_blocking(move || commands(state, &actor, (&apex, replace), sets)).await?;
+    let last = bodies.pop().ok_or_else(|| ApiFailure::internal("there is nothing to import"))?;
+    // A repeated request has other parts, because it starts with what the first one has imported.
+    let client = ClientId(random_bytes());
+    let partly =
+        |failure: ApiFailure| failure.hint("Some records might have been imported. Repeat the import.");
+    let is_done = call.state.outcome_of(call.request_id()).is_some();
+    for (serial, body) in (1..).zip(bodies).filter(|_| !is_done) {
+        call.propose_as(RequestId { client, serial }, body).await.map_err(partly)?;
     }
-    let changed = call.change_dns(last).await?;
+    let changed = call.propose(last).await?;
     let skipped = [skipped, invalid].concat();
     let message = match record_sets {
         1 => format!("1 record set imported into {zone}"),
@@ -75,69 +83,66 @@ fn keep_known_forms(state: &ClusterState, name: &DnsName, set: &mut RecordSet) {
     }
 }
 
-/// Splits an import into changes. Small files only need one.
-fn split_into_changes(zone: &HostName, replace: bool, sets: Vec<(DnsName, RecordSet)>) -> Vec<DnsChange> {
-    let mut parts: Vec<Vec<(DnsName, RecordSet)>> = Vec::new();
-    let mut size = 0;
-    for (name, RecordSet { ttl, data }) in sets {
-        for data in data.chunks(VALUES_MAX) {
-            let set = (name.clone(), RecordSet { ttl, data: data.to_vec() });
-            let bytes = codec::encode(&set).map_or(PART_MAX, |bytes| bytes.len());
-            size += bytes;
-            match parts.last_mut().filter(|_| size <= PART_MAX) {
-                Some(part) => part.push(set),
-                None => {
-                    parts.push(vec![set]);
-                    size = bytes;
-                }
-            }
-        }
-    }
-    let parts = parts.into_iter().enumerate();
-    // Only the first change can remove records.
-    let change = |(number, sets)| DnsChange::RecordsImported {
-        zone: zone.clone(),
-        replace: replace && number == 0,
-        sets,
+/// Returns the commands of an import, if the cluster will accept all of them.
+fn commands(
+    mut state: ClusterState,
+    actor: &Actor,
+    (zone, replace): (&HostName, bool),
+    sets: Vec<(DnsName, RecordSet)>,
+) -> Result<Vec<Body>, ApiFailure> {
+    let bodies = match state.feature_level() < feature::THIRD {
+        true => legacy::import_commands(zone, replace, sets),
+        false => batches(&state, (zone, replace), sets)?,
     };
-    parts.map(change).collect()
-}
-
-/// Proposes all changes of an import except the last one, if the cluster will accept all of them.
-async fn propose_all_but_last(
-    call: &Call,
-    parts: Vec<DnsChange>,
-    last: &DnsChange,
-) -> Result<(), ApiFailure> {
-    let cause = call.cause();
-    let all: Vec<DnsChange> = parts.iter().chain([last]).cloned().collect();
-    let (state, trial_cause) = (ClusterState::clone(&call.state), cause.clone());
-    without_blocking(move || check_changes(state, &trial_cause, all)).await?;
-    for (change, serial) in parts.into_iter().zip(2..) {
-        // Each change has its own request id, so that a repeated request makes none of them twice.
-        let request = Some(RequestId { serial, ..call.request_id() });
-        let body = Body::Dns(Box::new(change));
-        let proposal = Proposal { request, cause: cause.clone(), fence: Fence::None, body };
-        if let Outcome::Refused(refusal) = call.app.cluster.propose(proposal).await?.outcome {
-            return Err(ApiFailure::from(refusal)
-                .hint("The records before this one were imported. Repeat the import."));
-        }
-    }
-    Ok(())
-}
-
-/// Applies changes to a copy of the state.
-fn check_changes(mut state: ClusterState, cause: &Cause, changes: Vec<DnsChange>) -> Result<(), ApiFailure> {
-    for change in changes {
-        let body = Body::Dns(Box::new(change));
+    for body in &bodies {
         let (what, needed, committed) = (body.name(), body.feature_level(), state.feature_level());
         if needed > committed {
             return Err(ProposeError::Level { what, needed, committed }.into());
         }
-        let command =
-            Command { request: None, at: Timestamp(0), cause: cause.clone(), fence: Fence::None, body };
-        let index = state.revision().index + 1;
-        state.apply(index, &command).into_result()?;
+        state = state.after(body.clone(), actor.clone())?;
     }
-    Ok(())
+    Ok(bodies)
+}
+
+/// Returns the commands of batches that first delete record sets, and then add the imported values. Small files only need one.
+fn batches(
+    state: &ClusterState,
+    (zone, replace): (&HostName, bool),
+    sets: Vec<(DnsName, RecordSet)>,
+) -> Result<Vec<Body>, ApiFailure> {
+    let mut wanted = BTreeMap::new();
+    for (name, RecordSet { ttl, data }) in sets {
+        let Some(kind) = data.first().map(|data| data.kind()) else { continue };
+        if !name.is_within(zone) {
+            return Err(ApiFailure::invalid(format!("{name} is not in the zone {zone}")));
+        }
+        let known = state.record_sets().get(&(name.clone(), kind)).filter(|_| !replace).cloned();
+        let set = wanted.entry((name, kind)).or_insert(known.unwrap_or(RecordSet { ttl, data: Vec::new() }));
+        set.ttl = ttl;
+        let new: Vec<_> = data.into_iter().filter(|data| !set.data.contains(data)).collect();
+        set.data.extend(new);
+    }
+    let replaced = state
+        .record_sets()
+        .keys()
+        .filter(|key| replace && key.0.is_within(zone) && !wanted.contains_key(key));
+    let changes = replaced.map(|key| (key, None)).chain(wanted.iter().map(|(key, set)| (key, Some(set))));
+    let (mut bodies, mut batch) = (Vec::new(), Batch::default());
+    let finish = |batch: Batch| batch.into_bodies().map_err(|error| ApiFailure::internal(error.to_string()));
+    for ((name, kind), set) in changes {
+        if batch.operations.len() == PART_MAX {
+            bodies.extend(finish(std::mem::take(&mut batch))?);
+        }
+        let key = Key::RecordSet(name.clone(), *kind);
+        let Some(set) = set else {
+            batch.delete(state, key);
+            continue;
+        };
+        let mut spec = Spec::from(with_records(state, &key, set));
+        spec.prepare(&key, state.spec(&key))
+            .map_err(|error| ApiFailure::invalid(format!("{name}: {error}")))?;
+        batch.put(state, key, &spec);
+    }
+    bodies.extend(finish(batch)?);
+    Ok(bodies)
 }

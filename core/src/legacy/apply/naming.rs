@@ -7,18 +7,18 @@ use imbl::OrdMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, issuers::check_issuers, retain};
 use crate::{
     certificates::Issuer,
     id::ResourceId,
     model::dns::{AnswerPolicy, REGION_RULES_MAX, SECONDARIES_MAX, ZONE_KEY_BYTES, ZoneKey},
     name::{HostName, Slug},
     outcome::Refusal,
+    state::{ClusterState, issuers::check_issuers, retain},
 };
 
 /// The settings that a restore brings back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Naming {
+pub(crate) struct Naming {
     policies: OrdMap<ResourceId, AnswerPolicy>,
     regions: OrdMap<IpNet, Slug>,
     zone_keys: OrdMap<HostName, ZoneKey>,
@@ -28,7 +28,7 @@ pub(super) struct Naming {
 
 impl Naming {
     /// Checks that all settings are valid.
-    pub(super) fn check(&self) -> Result<(), Refusal> {
+    pub(crate) fn check(&self) -> Result<(), Refusal> {
         for (count, what, limit) in [
             (self.regions.len(), "rules about regions", REGION_RULES_MAX),
             (self.secondaries.len(), "secondaries", SECONDARIES_MAX),
@@ -48,7 +48,7 @@ impl Naming {
 }
 
 impl ClusterState {
-    pub(super) fn naming(&self) -> Naming {
+    pub(crate) fn naming(&self) -> Naming {
         Naming {
             policies: self.dns.policies.clone(),
             regions: self.dns.regions.clone(),
@@ -61,7 +61,7 @@ impl ClusterState {
     /// Replaces the current settings with those of a restored catalog. A signed zone keeps its current key, because the
     /// parent zone refers to it. Removed transfer keys were revoked, so they stay removed, with the secondaries that
     /// used them. The caller removes settings of resources and zones that were not restored.
-    pub(super) fn restore_naming(&mut self, naming: Naming) {
+    pub(crate) fn restore_naming(&mut self, naming: Naming) {
         let Naming { policies, regions, zone_keys, mut secondaries, issuers } = naming;
         let dns = &mut self.dns;
         (dns.policies, dns.regions) = (policies, regions);

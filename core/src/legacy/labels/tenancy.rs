@@ -1,10 +1,10 @@
 //! Changes of the limits of organisations.
 
-use super::{Changes, Edits, Record, dns::differences};
 use crate::access::tenancy::Limits;
+use crate::state::changes::{Changes, Edits, Record, differences};
 
 impl Changes<'_> {
-    pub(super) fn limits(&mut self) {
+    pub(crate) fn limits(&mut self) {
         if !self.has_labels() {
             return;
         }

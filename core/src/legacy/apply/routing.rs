@@ -4,18 +4,21 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 
-use super::{Applied, ClusterState, retain};
 use crate::{
     id::{ResourceId, TargetId},
+    legacy::{
+        commands::RoutingChange,
+        tables::{Routing, TargetRouting},
+    },
     model::routing::{
-        ClientSource, HeaderField, HeaderFields, PATHS_MAX, PROXIES_MAX, PathRule, Redirect, Routing,
-        RoutingChange, TargetRouting, check_proxy,
+        ClientSource, HeaderField, HeaderFields, PATHS_MAX, PROXIES_MAX, PathRule, Redirect, check_proxy,
     },
     outcome::{Object, Refusal},
+    state::{Applied, ClusterState, retain},
 };
 
 impl ClusterState {
-    pub(super) fn change_routing(&mut self, change: &RoutingChange) -> Applied {
+    pub(crate) fn change_routing(&mut self, change: &RoutingChange) -> Applied {
         match change {
             RoutingChange::TargetSet { target, routing } => self.set_target_routing(*target, routing),
             RoutingChange::HeadersSet { resource, request, response } => {
@@ -113,7 +116,7 @@ impl ClusterState {
     }
 
     /// Removes the settings of targets and resources that no longer exist.
-    pub(super) fn tidy_routing(&mut self) {
+    pub(crate) fn tidy_routing(&mut self) {
         let (targets, resources) = (&self.targets, &self.resources);
         retain(&mut self.routing.targets, |target, _| targets.contains_key(target));
         retain(&mut self.routing.headers, |resource, _| resources.contains_key(resource));
@@ -122,7 +125,7 @@ impl ClusterState {
 }
 
 /// Checks that all settings could have been set.
-pub(super) fn check(routing: &Routing) -> Result<(), Refusal> {
+pub(crate) fn check(routing: &Routing) -> Result<(), Refusal> {
     routing.targets.values().try_for_each(TargetRouting::check)?;
     routing.headers.values().try_for_each(HeaderFields::check)?;
     routing

@@ -2,7 +2,7 @@
 
 use imbl::OrdSet;
 
-use super::{Changes, Edits, Record, dns::differences};
+use crate::state::changes::{Changes, Edits, Record, differences};
 use crate::{
     id::NodeId,
     model::traffic::{PortRules, ProxyProtocol},
@@ -10,7 +10,7 @@ use crate::{
 
 impl Changes<'_> {
     /// Settings of a resource or target are only reported while it exists.
-    pub(super) fn traffic(&mut self) {
+    pub(crate) fn traffic(&mut self) {
         let (before, after) = (&self.before.traffic, &self.after.traffic);
         if before == after {
             return;

@@ -1,6 +1,6 @@
 //! Changes of paths, header fields, redirects and trusted proxies.
 
-use super::{Changes, Edits, Record, dns::differences};
+use crate::state::changes::{Changes, Edits, Record, differences};
 use crate::{
     model::routing::{HeaderField, Redirect},
     why::decision::Subject,
@@ -8,7 +8,7 @@ use crate::{
 
 impl Changes<'_> {
     /// Settings of a target or resource that is removed are removed with it, which is not reported separately.
-    pub(super) fn routing(&mut self) {
+    pub(crate) fn routing(&mut self) {
         let (before, after) = (&self.before.routing, &self.after.routing);
         for change in differences(&before.targets, &after.targets) {
             let (id, old, new) = (*change.key, before.target(*change.key), after.target(*change.key));

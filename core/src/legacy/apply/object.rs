@@ -3,7 +3,6 @@
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
-use super::{Applied, ClusterState};
 use crate::{
     codec,
     command::Command,
@@ -12,6 +11,7 @@ use crate::{
     model::{Key, Spec},
     outcome::{Object, Refusal},
     record::{Digest, Site},
+    state::{Applied, ClusterState},
 };
 
 impl ClusterState {
@@ -70,7 +70,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn change_object(&mut self, change: &ObjectChange, command: &Command) -> Applied {
+    pub(crate) fn change_object(&mut self, change: &ObjectChange, command: &Command) -> Applied {
         if let Some((object, tag)) = &change.condition
             && self.tag(object).as_ref() != Some(tag)
         {

@@ -12,46 +12,40 @@
 //! Join tokens, provisioning keys, nodes, leadership, placements and regions of existing sites, certificates,
 //! remembered requests and the ID counter do not change.
 //!
-//! Objects that a restore removes are not revoked: [`super::SetAside`] keeps their credentials, so another restore can undo
+//! Objects that a restore removes are not revoked: the state keeps their credentials, so another restore can undo
 //! it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use imbl::{OrdMap, OrdSet, Vector};
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
+use super::{catalog::SITE_FIRST, naming::Naming};
 use crate::{
     access::{AccessSettings, account::SignIn},
     codec::{self, CodecError},
     feature,
     id::{DomainId, ResourceId, RoleId, SiteId, TargetId, UserId},
-    model::{routing::Routing, traffic::Traffic},
+    legacy::tables::{Routing, Traffic},
     name::{DnsName, HostName, Slug},
     outcome::{Object, Refusal},
     record::{Digest, Domain, KeyScope, Org, RecordKind, RecordSet, Resource, Role, Site, Target, User},
-    state::{Applied, ClusterState, catalog::SITE_FIRST, naming::Naming, retain},
+    state::{Applied, CATALOG_MAX, ClusterState, Staged, retain},
 };
 
-/// Maximum length of a part, in bytes. It is below the limit of a command.
-pub const STAGED_PART_MAX: usize = 192 * 1024;
-/// Maximum length of an encoded catalog, in bytes. This is enough for some million resources.
-pub const CATALOG_MAX: usize = 256 * 1024 * 1024;
 /// A digest for credentials that can't be used: no secret with this digest is known.
 const UNUSABLE_SECRET: Digest = Digest([0; 32]);
 
 /// The objects that a restore brings back. API keys are never restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
-    pub(super) orgs: OrdMap<Slug, Org>,
-    pub(super) users: OrdMap<UserId, User>,
+    pub(crate) orgs: OrdMap<Slug, Org>,
+    pub(crate) users: OrdMap<UserId, User>,
     roles: OrdMap<RoleId, Role>,
-    pub(super) sites: OrdMap<SiteId, Site>,
+    pub(crate) sites: OrdMap<SiteId, Site>,
     domains: OrdMap<DomainId, Domain>,
-    pub(super) resources: OrdMap<ResourceId, Resource>,
+    pub(crate) resources: OrdMap<ResourceId, Resource>,
     targets: OrdMap<TargetId, Target>,
     record_sets: OrdMap<(DnsName, RecordKind), RecordSet>,
     /// Must be the last field. It is omitted if it is empty, and readers use the default for missing fields at the end.
@@ -146,24 +140,6 @@ impl Catalog {
     }
 }
 
-/// The parts of a catalog that are stored so far.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Staged {
-    catalog: Digest,
-    parts: Vector<Arc<Vec<u8>>>,
-    size: usize,
-}
-
-impl Staged {
-    /// Returns all parts together.
-    pub(super) fn bytes(&self) -> Vec<u8> {
-        self.parts.iter().fold(Vec::with_capacity(self.size), |mut all, part| {
-            all.extend_from_slice(part);
-            all
-        })
-    }
-}
-
 fn invalid(reason: impl Into<String>) -> Refusal {
     Refusal::Invalid(reason.into())
 }
@@ -191,27 +167,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn stage_catalog(&mut self, catalog: Digest, part: u32, bytes: &[u8]) -> Applied {
-        if bytes.is_empty() || bytes.len() > STAGED_PART_MAX {
-            return Err(invalid(format!("a part of a catalog has 1 to {STAGED_PART_MAX} bytes")));
-        }
-        if part == 0 {
-            self.staged = Some(Staged { catalog, parts: Vector::new(), size: 0 });
-        }
-        let staged = self.staged.as_mut().filter(|staged| staged.catalog == catalog);
-        let staged = staged.ok_or_else(|| invalid("another catalog is being brought in: begin again"))?;
-        if staged.parts.len() != part as usize {
-            return Err(invalid(format!("part {} is the next one, not {part}", staged.parts.len())));
-        }
-        staged.size += bytes.len();
-        if staged.size > CATALOG_MAX {
-            return Err(Refusal::Limit { what: "bytes of a catalog".into(), limit: CATALOG_MAX as u64 });
-        }
-        staged.parts.push_back(Arc::new(bytes.to_vec()));
-        Ok(None)
-    }
-
-    pub(super) fn replace_catalog(&mut self, digest: Digest, parts: u32) -> Applied {
+    pub(crate) fn replace_catalog(&mut self, digest: Digest, parts: u32) -> Applied {
         let complete = |staged: &Staged| staged.catalog == digest && staged.parts.len() == parts as usize;
         let staged = self.staged.take().filter(complete);
         let staged =

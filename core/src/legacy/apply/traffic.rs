@@ -1,13 +1,16 @@
-//! Commands that change load balancing, ports and local sites.
+//! Commands that change load balancing, ports, capacities, and how sites are reached.
 
 use imbl::OrdMap;
 
-use super::{Applied, ClusterState, retain};
 use crate::{
+    cluster::tunnels::Capacity,
     feature,
     id::{NodeId, ResourceId, SiteId, TargetId},
-    model::traffic::{Balancing, PORTS_MAX, PortKind, PortRules, Share, Traffic, TrafficChange},
+    legacy::{commands::TrafficChange, tables::Traffic},
+    model::traffic::{Balancing, PORTS_MAX, PortKind, PortRules, Share},
+    name::Slug,
     outcome::{Object, Refusal},
+    state::{Applied, ClusterState, retain},
 };
 
 /// Ports that every node uses itself, in addition to the ones in its properties: DNS, and HTTP without TLS.
@@ -15,7 +18,7 @@ const DNS_PORT: u16 = 53;
 const HTTP_PORT: u16 = 80;
 
 impl ClusterState {
-    pub(super) fn change_traffic(&mut self, change: &TrafficChange) -> Applied {
+    pub(crate) fn change_traffic(&mut self, change: &TrafficChange) -> Applied {
         match change {
             TrafficChange::BalancingSet { resource, balancing } => self.set_balancing(*resource, *balancing),
             TrafficChange::ShareSet { target, share } => self.set_share(*target, *share),
@@ -85,7 +88,7 @@ impl ClusterState {
     }
 
     /// Remembers the targets that nodes already reach directly, before the new rules for addresses apply.
-    pub(super) fn keep_local_targets(&mut self) {
+    pub(crate) fn keep_local_targets(&mut self) {
         let sites = self.traffic.local_sites.keys();
         self.former_targets = sites.flat_map(|site| self.targets_at(*site)).map(|target| target.id).collect();
     }
@@ -97,7 +100,7 @@ impl ClusterState {
     }
 
     /// Returns the name of the node's own service on a port, if there is one.
-    pub(super) fn own_listener(&self, kind: PortKind) -> Option<String> {
+    pub(crate) fn own_listener(&self, kind: PortKind) -> Option<String> {
         let of_all = |what: &str| format!("the nodes keep it for {what}");
         let of_one = |what: &str, used: &dyn Fn(&crate::record::NodeSpec) -> bool| {
             let node = self.nodes.values().find(|node| used(&node.spec))?;
@@ -126,7 +129,7 @@ impl ClusterState {
     }
 
     /// Removes the settings of resources and targets that no longer exist.
-    pub(super) fn tidy_traffic(&mut self) {
+    pub(crate) fn tidy_traffic(&mut self) {
         let (resources, targets, sites) = (&self.resources, &self.targets, &self.sites);
         retain(&mut self.traffic.balancing, |resource, _| resources.contains_key(resource));
         retain(&mut self.traffic.shares, |target, _| targets.contains_key(target));
@@ -134,6 +137,30 @@ impl ClusterState {
         retain(&mut self.traffic.local_sites, |site, _| sites.contains_key(site));
         self.former_targets =
             self.former_targets.iter().filter(|target| targets.contains_key(*target)).copied().collect();
+    }
+
+    pub(crate) fn set_capacity(&mut self, node: NodeId, capacity: Capacity) -> Applied {
+        if !self.nodes.contains_key(&node) {
+            return Err(Refusal::NotFound(Object::Node(node)));
+        }
+        capacity.check().map_err(Refusal::Invalid)?;
+        if capacity == Capacity::default() {
+            self.tunnels.capacities.remove(&node);
+        } else {
+            self.tunnels.capacities.insert(node, capacity);
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn set_site_region(&mut self, site: SiteId, region: Option<&Slug>) -> Applied {
+        if !self.sites.contains_key(&site) {
+            return Err(Refusal::NotFound(Object::Site(site)));
+        }
+        match region {
+            Some(region) => drop(self.tunnels.regions.insert(site, region.clone())),
+            None => drop(self.tunnels.regions.remove(&site)),
+        }
+        Ok(None)
     }
 }
 
@@ -144,7 +171,7 @@ fn resource_of_port(traffic: &Traffic, kind: PortKind) -> Option<ResourceId> {
 }
 
 /// Checks that all settings are valid.
-pub(super) fn check(traffic: &Traffic) -> Result<(), Refusal> {
+pub(crate) fn check(traffic: &Traffic) -> Result<(), Refusal> {
     for share in traffic.shares.values() {
         share.check().map_err(Refusal::Invalid)?;
     }

@@ -3,9 +3,10 @@
 use imbl::OrdSet;
 
 use crate::{
-    command::CatalogChange,
+    access::tenancy::Limits,
     feature,
     id::{DomainId, ResourceId, RoleId, SiteId, TargetId, UserId},
+    legacy::commands::{CatalogChange, LimitsSet},
     name::{DnsName, HostName, Slug, TITLE_MAX, check_title},
     outcome::{Object, Refusal},
     record::{
@@ -16,24 +17,24 @@ use crate::{
 };
 
 /// Name of the administrator role that every organisation has.
-pub(super) const ADMINISTRATORS: &str = "Admin";
+pub(crate) const ADMINISTRATORS: &str = "Admin";
 /// Host number of the first site address in the tunnel network. Nodes use the addresses before it.
 pub(crate) const SITE_FIRST: u32 = 256;
 const _: () = assert!(SITE_FIRST > NODES_MAX);
 /// First port on which connectors listen inside the tunnel.
 pub(crate) const TUNNEL_PORT_FIRST: u16 = 40_000;
 /// Maximum number of values in a record set.
-pub(super) const RECORD_DATA_MAX: usize = 64;
+pub(crate) const RECORD_DATA_MAX: usize = 64;
 /// Maximum length of a TXT value, in bytes. It fits into a DNS answer over TCP.
-pub(super) const TXT_MAX: usize = 4096;
+pub(crate) const TXT_MAX: usize = 4096;
 /// Length of the public half of connector and API key credentials.
-pub(super) const CREDENTIAL_ID_LEN: usize = 15;
+pub(crate) const CREDENTIAL_ID_LEN: usize = 15;
 
 fn invalid(error: impl ToString) -> Refusal {
     Refusal::Invalid(error.to_string())
 }
 
-pub(super) fn credential_id(id: &str) -> Result<(), Refusal> {
+pub(crate) fn credential_id(id: &str) -> Result<(), Refusal> {
     if id.len() == CREDENTIAL_ID_LEN && id.bytes().all(|b| b.is_ascii_alphanumeric()) {
         return Ok(());
     }
@@ -74,7 +75,7 @@ fn health_check(check: Option<&HealthCheck>) -> Result<(), Refusal> {
 }
 
 impl ClusterState {
-    pub(super) fn change_catalog(&mut self, change: &CatalogChange) -> Applied {
+    pub(crate) fn change_catalog(&mut self, change: &CatalogChange) -> Applied {
         use CatalogChange as C;
         match change {
             C::OrgCreated { id, name } => self.create_org(id, name),
@@ -137,7 +138,7 @@ impl ClusterState {
 
     // --- organisations, users, roles, keys ---
 
-    pub(super) fn need_org(&self, id: &Slug) -> Result<(), Refusal> {
+    pub(crate) fn need_org(&self, id: &Slug) -> Result<(), Refusal> {
         if self.orgs.contains_key(id) { Ok(()) } else { Err(Refusal::NotFound(Object::Org(id.clone()))) }
     }
 
@@ -193,7 +194,7 @@ impl ClusterState {
         Ok(None)
     }
 
-    pub(super) fn create_user(
+    pub(crate) fn create_user(
         &mut self,
         id: Option<UserId>,
         email: &str,
@@ -328,7 +329,7 @@ impl ClusterState {
         })
     }
 
-    pub(super) fn create_site(
+    pub(crate) fn create_site(
         &mut self,
         id: Option<SiteId>,
         org: &Slug,
@@ -369,7 +370,7 @@ impl ClusterState {
     }
 
     /// Returns an address for a site that is not in `taken`.
-    pub(super) fn free_site_address_except(
+    pub(crate) fn free_site_address_except(
         &self,
         taken: impl Iterator<Item = std::net::Ipv4Addr>,
     ) -> Result<std::net::Ipv4Addr, Refusal> {
@@ -381,7 +382,7 @@ impl ClusterState {
             .ok_or(Refusal::Limit { what: "sites".into(), limit: u64::from(last.saturating_sub(first)) + 1 })
     }
 
-    pub(super) fn change_site_secret(&mut self, id: SiteId, secret: Digest) -> Result<(), Refusal> {
+    pub(crate) fn change_site_secret(&mut self, id: SiteId, secret: Digest) -> Result<(), Refusal> {
         self.site_mut(id)?.connector_secret = secret;
         Ok(())
     }
@@ -418,7 +419,7 @@ impl ClusterState {
     }
 
     /// Removes the key of a site's connector, so that nodes close its tunnels.
-    pub(super) fn forget_connector(&mut self, id: SiteId) {
+    pub(crate) fn forget_connector(&mut self, id: SiteId) {
         if let Some(connector) = self.connectors.remove(&id) {
             self.index.move_tunnel_key(id, Some(connector.tunnel_key), None);
         }
@@ -611,7 +612,7 @@ impl ClusterState {
 
     // --- DNS ---
 
-    pub(super) fn set_record_set(
+    pub(crate) fn set_record_set(
         &mut self,
         name: &DnsName,
         kind: RecordKind,
@@ -637,6 +638,18 @@ impl ClusterState {
         }
         self.record_sets.insert((name.clone(), kind), set.clone());
         Ok(Some(Object::RecordSet(name.clone())))
+    }
+
+    pub(crate) fn set_limits(&mut self, set: &LimitsSet) -> Applied {
+        self.need_org(&set.org)?;
+        set.limits.check().map_err(Refusal::Invalid)?;
+        // Default limits are not stored, so equal states have equal bytes.
+        if set.limits == Limits::default() {
+            self.tenancy.remove(&set.org);
+        } else {
+            self.tenancy.insert(set.org.clone(), set.limits);
+        }
+        Ok(None)
     }
 }
 

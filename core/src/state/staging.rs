@@ -1,0 +1,58 @@
+//! Stores a long batch or catalog in parts, because it is larger than a command.
+
+use std::sync::Arc;
+
+use imbl::Vector;
+use serde::{Deserialize, Serialize};
+
+use super::{Applied, ClusterState};
+use crate::{outcome::Refusal, record::Digest};
+
+/// Maximum length of a part, in bytes. It is below the limit of a command.
+pub const STAGED_PART_MAX: usize = 192 * 1024;
+/// Maximum length of an encoded catalog, in bytes. This is enough for some million resources.
+pub const CATALOG_MAX: usize = 256 * 1024 * 1024;
+
+/// The parts of a catalog that are stored so far.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Staged {
+    pub(crate) catalog: Digest,
+    pub(crate) parts: Vector<Arc<Vec<u8>>>,
+    size: usize,
+}
+
+impl Staged {
+    /// Returns all parts together.
+    pub(crate) fn bytes(&self) -> Vec<u8> {
+        self.parts.iter().fold(Vec::with_capacity(self.size), |mut all, part| {
+            all.extend_from_slice(part);
+            all
+        })
+    }
+}
+
+fn invalid(reason: impl Into<String>) -> Refusal {
+    Refusal::Invalid(reason.into())
+}
+
+impl ClusterState {
+    pub(super) fn stage_catalog(&mut self, catalog: Digest, part: u32, bytes: &[u8]) -> Applied {
+        if bytes.is_empty() || bytes.len() > STAGED_PART_MAX {
+            return Err(invalid(format!("a part of a catalog has 1 to {STAGED_PART_MAX} bytes")));
+        }
+        if part == 0 {
+            self.staged = Some(Staged { catalog, parts: Vector::new(), size: 0 });
+        }
+        let staged = self.staged.as_mut().filter(|staged| staged.catalog == catalog);
+        let staged = staged.ok_or_else(|| invalid("another catalog is being brought in: begin again"))?;
+        if staged.parts.len() != part as usize {
+            return Err(invalid(format!("part {} is the next one, not {part}", staged.parts.len())));
+        }
+        staged.size += bytes.len();
+        if staged.size > CATALOG_MAX {
+            return Err(Refusal::Limit { what: "bytes of a catalog".into(), limit: CATALOG_MAX as u64 });
+        }
+        staged.parts.push_back(Arc::new(bytes.to_vec()));
+        Ok(None)
+    }
+}
