@@ -115,6 +115,8 @@ pub fn between_nodes(bytes: &[u8]) {
     datagrams::fuzz(bytes);
     requests::fuzz(bytes);
     history::fuzz(bytes);
+    crate::bus::fuzz(bytes);
+    let _ = serde_json::from_slice::<pangolin_core::model::Connection>(bytes);
     endpoints::fuzz(bytes);
     published_services::fuzz(bytes);
     keyring::fuzz(bytes);

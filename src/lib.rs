@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod backup;
+pub mod bus;
 pub mod clock;
 pub mod config;
 pub mod connectors;

@@ -41,7 +41,7 @@ enum Verb {
     /// Run the node
     Run(ConfigFile),
     /// Make the first node of a new cluster. On a new host, this also writes the configuration and starts the service
-    Init(Init),
+    Init(Box<Init>),
     /// Let this host join a cluster. On a new host, this also writes the configuration and starts the service
     Join(Join),
     /// End a cluster whose only node is on this host and does not run

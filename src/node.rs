@@ -24,7 +24,6 @@ use pangolin_edge::{BoundEdge, ClientPlace, PlaceQuery};
 use pangolin_pages::{accounts::AccountPages, gate::NodeGate};
 use pangolin_peer::{BoundPeers, Service};
 use pangolin_raft::{Cluster, RaftConfig, Timing};
-use pangolin_storage::{postgres::Postgres, valkey::Valkey};
 use pangolin_tunnel::{TunnelLayer, control::ControlService};
 use pangolin_wire::JournalEvent;
 use registration::{InitialRecords, register_node};
@@ -43,10 +42,11 @@ use witness::start_witness;
 
 use crate::{
     admin::{
-        backend::ApiBackend, new_members::NewMembers, requests::AdminHandler, socket::LocalSocket,
-        zones::Zones,
+        backend::ApiBackend, new_members::NewMembers, requests::AdminHandler, services::ConnectionTester,
+        socket::LocalSocket, zones::Zones,
     },
     backup::Backups,
+    bus::{Bus, BusHandler},
     clock,
     config::{Config, TimingChoice},
     connectors::{
@@ -55,7 +55,7 @@ use crate::{
         moves::TunnelMoves,
     },
     context::NodeContext,
-    export::{PostgresExport, ServiceStatus, ValkeyExport},
+    export::{self, Connections},
     health::{
         checks::{CheckResults, Checks},
         targets::TargetStates,
@@ -102,8 +102,6 @@ struct Core {
     started: pangolin_core::Timestamp,
     /// For metrics. Set when the layers start.
     layers: Arc<OnceLock<LayerSources>>,
-    /// Status of Postgres and Valkey.
-    services: Vec<ServiceStatus>,
     /// Cancelled when the node is about to stop.
     stopping: CancellationToken,
 }
@@ -149,7 +147,7 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
         ctx: core.ctx.clone(),
         started: core.started,
         layers: core.layers.clone(),
-        services: core.services.clone(),
+        connections: core.backend.connections.clone(),
     };
     tasks.spawn_traffic("metrics", metrics.run(sources, tasks.shutdown()));
     tasks.spawn_front("local socket", socket.run(api.clone(), tasks.closing()));
@@ -252,18 +250,17 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         reports,
         dropped: Default::default(),
     };
-    let mut services = Vec::new();
-    let postgres = config.postgres.clone().map(|config| Postgres::new(config, tasks.traffic().clone()));
-    if let Some(postgres) = postgres.clone() {
-        let export = PostgresExport::new(node, cluster.clone(), journal.clone(), postgres);
-        services.push(export.status());
-        tasks.spawn_traffic("postgres", export.run(shutdown.clone()));
+    let connections =
+        Connections::new(&config, cluster.clone(), journal.clone(), keyring.clone(), tasks.traffic().clone());
+    tasks.spawn_traffic("connections", connections.clone().run(shutdown.clone()));
+    let initial = state_dir.connections()?;
+    if !initial.is_empty() {
+        tasks.spawn(
+            "first connections",
+            export::initial::propose(initial, state_dir.clone(), cluster.clone(), shutdown.clone()),
+        );
     }
-    if let Some(config) = config.valkey.clone() {
-        let export = ValkeyExport::new(node, cluster.clone(), journal.clone(), Valkey::new(config));
-        services.push(export.status());
-        tasks.spawn_traffic("valkey", export.run(shutdown.clone()));
-    }
+    let postgres = connections.file_postgres();
     let first_key = state_dir.recovery()?;
     let backups =
         Backups::new(config.backup.clone(), node, cluster.clone(), keyring.clone(), first_key, postgres);
@@ -279,6 +276,8 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         leader_tasks: leader_tasks.clone(),
         journal,
         backups,
+        connections,
+        bus: Arc::default(),
         zones: Zones::new(cluster.clone(), keyring.clone()),
         targets: TargetStates::default(),
         local_targets: Arc::new(config.local_targets.clone()),
@@ -302,6 +301,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         let sync = KeyringSync { ctx: ctx.clone(), keys: keyring.clone() };
         peers.serve(Service::Keyring, Arc::new(sync.clone()));
         tasks.spawn("keyring", sync.run(shutdown.clone()));
+        peers.serve(Service::Connection, Arc::new(ConnectionTester(keyring.clone())));
         peers.serve_joins(Arc::new(JoinHandler { keyring, backend: backend.clone() }));
     }
     // Not before the log has been read: a node that responds to probes counts as working.
@@ -324,7 +324,6 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         left,
         started: clock::steady(),
         layers: Arc::default(),
-        services,
         stopping,
     })
 }
@@ -396,7 +395,11 @@ async fn start_layers(
     tasks.spawn("gate", gate.clone().run(shutdown.clone()));
     let host = ControlHost { control: control.clone(), accounts: Arc::new(AccountPages::new(&gate)), api };
     certify_addresses(&mut edge, core, &keyring.now(), first);
-    let (edge, edge_task) = edge.start(Arc::new(dialer), Arc::new(host), gate);
+    let (edge, edge_task) = edge.start(Arc::new(dialer), Arc::new(host), gate.clone());
+    let bus =
+        Arc::new(Bus::new(core.ctx.clone(), keyring.clone(), &core.backend.connections, gate, edge.clone()));
+    core.ctx.peers.serve(Service::Bus, Arc::new(BusHandler { bus: bus.clone(), runtime: traffic.clone() }));
+    tasks.spawn_traffic("bus", core.backend.bus.get_or_init(|| bus).clone().run(shutdown.clone()));
     let results = CheckResults::default();
     core.backend.targets.serve(edge.clone(), results.clone());
     let relay = RelayHandler { direct: direct.clone(), cluster: core.ctx.cluster.clone() };
@@ -436,6 +439,7 @@ async fn start_layers(
             connectors: control.connectors(),
             locations,
         },
+        connections: core.backend.connections.clone(),
         started: core.started,
         stopping: core.stopping.clone(),
     };

@@ -7,10 +7,12 @@
 //! keyring.sealed  keys that rotations have added to a keyring from the service manager
 //! recovery.pub    public half of the recovery key      backups/     encrypted copies of the state
 //! endpoints       last known addresses of Newts
+//! connections     Postgres and Valkey from `init`, until the cluster has stored them
 //! begun           this node has taken part in the cluster: without raft/, it must not start
 //! diverged        the state of this node differed from that of the majority: it must not start
 //! ```
 
+mod connections;
 mod keys;
 
 use std::{
@@ -30,7 +32,7 @@ use pangolin_tunnel::SecretKey;
 use zeroize::Zeroizing;
 
 /// Name of the directory for the state of a node that has left.
-const LEFT_BEHIND: [&str; 11] = [
+const LEFT_BEHIND: [&str; 12] = [
     "identity.json",
     "begun",
     "node.key",
@@ -42,6 +44,7 @@ const LEFT_BEHIND: [&str; 11] = [
     "journal",
     "backups",
     "endpoints",
+    "connections",
 ];
 
 /// Why the state directory can't be used.
@@ -270,7 +273,16 @@ impl StateDir {
     /// # Errors
     /// The owner can't be changed.
     pub fn give_to_owner(&self) -> Result<(), StateDirError> {
-        let written = ["identity.json", "node.key", "tunnel.key", "keyring", "recovery.pub", "raft", "lock"];
+        let written = [
+            "identity.json",
+            "node.key",
+            "tunnel.key",
+            "keyring",
+            "recovery.pub",
+            "connections",
+            "raft",
+            "lock",
+        ];
         self.give(written.iter().map(|name| self.file(name)).collect())
     }
 

@@ -32,6 +32,7 @@ pub mod process;
 pub mod programs;
 pub mod rng;
 pub mod run;
+pub mod server;
 pub mod shim;
 pub mod sim;
 pub mod site;

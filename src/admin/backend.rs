@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -14,14 +14,18 @@ use pangolin_api::{
     blocked_methods,
 };
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug,
+    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
     access::rules_to_review,
     certificates::untrusted,
     cluster::{decide::remarks, observation::ConnectorSeen},
+    id::SessionId,
+    model::Connection,
     record::{Resource, Target},
 };
 use pangolin_peer::Service;
-use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalEvent, JournalPage, TargetState};
+use pangolin_wire::{
+    ApiWrite, ClusterStatus, Code, CreatedToken, JournalEvent, JournalPage, SessionUse, TargetState,
+};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -32,8 +36,10 @@ use super::{
 };
 use crate::{
     backup::Backups,
+    bus::Bus,
     clock,
     context::NodeContext,
+    export::Connections,
     health::targets::TargetStates,
     history::{Journal, remote},
     keys::Keys,
@@ -66,6 +72,10 @@ pub struct ApiBackend {
     pub journal: Journal,
     /// Backups of the cluster.
     pub backups: Backups,
+    /// Connections to Postgres and Valkey.
+    pub connections: Connections,
+    /// The live state. Set when the layers start.
+    pub bus: Arc<OnceLock<Arc<Bus>>>,
     /// Zones and their DNS server.
     pub zones: Zones,
     /// State of each target.
@@ -113,7 +123,12 @@ impl ApiBackend {
             .filter_map(|node| Some((node.spec.name.to_string(), self.ctx.reports.clock_of(node.id)?)));
         remarks.extend(wrong_clocks(clocks.collect()));
         remarks.extend(former_targets(&state, &self.local_targets));
-        cluster_status(&state, &raft, &seen, now, remarks)
+        let mut status = cluster_status(&state, &raft, &seen, now, remarks)?;
+        status.services = self.service_connections(&state, &seen, now);
+        if let Some(bus) = self.bus.get() {
+            bus.add_sites(&mut status.sites);
+        }
+        Some(status)
     }
 
     async fn status_from_leader(&self) -> Result<ClusterStatus, String> {
@@ -235,6 +250,14 @@ impl NodePort for ApiBackend {
 
     fn identity(&self) -> &dyn IdentityPort {
         self
+    }
+
+    fn test_connection(&self, connection: Connection) -> BoxFuture<'_, Result<Vec<String>, ApiFailure>> {
+        Box::pin(self.test_everywhere(connection))
+    }
+
+    fn session_use(&self, user: UserId, session: SessionId) -> Option<SessionUse> {
+        self.bus.get()?.session_use(user, session)
     }
 
     fn target_state(&self, state: &ClusterState, target: &Target) -> Option<TargetState> {

@@ -8,6 +8,7 @@ mod leadership;
 mod members;
 pub mod new_members;
 pub mod requests;
+pub mod services;
 mod sign_in_services;
 pub mod socket;
 mod status;

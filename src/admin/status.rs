@@ -217,6 +217,7 @@ pub(super) fn cluster_status(
         common_level: common_level(state, seen, now),
         upgrade: state.upgrade().map(upgrade_status),
         remarks,
+        services: Vec::new(),
         partial: None,
     })
 }

@@ -12,6 +12,7 @@ use pangolin_core::{
 };
 use pangolin_node::{
     config::Config,
+    export::initial,
     membership::{self, InitOptions, RestoreOptions},
     state_dir::StateDir,
 };
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 
 use super::{
     ConfigFile, ask,
+    connections::ConnectionArgs,
     host::{Host, HostArgs},
     is_interactive, read_text, remark, say,
     service::{self, StartArgs},
@@ -69,6 +71,8 @@ pub(crate) struct Init {
     /// Restore this point: a log index, LINEAGE.INDEX, or a time like 2026-11-21T06:49:05Z [default: the newest]
     #[arg(long, value_name = "POINT", requires = "restore")]
     at: Option<String>,
+    #[command(flatten)]
+    connections: ConnectionArgs,
 }
 
 pub(crate) fn init(options: &Init) -> anyhow::Result<()> {
@@ -93,6 +97,7 @@ pub(crate) fn init(options: &Init) -> anyhow::Result<()> {
     let state_dir = StateDir::new(&host.config.state_dir);
     state_dir.need_empty().map_err(|error| options.config.advise(error))?;
     let is_started = options.start.decide(&host, NodeRole::Data)?;
+    let connections = options.connections.test()?;
     let contact = if is_started { contact(options)? } else { options.contact.clone() };
 
     let file = host.write()?;
@@ -105,6 +110,9 @@ pub(crate) fn init(options: &Init) -> anyhow::Result<()> {
     } else {
         summary(cluster, id, &host.config, &key)
     });
+    initial::store(&state_dir, connections).context(
+        "the cluster is created, but not connected: use `pangolinctl postgres connect` and `valkey connect`",
+    )?;
     if !is_started {
         say(&next_steps(&host.config, contact.as_deref()));
         return Ok(());

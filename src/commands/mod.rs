@@ -1,5 +1,6 @@
 //! Commands that change this host and then end.
 
+mod connections;
 pub(crate) mod host;
 pub(crate) mod init;
 pub(crate) mod join;

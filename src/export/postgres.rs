@@ -15,16 +15,34 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{BATCH_MAX, RETRY, ServiceStatus, wait_for_journal};
+use super::{BATCH_MAX, Connections, RETRY, ServiceStatus, wait_for_journal};
 use crate::history::Journal;
 
 /// Entries within this time are sent together.
 const COLLECT: Duration = Duration::from_millis(100);
 /// How long entries are still sent when the node stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time between two checks of the connection, and the time after which a check without a response has failed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Checks regularly that the database responds, so that an outage is also detected while nothing is written.
+pub(super) async fn check_postgres(postgres: Postgres, status: ServiceStatus) {
+    loop {
+        let mut ping = Box::pin(postgres.ping());
+        let result = match timeout(CHECK_INTERVAL, &mut ping).await {
+            Ok(result) => result,
+            Err(_) => {
+                status.note(Err(format!("no response within {} s", CHECK_INTERVAL.as_secs())));
+                ping.await
+            }
+        };
+        status.note(result.map_err(|error| error.to_string()));
+        sleep(CHECK_INTERVAL).await;
+    }
+}
 
 /// Copies the journal to Postgres.
-pub struct PostgresExport {
+pub(super) struct PostgresExport {
     node: NodeId,
     cluster: Cluster,
     journal: Journal,
@@ -33,26 +51,16 @@ pub struct PostgresExport {
 }
 
 impl PostgresExport {
-    /// Does not connect to the database yet.
-    #[must_use]
-    pub fn new(node: NodeId, cluster: Cluster, journal: Journal, postgres: Postgres) -> Self {
-        Self { node, cluster, journal, postgres, status: ServiceStatus::new("postgres") }
-    }
-
-    /// Whether the database works.
-    #[must_use]
-    pub fn status(&self) -> ServiceStatus {
-        self.status.clone()
+    pub(super) fn new(connections: &Connections, postgres: Postgres, status: ServiceStatus) -> Self {
+        let Connections { node, cluster, journal, .. } = connections;
+        Self { node: *node, cluster: cluster.clone(), journal: journal.clone(), postgres, status }
     }
 
     /// Sends new entries until shutdown.
-    ///
-    /// # Errors
-    /// None. Failures are tried again.
-    pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let Some((label, mut changes)) = wait_for_journal(&self.cluster, &self.journal, &shutdown).await
+    pub(super) async fn run(self, shutdown: &CancellationToken) {
+        let Some((label, mut changes)) = wait_for_journal(&self.cluster, &self.journal, shutdown).await
         else {
-            return Ok(());
+            return;
         };
         let send = async {
             loop {
@@ -66,7 +74,6 @@ impl PostgresExport {
             // Sends the last entries now, because a node that leaves the cluster does not start again.
             let _ = timeout(SHUTDOWN_TIMEOUT, self.follow(&label, &mut changes)).await;
         }
-        Ok(())
     }
 
     /// Sends all entries that the database does not have yet, then each new one.

@@ -4,7 +4,7 @@ use std::{convert::Infallible, time::Duration};
 
 use pangolin_core::NodeId;
 use pangolin_raft::Cluster;
-use pangolin_storage::valkey::Valkey;
+use pangolin_storage::valkey::{Valkey, ValkeyConfig};
 use serde_json::json;
 use tokio::{
     sync::watch,
@@ -12,7 +12,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{BATCH_MAX, RETRY, ServiceStatus, wait_for_journal};
+use super::{BATCH_MAX, Connections, RETRY, ServiceStatus, wait_for_journal};
 use crate::history::Journal;
 
 /// How often the key for the presence of this node is renewed.
@@ -23,7 +23,7 @@ const PRESENCE_LIFETIME: Duration = Duration::from_secs(15);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Publishes the journal in Valkey.
-pub struct ValkeyExport {
+pub(super) struct ValkeyExport {
     node: NodeId,
     cluster: Cluster,
     journal: Journal,
@@ -32,26 +32,22 @@ pub struct ValkeyExport {
 }
 
 impl ValkeyExport {
-    /// Does not connect to the server yet.
-    #[must_use]
-    pub fn new(node: NodeId, cluster: Cluster, journal: Journal, valkey: Valkey) -> Self {
-        Self { node, cluster, journal, valkey, status: ServiceStatus::new("valkey") }
-    }
-
-    /// Whether the server works.
-    #[must_use]
-    pub fn status(&self) -> ServiceStatus {
-        self.status.clone()
+    pub(super) fn new(connections: &Connections, config: ValkeyConfig, status: ServiceStatus) -> Self {
+        let Connections { node, cluster, journal, .. } = connections;
+        Self {
+            node: *node,
+            cluster: cluster.clone(),
+            journal: journal.clone(),
+            valkey: Valkey::new(config),
+            status,
+        }
     }
 
     /// Publishes new entries until shutdown. Entries during a failure are not published later; the journal contains them.
-    ///
-    /// # Errors
-    /// None. Failures are tried again.
-    pub async fn run(mut self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let Some((label, mut changes)) = wait_for_journal(&self.cluster, &self.journal, &shutdown).await
+    pub(super) async fn run(mut self, shutdown: &CancellationToken) {
+        let Some((label, mut changes)) = wait_for_journal(&self.cluster, &self.journal, shutdown).await
         else {
-            return Ok(());
+            return;
         };
         let (channel, key) = (
             format!("pangolin:{label}:journal:{}", self.node),
@@ -67,7 +63,6 @@ impl ValkeyExport {
         shutdown.run_until_cancelled(publish).await;
         // After a failure, the key expires.
         let _ = timeout(REMOVE_TIMEOUT, self.valkey.remove(&key)).await;
-        Ok(())
     }
 
     /// Publishes entries from now on, and renews the presence key.

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 
 use super::{
     CLOCK_TOLERANCE, Invitation, JoinRequest, JoinResponse, MembershipError, Welcome, check as probes,
-    spec_of,
+    services, spec_of,
 };
 use crate::{config::Config, state_dir::StateDir};
 
@@ -54,7 +54,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn of(what: String, problem: Option<String>) -> Self {
+    pub(super) fn of(what: String, problem: Option<String>) -> Self {
         let (problem, untried) = probes::outcome(problem);
         Self { what, problem, untried, is_inbound: false }
     }
@@ -143,7 +143,8 @@ pub async fn check(config: &Config, options: &JoinOptions) -> Result<Vec<Finding
     };
     let before = (SystemTime::now(), Instant::now());
     let answer = request(&options.invitation, &ask).await?;
-    let JoinResponse::Checked { now, views, peers, edges, unasked, refusal, role, .. } = answer else {
+    let JoinResponse::Checked { now, views, peers, edges, unasked, refusal, role, connections, .. } = answer
+    else {
         return Err(MembershipError::InvalidResponse("expected the results of the checks".into()));
     };
     // Visitors don't connect to a witness.
@@ -169,7 +170,8 @@ pub async fn check(config: &Config, options: &JoinOptions) -> Result<Vec<Finding
         let problem = format!("{node} did not respond: {reason}");
         findings.push(Finding::of(format!("from {node} to this host"), Some(problem)));
     }
-    findings.extend(outward(reached).await);
+    let (ports, services) = tokio::join!(outward(reached), services::findings(config, connections));
+    findings.extend(ports.into_iter().chain(services));
     Ok(findings)
 }
 

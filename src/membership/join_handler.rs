@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use pangolin_core::{
     Body, Cause, Command, Fence, NodeId, Object, Slug, TokenId,
     command::{Actor, NodeAdmitted},
+    model::{Connection, ServiceKind},
     plan::plan,
     record::{Digest, JoinToken, NodeRole, NodeSpec, TunnelKey},
     why::decision::Aspect,
@@ -131,7 +132,21 @@ impl JoinHandler {
         let edges = edges.collect();
         let seen = Some(remote.ip().to_canonical());
         let role = token.map(|token| token.role);
-        Ok(JoinResponse::Checked { now: clock::now(), views, peers, edges, unasked, refusal, seen, role })
+        // A check does not use up the token, so its response contains no secret.
+        let stored = ServiceKind::ALL.into_iter().filter_map(|kind| Connection::of(state.spec(&kind.key())?));
+        let stored = stored.filter(|_| role == Some(NodeRole::Data) && refusal.is_none());
+        let connections = stored.map(|connection| Connection { password: None, ..connection }).collect();
+        Ok(JoinResponse::Checked {
+            now: clock::now(),
+            views,
+            peers,
+            edges,
+            unasked,
+            refusal,
+            seen,
+            role,
+            connections,
+        })
     }
 
     /// The reason why `join` would fail now. Tries it on a copy of the state.

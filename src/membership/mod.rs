@@ -9,6 +9,7 @@ mod leave;
 mod recover;
 mod renew;
 mod restore;
+mod services;
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -146,6 +147,9 @@ enum JoinResponse {
         /// The role that the token permits.
         #[serde(default)]
         role: Option<NodeRole>,
+        /// The connections of the cluster to Postgres and Valkey, without their passwords.
+        #[serde(default)]
+        connections: Vec<pangolin_core::model::Connection>,
     },
     /// The host was admitted.
     Welcome(Box<Welcome>),

@@ -34,7 +34,7 @@ use tracing::{debug, warn};
 use traffic::{Traffic, TunnelSeen, site_name};
 use zeroize::Zeroizing;
 
-use crate::{clock, context::NodeContext, export::ServiceStatus, keys::Keys};
+use crate::{clock, context::NodeContext, export::Connections, keys::Keys};
 
 /// Path of the metrics.
 const PATH: &str = "/metrics";
@@ -144,7 +144,7 @@ pub struct Sources {
     /// Set when the layers start. A witness has none.
     pub layers: Arc<OnceLock<LayerSources>>,
     /// Status of Postgres and Valkey.
-    pub services: Vec<ServiceStatus>,
+    pub connections: Connections,
 }
 
 /// The layers of a node.
@@ -290,7 +290,11 @@ impl Sources {
         };
         let (node, started, disk) = (*own, self.started, cluster.disk_space());
         let in_contact = raft.has_leader_contact();
-        let services = self.services.iter().map(|status| (status.service, status.is_up())).collect();
+        let mut services = std::collections::BTreeMap::new();
+        for seen in self.connections.seen() {
+            *services.entry(seen.kind.name()).or_insert(true) &= seen.up.is_some_and(|(up, _)| up);
+        }
+        let services = services.into_iter().collect();
         // On a blocking thread, because this takes a while with many certificates.
         let text = move || {
             let now = clock::now();

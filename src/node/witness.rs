@@ -19,6 +19,7 @@ pub(super) fn start_witness(core: &Core, tasks: &mut Tasks) {
     let reporter = Reporter {
         ctx: core.ctx.clone(),
         sources: ReportSources::none(),
+        connections: core.backend.connections.clone(),
         started: core.started,
         stopping: core.stopping.clone(),
     };

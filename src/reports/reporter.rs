@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock, context::NodeContext, pace::rest_after};
+use crate::{clock, context::NodeContext, export::Connections, pace::rest_after};
 
 /// How often a node reports when nothing changes.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +38,8 @@ pub struct Reporter {
     pub ctx: NodeContext,
     /// The observations of this node's layers.
     pub sources: ReportSources,
+    /// Its connections to Postgres and Valkey.
+    pub connections: Connections,
     /// When this node was started, a time of its steady clock.
     pub started: Timestamp,
     /// Cancelled when this node is about to stop, so that the others remove it from DNS answers immediately.
@@ -93,6 +95,7 @@ impl Reporter {
                 connectors: connectors.borrow_and_update().clone(),
                 dropped_datagrams: self.ctx.dropped.recent(began),
                 locations: locations.borrow().clone(),
+                services: self.connections.seen(),
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);

@@ -13,6 +13,7 @@
 //! log entries are bytes with an ID.
 
 pub mod backup;
+mod connection;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
@@ -26,6 +27,7 @@ mod space;
 mod state_dir;
 pub mod valkey;
 
+pub use connection::TestFailure;
 pub use error::StorageError;
 pub use journal::{Journal, JournalRecord, RECORD_MAX, Retention};
 pub use log::{

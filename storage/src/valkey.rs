@@ -1,16 +1,24 @@
 //! Optional Valkey or Redis server of the operator, for current information.
 //!
-//! Nodes only write to it, and the operator's programs read. Messages that can't be sent are lost.
+//! Nodes exchange the live state through it, and the operator's programs read. Messages that can't be sent are lost.
 
 use std::{path::PathBuf, time::Duration};
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use futures_util::StreamExt as _;
+use pangolin_core::model::ValkeySpec;
 use redis::{
-    AsyncConnectionConfig, Client, ErrorKind, IntoConnectionInfo, RedisError, ServerErrorKind,
-    TlsCertificates, aio::MultiplexedConnection,
+    AsyncConnectionConfig, Client, ErrorKind, FromRedisValue, IntoConnectionInfo, RedisError,
+    ServerErrorKind, TlsCertificates,
+    aio::{MultiplexedConnection, PubSubStream},
 };
+use rustls::{RootCertStore, pki_types::CertificateDer};
+use tokio::time::timeout;
 
-use crate::{StorageError, secret::read_secret};
+use crate::{StorageError, TestFailure, connection::Credentials};
 
+/// The key and the channel with which a connection is tested.
+const TEST_NAME: &str = "pangolin:test";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a response. Later, the information would be outdated.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,8 +27,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValkeyConfig {
     url: String,
-    password_file: Option<PathBuf>,
-    authorities: PathBuf,
+    credentials: Credentials,
 }
 
 impl ValkeyConfig {
@@ -31,13 +38,31 @@ impl ValkeyConfig {
     /// # Errors
     /// The URL can't be used. The message says why.
     pub fn new(url: &str, password_file: Option<PathBuf>, authorities: PathBuf) -> Result<Self, String> {
-        let server = url.into_connection_info().map_err(|error| error.to_string())?;
+        Self::parse(url, Credentials::Files { password: password_file, authorities })
+    }
+
+    /// Like [`Self::new`], for the connection of the cluster. `password` is the decrypted one of `spec`.
+    ///
+    /// # Errors
+    /// The URL can't be used. The message says why.
+    pub fn from_spec(spec: &ValkeySpec, password: Option<&str>) -> Result<Self, String> {
+        Self::parse(&spec.url, Credentials::stored(password, &spec.roots))
+    }
+
+    /// Returns the URL. It contains no password.
+    #[must_use]
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn parse(url: &str, credentials: Credentials) -> Result<Self, String> {
+        let server = url
+            .into_connection_info()
+            .map_err(|error| format!("{error}: use valkey://HOST[:PORT], or valkeys:// for TLS"))?;
         if server.redis_settings().password().is_some() {
-            return Err("it contains a password: save the password in a file that only the node's user can read, and \
-                        set valkey.password_file"
-                .to_owned());
+            return Err(credentials.password_in_url("valkey"));
         }
-        Ok(Self { url: url.to_owned(), password_file, authorities })
+        Ok(Self { url: url.to_owned(), credentials })
     }
 
     fn has_tls(&self) -> bool {
@@ -90,36 +115,99 @@ impl Valkey {
         self.say(redis::pipe().del(key).ignore()).await
     }
 
+    /// Returns the value of a key, if it exists.
+    ///
+    /// # Errors
+    /// The server can't be reached, or returned an error.
+    pub async fn get(&mut self, key: &str) -> Result<Option<Vec<u8>>, StorageError> {
+        self.query(redis::pipe().get(key)).await.map(|(value,)| value)
+    }
+
+    /// Opens another connection that receives the messages of a channel.
+    ///
+    /// # Errors
+    /// The server can't be reached, or returned an error.
+    pub async fn subscribe(&self, channel: &str) -> Result<Subscription, StorageError> {
+        let client = self.client()?;
+        let subscribe = async {
+            let mut connection = client.get_async_pubsub().await?;
+            connection.subscribe(channel).await?;
+            Ok::<_, RedisError>(Subscription(connection.into_on_message()))
+        };
+        let subscribed = timeout(CONNECT_TIMEOUT, subscribe).await.map_err(|_| self.wrong("no response"))?;
+        subscribed.map_err(|error| self.wrong(explain(&error)))
+    }
+
+    /// Tests a new connection with the commands that nodes use. The caller limits the time.
+    ///
+    /// # Errors
+    /// The server can't be used.
+    pub async fn test(&mut self) -> Result<(), TestFailure> {
+        let tested = async {
+            self.set(TEST_NAME, "{}", Duration::from_secs(1)).await?;
+            self.get(TEST_NAME).await?;
+            let mut subscription = self.subscribe(TEST_NAME).await?;
+            self.publish(TEST_NAME, &["{}".to_owned()]).await?;
+            let received = timeout(ANSWER_TIMEOUT, subscription.next()).await.ok().flatten();
+            received.map(drop).ok_or_else(|| self.wrong("a subscriber receives no messages"))
+        };
+        let reason = match tested.await {
+            Ok(()) => return Ok(()),
+            Err(StorageError::Outside { found, .. }) => found,
+            Err(other) => other.to_string(),
+        };
+        if reason.contains("NOAUTH") {
+            return Err(TestFailure::without_password());
+        }
+        if !["uthentication failed", "WRONGPASS", "permissions", "a subscriber"]
+            .iter()
+            .any(|part| reason.contains(part))
+        {
+            return Err(TestFailure::new(reason));
+        }
+        Err(TestFailure::new(reason).remedy(
+            "Check the user and the password. To create a user, run in Valkey: ACL SETUSER USER on >PASSWORD ~pangolin:* \
+             &pangolin:* +@connection +@pubsub +get +setex +del",
+        ))
+    }
+
     async fn say(&mut self, what: &redis::Pipeline) -> Result<(), StorageError> {
+        self.query(what).await
+    }
+
+    async fn query<T: FromRedisValue>(&mut self, what: &redis::Pipeline) -> Result<T, StorageError> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connect().await?,
         };
         // Drop a failed connection: the next one reads the configured files again.
-        what.exec_async(&mut connection).await.map_err(|error| self.wrong(explain(&error)))?;
+        let value = what.query_async(&mut connection).await.map_err(|error| self.wrong(explain(&error)))?;
         self.connection = Some(connection);
-        Ok(())
+        Ok(value)
     }
 
-    async fn connect(&self) -> Result<MultiplexedConnection, StorageError> {
-        let ValkeyConfig { url, password_file, authorities } = &self.config;
+    fn client(&self) -> Result<Client, StorageError> {
+        let ValkeyConfig { url, credentials } = &self.config;
         let mut server = url.as_str().into_connection_info().map_err(|error| self.wrong(error))?;
-        if let Some(path) = password_file {
+        if let Some(password) = credentials.password()? {
             let settings = server.redis_settings().clone();
-            server = server.set_redis_settings(settings.set_password(read_secret(path)?));
+            server = server.set_redis_settings(settings.set_password(password));
         }
         let client = match self.config.has_tls() {
             true => {
-                let roots = std::fs::read(authorities)
-                    .map_err(|error| StorageError::io("read", authorities, &error))?;
+                let roots = bundle(&credentials.authorities().map_err(|error| self.wrong(error))?);
                 Client::build_with_tls(server, TlsCertificates { client_tls: None, root_cert: Some(roots) })
             }
             false => Client::open(server),
         };
-        let client = client.map_err(|error| self.wrong(error))?;
+        client.map_err(|error| self.wrong(error))
+    }
+
+    async fn connect(&self) -> Result<MultiplexedConnection, StorageError> {
         let patience = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(CONNECT_TIMEOUT))
             .set_response_timeout(Some(ANSWER_TIMEOUT));
+        let client = self.client()?;
         client
             .get_multiplexed_async_connection_with_config(&patience)
             .await
@@ -127,14 +215,34 @@ impl Valkey {
     }
 }
 
+/// The messages of a channel.
+pub struct Subscription(PubSubStream);
+
+impl Subscription {
+    /// Waits for the next message. None: the connection was closed.
+    pub async fn next(&mut self) -> Option<Vec<u8>> {
+        self.0.next().await.map(|message| message.get_payload_bytes().to_vec())
+    }
+}
+
+/// Returns certificates in PEM format. Omits those that rustls does not support, because the client would reject all.
+fn bundle(certificates: &[Vec<u8>]) -> Vec<u8> {
+    let is_supported =
+        |der: &&Vec<u8>| RootCertStore::empty().add(CertificateDer::from(der.as_slice())).is_ok();
+    let section = |der| {
+        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(der))
+    };
+    certificates.iter().filter(is_supported).map(section).collect::<Vec<_>>().concat().into_bytes()
+}
+
 /// Adds what to do to errors of servers that don't accept all writes.
 fn explain(error: &RedisError) -> String {
     let advice = match error.kind() {
         ErrorKind::Server(ServerErrorKind::ReadOnly) => {
-            "this server is a read-only replica: set valkey.url to the primary server"
+            "this server is a read-only replica: use the URL of the primary server"
         }
         _ if error.is_cluster_error() => {
-            "this server is in cluster mode, which is not supported: set valkey.url to a server without it"
+            "this server is in cluster mode, which is not supported: use the URL of a server without it"
         }
         _ => return error.to_string(),
     };
@@ -150,7 +258,7 @@ mod tests {
         for (response, reason) in [
             ("-MOVED 3999 192.0.2.1:6379\r\n", "cluster mode"),
             ("-CLUSTERDOWN Hash slot not served\r\n", "cluster mode"),
-            ("-READONLY You can't write against a read only replica.\r\n", "replica: set valkey.url"),
+            ("-READONLY You can't write against a read only replica.\r\n", "replica: use the URL"),
             ("-NOPERM no permissions\r\n", "no permissions"),
         ] {
             let value = redis::parse_redis_value(response.as_bytes()).expect("a response");

@@ -13,7 +13,7 @@ use tokio::{
 use crate::hosts::{TIMEOUT, shared, wait_for};
 
 /// Sends a request and returns the response as text. `fields` are whole lines.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     https: &Https,
     at: SocketAddr,
     (host, request): (&str, &str),
@@ -31,7 +31,7 @@ pub(super) async fn ask(
     String::from_utf8_lossy(&text).into_owned()
 }
 
-pub(super) fn status(response: &str) -> &str {
+pub(crate) fn status(response: &str) -> &str {
     response.split(' ').nth(1).unwrap_or_default()
 }
 

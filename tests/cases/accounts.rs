@@ -19,19 +19,19 @@ use crate::hosts::{
     shared,
 };
 
-pub(super) struct Lab {
-    pub(super) client: Client,
-    pub(super) browser: Browser,
-    pub(super) user: User,
+pub(crate) struct Lab {
+    pub(crate) client: Client,
+    pub(crate) browser: Browser,
+    pub(crate) user: User,
     /// The address of the protected service.
-    pub(super) service: String,
-    pub(super) resource: Resource,
+    pub(crate) service: String,
+    pub(crate) resource: Resource,
     _site: Site,
 }
 
 impl Lab {
     /// Publishes a service for all members of its organisation, one of whom has this email address and no password yet.
-    pub(super) async fn new(cluster: &Cluster, name: &str) -> Self {
+    pub(crate) async fn new(cluster: &Cluster, name: &str) -> Self {
         let mut site = Site::publish(cluster, name, name, Some(1)).await.expect("a site");
         site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
         let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
@@ -59,7 +59,7 @@ impl Lab {
         Self { client, browser, user, service, resource, _site: site }
     }
 
-    pub(super) async fn set_password(&mut self, password: &str) -> Page {
+    pub(crate) async fn set_password(&mut self, password: &str) -> Page {
         let path = format!("/user/{}/link", self.user.user_id);
         let link: CreatedAccountLink = self.client.put(&path, &json!({})).await.expect("a link");
         let browser = &mut self.browser;
@@ -72,7 +72,7 @@ impl Lab {
     }
 
     /// Opens the service and signs in on the page that appears.
-    async fn sign_in(&mut self, password: &str) -> Page {
+    pub(crate) async fn sign_in(&mut self, password: &str) -> Page {
         let page = self.browser.open(&format!("{}/a?b=1", self.service)).await;
         assert!(page.text.contains("name=\"password\""), "{page:?}");
         let form = format!("{}&email={}&password={password}", page.hidden(), self.user.email);

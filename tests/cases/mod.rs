@@ -1,7 +1,7 @@
 //! Everyday use by visitors, operators and connectors. Each of these cases failed once.
 
-mod access;
-mod accounts;
+pub(crate) mod access;
+pub(crate) mod accounts;
 mod attempts;
 mod connectors;
 mod destinations;

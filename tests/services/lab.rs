@@ -10,7 +10,10 @@ use std::{
 };
 
 use nix::unistd::{User, chown, geteuid};
-use pangolin_chaos::process::{Process, run};
+use pangolin_chaos::{
+    process::{Process, run},
+    server::find_program as program,
+};
 use pangolin_storage::valkey::ValkeyConfig;
 use tempfile::TempDir;
 
@@ -19,16 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const PASSWORD: &str = "not a secret at all";
 /// User of the Postgres process if the test runs as root, which Postgres does not allow.
 const POSTGRES_USER: &str = "postgres";
-
-/// Finds a program in the search path, or in the directory of Postgres on Debian.
-fn program(names: &[&str]) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    let mut dirs: Vec<PathBuf> = std::env::split_paths(&path).collect();
-    dirs.push("/usr/sbin".into());
-    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
-    dirs.extend(versions.filter_map(Result::ok).map(|version| version.path().join("bin")));
-    names.iter().flat_map(|name| dirs.iter().map(move |dir| dir.join(name))).find(|file| file.is_file())
-}
 
 fn free_port() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port")
@@ -259,7 +252,11 @@ impl Valkey {
         ValkeyConfig::new(&self.url(), Some(file("password")), file("ca.pem")).expect("a valid configuration")
     }
 
-    fn url(&self) -> String {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    pub(crate) fn url(&self) -> String {
         format!("valkeys://{}", self.address)
     }
 

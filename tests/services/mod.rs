@@ -2,7 +2,9 @@
 
 #![expect(clippy::print_stdout, reason = "tests print why they are skipped, and their figures")]
 
+mod connect;
 mod lab;
+mod live;
 
 use std::{
     net::SocketAddr,
@@ -378,6 +380,6 @@ async fn a_valkey_that_accepts_no_writes_is_reported_with_a_solution() {
         let mut client = valkey::Valkey::new(server.config());
         let refused = client.set("key", "value", Duration::from_secs(1)).await.expect_err("refused");
         let message = refused.to_string();
-        assert!(message.contains(reason) && message.contains("set valkey.url"), "{message}");
+        assert!(message.contains(reason) && message.contains("use the URL"), "{message}");
     }
 }

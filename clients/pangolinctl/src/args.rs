@@ -11,7 +11,7 @@ use pangolin_core::{Slug, typed::short_name};
 use crate::{
     access, autopilot, backup, cert, dns, domain, events, failure::Failure, journal, key, keyring, leader,
     mail, manifest, node, org, port, provider, provisioning_key, proxy, publish, resource, revert, role,
-    site, status, target, token, upgrade, user, why,
+    service, site, status, target, token, upgrade, user, why,
 };
 
 #[derive(Debug, Parser)]
@@ -140,6 +140,12 @@ pub(crate) enum Command {
     /// Manage the mail server, through which the cluster sends links
     #[command(subcommand)]
     Mail(mail::Verb),
+    /// Connect the cluster to Postgres, which holds its durable data
+    #[command(subcommand)]
+    Postgres(service::Verb<service::PostgresOptions>),
+    /// Connect the cluster to Valkey or Redis, which carries its live state
+    #[command(subcommand)]
+    Valkey(service::Verb<service::ValkeyOptions>),
     /// Manage the roles of an organisation
     #[command(subcommand)]
     Role(role::Verb),
@@ -226,7 +232,7 @@ pub(crate) fn parse() -> Result<Cli, Failure> {
     let parsed = without_empty_variables(Cli::command())
         .try_get_matches()
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
-    let (cli, matches) = match parsed {
+    let (mut cli, matches) = match parsed {
         Ok(parsed) => parsed,
         // Help and versions are not errors.
         Err(error) if error.use_stderr() && wants_json() => {
@@ -243,6 +249,17 @@ pub(crate) fn parse() -> Result<Cli, Failure> {
         return Err(Failure::usage("--org and --cluster contradict each other: a key has one scope").hint(
             "Use --org ORG for a key of the organisation, or --cluster for one with access to everything.",
         ));
+    }
+    // The local socket needs no certificate, so this option can only be meant for the service.
+    if is_typed("ca_file")
+        && (cli.global.socket.is_some() || cli.global.endpoint.is_none())
+        && let Command::Postgres(service::Verb::Connect { server, .. })
+        | Command::Valkey(service::Verb::Connect { server, .. }) = &mut cli.command
+    {
+        if server.roots.is_some() {
+            return Err(Failure::usage("--roots and --ca-file have the same meaning here: use one of them"));
+        }
+        server.roots = cli.global.ca_file.take();
     }
     Ok(cli)
 }

@@ -35,6 +35,7 @@ mod resource;
 mod revert;
 mod role;
 mod secret;
+mod service;
 mod session;
 mod site;
 mod status;
@@ -119,6 +120,8 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::User(verb) => user::run(session, verb).await,
         Command::Provider(verb) => provider::run(session, verb).await,
         Command::Mail(verb) => mail::run(session, verb).await,
+        Command::Postgres(verb) => service::postgres(session, verb).await,
+        Command::Valkey(verb) => service::valkey(session, verb).await,
         Command::Role(verb) => role::run(session, verb).await,
         Command::Site(verb) => site::run(session, verb).await,
         Command::Dns(verb) => dns::run(session, verb).await,

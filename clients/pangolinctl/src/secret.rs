@@ -83,7 +83,7 @@ pub(crate) fn read_file(file: &Path) -> Result<String, Failure> {
 }
 
 /// Reads a line from the terminal without showing it.
-fn ask(question: &str) -> Result<String, Failure> {
+pub(crate) fn ask(question: &str) -> Result<String, Failure> {
     let failed = |error: io::Error| Failure::new(format!("can't read from the terminal: {error}"));
     let stdin = io::stdin();
     let before = termios::tcgetattr(&stdin).map_err(|error| failed(error.into()))?;

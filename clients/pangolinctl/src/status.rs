@@ -15,6 +15,7 @@ use pangolin_wire::{
 use crate::{
     failure::Failure,
     print::{self, cell, list, or_dash, state},
+    service,
     session::Session,
 };
 
@@ -89,6 +90,9 @@ fn human(status: &ClusterStatus) -> String {
         ("revision", status.revision.to_string()),
         ("level", level(status)),
     ]);
+    for connection in &status.services {
+        text.push_str(&format!("\n{:<8}  {}", connection.service, service::summary(connection)));
+    }
     if let Some(reason) = &status.partial {
         text = format!("This status is from one node only: {reason}\n\n{text}");
     }

@@ -14,7 +14,7 @@ use crate::{
     confirm::Confirmation,
     failure::Failure,
     names,
-    print::{self, cell, yes},
+    print::{self, cell, or_dash, yes},
     session::Session,
 };
 
@@ -45,7 +45,7 @@ pub(crate) enum Verb {
         #[arg(long)]
         mail: bool,
     },
-    /// List the sessions of a user
+    /// List the sessions of a user, with the time and place of their last use
     Sessions {
         /// Id or e-mail address
         user: String,
@@ -115,9 +115,31 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 let rows = list.sessions.iter().map(|known| {
                     let times = [known.created_at, known.expires_at].map(print::moment);
                     let [created, expires] = times;
-                    [cell(&known.device), cell(known.factors), cell(created), cell(expires)]
+                    let used = known.last_use.as_ref();
+                    [
+                        cell(&known.device),
+                        cell(known.factors),
+                        cell(created),
+                        cell(expires),
+                        cell(or_dash(used.map(|used| print::moment(used.at)))),
+                        cell(or_dash(used.map(|used| used.address))),
+                        cell(or_dash(used.map(|used| &used.host))),
+                        cell(or_dash(used.map(|used| &used.node))),
+                        cell(used.map_or(0, |used| used.open_connections)),
+                    ]
                 });
-                print::table(["DEVICE", "FACTORS", "SIGNED IN", "EXPIRES"], rows)
+                let headings = [
+                    "DEVICE",
+                    "FACTORS",
+                    "SIGNED IN",
+                    "EXPIRES",
+                    "LAST USED",
+                    "FROM",
+                    "HOST",
+                    "NODE",
+                    "OPEN",
+                ];
+                print::table(headings, rows)
             })
         }
         Verb::SignOut { user } => {

@@ -8,11 +8,13 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug,
+    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
     cluster::observation::ConnectorSeen,
+    id::SessionId,
+    model::Connection,
     record::{NodeRole, Resource, Target},
 };
-use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, TargetState};
+use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, SessionUse, TargetState};
 
 use crate::{
     backups::BackupPort, certificates::CertificatePort, failure::ApiFailure, identity::IdentityPort,
@@ -111,6 +113,16 @@ pub trait NodePort: Send + Sync + 'static {
 
     /// Identity providers and mail.
     fn identity(&self) -> &dyn IdentityPort;
+
+    /// Tests a connection to Postgres or Valkey from every node that responds. Returns warnings.
+    fn test_connection(&self, _connection: Connection) -> BoxFuture<'_, Result<Vec<String>, ApiFailure>> {
+        Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node can't connect to other services")) })
+    }
+
+    /// The last use of a session at any node.
+    fn session_use(&self, _user: UserId, _session: SessionId) -> Option<SessionUse> {
+        None
+    }
 
     /// Health of a target, as seen by this node; none if the node carries no traffic.
     fn target_state(&self, state: &ClusterState, target: &Target) -> Option<TargetState>;

@@ -152,6 +152,8 @@ pub struct PlannedAccess {
     pub sign_in: Option<Arc<PlannedSignIn>>,
     /// People with access through a code sent by mail: an address, or `*@DOMAIN`.
     pub guests: Arc<BTreeSet<String>>,
+    /// Maximum number of requests per minute of one client at all nodes together. `None`: unlimited.
+    pub cluster_requests_per_minute: Option<u32>,
 }
 
 impl PlannedAccess {

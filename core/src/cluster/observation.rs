@@ -13,7 +13,7 @@ use crate::{
     cluster::agreement::StateHash,
     feature::FeatureLevel,
     id::{NodeId, Revision, SiteId, TargetId},
-    model::traffic::PortKind,
+    model::{ServiceKind, traffic::PortKind},
     time::Timestamp,
 };
 
@@ -150,6 +150,25 @@ pub struct Report {
     pub locations: Option<LocationDatabases>,
     /// Name of the tunnel interface, if the host drops the probes that sites send through it.
     pub dropped_probes: Option<String>,
+    /// Its connections to Postgres and Valkey.
+    pub services: Vec<ServiceSeen>,
+}
+
+/// The state of one node's connection to Postgres or Valkey.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceSeen {
+    /// The service.
+    pub kind: ServiceKind,
+    /// URL without the password.
+    pub url: String,
+    /// Whether it is in the configuration file of the node, not in the settings of the cluster.
+    pub from_file: bool,
+    /// Whether it works, and the wall-clock time since when. `None`: there is no result yet.
+    pub up: Option<(bool, Timestamp)>,
+    /// The last error and its wall-clock time. It remains when the connection works again.
+    pub last_error: Option<(String, Timestamp)>,
+    /// The nodes to which it sends the live state directly, although the cluster is connected to Valkey.
+    pub direct: BTreeSet<NodeId>,
 }
 
 impl Report {

@@ -47,6 +47,9 @@ pub struct AccessSpec {
     /// Maximum number of requests per minute of one client at one node. Null: unlimited.
     #[schemars(range(min = 1))]
     pub requests_per_minute: Option<u32>,
+    /// Maximum number of requests per minute of one client at all nodes together. Null: unlimited.
+    #[schemars(range(min = 1), extend("x-level" = 3))]
+    pub cluster_requests_per_minute: Option<u32>,
 }
 
 /// Which users have access after signing in. Administrators of the organisation and of the cluster always do.
@@ -77,6 +80,7 @@ impl Default for AccessSpec {
             origins: Vec::new(),
             isolated_grace_seconds: Some(ISOLATED_GRACE.as_secs()),
             requests_per_minute: None,
+            cluster_requests_per_minute: None,
         }
     }
 }
@@ -101,7 +105,9 @@ impl AccessSpec {
             return Err(InvalidSetting::new("origins", reason));
         }
         let rate = self.requests_per_minute.unwrap_or(1);
-        in_range("requestsPerMinute", "number of requests per minute", rate, 1..=u32::MAX)
+        in_range("requestsPerMinute", "number of requests per minute", rate, 1..=u32::MAX)?;
+        let rate = self.cluster_requests_per_minute.unwrap_or(1);
+        in_range("clusterRequestsPerMinute", "number of requests per minute", rate, 1..=u32::MAX)
     }
 
     fn prepare_people(&mut self, before: Option<&Self>) -> Checked {

@@ -45,7 +45,7 @@ pub use problem::{Fault, Problem};
 pub use provider::{MailCredentials, MailSpec, ProviderSpec};
 pub use resource::{RedirectSpec, ResourceSpec};
 pub use secret::{Der, STORED, Secret};
-pub use services::{PostgresSpec, ValkeySpec};
+pub use services::{Connection, PostgresSpec, ServiceKind, ValkeySpec};
 pub use shape::{FieldChange, Form, Shape};
 pub use site::SiteSpec;
 pub use spec::{OfKind, Settings, Spec};

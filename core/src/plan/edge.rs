@@ -229,14 +229,28 @@ fn access(state: &ClusterState) -> BTreeMap<ResourceId, PlannedAccess> {
                 settings.basic.clear();
             }
         }
-        Some((*id, PlannedAccess { settings: Arc::new(settings), keys, sign_in, guests: Arc::new(guests) }))
+        let (settings, guests) = (Arc::new(settings), Arc::new(guests));
+        Some((*id, PlannedAccess { settings, keys, sign_in, guests, cluster_requests_per_minute: None }))
     });
     let mut planned: BTreeMap<ResourceId, PlannedAccess> = planned.collect();
+    let public = |keys| PlannedAccess {
+        settings: Arc::new(AccessSettings::public()),
+        keys: Arc::new(keys),
+        sign_in: None,
+        guests: Arc::default(),
+        cluster_requests_per_minute: None,
+    };
     // The edge removes links and tokens from requests, also while their resource is public.
-    planned.extend(keys.into_iter().map(|(id, keys)| {
-        let (settings, keys) = (Arc::new(AccessSettings::public()), Arc::new(keys));
-        (id, PlannedAccess { settings, keys, sign_in: None, guests: Arc::default() })
-    }));
+    planned.extend(keys.into_iter().map(|(id, keys)| (id, public(keys))));
+    for (key, spec) in state.specs().range(Key::Resource(ResourceId(0))..=Key::Resource(ResourceId(u64::MAX)))
+    {
+        if let (Key::Resource(id), Spec::Resource(resource)) = (key, spec)
+            && let Some(most) = resource.access.cluster_requests_per_minute
+        {
+            planned.entry(*id).or_insert_with(|| public(BTreeMap::new())).cluster_requests_per_minute =
+                Some(most);
+        }
+    }
     planned
 }
 

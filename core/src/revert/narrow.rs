@@ -104,6 +104,8 @@ fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId)
     access.rules = rules::merge(&access.rules, &now.rules, now.public);
     access.isolated_grace_seconds = lower(access.isolated_grace_seconds, now.isolated_grace_seconds);
     access.requests_per_minute = lower(access.requests_per_minute, now.requests_per_minute);
+    access.cluster_requests_per_minute =
+        lower(access.cluster_requests_per_minute, now.cluster_requests_per_minute);
     if access.public && !now.public {
         // Everyone had access, so all current methods remain.
         let AccessSpec { pin, password, basic, sign_in, guests, origins, .. } = now.clone();

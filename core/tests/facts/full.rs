@@ -97,7 +97,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                     "pin": hash, "password": hash, "basic": { "ci": hash }, "guests": ["*@example.org"],
                     "signIn": { "members": true, "users": [user], "roles": [role], "secondFactor": true },
                     "rules": ["10 deny path /admin/*"], "origins": ["https://app.example"],
-                    "isolatedGraceSeconds": null, "requestsPerMinute": 60,
+                    "isolatedGraceSeconds": null, "requestsPerMinute": 60, "clusterRequestsPerMinute": 90,
                 },
                 "ports": { "2053/udp": {
                     "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,

@@ -9,7 +9,7 @@ use rustls::ServerConfig;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    access::{open::OpenRequests, rate::RateLimits},
+    access::{cluster_rate::ClusterRates, open::OpenRequests, rate::RateLimits},
     body::EdgeBody,
     config::Limits,
     counters::Counters,
@@ -29,6 +29,7 @@ pub(crate) struct EdgeContext {
     pub(crate) local: Arc<dyn LocalService>,
     pub(crate) gate: Arc<dyn Gate>,
     pub(crate) rates: RateLimits,
+    pub(crate) cluster_rates: ClusterRates,
     pub(crate) open: OpenRequests,
     pub(crate) counters: Arc<Counters>,
     pub(crate) limiter: Arc<ConnectionLimiter>,

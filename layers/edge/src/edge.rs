@@ -28,6 +28,7 @@ use zeroize::Zeroizing;
 use crate::{
     accept::{self, Scheme},
     access::{
+        cluster_rate::ClusterRates,
         open::{self, OpenRequests},
         rate::RateLimits,
     },
@@ -145,6 +146,7 @@ impl BoundEdge {
             local,
             gate,
             rates: RateLimits::default(),
+            cluster_rates: ClusterRates::default(),
             open: OpenRequests::default(),
             counters: Arc::default(),
             limiter: ConnectionLimiter::new(limits.connections, limits.connections_per_address),
@@ -230,6 +232,12 @@ impl Edge {
         self.0.context.snapshot.store(Arc::new(snapshot));
         ports.reconcile(&self.0.context);
         problems
+    }
+
+    /// Returns the counts for the limits of requests that apply to the whole cluster.
+    #[must_use]
+    pub fn cluster_rates(&self) -> &ClusterRates {
+        &self.0.context.cluster_rates
     }
 
     /// Sets the health of all targets. Targets that are not in the map are unknown.

@@ -67,6 +67,9 @@ pub struct UserVisit {
     pub revision: Revision,
 }
 
+/// A request of a session is open until this value is dropped.
+pub type SessionGuard = Box<dyn Send + Sync>;
+
 /// A session, according to the state of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionState {
@@ -194,6 +197,9 @@ pub trait Gate: Send + Sync + 'static {
         session: Option<&UserVisit>,
         user: &SignedInUser,
     ) -> Option<HeaderValue>;
+
+    /// Records a request that is forwarded for a session.
+    fn record_use(&self, visitor: &Visitor<'_>, client: IpAddr, session: &UserVisit) -> SessionGuard;
 
     /// Records that a visitor has no access. Called for each refused request.
     fn record_refusal(

@@ -58,6 +58,7 @@ mod upgrade;
 mod upstream;
 mod upstream_connection;
 
+pub use access::cluster_rate::{ClusterRates, RateUse};
 pub use balance::TargetCondition;
 pub use body::EdgeBody;
 pub use certificates::OpenKey;
@@ -68,8 +69,8 @@ pub use dial::{BoxedDatagrams, BoxedIo, Cause, Datagrams, DialError, Dialed, Dia
 pub use edge::{BoundEdge, Edge, EdgeTask, LocalAddresses, TargetState};
 pub use error::{EdgeError, EdgeProblem};
 pub use gate::{
-    ClientPlace, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionState,
-    SignedInUser, UserVisit, Visit, Visitor,
+    ClientPlace, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionGuard,
+    SessionState, SignedInUser, UserVisit, Visit, Visitor,
 };
 pub use limits::client_network;
 pub use local_service::LocalService;

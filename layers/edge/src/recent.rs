@@ -24,6 +24,11 @@ impl<K: Copy + Eq + Hash, V: Default> RecentMap<K, V> {
         self.recent.get(key).or_else(|| self.older.get(key))
     }
 
+    /// Returns all entries, in any order.
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.recent.iter().chain(&self.older)
+    }
+
     /// Returns the value of a key. Inserts the default if there is none.
     pub fn entry(&mut self, key: K) -> &mut V {
         if !self.recent.contains_key(&key) {

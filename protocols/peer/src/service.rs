@@ -32,11 +32,15 @@ pub enum Service {
     Keyring = 10,
     /// Entries of a node's journal.
     Journal = 11,
+    /// Tests of a new connection to Postgres or Valkey.
+    Connection = 12,
+    /// The live state, if it does not go through Valkey.
+    Bus = 13,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -48,6 +52,8 @@ impl Service {
         Self::Datagrams,
         Self::Keyring,
         Self::Journal,
+        Self::Connection,
+        Self::Bus,
     ];
 
     /// The service with this number.
@@ -67,7 +73,13 @@ impl Service {
     pub(crate) fn is_open_to_witnesses(self) -> bool {
         match self {
             Self::Raft | Self::Snapshot | Self::Propose | Self::Report | Self::Status | Self::Admin => true,
-            Self::Relay | Self::Txt | Self::Datagrams | Self::Keyring | Self::Journal => false,
+            Self::Relay
+            | Self::Txt
+            | Self::Datagrams
+            | Self::Keyring
+            | Self::Journal
+            | Self::Connection
+            | Self::Bus => false,
         }
     }
 

@@ -31,6 +31,23 @@ response! {
         created_at: Moment,
         /// Time of expiry.
         expires_at: Moment,
+        /// Its last use; none if no running node knows one.
+        #[serde(default)]
+        last_use: Option<SessionUse>,
+    }
+
+    /// The last request of a session.
+    SessionUse {
+        /// Its time.
+        at: Moment,
+        /// Address of the client.
+        address: std::net::IpAddr,
+        /// The host name that it has requested.
+        host: String,
+        /// Name of the node that has received it.
+        node: String,
+        /// Requests of the session that are open at all nodes, such as WebSockets and downloads.
+        open_connections: u32,
     }
 
     /// Response to `GET /user/{userId}/sessions`.

@@ -12,7 +12,7 @@ use pangolin_core::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Moment, Pagination, catalog::nullable, text};
+use crate::{Moment, Pagination, ServiceConnection, catalog::nullable, text};
 
 /// Response to `GET /health`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -92,6 +92,9 @@ pub struct ClusterStatus {
     /// Information about the membership for operators, in sentences. Empty in the view of a single node.
     #[serde(default)]
     pub remarks: Vec<String>,
+    /// Connections to Postgres and Valkey.
+    #[serde(default)]
+    pub services: Vec<ServiceConnection>,
     /// Why this is only the view of one node; none = the view of the leader.
     #[serde(default)]
     pub partial: Option<String>,
@@ -600,6 +603,7 @@ mod tests {
             common_level: FeatureLevel(1),
             upgrade: None,
             remarks: vec![],
+            services: Vec::new(),
             partial: None,
         };
         let text = serde_json::to_string(&status).expect("JSON");

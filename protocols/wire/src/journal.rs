@@ -11,6 +11,7 @@ use std::{fmt, net::IpAddr};
 use pangolin_core::{
     CertificateId, Decision, HostName, NodeId, Object, Revision, SiteId, Timestamp,
     id::Epoch,
+    model::ServiceKind,
     record::{AdminState, NodeHealth},
     why::decision::{Change, ChangeKind, NodeName, Subject},
 };
@@ -192,6 +193,15 @@ pub enum JournalEvent {
         /// Why.
         reason: String,
     },
+    /// A connection of this node to Postgres or Valkey has failed, or works again.
+    ServiceSeen {
+        /// The service.
+        service: ServiceKind,
+        /// Its URL, without the password.
+        url: String,
+        /// The error; none if it works again.
+        error: Option<String>,
+    },
 }
 
 impl JournalEvent {
@@ -266,6 +276,7 @@ impl JournalEvent {
             Self::SignedIn(SignInRecord { remote, how, .. })
             | Self::SignInRefused(SignInRecord { remote, how, .. }) => Some(format!("{how}, from {remote}")),
             Self::AccessRefused { remote, reason, .. } => Some(format!("{reason}, from {remote}")),
+            Self::ServiceSeen { error, .. } => error.clone(),
             Self::EntriesLost { .. } => Some("the journal could not keep up, or its disk failed".to_owned()),
             _ => None,
         }
@@ -300,6 +311,10 @@ impl fmt::Display for JournalEvent {
             Self::SignInRefused(SignInRecord { user, .. }) => write!(f, "the sign-in of {user} was refused"),
             Self::AccessRefused { host, user: Some(user), .. } => write!(f, "{user} has no access to {host}"),
             Self::AccessRefused { host, user: None, .. } => write!(f, "a visitor has no access to {host}"),
+            Self::ServiceSeen { service, url, error } => {
+                let state = if error.is_some() { "is not available" } else { "is available again" };
+                write!(f, "{service} at {url} {state}")
+            }
             Self::EntriesLost { count } => write!(f, "{count} entries are missing here"),
             decided => decided.change().map_or(Ok(()), |change| write!(f, "{change:#}")),
         }
@@ -515,6 +530,11 @@ mod tests {
                 },
                 "01030101091103612e62010f616461406578616d706c652e636f6d00c00002090163",
                 "ada@example.com has no access to a.b (c, from 192.0.2.9)",
+            ),
+            (
+                E::ServiceSeen { service: ServiceKind::Valkey, url: "u".to_owned(), error: Some(cause()) },
+                "010301010912010175010163",
+                "Valkey at u is not available (c)",
             ),
         ]
     }

@@ -6,13 +6,14 @@
 //! Behind a pooler such as PgBouncer, each transaction can use another connection to the server. Therefore, statements
 //! have no names (`query_typed`, `execute_typed`), and locks and settings end with their transaction.
 
+mod check;
 mod copies;
 mod journal;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use deadpool_postgres::{Manager, Object, Pool, PoolError};
-use pangolin_core::{certificates::pem, error_text::error_text};
+use pangolin_core::{error_text::error_text, model::PostgresSpec};
 use pangolin_http::tls::config_with_roots;
 use rustls::{RootCertStore, pki_types::CertificateDer};
 use tokio::{runtime::Handle, sync::Mutex, time::timeout};
@@ -22,10 +23,10 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 pub use copies::PostgresCopies;
 pub use journal::{JournalRow, LastRow};
 
-use crate::{StorageError, secret::read_secret};
+use crate::{StorageError, connection::Credentials};
 
-/// One connection for the journal, and one for copies.
-const CONNECTIONS: usize = 2;
+/// One connection each for the tables, the journal, copies of backups, and queries.
+const CONNECTIONS: usize = 4;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a connection and for creating the tables, even with several hosts.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,8 +43,8 @@ const LOCK: &str = "SELECT pg_advisory_xact_lock(7420536518);";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PostgresConfig {
     server: tokio_postgres::Config,
-    password_file: Option<PathBuf>,
-    authorities: PathBuf,
+    url: String,
+    credentials: Credentials,
 }
 
 impl PostgresConfig {
@@ -54,15 +55,36 @@ impl PostgresConfig {
     /// # Errors
     /// The connection string can't be used. The message says why.
     pub fn new(url: &str, password_file: Option<PathBuf>, authorities: PathBuf) -> Result<Self, String> {
+        Self::parse(url, Credentials::Files { password: password_file, authorities })
+    }
+
+    /// Like [`Self::new`], for the connection of the cluster. `password` is the decrypted one of `spec`.
+    ///
+    /// # Errors
+    /// The connection string can't be used. The message says why.
+    pub fn from_spec(spec: &PostgresSpec, password: Option<&str>) -> Result<Self, String> {
+        let config = Self::parse(&spec.url, Credentials::stored(password, &spec.roots))?;
+        // The default is the user of the process, which can differ between commands and nodes.
+        match config.server.get_user() {
+            Some(_) => Ok(config),
+            None => Err("it has no user: use postgres://USER@HOST/DATABASE".to_owned()),
+        }
+    }
+
+    /// Returns the connection string. It contains no password.
+    #[must_use]
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn parse(typed: &str, credentials: Credentials) -> Result<Self, String> {
         // Certificates are always verified, so these modes are the same.
-        let url = url
+        let url = typed
             .replace("sslmode=verify-full", "sslmode=require")
             .replace("sslmode=verify-ca", "sslmode=require");
         let mut server: tokio_postgres::Config = url.parse().map_err(|error| error_text(&error))?;
         if server.get_password().is_some() {
-            return Err("it contains a password: save the password in a file that only the node's user can read, and \
-                        set postgres.password_file"
-                .to_owned());
+            return Err(credentials.password_in_url("postgres"));
         }
         if server.get_hosts().is_empty() && server.get_hostaddrs().is_empty() {
             return Err("it has no host".to_owned());
@@ -83,7 +105,7 @@ impl PostgresConfig {
             .application_name("pangolind")
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_user_timeout(UNCONFIRMED_MAX);
-        Ok(Self { server, password_file, authorities })
+        Ok(Self { server, url: typed.to_owned(), credentials })
     }
 }
 
@@ -113,6 +135,12 @@ impl Postgres {
     #[must_use]
     pub fn new(config: PostgresConfig, runtime: Handle) -> Self {
         Self { config: Arc::new(config), runtime, pool: Arc::default() }
+    }
+
+    /// Returns the settings of the connection.
+    #[must_use]
+    pub fn config(&self) -> &PostgresConfig {
+        &self.config
     }
 
     fn wrong(&self, found: impl Into<String>) -> StorageError {
@@ -172,16 +200,14 @@ impl Postgres {
     }
 
     fn pool(&self) -> Result<Pool, StorageError> {
-        let PostgresConfig { server, password_file, authorities } = &*self.config;
+        let PostgresConfig { server, credentials, .. } = &*self.config;
         let mut server = server.clone();
-        if let Some(path) = password_file {
-            server.password(read_secret(path)?);
+        if let Some(password) = credentials.password()? {
+            server.password(password);
         }
         let mut roots = RootCertStore::empty();
         if server.get_ssl_mode() != SslMode::Disable {
-            let wrong = |error: String| self.wrong(format!("{}: {error}", authorities.display()));
-            let file = std::fs::read(authorities).map_err(|error| wrong(error.to_string()))?;
-            let found = pem::certificates(&file).map_err(|error| wrong(error.to_string()))?;
+            let found = credentials.authorities().map_err(|error| self.wrong(error))?;
             roots.add_parsable_certificates(found.into_iter().map(CertificateDer::from));
         }
         let tls = config_with_roots(roots).map_err(|error| self.wrong(error.to_string()))?;

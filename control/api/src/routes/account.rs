@@ -84,7 +84,8 @@ async fn sessions(call: CallTo<GetUserSessions>) -> Reply<GetUserSessions> {
     let own = accounts.sessions.iter().filter(|((user, _), session)| *user == id && session.until > now());
     let mut own: Vec<_> = own.collect();
     own.sort_by_key(|(_, session)| std::cmp::Reverse(session.created));
-    let sessions = own.into_iter().map(|((_, id), session)| UserSession {
+    let sessions = own.into_iter().map(|((user, id), session)| UserSession {
+        last_use: call.app.node.session_use(*user, *id),
         session_id: id.to_string(),
         device: session.device.clone(),
         factors: session.factors,

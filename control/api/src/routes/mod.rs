@@ -20,6 +20,7 @@ mod org;
 mod resource;
 mod role;
 mod routing;
+mod services;
 mod settings;
 mod signing;
 mod site;
@@ -70,6 +71,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         account::routes,
         identity::routes,
         manifest::routes,
+        services::routes,
         settings::routes,
     ];
     for add_routes in modules {

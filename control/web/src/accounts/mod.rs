@@ -70,6 +70,7 @@ pub struct AccountPages {
     mailed: Mailed,
     assertions: Arc<Assertions>,
     records: Arc<AccessRecords>,
+    activity: Arc<crate::gate::SessionActivity>,
     routes: routes::Route,
 }
 
@@ -85,11 +86,24 @@ impl AccountPages {
     #[must_use]
     pub fn new(gate: &NodeGate) -> Self {
         let (cluster, keys, passwords) = (gate.cluster.clone(), gate.keys.clone(), gate.passwords.clone());
-        let (assertions, records) = (gate.assertions.clone(), gate.records.clone());
+        let (assertions, records, activity) =
+            (gate.assertions.clone(), gate.records.clone(), gate.activity.clone());
         let (codes, proofs) =
             (SignedVisits::new(keys.clone(), CODES), SignedVisits::new(keys.clone(), "entered passwords"));
         let (providers, mailed, routes) = (Providers::default(), Mailed::default(), routes::all());
-        Self { cluster, keys, passwords, codes, proofs, providers, mailed, assertions, records, routes }
+        Self {
+            cluster,
+            keys,
+            passwords,
+            codes,
+            proofs,
+            providers,
+            mailed,
+            assertions,
+            records,
+            activity,
+            routes,
+        }
     }
 
     /// Returns whether a path belongs to these pages.
@@ -118,6 +132,9 @@ impl AccountPages {
                 return message(status, "This request is not possible", text).map(EdgeBody::full);
             }
         };
+        if let (Some(login), Some(settings)) = (&request.login, self.cluster.state().settings()) {
+            self.activity.record((login.user.id, login.id), request.peer, &settings.control_host);
+        }
         routed.extensions_mut().insert::<routes::Call>((Arc::clone(self), Arc::new(request)));
         let Ok(response) = warp::service(self.routes.clone()).call(routed).await;
         response.map(EdgeBody::new)

@@ -1,12 +1,18 @@
 //! Counters of attempts, in a table with a limited size that never displaces a counter before it expires.
 
+mod exchange;
+
 use std::{
     collections::HashMap,
-    hash::{BuildHasher as _, Hash, RandomState},
+    hash::{BuildHasher as _, Hash, Hasher, RandomState},
     time::{Duration, Instant},
 };
 
-/// Most counters with a key of their own. They use about 8 MB.
+use aws_lc_rs::digest::{Context, SHA256};
+pub use exchange::FailedAttempts;
+use exchange::Tally;
+
+/// Most counters with a key of their own. They use about 25 MB.
 const OWN_MAX: usize = 100_000;
 /// While the table is full, further keys share this many counters of each rule.
 const SHARED_MAX: u64 = 1 << 12;
@@ -32,9 +38,16 @@ pub(super) enum Rule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Counter(Rule, u64);
 
-impl Counter {
-    fn shared(self) -> Self {
-        Self(self.0, self.1 % SHARED_MAX)
+/// Calculates the digest of a key. It is the same on all nodes, and clients can't find another key with a given digest.
+struct KeyDigest(Context);
+
+impl Hasher for KeyDigest {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        u64::from_be_bytes(self.0.clone().finish().as_ref().first_chunk().copied().unwrap_or_default())
     }
 }
 
@@ -61,23 +74,48 @@ pub(super) struct Counters {
     /// Random, so that clients can't choose keys that share a counter.
     digests: RandomState,
     swept: Option<Instant>,
+    /// For the counters in `own` with failed attempts: which node has counted how many.
+    tallies: HashMap<u64, Tally>,
+    /// When an attempt has last failed at this node.
+    changed: Option<Instant>,
 }
 
 impl Default for Counters {
     fn default() -> Self {
-        let (own, shared, digests) = Default::default();
-        Self { own, own_max: OWN_MAX, shared, digests, swept: None }
+        let (own, shared, digests, tallies) = Default::default();
+        Self { own, own_max: OWN_MAX, shared, digests, swept: None, tallies, changed: None }
     }
 }
 
 impl Counters {
     /// Returns the counter of a key.
-    pub(super) fn counter(&self, rule: Rule, key: impl Hash) -> Counter {
-        Counter(rule, self.digests.hash_one((rule, key)))
+    pub(super) fn counter(rule: Rule, key: impl Hash) -> Counter {
+        let mut digest = KeyDigest(Context::new(&SHA256));
+        (rule, key).hash(&mut digest);
+        Counter(rule, digest.finish())
+    }
+
+    /// Returns the counter that is used instead while the table is full.
+    fn substitute(&self, counter: Counter) -> Counter {
+        Counter(counter.0, self.digests.hash_one(counter.1) % SHARED_MAX)
+    }
+
+    fn has_room(&self, key: u64) -> bool {
+        self.own.len() < self.own_max || self.own.contains_key(&key)
+    }
+
+    /// Removes expired counters, unless this was done recently.
+    fn sweep(&mut self, now: Instant) {
+        if self.swept.is_none_or(|at| now.saturating_duration_since(at) >= SWEEP_INTERVAL) {
+            self.own.retain(|_, count| count.expires > now);
+            self.shared.retain(|_, count| count.expires > now);
+            self.tallies.retain(|key, _| self.own.contains_key(key));
+            self.swept = Some(now);
+        }
     }
 
     fn count(&self, now: Instant, counter: Counter) -> Count {
-        let count = self.own.get(&counter.1).or_else(|| self.shared.get(&counter.shared()));
+        let count = self.own.get(&counter.1).or_else(|| self.shared.get(&self.substitute(counter)));
         count.copied().filter(|count| count.expires > now).unwrap_or(Count { attempts: 0, expires: now })
     }
 
@@ -101,21 +139,20 @@ impl Counters {
 
     /// Counts an attempt.
     pub(super) fn add(&mut self, now: Instant, counter: Counter) -> Added {
-        if self.swept.is_none_or(|at| now.saturating_duration_since(at) >= SWEEP_INTERVAL) {
-            self.own.retain(|_, count| count.expires > now);
-            self.shared.retain(|_, count| count.expires > now);
-            self.swept = Some(now);
-        }
+        self.sweep(now);
         let before = self.count(now, counter);
+        if before.attempts == 0 {
+            self.tallies.remove(&counter.1);
+        }
         let expires = match counter.0 {
             Rule::Backoff { .. } => now + FORGOTTEN_AFTER,
             Rule::Rate { interval, .. } => before.expires + interval,
         };
         let after = Count { attempts: before.attempts.saturating_add(1), expires };
-        if self.own.len() < self.own_max || self.own.contains_key(&counter.1) {
+        if self.has_room(counter.1) {
             self.own.insert(counter.1, after);
         } else {
-            self.shared.insert(counter.shared(), after);
+            self.shared.insert(self.substitute(counter), after);
         }
         Added { counter, before, after }
     }
@@ -140,10 +177,14 @@ impl Counters {
         if let Some(count) = self.own.get_mut(&counter.1) {
             count.attempts = count.attempts.saturating_sub(1);
         }
+        if let Some(tally) = self.tallies.get_mut(&counter.1) {
+            tally.decrement();
+        }
     }
 
     fn stored(&mut self, counter: Counter) -> Option<&mut Count> {
-        self.own.get_mut(&counter.1).or_else(|| self.shared.get_mut(&counter.shared()))
+        let substitute = self.substitute(counter);
+        self.own.get_mut(&counter.1).or_else(|| self.shared.get_mut(&substitute))
     }
 }
 
@@ -161,7 +202,7 @@ mod tests {
             (RATE, [0, 0, 30, 30, 30, 30, 30, 30, 30, 30]),
         ] {
             let (mut counters, mut now) = (Counters::default(), Instant::now());
-            let counter = counters.counter(rule, 1);
+            let counter = Counters::counter(rule, 1);
             let waits = expected.map(|_| {
                 let wait = counters.wait(now, counter);
                 now += wait;
@@ -178,7 +219,7 @@ mod tests {
     fn an_attempt_that_is_taken_back_causes_no_wait() {
         for rule in [BACKOFF, RATE] {
             let (mut counters, mut now) = (Counters::default(), Instant::now());
-            let counter = counters.counter(rule, 1);
+            let counter = Counters::counter(rule, 1);
             let first = counters.add(now, counter);
             counters.add(now, counter);
             counters.remove(first);
@@ -194,7 +235,7 @@ mod tests {
     #[test]
     fn a_full_table_keeps_its_counters_and_still_limits_new_keys() {
         let (mut counters, now) = (Counters { own_max: 10, ..Counters::default() }, Instant::now());
-        let keys: Vec<Counter> = (0..20_000).map(|key| counters.counter(BACKOFF, key)).collect();
+        let keys: Vec<Counter> = (0..20_000).map(|key| Counters::counter(BACKOFF, key)).collect();
         for counter in keys.iter().chain(&keys) {
             counters.add(now, *counter);
         }

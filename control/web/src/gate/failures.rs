@@ -1,4 +1,5 @@
-//! Limits failed attempts to enter a PIN, a password or a code. The counters are in the memory of this node.
+//! Limits failed attempts to enter a PIN, a password or a code. Each node has the counters in memory, and adds the
+//! failures of the other nodes to them.
 //!
 //! An attempt must pass up to three limits: that of its client at the service or account, that of its client at all of
 //! them, and that of all clients at the service or account.
@@ -70,7 +71,7 @@ pub(super) struct Counted(Vec<Added>);
 
 /// Counts failed attempts.
 pub(super) struct Failures {
-    counters: Counters,
+    pub(super) counters: Counters,
     /// Clients that have succeeded at a service or account. The failures of others don't delay them there.
     known: RecentMap<(Protected, IpAddr), ()>,
 }
@@ -89,15 +90,15 @@ fn scopes(client: IpAddr) -> impl Iterator<Item = (IpAddr, u32)> {
         .chain(network.is_ipv6().then_some((network, CLIENTS_PER_NETWORK)))
 }
 
-impl Failures {
-    /// Returns the counters of a client at one service or account, that of its network last.
-    fn own_counters(&self, protected: Protected, client: IpAddr) -> Vec<Counter> {
-        let counter = |(address, clients): (IpAddr, u32)| {
-            self.counters.counter(Rule::Backoff { free: FAILURES_MAX * clients }, (protected, address))
-        };
-        scopes(client).map(counter).collect()
-    }
+/// Returns the counters of a client at one service or account, that of its network last.
+fn own_counters(protected: Protected, client: IpAddr) -> Vec<Counter> {
+    let counter = |(address, clients): (IpAddr, u32)| {
+        Counters::counter(Rule::Backoff { free: FAILURES_MAX * clients }, (protected, address))
+    };
+    scopes(client).map(counter).collect()
+}
 
+impl Failures {
     /// Checks whether a client can make an attempt, and returns the counters for [`Failures::count`].
     ///
     /// # Errors
@@ -108,7 +109,7 @@ impl Failures {
         protected: Protected,
         client: IpAddr,
     ) -> Result<Vec<Counter>, Duration> {
-        let own = self.own_counters(protected, client);
+        let own = own_counters(protected, client);
         let is_known = self.known.get(&(protected, client_network(client))).is_some();
         let counters = &self.counters;
         let is_first = own.last().is_some_and(|network| counters.attempts(now, *network) < FIRST_ATTEMPTS);
@@ -123,9 +124,9 @@ impl Failures {
         let is_mail = matches!(protected, Protected::GuestCodes(_) | Protected::ResetLinks);
         let everywhere = scopes(client).filter(|_| !is_known && !is_mail).map(|(address, clients)| {
             let rule = Rule::Rate { free: CLIENT_FREE * clients, interval: CLIENT_INTERVAL / clients };
-            counters.counter(rule, address)
+            Counters::counter(rule, address)
         });
-        let shared = everywhere.chain(of_all_clients.map(|rule| counters.counter(rule, protected)));
+        let shared = everywhere.chain(of_all_clients.map(|rule| Counters::counter(rule, protected)));
         let all: Vec<Counter> = own.into_iter().chain(shared).collect();
         let wait = all.iter().map(|counter| counters.wait(now, *counter)).max().unwrap_or_default();
         if wait.is_zero() { Ok(all) } else { Err(wait) }
@@ -149,6 +150,13 @@ impl Failures {
         self.admit(now, protected, client).map(|admitted| self.count(now, admitted))
     }
 
+    /// Confirms that an attempt has failed, so that the other nodes count it too.
+    pub(super) fn failed(&mut self, now: Instant, counted: &Counted) {
+        for added in &counted.0 {
+            self.counters.confirm(now, *added);
+        }
+    }
+
     /// Takes back an attempt that was not checked.
     pub(super) fn cancel(&mut self, counted: &Counted) {
         for added in &counted.0 {
@@ -164,7 +172,7 @@ impl Failures {
 
     /// Allows a client one more attempt at a service or account.
     pub(super) fn allow_another(&mut self, protected: Protected, client: IpAddr) {
-        for counter in self.own_counters(protected, client) {
+        for counter in own_counters(protected, client) {
             self.counters.decrement(counter);
         }
     }

@@ -1,6 +1,7 @@
 //! Verifies visitors of services with access settings, for the edge: PINs, passwords, share links, guests, sessions of users, and the
 //! cookies that prove them.
 
+mod activity;
 pub(crate) mod assertions;
 mod contact;
 mod counters;
@@ -16,19 +17,27 @@ mod tests;
 pub(crate) mod users;
 pub(crate) mod visit;
 
-use std::{convert::Infallible, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    net::IpAddr,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
+pub use activity::{LastUse, SessionActivity, SessionEntry};
 use assertions::Assertions;
 use bytes::Bytes;
 use contact::Contact;
+pub use counters::FailedAttempts;
 use failures::{Protected, digest_of};
 use futures_util::future::BoxFuture;
 use guests::GUEST_CODES;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use pangolin_core::{ResourceId, Timestamp, access::Pass};
+use pangolin_core::{NodeId, ResourceId, Timestamp, access::Pass};
 use pangolin_edge::{
     ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH,
-    SessionState, SignedInUser, UserVisit, Visit, Visitor,
+    SessionGuard, SessionState, SignedInUser, UserVisit, Visit, Visitor,
 };
 use pangolin_peer::keys::Keyring;
 use pangolin_raft::Cluster;
@@ -56,6 +65,7 @@ pub struct NodeGate {
     locate: Locate,
     pub(crate) assertions: Arc<Assertions>,
     pub(crate) records: Arc<AccessRecords>,
+    pub(crate) activity: Arc<SessionActivity>,
 }
 
 impl NodeGate {
@@ -77,6 +87,7 @@ impl NodeGate {
         let [cookies, codes, guest_codes] =
             [COOKIES, CODES, GUEST_CODES].map(|purpose| SignedVisits::new(keys.clone(), purpose));
         Ok(Self {
+            activity: Arc::new(SessionActivity::new(cluster.status().node)),
             cluster,
             cookies,
             codes,
@@ -95,8 +106,36 @@ impl NodeGate {
     /// # Errors
     /// None.
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
-        tokio::join!(self.contact.run(&shutdown), self.records.run(&shutdown));
+        tokio::join!(
+            self.contact.run(&shutdown),
+            self.records.run(&shutdown),
+            shutdown.run_until_cancelled(self.activity.sweep(&self.cluster))
+        );
         Ok(())
+    }
+
+    /// Returns the activity of sessions.
+    #[must_use]
+    pub fn activity(&self) -> &SessionActivity {
+        &self.activity
+    }
+
+    /// Returns when an attempt has last failed at this node.
+    #[must_use]
+    pub fn last_failure(&self) -> Option<Instant> {
+        self.passwords.failures.lock().counters.changed()
+    }
+
+    /// Returns the counters with failures at this node at `since` or later, each with the time of the last one. Without
+    /// `since`, it returns all counters.
+    #[must_use]
+    pub fn failures(&self, since: Option<Instant>) -> Vec<(Option<Instant>, FailedAttempts)> {
+        self.passwords.failures.lock().counters.changes(Instant::now(), since)
+    }
+
+    /// Counts the failures of another node. `complete`: they are all its counters, as they were this long ago.
+    pub fn merge_failures(&self, node: NodeId, entries: &[FailedAttempts], complete: Option<Duration>) {
+        self.passwords.failures.lock().counters.merge(Instant::now(), node, entries, complete);
     }
 
     /// Describes an attempt to enter a secret of a service. `wrong` is the reason to record if it fails.
@@ -166,6 +205,10 @@ impl Gate for NodeGate {
         user: &SignedInUser,
     ) -> Option<HeaderValue> {
         self.assertions.of(&self.cluster.state(), visitor, session, user)
+    }
+
+    fn record_use(&self, visitor: &Visitor<'_>, client: IpAddr, visit: &UserVisit) -> SessionGuard {
+        Box::new(self.activity.record((visit.user, visit.session), client, visitor.host))
     }
 
     fn record_refusal(

@@ -62,7 +62,7 @@ struct Verification {
 
 /// Checks secrets, and remembers failed attempts.
 pub(crate) struct Passwords {
-    failures: Mutex<Failures>,
+    pub(super) failures: Mutex<Failures>,
     /// Checks of Basic credentials, by a digest of the client, the password and its hash.
     basic: Mutex<RecentMap<[u8; 32], Option<Arc<Verification>>>>,
     /// Random key of the digests, so that they have no use outside of this process.
@@ -101,7 +101,10 @@ impl Passwords {
             let is_correct = password::check(Caller::Network(network_of(client)), password, hash).await?;
             match is_correct {
                 true => self.failures.lock().succeeded(&verification.counted, protected, client),
-                false => attempt.record(attempt.wrong, hash.is_some()),
+                false => {
+                    self.failures.lock().failed(Instant::now(), &verification.counted);
+                    attempt.record(attempt.wrong, hash.is_some());
+                }
             }
             Ok::<_, HashError>(is_correct)
         };
@@ -162,7 +165,10 @@ impl Passwords {
             Some(_) => {
                 self.failures.lock().succeeded(&verification.counted, attempt.protected, attempt.client)
             }
-            None => attempt.record(attempt.wrong, true),
+            None => {
+                self.failures.lock().failed(Instant::now(), &verification.counted);
+                attempt.record(attempt.wrong, true);
+            }
         }
         Ok(found)
     }
@@ -172,7 +178,8 @@ impl Passwords {
     /// # Errors
     /// For how long the client has to wait.
     pub(crate) fn count_mail(&self, protected: Protected, client: IpAddr) -> Result<(), Duration> {
-        self.failures.lock().begin(Instant::now(), protected, client).map(drop)
+        let (mut failures, now) = (self.failures.lock(), Instant::now());
+        failures.begin(now, protected, client).map(|counted| failures.failed(now, &counted))
     }
 
     /// Allows a client to request another mail, because it has used the last one.

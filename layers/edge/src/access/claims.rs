@@ -14,7 +14,7 @@ use super::{
     control::{AccessControl, Token},
 };
 use crate::{
-    gate::{ClientPlace, Gate, PlaceQuery, SessionState, Visit, Visitor},
+    gate::{ClientPlace, Gate, PlaceQuery, SessionGuard, SessionState, Visit, Visitor},
     request::{Host, path_of},
 };
 
@@ -48,6 +48,8 @@ pub(crate) struct Claims {
     pub(super) token_in_basic: bool,
     /// The user of correct Basic credentials, and the hash that the password has matched.
     pub(super) basic: Option<(String, String)>,
+    /// Counts the request as an open one of its session.
+    pub(super) session: Option<SessionGuard>,
 }
 
 /// What the gate knows about the visit cookie of a request.
@@ -102,6 +104,7 @@ impl Claims {
             token: None,
             token_in_basic: false,
             basic: None,
+            session: None,
         }
     }
 

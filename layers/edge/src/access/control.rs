@@ -96,6 +96,7 @@ mod tests {
             keys: Arc::default(),
             sign_in: None,
             guests: Arc::default(),
+            cluster_requests_per_minute: None,
         }
     }
 

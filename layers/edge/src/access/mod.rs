@@ -5,6 +5,7 @@
 mod answer;
 mod claims;
 pub(crate) mod client;
+pub(crate) mod cluster_rate;
 pub(crate) mod control;
 pub(crate) mod open;
 pub(crate) mod rate;
@@ -32,7 +33,7 @@ pub(crate) use self::{claims::RequestInfo, client::clean_set_cookies, user_field
 use crate::{
     body::EdgeBody,
     context::EdgeContext,
-    gate::{OWN_PATHS, PasswordCheck, SessionState, SignedInUser, Visit, Visitor},
+    gate::{OWN_PATHS, PasswordCheck, SessionGuard, SessionState, SignedInUser, Visit, Visitor},
     page,
     request::{Refusal, path_of},
 };
@@ -60,8 +61,8 @@ pub(crate) struct SignedIn {
 }
 
 enum Decision {
-    /// Contains the user of correct Basic credentials, too.
-    Forward(Option<SignedIn>, Option<String>),
+    /// Contains the user of correct Basic credentials and the use of a session, too.
+    Forward(Option<SignedIn>, Option<String>, Option<SessionGuard>),
     /// The request is for the edge itself. Contains what the visit cookie proves.
     Own(Option<Visit>),
     Preflight,
@@ -97,7 +98,8 @@ pub(crate) async fn admit(
     let client = if is_own { ClientKind::Page } else { claims.kind };
     let (decision, reason) = check(context, control, (&visitor, &claims, is_own), (&mut head, basic)).await;
     match decision {
-        Decision::Forward(user, basic_user) => {
+        Decision::Forward(user, basic_user, session) => {
+            claims.session = session;
             let hashes = &control.planned.settings.basic;
             claims.basic = basic_user.and_then(|user| hashes.get(&user).cloned().map(|hash| (user, hash)));
             AccessOutcome::Forward(Request::from_parts(head, body), claims, user)
@@ -183,6 +185,12 @@ async fn check(
     {
         return refuse(Refused::too_many(wait), "too many requests");
     }
+    if let Some(most) = control.planned.cluster_requests_per_minute
+        && let Some(wait) =
+            context.cluster_rates.count(Instant::now, (visitor.resource, visitor.source), most)
+    {
+        return refuse(Refused::too_many(wait), "too many requests in the cluster");
+    }
     let Some(policy) = &control.policy else { return refuse(Refused::DENIED, "invalid rule") };
     if let Err(why) = claims.method_override {
         return refuse(Refused::INVALID, why);
@@ -254,11 +262,13 @@ async fn check(
                 (Access::Allow(Some(guest)), _, None) => Some((None, Box::new(SignedInUser::guest(guest)))),
                 _ => None,
             };
+            let session = user.as_ref().and_then(|(session, _)| session.as_ref());
+            let guard = session.map(|session| gate.record_use(visitor, claims.client, session));
             let user = user.map(|(session, user)| {
                 let assertion = gate.assertion(visitor, session.as_ref(), &user);
                 SignedIn { user, assertion }
             });
-            Decision::Forward(user, basic_user)
+            Decision::Forward(user, basic_user, guard)
         }
     };
     (decision, result.reason)

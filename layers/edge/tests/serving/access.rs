@@ -51,6 +51,10 @@ pub(crate) struct TestGate {
 }
 
 impl Gate for TestGate {
+    fn record_use(&self, _: &Visitor<'_>, _: IpAddr, _: &UserVisit) -> pangolin_edge::SessionGuard {
+        Box::new(())
+    }
+
     fn visit(&self, _: &Visitor<'_>, _: Timestamp, cookie: &str) -> Option<Visit> {
         self.visits.fetch_add(1, Relaxed);
         let (kind, value) = cookie.split_once('.').filter(|_| !self.is_key_retired.load(Relaxed))?;
@@ -185,7 +189,13 @@ pub(crate) async fn lab(settings: AccessSettings) -> (Lab, Target) {
     ];
     let keys = keys.into_iter().map(|(id, key)| (id.to_owned(), key)).collect();
     let guests = Arc::new(["*@partner.example".to_owned()].into());
-    let planned = PlannedAccess { settings: Arc::new(settings), keys: Arc::new(keys), sign_in: None, guests };
+    let planned = PlannedAccess {
+        settings: Arc::new(settings),
+        keys: Arc::new(keys),
+        sign_in: None,
+        guests,
+        cluster_requests_per_minute: None,
+    };
     lab.plan.routes.get_mut(&name(HOST)).expect("a route").access = Some(planned);
     lab.apply();
     (lab, target)

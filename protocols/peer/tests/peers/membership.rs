@@ -58,7 +58,15 @@ async fn a_witness_can_use_only_the_services_that_it_needs() {
     for service in [Service::Raft, Service::Snapshot, Service::Status] {
         assert_eq!(request(witness, data, service).await.unwrap(), "x");
     }
-    for service in [Service::Relay, Service::Datagrams, Service::Keyring, Service::Journal, Service::Txt] {
+    for service in [
+        Service::Relay,
+        Service::Datagrams,
+        Service::Keyring,
+        Service::Journal,
+        Service::Txt,
+        Service::Connection,
+        Service::Bus,
+    ] {
         let error = request(witness, data, service).await.unwrap_err();
         assert!(error.contains("node 2 is a witness"), "{service:?}: {error}");
     }

@@ -27,6 +27,7 @@ mod dns;
 mod manifests;
 mod parameter;
 mod queries;
+mod services;
 mod settings;
 mod users;
 
@@ -39,5 +40,6 @@ pub use dns::*;
 pub use manifests::*;
 pub use parameter::{Parameter, ParameterError, ParameterInfo, Query};
 pub use queries::*;
+pub use services::*;
 pub use settings::*;
 pub use users::*;

@@ -1,0 +1,96 @@
+//! The options of `init` that connect the new cluster to Postgres and Valkey.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use pangolin_core::{
+    certificates::pem,
+    model::{Der, ServiceKind},
+};
+use pangolin_node::export::{ServiceConfig, initial::NewConnection};
+use rustix::termios::{self, LocalModes, OptionalActions};
+use zeroize::Zeroizing;
+
+use super::{is_interactive, read_text};
+use crate::runtime;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Postgres and Valkey")]
+pub(super) struct ConnectionArgs {
+    /// Keep the durable data in this database: postgres://USER@HOST/DATABASE, without the password
+    #[arg(long, value_name = "URL", conflicts_with = "restore")]
+    postgres: Option<String>,
+    /// File with the password for Postgres [default: ask for it in a terminal]
+    #[arg(long, value_name = "FILE", requires = "postgres")]
+    postgres_password_file: Option<PathBuf>,
+    /// PEM file with CA certificates to trust for Postgres, in addition to the system's
+    #[arg(long, value_name = "FILE", requires = "postgres")]
+    postgres_ca_file: Option<PathBuf>,
+    /// Send the live state through this server: valkey://HOST, or valkeys://HOST for TLS, without the password
+    #[arg(long, value_name = "URL", conflicts_with = "restore")]
+    valkey: Option<String>,
+    /// File with the password for Valkey [default: ask for it in a terminal]
+    #[arg(long, value_name = "FILE", requires = "valkey")]
+    valkey_password_file: Option<PathBuf>,
+    /// PEM file with CA certificates to trust for Valkey, in addition to the system's
+    #[arg(long, value_name = "FILE", requires = "valkey")]
+    valkey_ca_file: Option<PathBuf>,
+}
+
+impl ConnectionArgs {
+    /// Reads the passwords, and tests the connections.
+    pub(super) fn test(&self) -> anyhow::Result<Vec<NewConnection>> {
+        let mut connections = Vec::new();
+        for (kind, url, password_file, ca_file) in [
+            (ServiceKind::Postgres, &self.postgres, &self.postgres_password_file, &self.postgres_ca_file),
+            (ServiceKind::Valkey, &self.valkey, &self.valkey_password_file, &self.valkey_ca_file),
+        ] {
+            let Some(url) = url.as_deref().map(str::trim) else { continue };
+            let roots = ca_file.as_deref().map(read_roots).transpose()?.unwrap_or_default();
+            kind.spec(url.to_owned(), None, roots.clone(), false).prepare(&kind.key(), None)?;
+            ServiceConfig::new(kind, url, None, &roots).map_err(anyhow::Error::msg)?;
+            let password = password(kind, password_file.as_deref())?;
+            let config = ServiceConfig::new(kind, url, password.as_ref().map(|text| text.as_str()), &roots);
+            if let Err(failure) = runtime()?.block_on(config.map_err(anyhow::Error::msg)?.test()) {
+                anyhow::bail!("can't use {kind}, so nothing was written: {failure}");
+            }
+            connections.push(NewConnection { kind, url: url.to_owned(), password, roots });
+        }
+        Ok(connections)
+    }
+}
+
+fn read_roots(path: &Path) -> anyhow::Result<Vec<Der>> {
+    let text = read_text(path, "CA file")?;
+    let found = pem::certificates(text.as_bytes()).with_context(|| path.display().to_string())?;
+    Ok(found.into_iter().map(Der).collect())
+}
+
+/// Reads a password from a file, or from the terminal without showing it.
+fn password(kind: ServiceKind, file: Option<&Path>) -> anyhow::Result<Option<Zeroizing<String>>> {
+    let text = match file {
+        Some(file) => read_text(file, "password file")?,
+        None if is_interactive() => ask_hidden(&format!("Password for {kind} (empty for none): "))?,
+        None => return Ok(None),
+    };
+    let password = Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned());
+    match file {
+        Some(file) if password.is_empty() => anyhow::bail!("the password file {} is empty", file.display()),
+        _ => Ok(Some(password).filter(|password| !password.is_empty())),
+    }
+}
+
+fn ask_hidden(question: &str) -> std::io::Result<Zeroizing<String>> {
+    let stdin = std::io::stdin();
+    let before = termios::tcgetattr(&stdin)?;
+    let mut hidden = before.clone();
+    hidden.local_modes.remove(LocalModes::ECHO);
+    hidden.local_modes.insert(LocalModes::ECHONL);
+    termios::tcsetattr(&stdin, OptionalActions::Flush, &hidden)?;
+    let mut answer = Zeroizing::new(String::new());
+    let read = std::io::Write::write_all(&mut std::io::stderr(), question.as_bytes())
+        .and_then(|()| stdin.read_line(&mut answer));
+    termios::tcsetattr(&stdin, OptionalActions::Flush, &before)?;
+    read.map(|_| answer)
+}

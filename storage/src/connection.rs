@@ -1,0 +1,104 @@
+//! What the connections to Postgres and Valkey have in common: passwords, trusted authorities, and results of tests.
+
+use std::path::PathBuf;
+
+use pangolin_core::{
+    certificates::pem,
+    model::{Der, Secret},
+};
+use pangolin_http::tls::SYSTEM_CA_FILES;
+use serde::{Deserialize, Serialize};
+
+use crate::{StorageError, secret::read_secret};
+
+/// Where a connection gets its password and the authorities that it trusts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Credentials {
+    /// From files, which are read for each new connection.
+    Files { password: Option<PathBuf>, authorities: PathBuf },
+    /// From the settings of the cluster. The authorities of the system are trusted, too.
+    Stored { password: Option<Secret<String>>, roots: Vec<Der> },
+}
+
+impl Credentials {
+    pub(crate) fn stored(password: Option<&str>, roots: &[Der]) -> Self {
+        Self::Stored { password: password.map(|password| Secret(password.to_owned())), roots: roots.to_vec() }
+    }
+
+    pub(crate) fn password(&self) -> Result<Option<String>, StorageError> {
+        match self {
+            Self::Files { password, .. } => password.as_deref().map(read_secret).transpose(),
+            Self::Stored { password, .. } => Ok(password.clone().map(|password| password.0)),
+        }
+    }
+
+    /// Returns the certificates of the trusted authorities.
+    pub(crate) fn authorities(&self) -> Result<Vec<Vec<u8>>, String> {
+        match self {
+            Self::Files { authorities, .. } => {
+                let file = std::fs::read(authorities).map_err(|error| error.to_string());
+                let found = file.and_then(|file| pem::certificates(&file).map_err(|error| error.to_string()));
+                found.map_err(|error| format!("{}: {error}", authorities.display()))
+            }
+            Self::Stored { roots, .. } => {
+                let bundle = SYSTEM_CA_FILES.iter().find_map(|file| std::fs::read(file).ok());
+                let system = bundle.and_then(|bundle| pem::certificates(&bundle).ok()).unwrap_or_default();
+                Ok(roots.iter().map(|root| root.0.clone()).chain(system).collect())
+            }
+        }
+    }
+
+    /// Returns the error for a URL with a password. `section` is that of the configuration file.
+    pub(crate) fn password_in_url(&self, section: &str) -> String {
+        match self {
+            Self::Files { .. } => format!(
+                "it contains a password: save the password in a file that only the node's user can read, and set \
+                 {section}.password_file"
+            ),
+            Self::Stored { .. } => {
+                "it contains a password: remove it from the URL, and enter it at the prompt or use a \
+                                    password file"
+                    .to_owned()
+            }
+        }
+    }
+}
+
+/// Why the test of a connection has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TestFailure {
+    /// What is wrong.
+    pub reason: String,
+    /// What the operator can do, such as SQL statements.
+    pub remedy: Option<String>,
+    /// The server has asked for a password, and the connection has none.
+    pub needs_password: bool,
+}
+
+impl TestFailure {
+    /// Creates a failure. If the reason is the server's certificate, it has a remedy.
+    pub fn new(reason: impl ToString) -> Self {
+        let reason = reason.to_string();
+        let remedy = reason.contains("invalid peer certificate").then(|| {
+            "Use a host name of the server's certificate, and provide the certificate of its authority."
+                .to_owned()
+        });
+        Self { reason, remedy, needs_password: false }
+    }
+
+    pub(crate) fn remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: Some(remedy.into()), ..self }
+    }
+
+    pub(crate) fn without_password() -> Self {
+        let failure = Self { needs_password: true, ..Self::new("the server requires a password") };
+        failure.remedy("Enter the password at the prompt, or use a password file.")
+    }
+}
+
+impl std::fmt::Display for TestFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.reason)?;
+        self.remedy.iter().try_for_each(|remedy| write!(f, "\n  {remedy}"))
+    }
+}

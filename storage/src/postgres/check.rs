@@ -1,0 +1,95 @@
+//! Tests a connection to Postgres, and explains how to correct the database.
+
+use deadpool_postgres::PoolError;
+use pangolin_core::error_text::error_text;
+use tokio_postgres::error::SqlState;
+
+use super::Postgres;
+use crate::{StorageError, TestFailure};
+
+/// The encoding, and whether the user can create the tables that are missing.
+const REQUIREMENTS: &str = "SELECT current_setting('server_encoding'), \
+    coalesce(has_schema_privilege(to_regnamespace('pangolin')::oid, 'USAGE'), \
+             has_database_privilege(current_database(), 'CREATE')), \
+    (to_regclass('pangolin_journal') IS NOT NULL AND to_regclass('pangolin_backup') IS NOT NULL) \
+        OR coalesce(has_schema_privilege(current_schema(), 'CREATE'), false)";
+
+/// Quotes a name for SQL.
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+impl Postgres {
+    /// Checks that the database responds.
+    ///
+    /// # Errors
+    /// It can't be reached.
+    pub async fn ping(&self) -> Result<(), StorageError> {
+        self.with("run a query", async |client| client.batch_execute("SELECT 1").await).await
+    }
+
+    /// Tests a new connection without changing the database. `needs_schema`: the user must be able to use or create the
+    /// schema `pangolin`. The caller limits the time.
+    ///
+    /// # Errors
+    /// The database can't be used.
+    pub async fn test(&self, needs_schema: bool) -> Result<(), TestFailure> {
+        let pool = self.pool().map_err(TestFailure::new)?;
+        let client = pool.get().await.map_err(|error| match error {
+            PoolError::Backend(error) => self.explain(&error),
+            other => TestFailure::new(other),
+        })?;
+        let row = client.query_typed_one(REQUIREMENTS, &[]).await.map_err(|error| self.explain(&error))?;
+        let (encoding, has_schema, has_tables): (String, bool, bool) = (row.get(0), row.get(1), row.get(2));
+        if encoding != "UTF8" {
+            let failure = TestFailure::new(format!("the encoding of the database is {encoding}, not UTF8"));
+            return Err(failure.remedy(format!("Use a new database: {}", self.create_database())));
+        }
+        if !has_tables || (needs_schema && !has_schema) {
+            let (user, database) = self.names();
+            return Err(TestFailure::new(format!("the user {user} can't create the tables")).remedy(format!(
+                "As an administrator of Postgres, run in this database: GRANT CREATE ON DATABASE {database} TO {user}; \
+                 GRANT CREATE ON SCHEMA public TO {user}; If the schema pangolin exists, this user must own it."
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the quoted names of the user and the database.
+    fn names(&self) -> (String, String) {
+        let user = self.config.server.get_user().unwrap_or("pangolin");
+        (quoted(user), quoted(self.config.server.get_dbname().unwrap_or(user)))
+    }
+
+    fn create_database(&self) -> String {
+        let (user, database) = self.names();
+        format!("CREATE DATABASE {database} OWNER {user} ENCODING 'UTF8' TEMPLATE template0;")
+    }
+
+    fn explain(&self, error: &tokio_postgres::Error) -> TestFailure {
+        let text = error_text(error);
+        let create_both = format!(
+            "If the user does not exist, run as an administrator of Postgres: CREATE ROLE {} LOGIN PASSWORD 'PASSWORD'; {}",
+            self.names().0,
+            self.create_database()
+        );
+        let failure = TestFailure::new(error.as_db_error().map_or(&*text, |error| error.message()));
+        match error.code() {
+            None if text.contains("password missing") => TestFailure::without_password()
+                .remedy(format!("Enter it at the prompt, or use a password file. {create_both}")),
+            None if text.contains("does not support TLS") => failure.remedy(
+                "Enable ssl in postgresql.conf. In a trusted network, add ?sslmode=disable to the URL.",
+            ),
+            Some(_) if text.contains("pg_hba.conf") => {
+                failure.remedy("Allow the address of each node in pg_hba.conf, and reload Postgres.")
+            }
+            // Postgres does not reveal whether the user exists.
+            Some(&SqlState::INVALID_PASSWORD) => failure.remedy(format!("Check the password. {create_both}")),
+            Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION) => failure.remedy(create_both),
+            Some(&SqlState::INVALID_CATALOG_NAME) => {
+                failure.remedy(format!("As an administrator of Postgres, run: {}", self.create_database()))
+            }
+            _ => failure,
+        }
+    }
+}
