@@ -7,6 +7,7 @@ pub mod clock;
 pub mod config;
 pub mod connectors;
 pub mod context;
+pub mod durable;
 pub mod export;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;

@@ -55,6 +55,7 @@ use crate::{
         moves::TunnelMoves,
     },
     context::NodeContext,
+    durable::DurableData,
     export::{self, Connections},
     health::{
         checks::{CheckResults, Checks},
@@ -260,6 +261,10 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
             export::initial::propose(initial, state_dir.clone(), cluster.clone(), shutdown.clone()),
         );
     }
+    let durable = DurableData::new(cluster.clone(), connections.postgres(), connections.postgres_status());
+    if let Some(keyring) = keyring.clone() {
+        tasks.spawn_traffic("durable data", durable.clone().run(keyring, shutdown.clone()));
+    }
     let postgres = connections.file_postgres();
     let first_key = state_dir.recovery()?;
     let backups =
@@ -276,6 +281,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         leader_tasks: leader_tasks.clone(),
         journal,
         backups,
+        durable,
         connections,
         bus: Arc::default(),
         zones: Zones::new(cluster.clone(), keyring.clone()),

@@ -23,6 +23,7 @@ use pangolin_core::{
     record::{Resource, Target},
 };
 use pangolin_peer::Service;
+use pangolin_storage::postgres::Postgres;
 use pangolin_wire::{
     ApiWrite, ClusterStatus, Code, CreatedToken, JournalEvent, JournalPage, SessionUse, TargetState,
 };
@@ -39,6 +40,7 @@ use crate::{
     bus::Bus,
     clock,
     context::NodeContext,
+    durable::DurableData,
     export::Connections,
     health::targets::TargetStates,
     history::{Journal, remote},
@@ -72,6 +74,8 @@ pub struct ApiBackend {
     pub journal: Journal,
     /// Backups of the cluster.
     pub backups: Backups,
+    /// The data of the cluster in Postgres.
+    pub durable: DurableData,
     /// Connections to Postgres and Valkey.
     pub connections: Connections,
     /// The live state. Set when the layers start.
@@ -275,6 +279,14 @@ impl NodePort for ApiBackend {
             allowed.map_err(|error| ApiFailure::internal(error.to_string()))??;
             Ok(self.ctx.node)
         })
+    }
+
+    fn postgres(&self) -> Option<Postgres> {
+        self.durable.postgres()
+    }
+
+    fn stored_in_postgres(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.wait_for_postgres())
     }
 
     fn stopping(&self) -> BoxFuture<'_, ()> {

@@ -2,6 +2,7 @@
 
 pub mod backend;
 mod certificates;
+mod durable_data;
 mod join_tokens;
 mod keyring;
 mod leadership;

@@ -44,6 +44,8 @@ pub(super) enum AdminRequest {
     FinishUpgrade {
         cause: Cause,
     },
+    /// Respond when Postgres has stored this revision and all other committed ones.
+    WaitForPostgres(Revision),
     /// Issue a certificate for the sender, which has no keys. To any data node, with a signing request (DER).
     Certify {
         csr: Vec<u8>,
@@ -68,6 +70,7 @@ impl AdminRequest {
             Self::Certify { .. } | Self::IsMember { .. } => true,
             Self::CheckRemoval(node) => *node == witness,
             Self::CheckPromotion(_)
+            | Self::WaitForPostgres(_)
             | Self::Transfer { .. }
             | Self::FinishUpgrade { .. }
             | Self::Probe { .. } => false,
@@ -147,6 +150,7 @@ impl ApiBackend {
             }
             AdminRequest::CheckRemoval(node) => checked(check_removal(&state, &voting, *node)),
             AdminRequest::CheckPromotion(node) => checked(check_promotion(&state, &voting, *node)),
+            AdminRequest::WaitForPostgres(revision) => self.wait_for_postgres_as_leader(*revision).await,
             AdminRequest::Transfer { to } => self.transfer_as_leader(&state, *to).await,
             AdminRequest::Certify { .. } | AdminRequest::Probe { .. } | AdminRequest::IsMember { .. } => {
                 AdminResponse::Refused("a leader does not support this request".to_owned())

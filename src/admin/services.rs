@@ -12,7 +12,7 @@ use pangolin_core::{
     record::{Node, NodeRole},
 };
 use pangolin_peer::{Handler, Service};
-use pangolin_storage::TestFailure;
+use pangolin_storage::{TestFailure, postgres::Head};
 use pangolin_wire::{Code, Moment, ServiceAtNode, ServiceConnection};
 
 use super::{backend::ApiBackend, keyring::require_keys};
@@ -64,6 +64,9 @@ impl ApiBackend {
             }
         }
         if failures.is_empty() {
+            let conflict =
+                |failure| ApiFailure::new(Code::Conflict, format!("can't use the database: {failure}"));
+            config.check_content(Head::of(&state)).await.map_err(conflict)?;
             return Ok(warnings);
         }
         let kind = connection.kind;

@@ -5,7 +5,7 @@ use pangolin_raft::offline;
 use pangolin_storage::backup::{self, Content, Header, Kind, Point, Segment, chain};
 use tracing::warn;
 
-use super::{BackupError, Backups, blocking, files_in};
+use super::{BackupError, Backups, blocking, files_in, header_of};
 
 /// A segment of this size is complete. A smaller one is written again with the next entries.
 const SEGMENT_BYTES: usize = 1024 * 1024;
@@ -147,7 +147,7 @@ impl Backups {
         let (segment, first) = (std::mem::take(&mut archive.segment), archive.first);
         let (written, segment) = blocking(move || {
             let write = || -> Result<(), BackupError> {
-                let header = Header { revision, time, ..inner.header(&state, Kind::Log { first })? };
+                let header = Header { revision, time, ..header_of(&state, Kind::Log { first }, inner.node)? };
                 let recovery = inner.recovery_key(&state);
                 let bytes =
                     backup::seal(&header, Content::Log(&segment), &*inner.keyring()?, recovery.as_ref())?;

@@ -33,6 +33,7 @@ use tracing::{debug, info, warn};
 use archive::Archive;
 use copies::Copier;
 pub use fetch::{Fetched, fetch};
+pub(crate) use past::replay;
 pub use past::{Past, files_in, point_of, state_at};
 
 use crate::{clock, keys::Keys};
@@ -136,6 +137,21 @@ async fn to_its_end<T: Send + 'static, E: From<BackupError> + Send + 'static>(
     work: impl Future<Output = Result<T, E>> + Send + 'static,
 ) -> Result<T, E> {
     tokio::spawn(work).await.map_err(|error| BackupError::Ended(error.to_string()))?
+}
+
+/// Returns the header of a file that a node creates now, and that ends at this state.
+pub(crate) fn header_of(state: &ClusterState, kind: Kind, node: NodeId) -> Result<Header, BackupError> {
+    let cluster = state.cluster().ok_or(BackupError::NoCluster)?;
+    Ok(Header {
+        kind,
+        cluster: cluster.id,
+        name: cluster.name.clone(),
+        revision: state.revision(),
+        time: state.time(),
+        made_at: clock::now(),
+        made_by: node,
+        version: crate::VERSION.to_owned(),
+    })
 }
 
 impl Backups {
@@ -279,23 +295,9 @@ impl Inner {
         self.keyring.as_ref().map(Keys::now).ok_or(BackupError::Witness)
     }
 
-    fn header(&self, state: &ClusterState, kind: Kind) -> Result<Header, BackupError> {
-        let cluster = state.cluster().ok_or(BackupError::NoCluster)?;
-        Ok(Header {
-            kind,
-            cluster: cluster.id,
-            name: cluster.name.clone(),
-            revision: state.revision(),
-            time: state.time(),
-            made_at: clock::now(),
-            made_by: self.node,
-            version: crate::VERSION.to_owned(),
-        })
-    }
-
     fn write_state(&self, state: &ClusterState) -> Result<Header, BackupError> {
         let digest = state.digest().map_err(|error| BackupError::Ended(error.to_string()))?;
-        let header = self.header(state, Kind::State { digest })?;
+        let header = header_of(state, Kind::State { digest }, self.node)?;
         let recovery = self.recovery_key(state);
         let keyring = self.keyring()?;
         // The backup contains this keyring, which must be able to decrypt all secrets in the state.

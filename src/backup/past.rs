@@ -81,7 +81,7 @@ fn wrong_kind(name: &str, what: &str) -> BackupError {
 }
 
 /// Applies the entries of a segment after the state, up to the point. Returns whether the point was reached.
-pub(super) fn replay(state: &mut ClusterState, segment: Segment, point: Point) -> Result<bool, BackupError> {
+pub(crate) fn replay(state: &mut ClusterState, segment: Segment, point: Point) -> Result<bool, BackupError> {
     for entry in segment.into_entries() {
         let index = entry.id.index;
         if index <= state.revision().index {

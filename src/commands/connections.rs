@@ -6,9 +6,13 @@ use anyhow::Context as _;
 use clap::Args;
 use pangolin_core::{
     certificates::pem,
-    model::{Der, ServiceKind},
+    model::{Der, PostgresSpec, ServiceKind},
 };
-use pangolin_node::export::{ServiceConfig, initial::NewConnection};
+use pangolin_node::{
+    export::{ServiceConfig, initial::NewConnection},
+    membership::RestoreSource,
+};
+use pangolin_storage::postgres::PostgresConfig;
 use rustix::termios::{self, LocalModes, OptionalActions};
 use zeroize::Zeroizing;
 
@@ -19,13 +23,13 @@ use crate::runtime;
 #[command(next_help_heading = "Postgres and Valkey")]
 pub(super) struct ConnectionArgs {
     /// Keep the durable data in this database: postgres://USER@HOST/DATABASE, without the password
-    #[arg(long, value_name = "URL", conflicts_with = "restore")]
+    #[arg(long, value_name = "URL", group = "database")]
     postgres: Option<String>,
     /// File with the password for Postgres [default: ask for it in a terminal]
-    #[arg(long, value_name = "FILE", requires = "postgres")]
+    #[arg(long, value_name = "FILE", requires = "database")]
     postgres_password_file: Option<PathBuf>,
     /// PEM file with CA certificates to trust for Postgres, in addition to the system's
-    #[arg(long, value_name = "FILE", requires = "postgres")]
+    #[arg(long, value_name = "FILE", requires = "database")]
     postgres_ca_file: Option<PathBuf>,
     /// Send the live state through this server: valkey://HOST, or valkeys://HOST for TLS, without the password
     #[arg(long, value_name = "URL", conflicts_with = "restore")]
@@ -52,12 +56,39 @@ impl ConnectionArgs {
             ServiceConfig::new(kind, url, None, &roots).map_err(anyhow::Error::msg)?;
             let password = password(kind, password_file.as_deref())?;
             let config = ServiceConfig::new(kind, url, password.as_ref().map(|text| text.as_str()), &roots);
-            if let Err(failure) = runtime()?.block_on(config.map_err(anyhow::Error::msg)?.test()) {
+            let config = config.map_err(anyhow::Error::msg)?;
+            let test = async {
+                config.clone().test().await?;
+                config.check_content(None).await
+            };
+            if let Err(failure) = runtime()?.block_on(test) {
                 anyhow::bail!("can't use {kind}, so nothing was written: {failure}");
             }
             connections.push(NewConnection { kind, url: url.to_owned(), password, roots });
         }
         Ok(connections)
+    }
+
+    /// Returns the source for the value of `--restore`: a path, or the URL of a database.
+    pub(super) fn restore_source(&self, from: &Path) -> anyhow::Result<RestoreSource> {
+        let is_url = |text: &&str| text.starts_with("postgres://") || text.starts_with("postgresql://");
+        let Some(url) = from.to_str().map(str::trim).filter(is_url) else {
+            if self.postgres_password_file.is_some() || self.postgres_ca_file.is_some() {
+                anyhow::bail!(
+                    "the options for Postgres need a URL: use --restore postgres://USER@HOST/DATABASE"
+                );
+            }
+            return Ok(RestoreSource::Files(from.to_owned()));
+        };
+        let roots = self.postgres_ca_file.as_deref().map(read_roots).transpose()?.unwrap_or_default();
+        let spec = PostgresSpec { url: url.to_owned(), roots, ..PostgresSpec::default() };
+        let config = |password: Option<&str>| {
+            PostgresConfig::from_spec(&spec, password)
+                .map_err(|reason| anyhow::anyhow!("invalid URL of Postgres: {reason}"))
+        };
+        config(None)?;
+        let password = password(ServiceKind::Postgres, self.postgres_password_file.as_deref())?;
+        Ok(RestoreSource::Postgres(Box::new(config(password.as_ref().map(|text| text.as_str()))?)))
     }
 }
 

@@ -61,8 +61,9 @@ pub(crate) struct Init {
     host: HostArgs,
     #[command(flatten)]
     start: StartArgs,
-    /// Make the cluster again from a backup, when all hosts are lost: a backup file, or a directory of them
-    #[arg(long, value_name = "PATH", requires = "recovery_key_file",
+    /// Make the cluster again from a backup, when all hosts are lost: a backup file, a directory of them, or the
+    /// URL of its Postgres
+    #[arg(long, value_name = "PATH", group = "database", requires = "recovery_key_file",
         conflicts_with_all = ["cluster", "zone", "control_host", "contact", "internal_certificates"])]
     restore: Option<PathBuf>,
     /// File with the recovery key that `init` showed when the cluster was made
@@ -280,7 +281,8 @@ fn restore(host: &Host, options: &Init, from: &Path) -> anyhow::Result<()> {
     let config = &host.config;
     let path = options.recovery_key_file.as_ref().context("--recovery-key-file is needed")?;
     let key = recovery_key(path)?;
-    let wanted = RestoreOptions { from: from.to_owned(), key, at: options.at.clone() };
+    let wanted =
+        RestoreOptions { from: options.connections.restore_source(from)?, key, at: options.at.clone() };
     let is_started = options.start.decide(host, NodeRole::Data)?;
     let file = host.write()?;
     let runtime = runtime()?;

@@ -6,7 +6,7 @@ use pangolin_core::model::{Connection, Der, PostgresSpec, ServiceKind, ValkeySpe
 use pangolin_peer::keys::Keyring;
 use pangolin_storage::{
     TestFailure,
-    postgres::{Postgres, PostgresConfig},
+    postgres::{Head, Postgres, PostgresConfig},
     valkey::{Valkey, ValkeyConfig},
 };
 use tokio::{runtime::Handle, time::timeout};
@@ -72,6 +72,21 @@ impl ServiceConfig {
                 Self::Postgres(config) => Postgres::new(*config, Handle::current()).test(true).await,
                 Self::Valkey(config) => Valkey::new(config).test().await,
             }
+        })
+        .await
+    }
+
+    /// Checks that a database contains no data of another cluster. `own` is None for a new cluster.
+    ///
+    /// # Errors
+    /// It does, or can't be read.
+    pub async fn check_content(self, own: Option<Head>) -> Result<(), TestFailure> {
+        let Self::Postgres(config) = self else { return Ok(()) };
+        Self::within(async {
+            let stored = Postgres::new(*config, Handle::current()).head().await.map_err(TestFailure::new)?;
+            stored.map_or(Ok(()), |(stored, _)| {
+                Head::check_origin(own.as_ref(), &stored).map_err(TestFailure::new)
+            })
         })
         .await
     }

@@ -36,7 +36,7 @@ pub(crate) use recover::finish as finish_recovery;
 pub(crate) use recover::is_interrupted;
 pub use recover::{Recovery, interrupted_recovery, recover, recovery_of};
 pub use renew::{Renewal, certify};
-pub use restore::{Restoration, RestoreOptions, restore};
+pub use restore::{Restoration, RestoreOptions, RestoreSource, restore};
 
 use crate::{config::Config, state_dir::StateDirError};
 

@@ -3,7 +3,10 @@
 //! The cluster keeps its ID, authority, keys and catalog. It gets a new lineage, so that a node of the previous one
 //! can't connect, and this host as its only node, with a new ID.
 
-use std::{path::PathBuf, time::SystemTime};
+use std::{
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
 
 use pangolin_core::{
     Body, Cause, ClusterId, Command, Fence, NodeId, Outcome, Revision, Timestamp,
@@ -13,13 +16,18 @@ use pangolin_core::{
 };
 use pangolin_peer::keys::{AuthorityKey, NodeIdentity, RecoveryKey};
 use pangolin_raft::offline::{self, Founding};
-use pangolin_storage::backup::{BackupFolder, Header, Key, Point};
+use pangolin_storage::{
+    backup::{BackupFolder, Header, Key, Point},
+    postgres::{Postgres, PostgresConfig},
+};
+use tokio::runtime::Handle;
 
 use super::{MembershipError, spec_of};
 use crate::{
-    backup::{files_in, point_of, state_at},
+    backup::{Past, files_in, point_of, state_at},
     clock,
     config::Config,
+    durable::read_past,
     seal,
     state_dir::StateDir,
 };
@@ -27,11 +35,20 @@ use crate::{
 /// Directory in which the Raft store is created. It exists until the host is a node.
 const MAKING: &str = "restoring";
 
+/// The place from which a cluster is restored.
+#[derive(Debug)]
+pub enum RestoreSource {
+    /// A backup file, or a directory with backup files.
+    Files(PathBuf),
+    /// The database with the durable data.
+    Postgres(Box<PostgresConfig>),
+}
+
 /// Options of `init --restore`.
 #[derive(Debug)]
 pub struct RestoreOptions {
-    /// A backup file, or a directory with backup files.
-    pub from: PathBuf,
+    /// The backups.
+    pub from: RestoreSource,
     /// The recovery key.
     pub key: RecoveryKey,
     /// A log index, `LINEAGE.INDEX` or a time. None = the newest point, or the revision of a single file.
@@ -65,14 +82,14 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     state_dir.create()?;
     state_dir.clear_making(&making)?;
     state_dir.need_empty()?;
-    let (place, files, own) = find(options)?;
-    let lineage = files.iter().map(|(_, header)| header.revision.lineage).max().unwrap_or(1);
-    let point = match (&options.at, own) {
-        (Some(text), _) => point_of(text, lineage)?,
-        (None, Some(revision)) => Point::Revision(revision),
-        (None, None) => Point::Latest,
+    let (past, newest) = match &options.from {
+        RestoreSource::Files(path) => read_files(path, options)?,
+        RestoreSource::Postgres(config) => {
+            let postgres = Postgres::new(PostgresConfig::clone(config), Handle::current());
+            let past = Box::pin(read_past(&postgres, &options.key, options.at.as_deref())).await;
+            past.map_err(|error| refused(&format!("{error:#}")))?
+        }
     };
-    let past = state_at(&place, &files, Key::Recovery(&options.key), point)?;
     let keyring = past.keyring.ok_or_else(|| refused("the backup holds no keyring"))?;
     let mut state = past.state;
     let (from, time) = (state.revision(), state.time());
@@ -81,9 +98,9 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     let key = state_dir.node_key()?;
     let spec = spec_of(config, key.spki_digest(), state_dir.tunnel_key()?.public());
     // Also skips later lineages, which only other files contain.
-    let index = begin_index(files.iter().map(|(_, header)| header.revision.index).max().unwrap_or(0));
+    let index = begin_index(newest.index);
     let node = NodeId(index);
-    let begun = LineageBegun { lineage: lineage + 1, node, spec: Some(spec), from };
+    let begun = LineageBegun { lineage: newest.lineage + 1, node, spec: Some(spec), from };
     let term = state.leadership().map_or(0, |leadership| leadership.term) + 1;
     begin(&mut state, index, begun, "init --restore")?;
 
@@ -134,7 +151,7 @@ pub(super) fn refused(reason: &str) -> MembershipError {
 }
 
 /// The files of an interrupted attempt, which were never used.
-pub(super) fn remove(dir: &std::path::Path) -> Result<(), MembershipError> {
+pub(super) fn remove(dir: &Path) -> Result<(), MembershipError> {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(refused(&format!("{} cannot be removed: {error}", dir.display())))
@@ -143,11 +160,22 @@ pub(super) fn remove(dir: &std::path::Path) -> Result<(), MembershipError> {
     }
 }
 
+/// Reads the wanted state from files. Also returns the highest lineage and index in them.
+fn read_files(path: &Path, options: &RestoreOptions) -> Result<(Past, Revision), MembershipError> {
+    let (place, files, own) = find(path)?;
+    let revisions = || files.iter().map(|(_, header)| header.revision);
+    let lineage = revisions().map(|revision| revision.lineage).max().unwrap_or(1);
+    let index = revisions().map(|revision| revision.index).max().unwrap_or(0);
+    let point = match (&options.at, own) {
+        (Some(text), _) => point_of(text, lineage)?,
+        (None, Some(revision)) => Point::Revision(revision),
+        (None, None) => Point::Latest,
+    };
+    Ok((state_at(&place, &files, Key::Recovery(&options.key), point)?, Revision { lineage, index }))
+}
+
 /// The files to read, and the revision of a single one.
-fn find(
-    options: &RestoreOptions,
-) -> Result<(BackupFolder, Vec<(String, Header)>, Option<Revision>), MembershipError> {
-    let path = &options.from;
+fn find(path: &Path) -> Result<(BackupFolder, Vec<(String, Header)>, Option<Revision>), MembershipError> {
     let place = match path.is_dir() {
         true => BackupFolder::new(path),
         false => match path.parent() {

@@ -20,8 +20,9 @@ pub fn journal_record(bytes: &[u8]) {
     let _ = journal::parse(key, value);
 }
 
-/// Parses a backup file and its content.
+/// Parses a backup file and its content, and an event from Postgres.
 pub fn backup_file(bytes: &[u8]) {
+    let _ = crate::postgres::events::decode(bytes);
     backup::fuzz_file(bytes);
 }
 

@@ -3,6 +3,10 @@
 #![expect(clippy::print_stdout, reason = "tests print why they are skipped, and their figures")]
 
 mod connect;
+mod durable;
+mod durable_faults;
+mod durable_history;
+mod durable_restore;
 mod lab;
 mod live;
 

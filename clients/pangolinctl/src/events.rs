@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
 use pangolin_wire::{
-    Event, EventPage, PAGE_MAX,
+    Event, EventPage, HistoryRange, Moment, PAGE_MAX,
     endpoints::{EventsQuery, GetEvents},
 };
 use serde::Serialize;
 use serde_json::json;
 
-use crate::{failure::Failure, names, print, session::Session};
+use crate::{escape, failure::Failure, names, print, session::Session};
 
 /// Pause before the next request to a node that does not respond, with `--follow`.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -42,6 +42,21 @@ pub(crate) struct Events {
     /// Also show what this node has observed, or `all` for every node
     #[arg(long, value_name = "NODE", conflicts_with = "since")]
     node: Option<String>,
+    /// Show only changes of this kind of object, such as resource, site or user
+    #[arg(long, conflicts_with = "node")]
+    kind: Option<String>,
+    /// Show only changes of the object with this name or ID, such as wiki.example.com or acme/home
+    #[arg(long, value_name = "NAME", conflicts_with = "node")]
+    object: Option<String>,
+    /// Show only events whose author contains this text
+    #[arg(long, value_name = "TEXT", conflicts_with = "node")]
+    author: Option<String>,
+    /// Show all events from this time on, such as 2026-11-21T06:49:05Z
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["node", "limit"])]
+    from: Option<Moment>,
+    /// Show only events before this time
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["node", "follow"])]
+    until: Option<Moment>,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -54,14 +69,21 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
         Some("all") => (Some("all".to_owned()), NODE_WAIT),
         Some(node) => (Some(names::node(session, node).await?.to_string()), NODE_WAIT),
     };
-    let mut page: EventPage = match &args.since {
-        None => {
-            let query =
-                EventsQuery { limit: Some(args.limit.into()), node: node.clone(), ..EventsQuery::default() };
-            fetch(session, &query, json).await?
-        }
-        Some(since) => fetch(session, &events_after(since, 0)?, json).await?,
+    let Events { kind, object, author, from, until, .. } = args;
+    let (kind, object, author) = (kind.clone(), object.clone(), author.clone());
+    let filter = EventsQuery { kind, object, author, from: *from, until: *until, ..EventsQuery::default() };
+    let limit = if from.is_some() { PAGE_MAX as u64 } else { args.limit.into() };
+    let first = match &args.since {
+        None => EventsQuery { limit: Some(limit), node: node.clone(), ..filter.clone() },
+        Some(since) => events_after(since, 0, &filter)?,
     };
+    let mut page = fetch(session, &first, json).await?;
+    // A full page of the newest events does not depend on how far back the history reaches.
+    let reaches_start = args.since.is_none() && (from.is_some() || page.events.len() < args.limit.into());
+    if let Some(range) = page.history.as_ref().filter(|range| reaches_start || range.postgres_error.is_some())
+    {
+        describe(range).iter().for_each(|text| print::remark(text));
+    }
     let (mut is_reported, mut unavailable) = (false, BTreeMap::new());
     loop {
         show(&page, &unavailable, json)?;
@@ -71,7 +93,7 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
         }
         let wait = if page.more { 0 } else { wait_max };
         let (node, after) = (node.clone().filter(|_| page.after.is_some()), page.after.clone());
-        let query = EventsQuery { node, after, ..events_after(&page.next.to_string(), wait)? };
+        let query = EventsQuery { node, after, ..events_after(&page.next.to_string(), wait, &filter)? };
         match fetch(session, &query, json).await {
             Ok(next) => (page, is_reported) = (next, false),
             Err(failure) if !args.follow => return Err(failure),
@@ -97,14 +119,24 @@ async fn fetch(session: &Session, query: &EventsQuery, json: bool) -> Result<Eve
     if json { session.parse_exact(&answer) } else { session.parse(&answer) }
 }
 
-fn events_after(since: &str, wait: u64) -> Result<EventsQuery, Failure> {
+fn events_after(since: &str, wait: u64, filter: &EventsQuery) -> Result<EventsQuery, Failure> {
     if since.is_empty() || !since.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
         return Err(Failure::usage(format!(
             "invalid log position {since:?}: use INDEX or LINEAGE.INDEX, such as 912 or 1.912"
         )));
     }
     let (since, limit) = (Some(since.to_owned()), Some(PAGE_MAX as u64));
-    Ok(EventsQuery { since, limit, wait: Some(wait), ..EventsQuery::default() })
+    Ok(EventsQuery { since, limit, wait: Some(wait), ..filter.clone() })
+}
+
+/// Says how far back the history reaches, and why Postgres was not used. Says nothing about a complete history.
+pub(crate) fn describe(range: &HistoryRange) -> Vec<String> {
+    let error = range.postgres_error.iter();
+    let error =
+        error.map(|error| format!("Older events can't be read from Postgres: {}", escape::line(error)));
+    let since =
+        range.complete_since.map(|at| format!("The history is complete since {}.", print::moment(at)));
+    error.chain(since).collect()
 }
 
 fn show(page: &EventPage, known: &BTreeMap<String, String>, json: bool) -> Result<(), Failure> {
@@ -191,9 +223,9 @@ mod tests {
         let why = Event { reason: "its disk failed".to_owned(), ..observed };
         assert!(human(&why).ends_with(" this node (its disk failed)"));
         assert!(
-            events_after("1.52", 5)
+            events_after("1.52", 5, &EventsQuery::default())
                 .is_ok_and(|query| GetEvents.uri(&query) == "/events?since=1.52&limit=1000&wait=5")
         );
-        assert!(events_after("yesterday", 0).is_err());
+        assert!(events_after("yesterday", 0, &EventsQuery::default()).is_err());
     }
 }

@@ -7,7 +7,7 @@ use pangolin_wire::{
     endpoints::{GetWhy, WhyQuery},
 };
 
-use crate::{escape, failure::Failure, session::Session};
+use crate::{escape, events, failure::Failure, print, session::Session};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -28,11 +28,15 @@ pub(crate) struct Why {
 pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
     let answer =
         session.query(GetWhy, &query(&args.subject, session.org.as_ref().map(|org| org.as_str()))?).await?;
-    session.show_document(&answer, text)
+    session.show_document(&answer, text)?;
+    if let Some(range) = session.parse_exact::<Explanation>(&answer)?.history.filter(|_| !session.is_json()) {
+        events::describe(&range).iter().for_each(|text| print::remark(text));
+    }
+    Ok(())
 }
 
 /// Returns the text of an explanation. Only its own line ends stay, not those within a fact or a reason.
-fn text(Explanation { about, facts, text }: Explanation) -> String {
+fn text(Explanation { about, facts, text, .. }: Explanation) -> String {
     let steps = facts.iter().flat_map(|fact| &fact.steps);
     let of_steps = steps.flat_map(|step| [&step.actor, &step.reason, &step.what]).flatten();
     let parts = facts.iter().map(|fact| &fact.text).chain(of_steps).chain([&about]);

@@ -6,6 +6,7 @@ use pangolin_wire::Code;
 
 use crate::{
     call::{ApiRequest, App, Audit, Call},
+    confirmation::wait_for_postgres,
     permission,
     route_table::{CallHandler, Encoded, Handler, Matched, RouteTable},
 };
@@ -59,5 +60,10 @@ async fn call_handler(
     permission::check(&call, declaration)?;
     let shown = call.object.as_ref().filter(|_| request.method.is_safe());
     let tag = shown.and_then(|object| call.state.tag(object));
-    Ok(handler(call).await?.with_tag(tag))
+    let is_dry_run = call.query_pairs().iter().any(|(name, value)| name == "dryRun" && value == "true");
+    let response = handler(call).await?;
+    if !request.method.is_safe() && declaration.options.waits_for_postgres && !is_dry_run {
+        wait_for_postgres(app).await?;
+    }
+    Ok(response.with_tag(tag))
 }

@@ -18,10 +18,12 @@ mod call;
 mod call_to;
 mod caller;
 mod certificates;
+mod confirmation;
 mod dispatch;
 mod failure;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+mod history;
 mod identity;
 mod keyring;
 mod node_port;

@@ -14,6 +14,7 @@ use pangolin_core::{
     model::Connection,
     record::{NodeRole, Resource, Target},
 };
+use pangolin_storage::postgres::Postgres;
 use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, SessionUse, TargetState};
 
 use crate::{
@@ -141,6 +142,16 @@ pub trait NodePort: Send + Sync + 'static {
     /// a wanted value (country, autonomous system).
     fn location(&self, _address: IpAddr, _wanted: (bool, bool)) -> Option<(Option<String>, Option<u32>)> {
         None
+    }
+
+    /// The database with the durable data, if the cluster is connected to one.
+    fn postgres(&self) -> Option<Postgres> {
+        None
+    }
+
+    /// Resolves when this database has stored all changes that are committed now.
+    fn stored_in_postgres(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
     }
 
     /// Records a write request. This is the last step before its response, and must not block.

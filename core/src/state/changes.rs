@@ -27,18 +27,35 @@ use crate::{
         User,
     },
     state::ClusterState,
-    why::decision::{Aspect, CHANGES_MAX, Change, ChangeKind, Edit, NodeName, Subject, VALUE_MAX, cut},
+    why::decision::{
+        Aspect, CHANGES_MAX, Change, ChangeKind, Decision, Edit, NodeName, Subject, VALUE_MAX, cut,
+    },
 };
 
 impl ClusterState {
     /// Returns the changes from this state to `after`, the result of the command `body`.
     pub(super) fn changes_to(&self, after: &Self, body: &Body) -> Changed {
         let found = after.command_change(body).into_iter().collect();
-        let mut changes = Changes { before: self, after, found: Changed { first: found, more: 0 } };
+        let found = Changed { first: found, more: 0, limit: CHANGES_MAX };
         // Encryption with another key is not a change for users.
         if matches!(body, Body::Keyring(change) if matches!(**change, KeyringChange::Rewrapped(_))) {
-            return changes.found;
+            return found;
         }
+        self.add_changes_to(after, found)
+    }
+
+    /// Returns all changes of a decision that lists only the first ones. The decision has changed this state to `after`.
+    #[must_use]
+    pub fn all_changes_of(&self, decision: &Decision, after: &Self) -> Vec<Change> {
+        let of_command = |change: &&Change| {
+            matches!(change.what, ChangeKind::LineageBegun { .. } | ChangeKind::Restored { .. })
+        };
+        let first = decision.changes.iter().take_while(of_command).cloned().collect();
+        self.add_changes_to(after, Changed { first, more: 0, limit: usize::MAX }).first
+    }
+
+    fn add_changes_to(&self, after: &Self, found: Changed) -> Changed {
+        let mut changes = Changes { before: self, after, found };
         changes.cluster();
         changes.nodes();
         // The order is part of the stored decisions.
@@ -104,11 +121,13 @@ pub(super) struct Changed {
     pub(super) first: Vec<Change>,
     /// Number of further changes. A restored catalog can have 100,000.
     pub(super) more: u32,
+    /// Maximum length of `first`.
+    limit: usize,
 }
 
 impl Changed {
     fn is_full(&self) -> bool {
-        self.first.len() >= CHANGES_MAX
+        self.first.len() >= self.limit
     }
 
     fn push(&mut self, change: impl FnOnce() -> Change) {

@@ -5,7 +5,7 @@
 //! only decision about another one, and a limited number per kind of object, so that 10,000 new resources do not
 //! displace the reason why a node is down.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
@@ -257,9 +257,37 @@ impl Decisions {
 }
 
 impl ClusterState {
+    /// Returns a copy for explanations that also contains these decisions. Parts of the same decision are combined. Decisions
+    /// that did not lead to this state, because they are later or a recovery has discarded them, are ignored.
+    #[must_use]
+    pub fn with_decisions(&self, others: &[Decision]) -> Self {
+        let own = self.decisions.all().into_iter();
+        let mut all: BTreeMap<Revision, Arc<Decision>> = own.map(|own| (own.revision, own.clone())).collect();
+        let discarded = |decision: &Arc<Decision>| match decision.changes.first()?.what {
+            ChangeKind::LineageBegun { from, .. } => Some((from, decision.revision)),
+            _ => None,
+        };
+        let discarded: Vec<_> = all.values().filter_map(discarded).collect();
+        for other in others.iter().filter(|other| other.revision <= self.revision) {
+            if discarded.iter().any(|(from, to)| *from < other.revision && other.revision < *to) {
+                continue;
+            }
+            let known = all.entry(other.revision).or_insert_with(|| Arc::new(other.clone()));
+            for change in &other.changes {
+                if !known.changes.contains(change) {
+                    let known = Arc::make_mut(known);
+                    known.changes.push(change.clone());
+                    known.more = known.more.saturating_sub(1);
+                }
+            }
+        }
+        let decisions = Decisions { recent: all.into_values().collect(), ..Decisions::default() };
+        Self { decisions, ..self.clone() }
+    }
+
     /// Adds a decision about the changes of a command, if there are any.
     pub(super) fn add_decision(&mut self, command: &Command, changed: Changed) {
-        let Changed { first: changes, more } = changed;
+        let Changed { first: changes, more, .. } = changed;
         if changes.is_empty() {
             return;
         }
@@ -360,6 +388,22 @@ mod tests {
         assert_eq!(log.since(Revision { lineage: 2, index: 0 }).len(), 0);
         let recent = log.since(log.forgotten());
         assert!(recent.len() >= RECENT_MAX, "all newer decisions are kept");
+    }
+
+    #[test]
+    fn other_decisions_are_added_unless_they_are_later_or_discarded() {
+        let made = |index, id| decision(index, node(id), ChangeKind::Made);
+        let from = Revision { lineage: 1, index: 5 };
+        let mut begun = decision(0, Object::Cluster, ChangeKind::LineageBegun { lineage: 2, from });
+        begun.revision = Revision { lineage: 2, index: 100 };
+        let mut state = ClusterState { revision: begun.revision, ..ClusterState::default() };
+        state.decisions.push(Decision { more: 2, ..made(4, 1) });
+        state.decisions.push(begun);
+        let later = Decision { revision: Revision { lineage: 2, index: 101 }, ..made(0, 9) };
+        let state = state.with_decisions(&[made(2, 7), made(4, 1), made(4, 2), made(6, 8), later]);
+        let all = state.decisions.all();
+        let found: Vec<_> = all.iter().map(|one| (one.revision.index, one.changes.len(), one.more)).collect();
+        assert_eq!(found, [(2, 1, 0), (4, 2, 1), (100, 1, 0)]);
     }
 
     #[test]

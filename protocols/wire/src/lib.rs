@@ -54,7 +54,7 @@ pub use settings::{SettingsChange, SettingsOf};
 pub use shape::JsonObject;
 pub use traffic::*;
 pub use tunnels::*;
-pub use why::{Event, EventPage, EventSubject, Explanation, Fact, Step};
+pub use why::{Event, EventPage, EventSubject, Explanation, Fact, HistoryRange, Step};
 
 /// Prefix of every route.
 pub const BASE_PATH: &str = "/api/v1";

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use pangolin_core::{Decision, Revision, Slug, outcome::Object, why};
+use pangolin_core::{
+    Decision, Revision, Slug,
+    outcome::Object,
+    why::{self, decision::Subject},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{JournalLine, Moment, cluster::optional_revision, text};
 
-/// Response to `GET /why`. It is identical on all nodes that have applied the same log.
+/// Response to `GET /why`. Its facts are identical on all nodes that have applied the same log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
@@ -18,6 +22,22 @@ pub struct Explanation {
     pub facts: Vec<Fact>,
     /// Everything as text.
     pub text: String,
+    /// The history that was searched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistoryRange>,
+}
+
+/// How far back the history reaches on which a response is based.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HistoryRange {
+    /// Whether events were read from Postgres, in addition to those that the nodes store.
+    pub uses_postgres: bool,
+    /// No event since this time is missing. Null: none since the cluster was created.
+    pub complete_since: Option<Moment>,
+    /// The reason why older events could not be read from Postgres.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postgres_error: Option<String>,
 }
 
 /// A fact about the current state.
@@ -78,6 +98,9 @@ pub struct EventPage {
     /// With `node`: names of nodes that sent no events, with the reasons.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unavailable: BTreeMap<String, String>,
+    /// The history that was searched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistoryRange>,
 }
 
 /// A decision of the cluster with its cause, or an observation of one node.
@@ -135,6 +158,7 @@ impl Explanation {
             about: explanation.about.clone(),
             facts: explanation.facts.iter().map(fact).collect(),
             text: explanation.to_string(),
+            history: None,
         }
     }
 }
@@ -169,15 +193,7 @@ impl Event {
     /// Converts a decision of `actor`.
     #[must_use]
     pub fn new(decision: &Decision, actor: String) -> Self {
-        let subjects = decision.changes.iter().map(|change| {
-            let (kind, id) = kind_and_id(&change.subject.object);
-            EventSubject {
-                kind: kind.to_owned(),
-                id,
-                name: change.subject.name.clone(),
-                org_id: change.subject.org.clone(),
-            }
-        });
+        let subjects = decision.changes.iter().map(|change| EventSubject::new(&change.subject));
         let mut distinct: Vec<EventSubject> = Vec::new();
         for subject in subjects {
             if !distinct.contains(&subject) {
@@ -216,22 +232,52 @@ impl Event {
     }
 }
 
-fn kind_and_id(object: &Object) -> (&'static str, Option<String>) {
-    match object {
-        Object::Cluster => ("cluster", None),
-        Object::Node(id) => ("node", Some(id.to_string())),
-        Object::Token(id) => ("token", Some(id.to_string())),
-        Object::Org(id) => ("org", Some(id.to_string())),
-        Object::User(id) => ("user", Some(id.to_string())),
-        Object::Role(id) => ("role", Some(id.to_string())),
-        Object::ApiKey(id) => ("key", Some(id.clone())),
-        Object::Site(id) => ("site", Some(id.to_string())),
-        Object::Domain(id) => ("domain", Some(id.to_string())),
-        Object::Resource(id) => ("resource", Some(id.to_string())),
-        Object::Target(id) => ("target", Some(id.to_string())),
-        Object::RecordSet(name) => ("recordSet", Some(name.to_string())),
-        Object::Certificate(id) => ("certificate", Some(id.to_string())),
-        Object::Issuer(name) => ("issuer", Some(name.to_string())),
-        Object::ProvisioningKey(id) => ("provisioningKey", Some(id.clone())),
+impl EventSubject {
+    /// All values of `kind`.
+    pub const KINDS: [&str; 15] = [
+        "cluster",
+        "node",
+        "token",
+        "org",
+        "user",
+        "role",
+        "key",
+        "site",
+        "domain",
+        "resource",
+        "target",
+        "recordSet",
+        "certificate",
+        "issuer",
+        "provisioningKey",
+    ];
+
+    /// Converts the subject of a change.
+    #[must_use]
+    pub fn new(subject: &Subject) -> Self {
+        let (kind, id) = Self::kind_and_id(&subject.object);
+        Self { kind: kind.to_owned(), id, name: subject.name.clone(), org_id: subject.org.clone() }
+    }
+
+    /// Returns `kind` and `id` of an object.
+    #[must_use]
+    pub fn kind_and_id(object: &Object) -> (&'static str, Option<String>) {
+        match object {
+            Object::Cluster => ("cluster", None),
+            Object::Node(id) => ("node", Some(id.to_string())),
+            Object::Token(id) => ("token", Some(id.to_string())),
+            Object::Org(id) => ("org", Some(id.to_string())),
+            Object::User(id) => ("user", Some(id.to_string())),
+            Object::Role(id) => ("role", Some(id.to_string())),
+            Object::ApiKey(id) => ("key", Some(id.clone())),
+            Object::Site(id) => ("site", Some(id.to_string())),
+            Object::Domain(id) => ("domain", Some(id.to_string())),
+            Object::Resource(id) => ("resource", Some(id.to_string())),
+            Object::Target(id) => ("target", Some(id.to_string())),
+            Object::RecordSet(name) => ("recordSet", Some(name.to_string())),
+            Object::Certificate(id) => ("certificate", Some(id.to_string())),
+            Object::Issuer(name) => ("issuer", Some(name.to_string())),
+            Object::ProvisioningKey(id) => ("provisioningKey", Some(id.clone())),
+        }
     }
 }

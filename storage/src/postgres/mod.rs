@@ -1,14 +1,20 @@
 //! Optional Postgres database of the operator, for permanent storage.
 //!
-//! There are two tables: the journals of all nodes ([`journal`]), and encrypted copies of their backups ([`copies`]).
-//! Nodes write in the background, so nothing waits for the database. Only a restore reads from it.
+//! The leader writes the data of the cluster ([`durable`]): typed tables ([`rows`]), the history ([`events`]), and encrypted
+//! backups ([`archive`]). Each node also writes its [`journal`], and [`copies`] of its backup files.
 //!
 //! Behind a pooler such as PgBouncer, each transaction can use another connection to the server. Therefore, statements
 //! have no names (`query_typed`, `execute_typed`), and locks and settings end with their transaction.
 
+mod archive;
 mod check;
 mod copies;
+mod durable;
+pub(crate) mod events;
 mod journal;
+mod rows;
+mod settings;
+mod table;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -21,7 +27,10 @@ use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 pub use copies::PostgresCopies;
+pub use durable::{Head, Update};
+pub use events::{EventFilter, EventRow, EventSelection, FoundEvents};
 pub use journal::{JournalRow, LastRow};
+pub use rows::RowChanges;
 
 use crate::{StorageError, connection::Credentials};
 
@@ -162,12 +171,12 @@ impl Postgres {
     async fn with<T>(
         &self,
         what: &'static str,
-        work: impl AsyncFnOnce(&Object) -> Result<T, tokio_postgres::Error>,
+        work: impl AsyncFnOnce(&mut Object) -> Result<T, tokio_postgres::Error>,
     ) -> Result<T, StorageError> {
         let late = |_| self.wrong(format!("can't {what}: no response"));
         let done = async {
-            let client = timeout(READY_TIMEOUT, self.client()).await.map_err(late)??;
-            let done = timeout(STATEMENT_TIMEOUT, work(&client)).await.map_err(late)?;
+            let mut client = timeout(READY_TIMEOUT, self.client()).await.map_err(late)??;
+            let done = timeout(STATEMENT_TIMEOUT, work(&mut client)).await.map_err(late)?;
             done.map_err(|error| self.wrong(format!("can't {what}: {}", error_text(&error))))
         };
         let done = done.await;

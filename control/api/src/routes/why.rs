@@ -9,10 +9,9 @@ use std::{
 use futures_util::future::join_all;
 use pangolin_core::{
     ClusterState, HostName, NodeId, Revision, SiteId,
-    access::principal::Principal,
     cluster::observation::ConnectorSeen,
     record::Target,
-    why::{About, Actors, Fact, FindError, Kind, why},
+    why::{About, Fact, FindError, Kind},
 };
 use pangolin_wire::{
     Code, Event, EventPage, Explanation, TargetCondition, TargetState,
@@ -24,6 +23,7 @@ use crate::{
     call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
+    history::{EventRequest, History},
     pagination::page_size,
     response::ApiResponse,
     route_table::Routes,
@@ -42,8 +42,9 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     let WhyQuery { name, kind } = call.query()?;
     let kind = kind.map(|kind| kind_of(&kind)).transpose()?;
-    let about = About::find(&call.state, &call.principal, kind, &name).map_err(not_found)?;
-    let mut explanation = why(&call.state, &about)
+    let mut history = History::new(&call, &call.state);
+    let (about, explanation) = history.explain(kind, &name).await.map_err(not_found)?;
+    let mut explanation = explanation
         .ok_or_else(|| ApiFailure::new(Code::NotFound, format!("nothing is known about {name:?}")))?;
     if let About::Host(host) = &about {
         explanation.facts.splice(0..0, problems(&call, host));
@@ -54,6 +55,7 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     let duplicates: Vec<Fact> = duplicates.collect();
     explanation.facts.splice(0..0, duplicates);
     let explanation = Explanation::new(&explanation.seen_by(&call.principal));
+    let explanation = Explanation { history: Some(history.range), ..explanation };
     Ok(ApiResponse::new(call.state.revision(), format!("why {}", explanation.about), explanation))
 }
 
@@ -123,7 +125,8 @@ fn not_found(error: FindError) -> ApiFailure {
 }
 
 async fn events(call: CallTo<GetEvents>) -> Reply<GetEvents> {
-    let EventsQuery { since, limit, wait, node, after } = call.query()?;
+    let query = call.query()?;
+    let EventsQuery { since, limit, wait, node, after, .. } = query.clone();
     let since = since.map(|text| revision(&text, call.state.revision().lineage)).transpose()?;
     let limit = limit.map_or(Ok(EVENTS_DEFAULT), |limit| page_size(Some(limit)))?;
     let wait = wait.unwrap_or_default();
@@ -133,7 +136,8 @@ async fn events(call: CallTo<GetEvents>) -> Reply<GetEvents> {
     }
     let observers = node.map(|node| observers(&call, &node)).transpose()?;
     let after = after.map(|after| positions(&after)).transpose()?;
-    let (state, mut page) = wait_for_events(&call, since, limit, Duration::from_secs(wait)).await;
+    let request = EventRequest::new(&query, since, limit)?;
+    let (state, mut page) = wait_for_events(&call, request, Duration::from_secs(wait)).await;
     if let Some(observers) = observers {
         let page = &mut page;
         add_observations(&call, page, observers, after.unwrap_or_default(), limit, since.is_some()).await;
@@ -218,8 +222,7 @@ fn revision(text: &str, lineage: u64) -> Result<Revision, ApiFailure> {
 /// Returns existing events, or waits for the next ones up to `wait`.
 async fn wait_for_events(
     call: &Call,
-    since: Option<Revision>,
-    limit: usize,
+    mut request: EventRequest,
     wait: Duration,
 ) -> (Arc<ClusterState>, EventPage) {
     let end = Instant::now() + wait;
@@ -228,10 +231,11 @@ async fn wait_for_events(
     tokio::pin!(stopping);
     loop {
         let state = states.borrow_and_update().clone();
-        let page = event_page(&state, &call.principal, since, limit);
+        let page = History::new(call, &state).page(&request).await;
         if !page.events.is_empty() || page.missing_up_to.is_some() || Instant::now() >= end {
             return (state, page);
         }
+        request.skip_to(page.next);
         tokio::select! {
             changed = timeout_at(end, states.changed()) => if !matches!(changed, Ok(Ok(()))) {
                 return (state, page);
@@ -240,32 +244,4 @@ async fn wait_for_events(
             () = &mut stopping => return (state, page),
         }
     }
-}
-
-/// The events after `since` to which the caller has access, or the newest ones.
-fn event_page(
-    state: &ClusterState,
-    principal: &Principal,
-    since: Option<Revision>,
-    limit: usize,
-) -> EventPage {
-    let decisions = state.decisions();
-    let seen = decisions.since(since.unwrap_or_default());
-    let mut seen: Vec<_> = seen.into_iter().filter_map(|decision| decision.seen_by(principal)).collect();
-    let more = since.is_some() && seen.len() > limit;
-    if since.is_none() {
-        seen.drain(..seen.len().saturating_sub(limit));
-    }
-    seen.truncate(limit);
-    // All events in this state were checked, including those to which the caller has no access.
-    let next = match seen.last() {
-        Some(last) if more => last.revision,
-        _ => since.unwrap_or_default().max(state.revision()),
-    };
-    let missing_up_to =
-        since.map(|since| (since, decisions.forgotten())).filter(|(since, forgotten)| forgotten > since);
-    let actors = Actors::of(state);
-    let events = seen.iter().map(|decision| Event::new(decision, actors.text(&decision.cause))).collect();
-    let missing_up_to = missing_up_to.map(|(_, forgotten)| forgotten);
-    EventPage { events, more, next, missing_up_to, after: None, unavailable: BTreeMap::new() }
 }

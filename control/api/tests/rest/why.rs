@@ -146,7 +146,7 @@ async fn decisions_and_observations_of_nodes_are_one_list() {
     let fields = |value: &serde_json::Value| {
         value.as_object().expect("an object").keys().cloned().collect::<Vec<_>>().join(" ")
     };
-    assert_eq!(fields(&plain), "events missingUpTo more next");
+    assert_eq!(fields(&plain), "events history missingUpTo more next");
     assert_eq!(fields(&plain["events"][0]), "actor at automatic because reason revision subjects term what");
 
     for (query, code, text) in [
@@ -188,5 +188,33 @@ async fn org_keys_only_see_events_of_their_org() {
         let headers = [("authorization", bearer.as_str())];
         let response = server.send_as_client(&headers, Method::GET, &format!("/why?{query}"), "").await;
         assert_eq!(response.status, StatusCode::NOT_FOUND, "{query}: {}", response.body);
+    }
+}
+
+#[tokio::test]
+async fn events_can_be_filtered_by_object_author_and_time() {
+    let server = Server::start().await;
+    let client = server.operator();
+    let objects = create_objects(&server, "lab").await;
+    let events = async |query: &str| client.get::<EventPage>(&format!("/events?{query}")).await.expect(query);
+    let site = events("object=lab/home").await;
+    let [created] = &site.events[..] else { panic!("{site:?}") };
+    assert_eq!(site.history, Some(HistoryRange::default()));
+    assert_eq!(events(&format!("kind=site&object={}", objects.site.site.site_id)).await.events, site.events);
+    assert_eq!(events(&format!("kind=site&author=tester&from={}", created.at)).await.events, site.events);
+    for other in
+        ["kind=site&author=nobody", "kind=user&object=lab/home", &format!("kind=site&until={}", created.at)]
+    {
+        assert_eq!(events(other).await.events, [], "{other}");
+    }
+    for (query, text) in [
+        ("kind=sites", "use cluster, node"),
+        ("object=", "1 to 1024 bytes"),
+        ("author=a%00", "control characters"),
+        ("from=yesterday", "is not a time"),
+        ("from=2026-01-02T00:00:00Z&until=2026-01-01T00:00:00Z", "invalid until"),
+        ("node=all&kind=site", "remove node"),
+    ] {
+        server.send(Method::GET, &format!("/events?{query}"), "").await.assert_error(Code::Invalid, text);
     }
 }

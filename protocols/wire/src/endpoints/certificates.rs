@@ -22,10 +22,12 @@ endpoints! {
         { permission: Owner, response: 200 () }
     /// Start the renewal of a certificate.
     PostCertificateRenew(certificate: CertificateId) = POST "/certificate/{certificateId}/renew"
-        { permission: Owner, response: 200 Certificate }
+        { permission: Owner, response: 200 Certificate, waits_for_postgres: false }
     /// Revoke a certificate, and order a new one.
-    PostCertificateRevoke(certificate: CertificateId) = POST "/certificate/{certificateId}/revoke"
-        { permission: Owner, body: RevokeCertificate, response: 200 Certificate, optional_body: true }
+    PostCertificateRevoke(certificate: CertificateId) = POST "/certificate/{certificateId}/revoke" {
+        permission: Owner, body: RevokeCertificate, response: 200 Certificate, optional_body: true,
+        waits_for_postgres: false
+    }
     /// List the ACME issuers.
     GetIssuers = GET "/certificate-issuers"
         { permission: Administrator, query: OffsetQuery, response: 200 IssuerList }

@@ -28,21 +28,29 @@ endpoints! {
     PostAutopilot = POST "/cluster/autopilot"
         { permission: Administrator, body: UpdateAutopilot, response: 200 Autopilot }
     /// Remove this node or another node from the cluster.
-    PostLeave = POST "/cluster/leave" { permission: Administrator, body: Leave, response: 200 () }
+    PostLeave = POST "/cluster/leave"
+        { permission: Administrator, body: Leave, response: 200 (), waits_for_postgres: false }
     /// Remove all other nodes from the cluster.
-    PostDisband = POST "/cluster/disband" { permission: Administrator, body: Disband, response: 200 () }
+    PostDisband = POST "/cluster/disband"
+        { permission: Administrator, body: Disband, response: 200 (), waits_for_postgres: false }
     /// Transfer the leadership to another node.
-    PostLeaderTransfer = POST "/cluster/leader/transfer"
-        { permission: Administrator, body: TransferLeader, response: 200 TransferredLeader, optional_body: true }
+    PostLeaderTransfer = POST "/cluster/leader/transfer" {
+        permission: Administrator, body: TransferLeader, response: 200 TransferredLeader, optional_body: true,
+        waits_for_postgres: false
+    }
     /// Record one step of a rolling upgrade.
-    PostUpgrade = POST "/cluster/upgrade" { permission: Administrator, body: UpgradeAction, response: 200 () }
+    PostUpgrade = POST "/cluster/upgrade"
+        { permission: Administrator, body: UpgradeAction, response: 200 (), waits_for_postgres: false }
     /// Create a join token.
-    PutToken = PUT "/cluster/token"
-        { permission: Administrator, body: CreateToken, response: 201 CreatedToken, optional_body: true }
+    PutToken = PUT "/cluster/token" {
+        permission: Administrator, body: CreateToken, response: 201 CreatedToken, optional_body: true,
+        waits_for_postgres: false
+    }
     /// List the join tokens, newest first.
     GetTokens = GET "/cluster/tokens" { permission: Administrator, query: PageQuery, response: 200 TokenList }
     /// Revoke a join token.
-    DeleteToken(token: TokenId) = DELETE "/cluster/token/{tokenId}" { permission: Administrator, response: 200 () }
+    DeleteToken(token: TokenId) = DELETE "/cluster/token/{tokenId}"
+        { permission: Administrator, response: 200 (), waits_for_postgres: false }
     /// List the networks of trusted proxies.
     GetProxies = GET "/cluster/proxies" { permission: Administrator, response: 200 ProxyList }
     /// Trust the proxies in a network to send the address of the client.
@@ -55,15 +63,20 @@ endpoints! {
     /// Get a node.
     GetNode(node: NodeId) = GET "/node/{nodeId}" { permission: Administrator, response: 200 Node }
     /// Drain a node, or return it to service.
-    PostNode(node: NodeId) = POST "/node/{nodeId}" { permission: Administrator, body: UpdateNode, response: 200 Node }
+    PostNode(node: NodeId) = POST "/node/{nodeId}"
+        { permission: Administrator, body: UpdateNode, response: 200 Node, waits_for_postgres: false }
     /// Remove a node from the cluster permanently.
-    DeleteNode(node: NodeId) = DELETE "/node/{nodeId}" { permission: Administrator, response: 200 () }
+    DeleteNode(node: NodeId) = DELETE "/node/{nodeId}"
+        { permission: Administrator, response: 200 (), waits_for_postgres: false }
     /// Promote a node to a voter.
-    PostNodePromote(node: NodeId) = POST "/node/{nodeId}/promote" { permission: Administrator, response: 200 () }
+    PostNodePromote(node: NodeId) = POST "/node/{nodeId}/promote"
+        { permission: Administrator, response: 200 (), waits_for_postgres: false }
     /// Create a join token for a host that replaces a node.
     /// The node leaves when the new one votes.
-    PutNodeReplacement(node: NodeId) = PUT "/node/{nodeId}/replacement"
-        { permission: Administrator, body: ReplaceNode, response: 201 CreatedToken, optional_body: true }
+    PutNodeReplacement(node: NodeId) = PUT "/node/{nodeId}/replacement" {
+        permission: Administrator, body: ReplaceNode, response: 201 CreatedToken, optional_body: true,
+        waits_for_postgres: false
+    }
     /// Change the weight or the capacity of a node.
     PostNodeCapacity(node: NodeId) = POST "/node/{nodeId}/capacity"
         { permission: Administrator, body: SetCapacity, response: 200 Node }
@@ -71,27 +84,31 @@ endpoints! {
     GetJournal = GET "/node/journal" { permission: Administrator, query: JournalQuery, response: 200 JournalPage }
     /// Allow a site to lead to a service on the host of this node.
     PutNodeService = PUT "/node/service"
-        { permission: Operator, body: PublishService, response: 200 PublishedService }
+        { permission: Operator, body: PublishService, response: 200 PublishedService, waits_for_postgres: false }
     /// List the backups of the node that responds.
     GetBackups = GET "/node/backups" { permission: Administrator, query: OffsetQuery, response: 200 BackupList }
     /// Create and verify a backup on the node that responds.
-    PutBackup = PUT "/node/backup" { permission: Administrator, response: 201 Backup }
+    PutBackup = PUT "/node/backup"
+        { permission: Administrator, response: 201 Backup, waits_for_postgres: false }
     /// Verify all backups of the node that responds.
-    PostBackupsVerify = POST "/node/backups/verify" { permission: Administrator, response: 200 VerifiedBackups }
+    PostBackupsVerify = POST "/node/backups/verify"
+        { permission: Administrator, response: 200 VerifiedBackups, waits_for_postgres: false }
     /// Restore the catalog from a backup.
     PostRestore = POST "/cluster/restore"
         { permission: Administrator, body: RestoreCatalog, response: 200 RestoredCatalog }
     /// List what a restore would change.
     PostRestorePreview = POST "/cluster/restore/preview"
-        { permission: Administrator, body: RestoreCatalog, response: 200 RevertedChanges }
+        { permission: Administrator, body: RestoreCatalog, response: 200 RevertedChanges, waits_for_postgres: false }
     /// Undo one change of settings, and keep the later ones.
     PostUndo = POST "/cluster/undo" { permission: Administrator, body: UndoChange, response: 200 RevertedChanges }
     /// List what an undo would change.
     PostUndoPreview = POST "/cluster/undo/preview"
-        { permission: Administrator, body: UndoChange, response: 200 RevertedChanges }
+        { permission: Administrator, body: UndoChange, response: 200 RevertedChanges, waits_for_postgres: false }
     /// Create or activate a recovery key.
-    PostRecoveryKey = POST "/cluster/recovery-key"
-        { permission: Administrator, body: ChangeRecoveryKey, response: 200 ChangedRecoveryKey }
+    PostRecoveryKey = POST "/cluster/recovery-key" {
+        permission: Administrator, body: ChangeRecoveryKey, response: 200 ChangedRecoveryKey,
+        waits_for_postgres: false
+    }
     /// Get the status of the encryption keys.
     GetKeyring = GET "/cluster/keyring" { permission: Administrator, response: 200 KeyringStatus }
     /// Start the rotation of the encryption key.
@@ -99,7 +116,8 @@ endpoints! {
     /// Retire the old encryption keys now.
     PostKeyringRetire = POST "/cluster/keyring/retire" { permission: Administrator, response: 200 KeyringStatus }
     /// Get a copy of the keyring that is encrypted with the recovery key.
-    PostKeyringEscrow = POST "/cluster/keyring/escrow" { permission: Administrator, response: 200 KeyringEscrow }
+    PostKeyringEscrow = POST "/cluster/keyring/escrow"
+        { permission: Administrator, response: 200 KeyringEscrow, waits_for_postgres: false }
     /// Replace the certificate authority for connections between nodes.
     PostReplaceAuthority = POST "/cluster/keyring/replace-authority"
         { permission: Administrator, response: 200 KeyringStatus }

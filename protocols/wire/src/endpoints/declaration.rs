@@ -40,12 +40,20 @@ pub struct Options {
     pub secret_body: bool,
     /// The response is the data itself, without the envelope.
     pub bare_response: bool,
+    /// With a synchronous connection, a write succeeds only when Postgres has stored it. False for requests that change
+    /// nothing, and for those that operators need during an outage.
+    pub waits_for_postgres: bool,
 }
 
 impl Options {
     /// The options of most endpoints.
-    pub const DEFAULT: Self =
-        Self { optional_body: false, body_max: REQUEST_BODY_MAX, secret_body: false, bare_response: false };
+    pub const DEFAULT: Self = Self {
+        optional_body: false,
+        body_max: REQUEST_BODY_MAX,
+        secret_body: false,
+        bare_response: false,
+        waits_for_postgres: true,
+    };
 }
 
 /// Everything about an endpoint except its types.

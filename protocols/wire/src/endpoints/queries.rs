@@ -50,6 +50,16 @@ query! {
         "node" node: Option<String>,
         /// The value of `after` in the previous response.
         "after" after: Option<String>,
+        /// Only changes of this kind of object, such as `resource`.
+        "kind" kind: Option<String>,
+        /// Only changes of the object with this ID, or with this name at the time of the change.
+        "object" object: Option<String>,
+        /// Only events whose actor contains this text.
+        "author" author: Option<String>,
+        /// Only events at this time or later. The oldest ones are returned first.
+        "from" from: Option<Moment>,
+        /// Only events before this time.
+        "until" until: Option<Moment>,
     }
 
     /// Selects what to explain.

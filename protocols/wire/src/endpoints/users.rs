@@ -82,5 +82,6 @@ endpoints! {
     /// Remove the mail server.
     DeleteMailServer = DELETE "/mail-server" { permission: Administrator, response: 200 () }
     /// Send a test mail.
-    PostMailTest = POST "/mail-server/test" { permission: Administrator, body: TestMail, response: 200 () }
+    PostMailTest = POST "/mail-server/test"
+        { permission: Administrator, body: TestMail, response: 200 (), waits_for_postgres: false }
 }
