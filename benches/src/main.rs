@@ -5,6 +5,7 @@
 //! each measurement is JSON.
 
 mod access;
+mod apply;
 mod check;
 mod distant;
 mod dns;
@@ -47,6 +48,8 @@ enum Command {
     Failover(failover::Options),
     /// Measure the memory of a witness in a cluster with two other nodes
     Witness(witness::Options),
+    /// Measure how long `pangolinctl apply` needs for a large file
+    Apply(apply::Options),
     /// Measure the access check with 20,000 resources and 50,000 rules
     Access,
     /// Compare DNS answers with NSD, Knot and gdnsd
@@ -115,6 +118,7 @@ fn run(command: Command) -> Result<bool> {
             Command::Raft(options) => raft::run(&options).await,
             Command::Failover(options) => failover::run(&options).await,
             Command::Witness(options) => witness::run(&options).await,
+            Command::Apply(options) => apply::run(&options).await,
             Command::Access => access::run(),
             Command::Dns(options) => dns::run(&options),
             Command::Edge(options) => edge::run(&options).await,

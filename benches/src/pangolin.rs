@@ -1,6 +1,10 @@
 //! A cluster of three nodes of this product, and clients of its REST API with persistent connections.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::PathBuf,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -113,7 +117,6 @@ impl Pangolin {
     ) -> Result<Vec<Client>> {
         let status = self.cluster.status().await?;
         let leader = self.leader(&status)?;
-        let body = body(value)?;
         let host = status.control_host.to_string();
         let authorization = match transport {
             ClientTransport::Socket => None,
@@ -141,7 +144,7 @@ impl Pangolin {
                 targets: (0..self.targets.len())
                     .map(|step| self.targets[(number + step * 7) % self.targets.len()])
                     .collect(),
-                body: body.clone(),
+                value,
             });
         }
         Ok(clients)
@@ -153,9 +156,11 @@ impl Pangolin {
     }
 }
 
-/// The body of a write: its value is the path of a target's health check.
+/// The body of a write: its value is the path of a target's health check. Each value is new, because a write that
+/// changes nothing is cheaper.
 fn body(value: usize) -> Result<Bytes> {
-    let path = format!("/{}", "v".repeat(value.saturating_sub(1)));
+    static WRITES: AtomicU64 = AtomicU64::new(0);
+    let path = format!("/{:v>1$}", WRITES.fetch_add(1, Ordering::Relaxed), value.saturating_sub(1));
     let check = UpdateHealthCheck { path: Some(Some(path)), ..UpdateHealthCheck::default() };
     let update = UpdateTarget { health_check: Some(Some(check)), ..UpdateTarget::default() };
     Ok(serde_json::to_vec(&update)?.into())
@@ -177,7 +182,8 @@ pub(crate) struct Client {
     host: HeaderValue,
     authorization: Option<HeaderValue>,
     targets: Vec<TargetId>,
-    body: Bytes,
+    /// Length of a value, in bytes.
+    value: usize,
 }
 
 impl Client {
@@ -203,7 +209,7 @@ impl Client {
 
 impl load::Client for Client {
     async fn write(&mut self, number: u64) -> Result<()> {
-        self.send(Method::POST, number, self.body.clone(), false).await
+        self.send(Method::POST, number, body(self.value)?, false).await
     }
 
     async fn read(&mut self, number: u64) -> Result<()> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use pangolin_wire::{
     ActiveRecoveryKey, Backup, BackupKind, BackupList, ChangeRecoveryKey, NewRecoveryKey, VerifiedBackups,
+    endpoints::{GetBackups, PostBackupsVerify, PostRecoveryKey, PutBackup},
 };
 
 use crate::{
@@ -41,12 +42,11 @@ pub(crate) enum Verb {
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
-    let none = serde_json::json!({});
     match verb {
-        Verb::Create => session.done(&session.put_within("/node/backup", &none, TIMEOUT).await?),
-        Verb::List => session.show(&session.get("/node/backups").await?, list),
+        Verb::Create => session.done(&session.request(PutBackup, &(), &(), Some(TIMEOUT)).await?),
+        Verb::List => session.show(&session.call(GetBackups).await?, list),
         Verb::Verify => {
-            let answer = session.post_within("/node/backups/verify", &none, TIMEOUT).await?;
+            let answer = session.request(PostBackupsVerify, &(), &(), Some(TIMEOUT)).await?;
             let report: VerifiedBackups = session.parse(&answer)?;
             session.show(&answer, |report: VerifiedBackups| verified(&report, &answer.message))?;
             match report.problems.len() {
@@ -58,20 +58,22 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Restore(args) => revert::restore(session, args).await,
         Verb::NewKey(confirmation) => {
             confirmation.ask("replace the recovery key")?;
-            let path = "/cluster/recovery-key";
             let request = ChangeRecoveryKey { inactive: true, activate: None };
-            let answer = session.post_within(path, &request, TIMEOUT).await?;
+            let answer = session.request(PostRecoveryKey, &(), &request, Some(TIMEOUT)).await?;
             let key: NewRecoveryKey = session.parse(&answer)?;
             // The new key is activated only after it was printed.
             if session.is_json() { print::json(&answer.data) } else { print::line(&key.recovery_key) }?;
             let warning = match key.public_key {
                 Some(public_key) => {
                     let request = ChangeRecoveryKey { inactive: false, activate: Some(public_key) };
-                    let active = session.post_within(path, &request, TIMEOUT).await.inspect_err(|_| {
-                        print::remark(
-                            "The key above is not active. The previous recovery key is still valid.",
-                        );
-                    })?;
+                    let active = session
+                        .request(PostRecoveryKey, &(), &request, Some(TIMEOUT))
+                        .await
+                        .inspect_err(|_| {
+                            print::remark(
+                                "The key above is not active. The previous recovery key is still valid.",
+                            );
+                        })?;
                     session.parse::<ActiveRecoveryKey>(&active)?.warning
                 }
                 // A node of version 0.1 has activated it already.

@@ -1,7 +1,10 @@
 //! `pangolinctl backup restore` and `pangolinctl undo`: return to earlier settings.
 
 use clap::Args;
-use pangolin_wire::{RestoreCatalog, RestoredCatalog, RevertedChanges, UndoChange};
+use pangolin_wire::{
+    RestoreCatalog, RestoredCatalog, RevertedChanges, UndoChange,
+    endpoints::{PostRestore, PostRestorePreview, PostUndo, PostUndoPreview},
+};
 
 use crate::{
     backup::TIMEOUT,
@@ -48,7 +51,7 @@ pub(crate) async fn restore(session: &Session, args: RestoreArgs) -> Result<(), 
         "This will replace organisations, sites, resources and DNS records with an earlier state.";
     // With JSON, the result contains the lists.
     if dry_run || !(session.is_json() && confirmation.is_given()) {
-        match session.post_within("/cluster/restore/preview", &request, TIMEOUT).await {
+        match session.request(PostRestorePreview, &(), &request, Some(TIMEOUT)).await {
             Ok(answer) if dry_run => return session.show(&answer, |effect| listed(&answer.message, &effect)),
             Ok(answer) => {
                 let effect: RevertedChanges = session.parse(&answer)?;
@@ -62,21 +65,21 @@ pub(crate) async fn restore(session: &Session, args: RestoreArgs) -> Result<(), 
         }
     }
     confirmation.confirm(question)?;
-    let answer = session.post_within("/cluster/restore", &request, TIMEOUT).await?;
+    let answer = session.request(PostRestore, &(), &request, Some(TIMEOUT)).await?;
     session.show(&answer, |done: RestoredCatalog| restored(&done, &answer.message))
 }
 
 pub(crate) async fn undo(session: &Session, args: UndoArgs) -> Result<(), Failure> {
     let request = UndoChange { revision: args.revision };
     if args.dry_run || (is_interactive() && !args.confirmation.is_given()) {
-        let answer = session.post_within("/cluster/undo/preview", &request, TIMEOUT).await?;
+        let answer = session.request(PostUndoPreview, &(), &request, Some(TIMEOUT)).await?;
         if args.dry_run {
             return session.show(&answer, |effect| listed(&answer.message, &effect));
         }
         print::remark(&listed(&answer.message, &session.parse(&answer)?));
         args.confirmation.confirm(QUESTION)?;
     }
-    let answer = session.post_within("/cluster/undo", &request, TIMEOUT).await?;
+    let answer = session.request(PostUndo, &(), &request, Some(TIMEOUT)).await?;
     session.show(&answer, |effect| listed(&answer.message, &effect))
 }
 

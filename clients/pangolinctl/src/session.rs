@@ -121,25 +121,9 @@ impl Session {
         if is_read { self.complete(&path, answer).await } else { Ok(answer) }
     }
 
-    /// Sends a GET request. A list contains all its entries, also those on further pages.
-    pub(crate) async fn get(&self, path: &str) -> Result<ClientResponse, Failure> {
-        let answer = self.get_page(path).await?;
-        self.complete(path, answer).await
-    }
-
     /// Sends a GET request. A list contains only its first page.
     pub(crate) async fn get_page(&self, path: &str) -> Result<ClientResponse, Failure> {
         Ok(self.received(self.client.send(Method::GET, path, None, Uuid::new_v4()).await?))
-    }
-
-    /// Creates an object with a PUT request.
-    pub(crate) async fn put(&self, path: &str, body: &impl Serialize) -> Result<ClientResponse, Failure> {
-        self.write(Method::PUT, path, body).await
-    }
-
-    /// Changes an object with a POST request.
-    pub(crate) async fn post(&self, path: &str, body: &impl Serialize) -> Result<ClientResponse, Failure> {
-        self.write(Method::POST, path, body).await
     }
 
     /// Sends a PUT request that can take up to `timeout`.
@@ -152,38 +136,6 @@ impl Session {
         let request = Uuid::new_v4();
         Ok(self
             .received(self.client.send_within(Method::PUT, path, Some(json(body)?), request, timeout).await?))
-    }
-
-    /// Sends a POST request that can take up to `timeout`.
-    pub(crate) async fn post_within(
-        &self,
-        path: &str,
-        body: &impl Serialize,
-        timeout: Duration,
-    ) -> Result<ClientResponse, Failure> {
-        let request = Uuid::new_v4();
-        Ok(self.received(
-            self.client.send_within(Method::POST, path, Some(json(body)?), request, timeout).await?,
-        ))
-    }
-
-    /// Deletes an object and prints the result.
-    pub(crate) async fn delete(&self, path: &str) -> Result<(), Failure> {
-        self.done(&self.remove(path).await?)
-    }
-
-    /// Deletes an object.
-    pub(crate) async fn remove(&self, path: &str) -> Result<ClientResponse, Failure> {
-        Ok(self.received(self.client.send(Method::DELETE, path, None, Uuid::new_v4()).await?))
-    }
-
-    async fn write(
-        &self,
-        method: Method,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<ClientResponse, Failure> {
-        Ok(self.received(self.client.send(method, path, Some(json(body)?), Uuid::new_v4()).await?))
     }
 
     /// Escapes the message of a response, and prints its warnings. Commands print those in the data themselves.

@@ -13,6 +13,7 @@ use pangolin_core::{
 use pangolin_wire::{
     ClientResponse, CreateTarget, HealthCheck, SettingsChange, SettingsOf, Target, TargetCondition,
     TargetList, TargetState, UpdateHealthCheck, UpdateTarget,
+    endpoints::{DeleteTarget, GetTarget, GetTargetSettings, GetTargets, PostTarget, PutTarget},
 };
 
 use crate::{
@@ -258,11 +259,11 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 host_header: given(routing.host_header),
                 tls_server_name: given(routing.tls_server_name),
             };
-            session.done(&session.put(&format!("/resource/{resource}/target"), &request).await?)
+            session.done(&session.send(PutTarget(resource), &request).await?)
         }
         Verb::List { resource } => {
             let id = names::resource(session, &resource).await?;
-            session.show(&session.get(&format!("/resource/{id}/targets")).await?, |targets: TargetList| {
+            session.show(&session.call(GetTargets(id)).await?, |targets: TargetList| {
                 let rows = targets.targets.iter().map(|target| {
                     [
                         cell(target.target_id),
@@ -333,24 +334,24 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 host_header: changed(routing.host_header),
                 tls_server_name: changed(routing.tls_server_name),
             };
-            session.done(&session.post(&format!("/target/{id}"), &update).await?)
+            session.done(&session.send(PostTarget(id), &update).await?)
         }
         Verb::Delete { id, confirmation } => {
             names::target(session, id).await?;
             confirmation.ask(&format!("delete the target {id}"))?;
-            session.delete(&format!("/target/{id}")).await
+            session.done(&session.call(DeleteTarget(id)).await?)
         }
     }
 }
 
 async fn shown(session: &Session, id: TargetId) -> Result<ClientResponse, Failure> {
     names::target(session, id).await?;
-    session.get(&format!("/target/{id}")).await
+    session.call(GetTarget(id)).await
 }
 
 /// Says whether a target restores its prefix. Nodes of version 0.2 don't have this request.
 async fn prefix_note(session: &Session, id: TargetId) -> &'static str {
-    let response = session.get(&format!("/target/{id}/settings")).await.ok();
+    let response = session.call(GetTargetSettings(id)).await.ok();
     let settings = response.and_then(|response| response.parse::<SettingsOf<TargetSpec>>("").ok());
     match settings.is_some_and(|settings| settings.fields.get("restorePrefix") == Some(&true.into())) {
         true => " (the prefix is restored in redirects and cookies)",

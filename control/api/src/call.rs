@@ -20,6 +20,7 @@ use crate::{
     caller::{Caller, Credentials},
     failure::ApiFailure,
     node_port::NodePort,
+    settings::Turns,
     tags,
     view::View,
     widening::Change,
@@ -64,8 +65,7 @@ pub(crate) struct ApiRequest {
 pub(crate) struct App {
     pub(crate) cluster: Cluster,
     pub(crate) node: Arc<dyn NodePort>,
-    /// Held while a change is repeated after a conflict, so that repetitions don't conflict with each other.
-    pub(crate) retrying: tokio::sync::Mutex<()>,
+    pub(crate) turns: Turns,
 }
 
 /// An authenticated request with a state that is new enough.

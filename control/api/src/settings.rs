@@ -1,5 +1,7 @@
 //! Changes settings with batches.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use pangolin_core::{
     ClusterState, Refusal, RequestId, feature,
     id::ClientId,
@@ -8,6 +10,7 @@ use pangolin_core::{
 };
 use pangolin_raft::ProposeError;
 use pangolin_wire::Code;
+use tokio::sync::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use crate::{
@@ -18,6 +21,25 @@ use crate::{
 
 /// Most attempts for a change of settings. In each round, at least one of the concurrent requests succeeds.
 const ATTEMPTS_MAX: u64 = 64;
+
+/// Number of locks in [`Turns`]. Objects that share one rarely have conflicts at the same time.
+const LOCKS: usize = 256;
+
+/// Lets the requests of this node that had a conflict on an object repeat their changes one after another.
+pub(crate) struct Turns([Mutex<()>; LOCKS]);
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Mutex::new(())))
+    }
+}
+
+impl Turns {
+    async fn wait(&self, key: &Key) -> MutexGuard<'_, ()> {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key.to_string());
+        self.0[usize::from(hash.to_le_bytes()[0]) % LOCKS].lock().await
+    }
+}
 
 impl Call {
     /// Proposes a batch with the id of the request, and waits until this node has applied it.
@@ -52,16 +74,17 @@ impl Call {
     pub(crate) async fn create_object(
         &self,
         key: impl Fn(u64) -> Key,
-        spec: Spec,
+        mut spec: Spec,
     ) -> Result<AppliedChange, ApiFailure> {
-        self.propose_from_latest(|state| {
-            let (mut batch, mut spec) = (Batch::default(), spec.clone());
-            let key = key(batch.new_id());
+        let mut empty = Batch::default();
+        let key = key(empty.new_id());
+        spec.prepare(&key, None)?;
+        self.propose_from_latest(&key, |state| {
             if state.spec(&key).is_some() {
                 return Err(Refusal::Exists(key.object()).into());
             }
-            spec.prepare(&key, None)?;
-            batch.put(state, key, &spec);
+            let mut batch = empty.clone();
+            batch.put(state, key.clone(), &spec);
             Ok(batch)
         })
         .await
@@ -116,7 +139,7 @@ impl Call {
         key: &Key,
         wanted: impl Fn(&ClusterState) -> Result<Option<Spec>, ApiFailure>,
     ) -> Result<AppliedChange, ApiFailure> {
-        self.propose_from_latest(|state| {
+        self.propose_from_latest(key, |state| {
             let (mut batch, before) = (Batch::default(), state.spec(key));
             match wanted(state)? {
                 Some(mut spec) => {
@@ -135,6 +158,7 @@ impl Call {
     /// state, unless the client has sent `If-Match`.
     async fn propose_from_latest(
         &self,
+        key: &Key,
         edit: impl Fn(&ClusterState) -> Result<Batch, ApiFailure>,
     ) -> Result<AppliedChange, ApiFailure> {
         self.condition()?;
@@ -158,7 +182,7 @@ impl Call {
                 (done, _) => return done,
             }
             if turn.is_none() {
-                turn = Some(self.app.retrying.lock().await);
+                turn = Some(self.app.turns.wait(key).await);
             }
             request.serial += 1;
             state = self.latest().await;
