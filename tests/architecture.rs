@@ -182,7 +182,7 @@ fn every_crate_uses_the_lints_of_the_workspace() {
 /// The commands that changed settings before batches existed. They can't be private, because the log contains them.
 const EARLIER_COMMANDS: &str = "legacy::commands legacy::object legacy::tables legacy_tables Body::Catalog( Body::Object \
     Body::Traffic Body::Routing Body::LimitsSet AutopilotChanged RecordAdded RecordRemoved RecordsImported PolicySet RegionSet \
-    SecondarySet CapacitySet AccessChange::Set AccessSet RulesSet ProviderSet ProviderRemoved MailSet IssuerSet IssuerRemoved";
+    SecondarySet CapacitySet AccessChange::Set Change::AccessSet RulesSet ProviderSet ProviderRemoved MailSet IssuerSet IssuerRemoved";
 
 #[test]
 fn only_core_uses_earlier_commands_and_tables() {

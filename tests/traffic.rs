@@ -219,11 +219,11 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     let ports = cluster.options.ports;
     for (port, reason) in [
         (format!("{number}/tcp"), format!("taken by resource {}", game.resource_id)),
-        (format!("{}/tcp", ports.https), "uses it for HTTPS".to_owned()),
-        (format!("{}/tcp", ports.peers), "uses it for the other nodes".to_owned()),
-        (format!("{}/udp", ports.tunnel), "uses it for its tunnels".to_owned()),
+        (format!("{}/tcp", ports.https), "use it for HTTPS".to_owned()),
+        (format!("{}/tcp", ports.peers), "connections between nodes".to_owned()),
+        (format!("{}/udp", ports.tunnel), "tunnels".to_owned()),
         ("53/udp".to_owned(), "for DNS".to_owned()),
-        ("0/tcp".to_owned(), "between 1 and 65535".to_owned()),
+        ("0/tcp".to_owned(), "use 1 to 65535".to_owned()),
         ("ssh".to_owned(), "is no port".to_owned()),
     ] {
         match open_port(&client, &other, &port, json!({})).await {

@@ -87,7 +87,7 @@ async fn issuers_with_the_same_directory_have_separate_accounts_in_caa_records()
     assert_ne!(own, other);
     assert_eq!(lab.proxy.requests(AcmeRequest::NewAccount), 2);
     let clash = lab.ctl(&["cert", "issuer", "set", "third", "--directory", &lab.proxy.directory]);
-    assert!(!clash.success && clash.stderr.contains("the name or the directory"), "{clash:?}");
+    assert!(!clash.success && clash.stderr.contains("the same directory"), "{clash:?}");
     // Pebble's directory has no name for CAA records, so both issuers get one. The records name both accounts.
     let mut words = vec!["cert", "issuer", "set", "pebble", "--directory", &lab.proxy.directory];
     words.extend(["--roots", roots.to_str().expect("text"), "--caa", "ca.test"]);

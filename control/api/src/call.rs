@@ -66,6 +66,8 @@ pub(crate) struct App {
     pub(crate) cluster: Cluster,
     pub(crate) node: Arc<dyn NodePort>,
     pub(crate) turns: Turns,
+    /// Held while a long batch is stored in parts. The state has room for only one.
+    pub(crate) staging: tokio::sync::Mutex<()>,
 }
 
 /// An authenticated request with a state that is new enough.

@@ -47,24 +47,37 @@ impl Call {
         self.propose_batch_as(self.request_id(), batch).await
     }
 
-    async fn propose_batch_as(&self, request: RequestId, batch: Batch) -> Result<AppliedChange, ApiFailure> {
+    /// Like [`Self::propose_batch`] with another id.
+    pub(crate) async fn propose_batch_as(
+        &self,
+        request: RequestId,
+        batch: Batch,
+    ) -> Result<AppliedChange, ApiFailure> {
         let mut bodies = batch
             .clone()
             .into_bodies()
             .map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
         let last = bodies.pop().ok_or_else(|| ApiFailure::internal("a batch has no command"))?;
+        let mut _staging = None;
         if !bodies.is_empty() && self.state.outcome_of(request).is_none() {
             // Parts replace those of other requests, and stay in the state if the batch is refused.
+            _staging = Some(self.app.staging.lock().await);
             let state = self.latest().await;
             let (needed, committed) = (batch.feature_level(), state.feature_level());
             if needed > committed {
                 return Err(ProposeError::Level { what: "this change", needed, committed }.into());
             }
-            state.preview(&batch, self.cause().actor)?;
+            let actor = self.actor();
+            without_blocking(move || Ok(state.preview(&batch, actor).map(drop)?)).await?;
             // A repeated request stages its parts again, because others might have replaced them.
             let client = ClientId(Uuid::new_v4().into_bytes());
             for (serial, part) in (1..).zip(bodies) {
-                self.propose_as(RequestId { client, serial }, part).await?;
+                self.propose_as(RequestId { client, serial }, part).await.map_err(|failure| match failure
+                    .code
+                {
+                    Code::Invalid => ApiFailure::not_appended("another large change is being made"),
+                    _ => failure,
+                })?;
             }
         }
         self.propose_as(request, last).await
@@ -211,4 +224,11 @@ pub(crate) fn assign<T: Clone>(setting: &mut T, given: &Option<T>) {
     if let Some(value) = given {
         setting.clone_from(value);
     }
+}
+
+/// Runs work that is slow for large inputs, without blocking other requests.
+pub(crate) async fn without_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ApiFailure> + Send + 'static,
+) -> Result<T, ApiFailure> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| ApiFailure::internal(error.to_string()))?
 }

@@ -19,8 +19,10 @@ use crate::{
     certificates::{CertificatesChange, Issuer},
     cluster::tunnels::TunnelsChange,
     feature,
-    model::{Batch, ClusterSpec, Key, ResourceSpec, SiteSpec, Spec, TargetSpec, dns::DnsChange},
-    record::RecordKind,
+    model::{
+        self, Batch, ClusterSpec, Key, ResourceSpec, Secret, SiteSpec, Spec, TargetSpec, dns::DnsChange,
+    },
+    record::{KeyScope, RecordKind},
 };
 
 /// Returns the command for the feature level of `state` that changes the same settings as `batch`. `None` if there is none.
@@ -35,7 +37,11 @@ pub fn command_for(state: &ClusterState, batch: &Batch, actor: &Actor) -> Result
     let key = state.spec_changes(&wanted).map(|change| change.key).find(is_new);
     let key = key.filter(|_| operation.key.id().is_some()).unwrap_or(&operation.key);
     let mut candidates = Candidates { state, wanted: &wanted, key, bodies: Vec::new() };
-    candidates.list();
+    let given = match &operation.action {
+        model::Action::Put { settings, .. } => serde_json::from_str(settings).ok(),
+        _ => None,
+    };
+    candidates.list(given.and_then(|json| Spec::from_json(key.kind(), &json).ok()).as_ref());
     let mut refusal = None;
     for body in candidates.bodies.into_iter().filter(|body| body.feature_level() <= state.feature_level()) {
         match state.after(body.clone(), actor.clone()) {
@@ -95,7 +101,8 @@ impl Candidates<'_> {
         self.action(Action::Update(self.key.object(), patch));
     }
 
-    fn list(&mut self) {
+    /// `given` are the settings in the batch, without the short name that `apply` derives.
+    fn list(&mut self, given: Option<&Spec>) {
         let (state, wanted, key) = (self.state, self.wanted, self.key);
         match (key, state.spec(key), wanted.spec(key)) {
             (Key::Zone(zone), ..) => {
@@ -121,7 +128,7 @@ impl Candidates<'_> {
                 self.add(Body::Certificates, CertificatesChange::IssuerSet { issuer, first, before });
             }
             (_, _, None) => self.deletion(),
-            (_, None, Some(new)) => self.creation(new),
+            (_, None, Some(_)) => given.into_iter().for_each(|new| self.creation(new)),
             (_, Some(old), Some(new)) => self.change(old, new),
         }
     }
@@ -145,57 +152,35 @@ impl Candidates<'_> {
     fn creation(&mut self, new: &Spec) {
         use CatalogChange as C;
         let mut patches = Vec::new();
-        // The first command lets `apply` derive the short name, so that a concurrent creation can't take it.
-        let names = |given: &Option<_>| [None, given.clone()].into_iter();
-        let changes = match (self.key, new) {
-            (Key::Org(id), Spec::Org(spec)) => {
-                vec![C::OrgCreated { id: id.clone(), name: spec.name.clone() }]
-            }
+        let change = match (self.key, new) {
+            (Key::Org(id), Spec::Org(spec)) => C::OrgCreated { id: id.clone(), name: spec.name.clone() },
             (_, Spec::Role(spec)) => {
-                vec![C::RoleCreated { id: None, org: spec.org_id.clone(), name: spec.name.clone() }]
+                C::RoleCreated { id: None, org: spec.org_id.clone(), name: spec.name.clone() }
             }
             (_, Spec::User(spec)) => {
                 let (email, name) = (spec.email.clone(), spec.name.clone());
-                vec![C::UserCreated { id: None, email, name, administrator: spec.administrator }]
+                C::UserCreated { id: None, email, name, administrator: spec.administrator }
             }
-            (Key::ApiKey(id), _) => {
-                let key = self.wanted.api_keys.get(id).cloned().into_iter();
-                key.map(|key| C::ApiKeyCreated {
-                    id: key.id,
-                    name: key.name,
-                    scope: key.scope,
-                    secret: key.secret,
-                })
-                .collect()
+            (Key::ApiKey(id), Spec::ApiKey(spec)) => {
+                let scope = spec.org_id.clone().map_or(KeyScope::Cluster, KeyScope::Org);
+                C::ApiKeyCreated { id: id.clone(), name: spec.name.clone(), scope, secret: spec.secret.0 }
             }
             (_, Spec::Domain(spec)) => {
-                vec![C::DomainCreated { id: None, org: spec.org_id.clone(), name: spec.base_domain.clone() }]
+                C::DomainCreated { id: None, org: spec.org_id.clone(), name: spec.base_domain.clone() }
             }
             (_, Spec::Site(spec)) => {
                 patches.push(Patch::Site { name: None, enabled: Some(spec.enabled) });
-                let created = |nice_id| {
-                    let SiteSpec { org_id: org, name, connector_id, connector_secret, .. } =
-                        SiteSpec::clone(spec);
-                    Some(C::SiteCreated {
-                        id: None,
-                        org,
-                        nice_id,
-                        name,
-                        connector_id,
-                        connector_secret: connector_secret?.0,
-                    })
-                };
-                names(&spec.nice_id).filter_map(created).collect()
+                let SiteSpec { org_id: org, nice_id, name, connector_id, connector_secret, .. } =
+                    SiteSpec::clone(spec);
+                let Some(Secret(connector_secret)) = connector_secret else { return };
+                C::SiteCreated { id: None, org, nice_id, name, connector_id, connector_secret }
             }
             (_, Spec::Resource(spec)) => {
                 let settings = (!spec.access.public).then(Box::default);
                 patches.push(Patch::Access { enabled: Some(spec.enabled), settings });
-                let created = |nice_id| {
-                    let (org, name, host) =
-                        (spec.org_id.clone(), spec.name.clone(), spec.full_domain.clone());
-                    C::ResourceCreated { id: None, org, nice_id, name, domain: spec.domain_id, host }
-                };
-                names(&spec.nice_id).map(created).collect()
+                let ResourceSpec { org_id: org, nice_id, name, domain_id: domain, full_domain: host, .. } =
+                    ResourceSpec::clone(spec);
+                C::ResourceCreated { id: None, org, nice_id, name, domain, host }
             }
             (_, Spec::Target(spec)) => {
                 patches.extend(target_patches(spec));
@@ -208,14 +193,12 @@ impl Candidates<'_> {
                     health_check,
                     ..
                 } = TargetSpec::clone(spec);
-                vec![C::TargetCreated { id: None, resource, site, method, host, port, health_check }]
+                C::TargetCreated { id: None, resource, site, method, host, port, health_check }
             }
-            _ => Vec::new(),
+            _ => return,
         };
-        for change in changes {
-            self.catalog(change.clone());
-            patches.iter().for_each(|patch| self.action(Action::Create(change.clone(), patch.clone())));
-        }
+        self.catalog(change.clone());
+        patches.into_iter().for_each(|patch| self.action(Action::Create(change.clone(), patch)));
     }
 
     fn change(&mut self, old: &Spec, new: &Spec) {

@@ -83,10 +83,13 @@ fn setting<'a>(key: &Key, edit: &'a Edit) -> &'a str {
 }
 
 fn admits_nobody(access: &AccessSpec) -> bool {
-    let AccessSpec { public, pin, password, basic, sign_in, guests, rules, .. } = access;
-    let has_secret = pin.is_some() || password.is_some() || !basic.is_empty();
+    let AccessSpec { public, sign_in, guests, rules, .. } = access;
     let has_rule = rules.iter().any(|rule| rule.split_whitespace().nth(1) == Some("allow"));
-    !(*public || has_secret || has_rule || sign_in.is_some() || !guests.is_empty())
+    !(*public || has_secret(access) || has_rule || sign_in.is_some() || !guests.is_empty())
+}
+
+fn has_secret(access: &AccessSpec) -> bool {
+    access.pin.is_some() || access.password.is_some() || !access.basic.is_empty()
 }
 
 pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
@@ -103,6 +106,12 @@ pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<Strin
                 let (org, name) = (&site.org_id, name());
                 warnings.push(format!(
                     "site {name} has no secret yet: to create one, run `pangolinctl site secret {org}/{name}`"
+                ));
+            }
+            Some(Spec::Resource(resource)) if resource.access.public && has_secret(&resource.access) => {
+                let host = &resource.full_domain;
+                warnings.push(format!(
+                    "{host} is public, so its PIN and passwords have no effect: remove `public`"
                 ));
             }
             Some(Spec::Resource(resource))

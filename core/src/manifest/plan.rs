@@ -321,8 +321,11 @@ impl Planner<'_> {
         };
         let state = self.state;
         let stored: Vec<Key> = state.targets_of(resource).map(|target| Key::Target(target.id)).collect();
-        let known: BTreeMap<_, &Key> =
-            stored.iter().map(|key| (state.spec(key).and_then(identity), key)).collect();
+        // Commands can create equal targets. They are matched in their order.
+        let mut known: BTreeMap<_, Vec<&Key>> = BTreeMap::new();
+        for key in stored.iter().rev() {
+            known.entry(state.spec(key).and_then(identity)).or_default().push(key);
+        }
         let mut paths = BTreeMap::new();
         for Entry { path, settings } in targets {
             let mut settings = Value::Object(settings.clone());
@@ -332,13 +335,14 @@ impl Planner<'_> {
                 let prepared = spec.prepare(&Key::Target(TargetId(0)), None);
                 prepared.map_err(|error| in_object(Kind::Target, path, &error))?;
             }
-            if let Some(first) = paths.insert(identity(&spec), path) {
+            let existing = known.get_mut(&identity(&spec)).and_then(Vec::pop);
+            if let Some(first) = paths.insert(identity(&spec), path).filter(|_| existing.is_none()) {
                 return Err(duplicate(path, first, "site, url and path"));
             }
-            let key = match known.get(&identity(&spec)) {
+            let key = match existing {
                 Some(key) => {
                     spec = self.resolver.spec(Kind::Target, settings, state.spec(key), path)?;
-                    (*key).clone()
+                    key.clone()
                 }
                 None => Key::Target(TargetId(self.batch.new_id())),
             };
@@ -355,12 +359,22 @@ impl Planner<'_> {
         let members: Vec<&Key> = self.inventory.members(&self.manifest.name).map(|(key, _)| key).collect();
         let missing: Vec<&Key> =
             members.iter().copied().filter(|key| !self.paths.contains_key(key)).collect();
-        if members.len() >= MANY && missing.len() * 2 > members.len() && !self.options.delete_many {
+        // A file that ends too early loses one kind, even if records are most of its objects.
+        let count = |keys: &[&Key], kind: Option<Kind>| {
+            keys.iter().filter(|key| kind.is_none_or(|kind| key.kind() == kind)).count()
+        };
+        let counts =
+            [None, Some(Kind::Resource)].map(|kind| (kind, count(&missing, kind), count(&members, kind)));
+        let is_many = |(kind, gone, all): &(Option<Kind>, usize, usize)| {
+            (*all >= MANY && gone * 2 > *all)
+                || (kind.is_some() && *all > 1 && gone == all && self.manifest.resources.is_empty())
+        };
+        if let Some((kind, gone, all)) =
+            counts.into_iter().find(is_many).filter(|_| !self.options.delete_many)
+        {
+            let (what, name) = (kind.map_or("object", Kind::as_str), &self.manifest.name);
             let reason = format!(
-                "this would delete {} of the {} objects of the manifest {}: to confirm, add --delete-many",
-                missing.len(),
-                members.len(),
-                self.manifest.name
+                "this would delete {gone} of the {all} {what}s of the manifest {name}: to confirm, add --delete-many"
             );
             return Err(ManifestError { kind: ErrorKind::NeedsDeleteMany, ..invalid("", reason) });
         }

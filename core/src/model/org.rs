@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Key, Settings,
-    invalid::{Checked, in_range, title},
+    InvalidSetting, Key, Settings,
+    invalid::{Checked, title},
 };
 use crate::access::tenancy::Limits;
 
@@ -29,6 +29,13 @@ pub struct OrgSpec {
 impl Settings for OrgSpec {
     fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
         title(&mut self.name, before.map(|before| &before.name))?;
-        in_range("limits.firstPort", "first port", self.limits.first_port, 1..=self.limits.last_port)
+        let Limits { first_port, last_port, .. } = self.limits;
+        if (1..=last_port).contains(&first_port) {
+            return Ok(());
+        }
+        let reason = format!(
+            "{first_port} to {last_port} is no range of ports: start at 1 or more, and with the lower port"
+        );
+        Err(InvalidSetting::new("limits.firstPort", reason))
     }
 }

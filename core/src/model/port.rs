@@ -142,12 +142,14 @@ impl PortSpec {
             networks.iter().try_for_each(|network| check_network(field, network))?;
         }
         in_range("connections", "number of connections", self.connections, 1..=CONNECTIONS_MAX)?;
-        in_range(
-            "perSource",
-            "number of connections from one source",
-            self.per_source,
-            1..=self.connections,
-        )?;
+        in_range("perSource", "number of connections from one source", self.per_source, 1..=CONNECTIONS_MAX)?;
+        if self.per_source > self.connections {
+            let Self { per_source, connections, .. } = self;
+            let reason = format!(
+                "one source can have {per_source} connections, but the port only {connections}: lower perSource (--per-source) too"
+            );
+            return Err(InvalidSetting::new("perSource", reason));
+        }
         let idle = self.idle_seconds.unwrap_or(1);
         let is_new = before.is_none_or(|before| before.idle_seconds != self.idle_seconds);
         if matches!(kind, PortKind::Udp(_)) && is_new && u64::from(idle) > UDP_IDLE_MAX.as_secs() {

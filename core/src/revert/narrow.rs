@@ -32,6 +32,7 @@ pub(super) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
         }
         (Spec::Site(then), Spec::Site(now)) => site(Arc::make_mut(then), now),
         (Spec::Resource(then), Spec::Resource(now)) => resource(Arc::make_mut(then), now, state),
+        (Spec::Target(then), Spec::Target(now)) => Arc::make_mut(then).enabled &= now.enabled,
         (Spec::Provider(then), Spec::Provider(now)) => provider(Arc::make_mut(then), now),
         // The password of the same account was replaced, so the earlier one no longer works.
         (Spec::Mail(then), Spec::Mail(now)) if account(then) == account(now) => {

@@ -6,7 +6,7 @@ use super::{Wanted, narrow::narrow, sealed};
 use crate::{
     ClusterState, HostName, UserId,
     access::AccessKeyKind,
-    model::Key,
+    model::{AccessSpec, Key, Spec},
     state::{SpecChange, edits},
 };
 
@@ -21,6 +21,10 @@ pub(super) fn name(key: &Key, one: &ClusterState, other: &ClusterState) -> Strin
         Key::ApiKey(id) => state.api_keys().get(id).map(|key| format!("{} ({id})", key.name)),
         Key::Role(_) | Key::Site(_) => {
             state.owner(key).zip(state.name_of(key)).map(|(org, name)| format!("{org}/{name}"))
+        }
+        Key::Target(id) => {
+            let resource = state.targets().get(id).and_then(|target| state.resources().get(&target.resource));
+            state.name_of(key).zip(resource).map(|(url, resource)| format!("{url} of {}", resource.host))
         }
         _ => state.name_of(key),
     };
@@ -37,16 +41,29 @@ fn fields(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -
     edits(change, before, after).iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the changes between two states.
+/// Describes the access to a deleted resource that returns. It might have been stricter at the time of its deletion.
+fn earlier_access(access: &AccessSpec) -> &'static str {
+    match access {
+        AccessSpec { public: true, .. } => "public",
+        AccessSpec { pin: None, password: None, basic, .. } if basic.is_empty() => "protected",
+        _ => "protected, with the PIN and passwords of that time",
+    }
+}
+
+/// Returns the changes between two states, and the credentials that end with their objects.
 pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
-    listed(now.spec_changes(after).map(|change| {
+    let (known, kept) = (credentials(now), credentials(after));
+    let ended = known.difference(&kept).map(|one| format!("delete {}", one.text(now)));
+    let changed = now.spec_changes(after).map(|change| {
         let name = name(change.key, now, after);
         match (change.before, change.after) {
+            (None, Some(Spec::Resource(spec))) => format!("create {name} ({})", earlier_access(&spec.access)),
             (None, _) => format!("create {name}"),
             (_, None) => format!("delete {name}"),
             _ => format!("change {name}: {}", fields(change, now, after)),
         }
-    }))
+    });
+    listed(changed.chain(ended))
 }
 
 /// Returns the changes of existing objects that can give more access, and the identity providers that return.

@@ -5,9 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::{Applied, ClusterState, retain};
+use super::{
+    Applied, ClusterState,
+    relations::{with_parents, zone_names},
+    retain,
+};
 use crate::{
-    codec,
+    codec, feature,
     id::RoleId,
     legacy::{apply::ADMINISTRATORS, tables::Allocator},
     model::{Action, BATCH_MAX, Batch, Fault, Key, Kind, Operation, Problem, RoleSpec, Spec, is_new_id},
@@ -140,6 +144,11 @@ impl ClusterState {
         }
         self.check_relations(before, resolved)?;
         self.remove_dependents(resolved);
+        // A restore lists all record sets itself, and version 0.2 keeps them.
+        let deletes_domain = resolved.deletes.iter().any(|key| key.kind() == Kind::Domain);
+        if deletes_domain && !resolved.is_restore && self.feature_level >= feature::THIRD {
+            self.remove_unserved_records(before);
+        }
         self.update_set_aside(before, resolved);
         Ok(())
     }
@@ -179,6 +188,15 @@ impl ClusterState {
         if kinds.contains(&Kind::Domain) {
             self.tidy_dns();
         }
+    }
+
+    /// Removes the record sets of deleted domains that no zone contains now. Otherwise the next owner would serve them.
+    fn remove_unserved_records(&mut self, before: &Self) {
+        let (old, new) = (zone_names(before), zone_names(self));
+        let is_in = |zones: &BTreeSet<&str>, name: &str| with_parents(name).any(|zone| zones.contains(zone));
+        let mut records = self.record_sets.clone();
+        retain(&mut records, |(name, _), _| is_in(&new, name.as_str()) || !is_in(&old, name.as_str()));
+        self.record_sets = records;
     }
 
     fn remove_dependents_of_orgs(&mut self) {

@@ -25,8 +25,14 @@ fn at_most(key: &Key, field: &str, count: usize, limit: usize) -> Checked {
 }
 
 /// Returns a name and all names above it.
-fn with_parents(name: &str) -> impl Iterator<Item = &str> {
+pub(super) fn with_parents(name: &str) -> impl Iterator<Item = &str> {
     std::iter::once(name).chain(name.match_indices('.').map(|(at, _)| &name[at + 1..]))
+}
+
+/// Returns the names of all domains, and of the cluster's own zone.
+pub(super) fn zone_names(state: &ClusterState) -> BTreeSet<&str> {
+    let own = state.settings.iter().map(|settings| &settings.zone);
+    state.domains.values().map(|domain| &domain.name).chain(own).map(HostName::as_str).collect()
 }
 
 impl ClusterState {
@@ -34,11 +40,7 @@ impl ClusterState {
     pub(super) fn check_relations(&self, before: &Self, resolved: &Resolved) -> Checked {
         self.check_deletions(before, resolved)?;
         let kinds: BTreeSet<Kind> = resolved.puts.keys().map(Key::kind).collect();
-        let mut zones = BTreeSet::new();
-        if kinds.contains(&Kind::RecordSet) {
-            zones.extend(self.domains.values().map(|domain| domain.name.as_str()));
-            zones.extend(self.settings.iter().map(|settings| settings.zone.as_str()));
-        }
+        let zones = if kinds.contains(&Kind::RecordSet) { zone_names(self) } else { BTreeSet::new() };
         let mut with_paths = BTreeMap::new();
         for (key, (spec, _)) in &resolved.puts {
             self.check_references(key, spec, before.spec(key))?;
@@ -50,7 +52,7 @@ impl ClusterState {
                     }
                 }
                 (Key::Zone(zone), Spec::Zone(spec)) => self.check_zone(key, zone, spec)?,
-                // The record sets of a deleted domain remain, so a backup can contain some outside of all zones.
+                // Version 0.2 kept the record sets of a deleted domain, so a backup can contain some outside of all zones.
                 (Key::RecordSet(name, _), _) => {
                     let is_served = with_parents(name.as_str()).any(|zone| zones.contains(zone));
                     let is_known = resolved.is_restore || before.spec(key).is_some();

@@ -4,7 +4,7 @@ mod import;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_core::{
-    Body, ClusterState, DnsName, HostName, Object,
+    Body, ClusterState, DnsName, HostName,
     model::{
         ClusterSpec, Key, RecordSetSpec, ResourceSpec, ZoneSpec,
         dns::{DEFAULT_TTL, DnsChange},
@@ -155,7 +155,7 @@ async fn remove_record(call: CallTo<PostRecordRemove>) -> Reply<PostRecordRemove
         let (count, data) = (set.data.len(), data.clone().map(|data| set.known_form(data)));
         set.data.retain(|known| data.as_ref().is_some_and(|data| known != data));
         match count {
-            0 => Err(ApiFailure::not_found(&Object::RecordSet(name.clone()))),
+            0 => Err(ApiFailure::new(Code::NotFound, format!("there is no record set {name} {kind}"))),
             _ if count == set.data.len() => {
                 Err(ApiFailure::invalid(format!("{name} has no such {kind} record")))
             }

@@ -3,6 +3,7 @@
 use pangolin_core::{
     DomainId, Object,
     model::{DomainSpec, Key},
+    plan::served_below,
     record,
 };
 use pangolin_wire::{
@@ -33,11 +34,15 @@ async fn create(call: CallTo<PutDomain>) -> Reply<PutDomain> {
         _ => None,
     })?;
     let domain = render(call.view_of(&changed).domain(id)?);
-    Ok(ApiResponse::new(
-        changed.revision,
-        format!("domain {} created with id {id}", domain.base_domain),
-        domain,
-    ))
+    let name = &domain.base_domain;
+    let known = changed.state.record_sets().keys().filter(|(owner, _)| owner.is_within(name)).count();
+    let warning = (known > 0 && served_below(&call.state, name).is_none()).then(|| {
+        format!(
+            "{name} already has {known} record sets: check them with `pangolinctl dns record list {name}`"
+        )
+    });
+    let message = format!("domain {name} created with id {id}");
+    Ok(ApiResponse::new(changed.revision, message, domain).with_warnings(warning))
 }
 
 async fn list(call: CallTo<GetDomains>) -> Reply<GetDomains> {
@@ -59,7 +64,8 @@ async fn show(call: CallTo<GetDomain>) -> Reply<GetDomain> {
 async fn remove(call: CallTo<DeleteDomain>) -> Reply<DeleteDomain> {
     let DeleteDomain(id) = call.path();
     let changed = call.delete(Key::Domain(id)).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")))
+    let gone = call.compare(&changed).deleted_record_sets(changed.revision);
+    Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")).with_warnings(gone))
 }
 
 fn render(domain: &record::Domain) -> Domain {

@@ -77,5 +77,5 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
     for add_routes in modules {
         add_routes(&mut routes);
     }
-    RouteTable::new(App { cluster, node, turns: Default::default() }, routes)
+    RouteTable::new(App { cluster, node, turns: Default::default(), staging: Default::default() }, routes)
 }

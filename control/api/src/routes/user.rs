@@ -97,6 +97,7 @@ async fn set_roles(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {
 
 async fn remove_member(call: CallTo<DeleteOrgUser>) -> Reply<DeleteOrgUser> {
     let DeleteOrgUser(org, user) = call.path();
+    call.check_removal(|view| view.org(&org).map(drop))?;
     let message = format!("user {user} removed from org {org}");
     let changed =
         call.set(Key::User(user), |user: &mut UserSpec| drop(user.memberships.remove(&org))).await?;

@@ -6,14 +6,14 @@ mod grants;
 mod ports;
 
 use pangolin_core::{
-    ClusterState, HostName, ResourceId, Slug, UserId,
+    ClusterState, HostName, ResourceId, Revision, Slug, UserId,
     access::{
         Action, ParsedRule, Rule,
         account::needs_second_factor,
         identity::{ANY_DOMAIN, IdentityProvider},
         split_rule,
     },
-    model::AccessSpec,
+    model::{AccessSpec, Kind, traffic::PortKind},
     plan::{is_restricted, serving_resource},
     record::Resource,
 };
@@ -74,7 +74,11 @@ impl Change<'_> {
         // A disabled resource without restrictions leaves its name to the wildcard.
         let former = serving_resource(self.before, host).unwrap_or(former);
         let now = serving_resource(self.after, host)?;
-        if now.id == former.id || !is_restricted(self.before, former.id) {
+        // A manifest can replace a resource with an equal one.
+        let [was, is] = [(self.before, former), (self.after, now)].map(|(state, resource)| {
+            (&resource.host, state.access_of(resource.id), state.port_spec(resource.id, PortKind::Tls))
+        });
+        if now.id == former.id || was == is || !is_restricted(self.before, former.id) {
             return None;
         }
         let is_protected = is_protected(self.after, now.id);
@@ -94,6 +98,15 @@ impl Change<'_> {
                  protected and disable it"
             )),
         }
+    }
+
+    /// Warns about record sets that a request has deleted without naming them.
+    pub(crate) fn deleted_record_sets(self, revision: Revision) -> Option<String> {
+        let changes = self.before.spec_changes(self.after);
+        let count =
+            changes.filter(|change| change.key.kind() == Kind::RecordSet && change.after.is_none()).count();
+        (count > 0)
+            .then(|| format!("deleted record sets: {count}. To get them back: pangolinctl undo {revision}"))
     }
 
     /// Warns about a change of the sign-in requirements of an organisation, and names what they exclude.

@@ -357,3 +357,30 @@ async fn an_api_key_works_until_it_is_deleted() {
         .await
         .assert_error(Code::Invalid, "field `scope`");
 }
+
+#[tokio::test]
+async fn the_records_of_a_deleted_domain_do_not_return_with_its_next_owner() {
+    let server = Server::start().await;
+    let client = server.operator();
+    create_objects(&server, "lab").await;
+    let mut ids = Vec::new();
+    for name in ["gone.test", "inner.lab.example.org"] {
+        let domain: Domain =
+            client.put("/org/lab/domain", &json!({"baseDomain": name})).await.expect("a domain");
+        let record = json!({"name": format!("mx.{name}"), "kind": "A", "value": "192.0.2.1"});
+        let _: Value = client.put("/dns/record", &record).await.expect("a record");
+        ids.push(domain.domain_id);
+    }
+    for (id, is_deleted) in ids.into_iter().zip([true, false]) {
+        let response = server.send(Method::DELETE, &format!("/domain/{id}"), "").await;
+        assert_eq!(
+            response.body.to_string().contains("deleted record sets: 1"),
+            is_deleted,
+            "{}",
+            response.body
+        );
+    }
+    let names: Vec<String> =
+        server.cluster.state().record_sets().keys().map(|(name, _)| name.to_string()).collect();
+    assert_eq!(names, ["mx.inner.lab.example.org"], "the outer domain still serves it");
+}

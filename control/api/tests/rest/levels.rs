@@ -75,6 +75,7 @@ const REQUESTS: &str = r#"
     201 PUT /certificate-issuer {"name": "one", "directory": "https://one.test/directory"}
     201 PUT /certificate-issuer {"name": "two", "directory": "https://two.test/directory"}
     201 PUT /certificate-issuer {"name": "two", "directory": "https://two.test/directory", "first": true}
+    400 PUT /certificate-issuer {"name": "three", "directory": "https://two.test/directory"}
     200 DELETE /certificate-issuer/two
     201 PUT /identity-provider {"providerId": "sso", "issuer": "https://sso.test", "clientId": "a", "clientSecret": "b"}
     200 DELETE /identity-provider/sso
@@ -82,6 +83,7 @@ const REQUESTS: &str = r#"
     200 PUT /mail-server {"host": "mail.test", "port": 25, "encryption": "none", "from": "lab@example.org"}
     200 DELETE /mail-server
     200 DELETE /mail-server
+    404 DELETE /org/labs/user/7
     200 DELETE /org/lab/user/7
     200 DELETE /role/6
     400 DELETE /role/1

@@ -63,3 +63,32 @@ async fn the_key_of_an_organisation_is_limited() {
         assert_eq!(response.status, status, "{site}: {}", response.body);
     }
 }
+
+#[tokio::test]
+async fn an_export_with_equal_targets_can_be_applied_but_not_a_truncated_one() {
+    let server = Server::start().await;
+    let (objects, client) = (create_objects(&server, "lab").await, server.operator());
+    let target =
+        json!({ "siteId": objects.site.site.site_id, "ip": "10.0.0.5", "port": 80, "hostHeader": "other" });
+    let _: Value = client
+        .put(&format!("/resource/{}/target", objects.resource.resource_id), &target)
+        .await
+        .expect("a target");
+    let _: Value = client
+        .put("/org/lab/resource", &json!({ "fullDomain": "b.lab.example.org" }))
+        .await
+        .expect("a resource");
+    let targets = server.cluster.state().targets().clone();
+    let mut document: Value = client.get("/org/lab/export").await.expect("a document");
+    document["manifest"] = "shop".into();
+    let applied = server.send(Method::PUT, &format!("{PATH}?adopt=true"), document.to_string()).await;
+    assert_eq!(
+        (applied.status, server.cluster.state().targets()),
+        (StatusCode::OK, &targets),
+        "{}",
+        applied.body
+    );
+    document.as_object_mut().expect("an object").remove("resources");
+    let truncated = server.send(Method::PUT, PATH, document.to_string()).await;
+    assert_eq!(truncated.body["reason"], "needs_delete_many", "{}", truncated.body);
+}

@@ -1,27 +1,27 @@
 //! Import of a zone file.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use pangolin_core::{
-    Actor, Body, ClusterState, DnsName, HostName, RequestId, feature,
-    id::ClientId,
-    legacy,
+    Body, ClusterState, DnsName, HostName, RequestId, feature, legacy,
     model::{Batch, Key, Spec},
     record::RecordSet,
 };
 use pangolin_raft::ProposeError;
-use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport, random_bytes};
+use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport};
 
 use super::with_records;
 use crate::{
+    call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
-    failure::ApiFailure,
+    failure::{ApiFailure, CHANGED},
     response::ApiResponse,
+    settings::without_blocking,
     zones::ZoneRecords,
 };
 
-/// Most record sets in one batch. While a node applies a batch, later changes wait.
-const PART_MAX: usize = 500;
+/// Most attempts for an import that conflicts with concurrent changes.
+const ATTEMPTS_MAX: u64 = 5;
 
 pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport> {
     let PostZoneImport(zone) = call.path();
@@ -46,32 +46,20 @@ pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport
     if !replace {
         sets.iter_mut().for_each(|(name, set)| keep_known_forms(&call.state, name, set));
     }
-    let (state, actor, apex) = (ClusterState::clone(&*call.latest().await), call.actor(), zone.clone());
-    let mut bodies = without_blocking(move || commands(state, &actor, (&apex, replace), sets)).await?;
-    let last = bodies.pop().ok_or_else(|| ApiFailure::internal("there is nothing to import"))?;
-    // A repeated request has other parts, because it starts with what the first one has imported.
-    let client = ClientId(random_bytes());
-    let partly =
-        |failure: ApiFailure| failure.hint("Some records might have been imported. Repeat the import.");
-    let is_done = call.state.outcome_of(call.request_id()).is_some();
-    for (serial, body) in (1..).zip(bodies).filter(|_| !is_done) {
-        call.propose_as(RequestId { client, serial }, body).await.map_err(partly)?;
-    }
-    let changed = call.propose(last).await?;
+    let state = call.latest().await;
+    let changed = if state.feature_level() < feature::THIRD {
+        import_in_parts(&call, state, legacy::import_commands(&zone, replace, sets)).await?
+    } else {
+        import_at_once(&call, state, (&zone, replace), sets).await?
+    };
     let skipped = [skipped, invalid].concat();
     let message = match record_sets {
         1 => format!("1 record set imported into {zone}"),
         _ => format!("{record_sets} record sets imported into {zone}"),
     };
     let imported = ImportedRecords { record_sets, skipped, warnings };
-    Ok(ApiResponse::new(changed.revision, message, imported))
-}
-
-/// Runs work that is slow for large files, without blocking other requests.
-async fn without_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, ApiFailure> + Send + 'static,
-) -> Result<T, ApiFailure> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| ApiFailure::internal(error.to_string()))?
+    let gone = call.compare(&changed).deleted_record_sets(changed.revision);
+    Ok(ApiResponse::new(changed.revision, message, imported).with_warnings(gone.filter(|_| replace)))
 }
 
 /// Keeps the form of existing values, so that an import does not add them again.
@@ -83,33 +71,62 @@ fn keep_known_forms(state: &ClusterState, name: &DnsName, set: &mut RecordSet) {
     }
 }
 
-/// Returns the commands of an import, if the cluster will accept all of them.
-fn commands(
-    mut state: ClusterState,
-    actor: &Actor,
+/// Proposes one batch. After a concurrent change of these records, it is created again.
+async fn import_at_once(
+    call: &Call,
+    mut state: Arc<ClusterState>,
     (zone, replace): (&HostName, bool),
     sets: Vec<(DnsName, RecordSet)>,
-) -> Result<Vec<Body>, ApiFailure> {
-    let bodies = match state.feature_level() < feature::THIRD {
-        true => legacy::import_commands(zone, replace, sets),
-        false => batches(&state, (zone, replace), sets)?,
-    };
-    for body in &bodies {
-        let (what, needed, committed) = (body.name(), body.feature_level(), state.feature_level());
-        if needed > committed {
-            return Err(ProposeError::Level { what, needed, committed }.into());
+) -> Result<AppliedChange, ApiFailure> {
+    let mut request = call.request_id();
+    loop {
+        let (zone, sets) = (zone.clone(), sets.clone());
+        let batch = without_blocking(move || batch(&state, (&zone, replace), sets)).await?;
+        match call.propose_batch_as(request, batch).await {
+            Err(failure) if failure.reason == Some(CHANGED) && request.serial < ATTEMPTS_MAX => {
+                request.serial += 1
+            }
+            done => return done,
         }
-        state = state.after(body.clone(), actor.clone())?;
+        state = call.latest().await;
     }
-    Ok(bodies)
 }
 
-/// Returns the commands of batches that first delete record sets, and then add the imported values. Small files only need one.
-fn batches(
+/// Proposes the commands of version 0.2, if the cluster will accept all of them.
+async fn import_in_parts(
+    call: &Call,
+    state: Arc<ClusterState>,
+    bodies: Vec<Body>,
+) -> Result<AppliedChange, ApiFailure> {
+    let actor = call.actor();
+    let check = move || {
+        let mut state = ClusterState::clone(&state);
+        for body in &bodies {
+            let (what, needed, committed) = (body.name(), body.feature_level(), state.feature_level());
+            if needed > committed {
+                return Err(ProposeError::Level { what, needed, committed }.into());
+            }
+            state = state.after(body.clone(), actor.clone())?;
+        }
+        Ok(bodies)
+    };
+    let mut bodies = without_blocking(check).await?;
+    let last = bodies.pop().ok_or_else(|| ApiFailure::internal("there is nothing to import"))?;
+    // Each part has its own request id, so that a repeated request makes none of them twice.
+    for (body, serial) in bodies.into_iter().zip(2..) {
+        let proposed = call.propose_as(RequestId { serial, ..call.request_id() }, body).await;
+        proposed
+            .map_err(|failure| failure.hint("Some records might have been imported. Repeat the import."))?;
+    }
+    call.propose(last).await
+}
+
+/// Returns the batch that adds the imported values to the existing ones, or replaces them.
+fn batch(
     state: &ClusterState,
     (zone, replace): (&HostName, bool),
     sets: Vec<(DnsName, RecordSet)>,
-) -> Result<Vec<Body>, ApiFailure> {
+) -> Result<Batch, ApiFailure> {
     let mut wanted = BTreeMap::new();
     for (name, RecordSet { ttl, data }) in sets {
         let Some(kind) = data.first().map(|data| data.kind()) else { continue };
@@ -126,23 +143,14 @@ fn batches(
         .record_sets()
         .keys()
         .filter(|key| replace && key.0.is_within(zone) && !wanted.contains_key(key));
-    let changes = replaced.map(|key| (key, None)).chain(wanted.iter().map(|(key, set)| (key, Some(set))));
-    let (mut bodies, mut batch) = (Vec::new(), Batch::default());
-    let finish = |batch: Batch| batch.into_bodies().map_err(|error| ApiFailure::internal(error.to_string()));
-    for ((name, kind), set) in changes {
-        if batch.operations.len() == PART_MAX {
-            bodies.extend(finish(std::mem::take(&mut batch))?);
-        }
+    let mut batch = Batch::default();
+    replaced.for_each(|(name, kind)| batch.delete(state, Key::RecordSet(name.clone(), *kind)));
+    for ((name, kind), set) in &wanted {
         let key = Key::RecordSet(name.clone(), *kind);
-        let Some(set) = set else {
-            batch.delete(state, key);
-            continue;
-        };
         let mut spec = Spec::from(with_records(state, &key, set));
         spec.prepare(&key, state.spec(&key))
             .map_err(|error| ApiFailure::invalid(format!("{name}: {error}")))?;
         batch.put(state, key, &spec);
     }
-    bodies.extend(finish(batch)?);
-    Ok(bodies)
+    Ok(batch)
 }
