@@ -260,7 +260,9 @@ fn many(count: usize) -> Value {
 
 #[test]
 fn deleting_most_objects_needs_an_option() {
-    for (before, after, is_refused) in [(4, 0, true), (4, 1, true), (4, 2, false), (3, 0, false)] {
+    for (before, after, is_refused) in
+        [(4, 0, true), (4, 1, true), (4, 2, false), (3, 1, false), (2, 0, true), (1, 0, false)]
+    {
         let (mut state, _) = cluster();
         apply(&mut state, &many(before), NONE);
         let kind = plan(&state, &many(after), NONE).err().map(|error| error.kind);

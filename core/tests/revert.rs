@@ -100,7 +100,12 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
     let (state, withheld) = restored(&empty, &full);
     assert_eq!(
         differences(&state, &full),
-        [&["cluster proxies.192.0.2.0/24"], &lost[..], &["identity provider"]].concat()
+        [
+            &["cluster proxies.192.0.2.0/24"],
+            &lost[..],
+            &["identity provider", "Postgres connection", "Valkey connection"]
+        ]
+        .concat()
     );
     assert_eq!(withheld.len(), 6, "{withheld:?}");
     assert!(

@@ -232,10 +232,9 @@ impl Reader {
             let fields = object(target, &path)?;
             let mut target = self.entry(Kind::Target, fields, &path, &["url"])?;
             let (method, address, port) = required(fields, &path, "url", split_url)?;
-            let site = required(fields, &path, "site", short_name)?;
-            let identity =
-                json!([site, method, address, port, fields.get("path"), fields.get("path_match_type")]);
-            if let Some(first) = paths.insert(identity.to_string(), path.clone()) {
+            required(fields, &path, "site", short_name)?;
+            // The plan finds targets that differ only in other fields, unless both exist.
+            if let Some(first) = paths.insert(json!(fields).to_string(), path.clone()) {
                 return Err(duplicate(&path, &first, "site, url and path"));
             }
             let url = [("method", method), ("ip", address.into()), ("port", port.into())];

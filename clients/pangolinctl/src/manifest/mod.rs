@@ -121,7 +121,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             (name, DeleteManifestQuery { dry_run: Some(dry_run), release: None })
         }
     };
-    show(session, &session.remove(&DeleteManifest(org, name).uri(&query)).await?, false)
+    show(session, &session.query(DeleteManifest(org, name), &query).await?, false)
 }
 
 fn show(session: &Session, answer: &ClientResponse, with_tag: bool) -> Result<(), Failure> {
