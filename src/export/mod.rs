@@ -149,10 +149,12 @@ impl Connections {
             runtime,
         };
         if let Some(config) = &config.postgres {
+            config.check_password_file();
             let client = Postgres::new(config.clone(), connections.runtime.clone());
             connections.file_postgres.set(Some(config.url()), Some(client));
         }
         if let Some(config) = &config.valkey {
+            config.check_password_file();
             connections.file_valkey.set(Some(config.url()), Some(config.clone()));
         }
         connections

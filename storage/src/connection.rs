@@ -1,6 +1,6 @@
 //! What the connections to Postgres and Valkey have in common: passwords, trusted authorities, and results of tests.
 
-use std::path::PathBuf;
+use std::{os::unix::fs::MetadataExt as _, path::PathBuf};
 
 use pangolin_core::{
     certificates::pem,
@@ -23,6 +23,15 @@ pub(crate) enum Credentials {
 impl Credentials {
     pub(crate) fn stored(password: Option<&str>, roots: &[Der]) -> Self {
         Self::Stored { password: password.map(|password| Secret(password.to_owned())), roots: roots.to_vec() }
+    }
+
+    /// Logs a warning if every user of the host can read the password file.
+    pub(crate) fn warn_if_public(&self) {
+        if let Self::Files { password: Some(file), .. } = self
+            && std::fs::metadata(file).is_ok_and(|found| found.mode() & 0o004 != 0)
+        {
+            tracing::warn!(file = %file.display(), "every user of this host can read this password file: use chmod 600");
+        }
     }
 
     pub(crate) fn password(&self) -> Result<Option<String>, StorageError> {

@@ -55,6 +55,11 @@ impl ValkeyConfig {
         &self.url
     }
 
+    /// Logs a warning if every user of the host can read the password file.
+    pub fn check_password_file(&self) {
+        self.credentials.warn_if_public();
+    }
+
     fn parse(url: &str, credentials: Credentials) -> Result<Self, String> {
         let server = url
             .into_connection_info()

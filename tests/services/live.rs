@@ -33,9 +33,8 @@ impl Visitor {
         let (client, host) = (cluster.nodes[0].client().with_deadline(TIMEOUT), format!("{name}.demo.test"));
         let resource: Value =
             client.put("/org/demo/resource", &json!({ "fullDomain": host })).await.expect("a resource");
-        let route = if access.get("access").is_some() { "settings" } else { "access" };
         let _: Value = client
-            .post(&format!("/resource/{}/{route}", resource["resourceId"]), &access)
+            .post(&format!("/resource/{}/access", resource["resourceId"]), &access)
             .await
             .expect("access");
         let visitor = Self { https: cluster.https_client().await.expect("the authority"), host };
@@ -77,18 +76,19 @@ impl Visitor {
 
 /// Uses up the limit of a new resource at the first node, and checks that the others refuse requests.
 async fn check_rate(cluster: &Cluster, name: &str) {
-    let visitor = Visitor::new(
-        cluster,
-        name,
-        json!({ "access": { "rules": ["1 deny"], "clusterRequestsPerMinute": RATE } }),
-        403,
-    )
+    let visitor = Visitor::new(cluster, name, json!({ "rules": { "1": "deny" } }), 403).await;
+    let limited =
+        pangolinctl(cluster, 0, &["access", "set", &visitor.host, "--cluster-rate", &RATE.to_string()]);
+    let shown = pangolinctl(cluster, 0, &["access", "show", &visitor.host]).stdout;
+    assert!(shown.contains(&format!("cluster rate  {RATE}")), "{limited:?}: {shown}");
+    wait_for("the first node applies the limit", || async {
+        let responses = visitor
+            .https
+            .get_all_over_http2(cluster.nodes[0].https(), &visitor.host, &["/"; RATE], TIMEOUT)
+            .await;
+        responses.expect("responses").iter().any(|response| response.status == 429).then_some(())
+    })
     .await;
-    let first = visitor
-        .https
-        .get_all_over_http2(cluster.nodes[0].https(), &visitor.host, &["/"; RATE], TIMEOUT)
-        .await;
-    assert!(first.expect("responses").iter().any(|response| response.status == 429));
     for node in 1..cluster.nodes.len() {
         let mut admitted = 0;
         while visitor.get(cluster, node).await != Some(429) {

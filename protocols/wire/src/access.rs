@@ -74,6 +74,9 @@ response! {
         isolated_grace_seconds: Option<u64>,
         /// Most requests per minute of one client at one node; none = without a limit.
         requests_per_minute: Option<u32>,
+        /// Most requests per minute of one client at all nodes together; none = without a limit.
+        #[serde(default)]
+        cluster_requests_per_minute: Option<u32>,
         /// Settings that probably have another effect than expected.
         warnings: Vec<String>,
     }
@@ -176,6 +179,9 @@ request! {
         /// Most requests per minute of one client at one node; null = without a limit.
         #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
         requests_per_minute: Option<Option<u32>>,
+        /// Most requests per minute of one client at all nodes together; null = without a limit.
+        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
+        cluster_requests_per_minute: Option<Option<u32>>,
     }
 
     /// Users with access to a resource. Administrators always have it.

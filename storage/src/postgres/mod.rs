@@ -86,6 +86,11 @@ impl PostgresConfig {
         &self.url
     }
 
+    /// Logs a warning if every user of the host can read the password file.
+    pub fn check_password_file(&self) {
+        self.credentials.warn_if_public();
+    }
+
     fn parse(typed: &str, credentials: Credentials) -> Result<Self, String> {
         // Certificates are always verified, so these modes are the same.
         let url = typed

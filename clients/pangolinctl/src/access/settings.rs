@@ -114,6 +114,12 @@ pub(crate) struct Set {
     /// Remove the limit of requests
     #[arg(long, conflicts_with = "rate")]
     no_rate: bool,
+    /// Most requests per minute of one client at all nodes together
+    #[arg(long, value_name = "NUMBER")]
+    cluster_rate: Option<u32>,
+    /// Remove the limit of requests at all nodes together
+    #[arg(long, conflicts_with = "cluster_rate")]
+    no_cluster_rate: bool,
 }
 
 /// Reads a rule, and separates its number.
@@ -169,6 +175,7 @@ impl Set {
             origins: (self.no_origin || !self.origin.is_empty()).then(|| self.origin.clone()),
             isolated_grace_seconds: self.grace.map(|Limit(seconds)| seconds),
             requests_per_minute: change(self.rate, self.no_rate),
+            cluster_requests_per_minute: change(self.cluster_rate, self.no_cluster_rate),
         };
         Ok((request, pin))
     }
@@ -260,6 +267,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("origins", list(&access.origins)),
             ("isolated for", grace),
             ("requests/min", or_dash(access.requests_per_minute)),
+            ("cluster rate", or_dash(access.cluster_requests_per_minute)),
         ])
     })?;
     session.warn(&session.parse::<ResourceAccess>(&answer)?.warnings);

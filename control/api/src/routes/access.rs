@@ -222,6 +222,7 @@ fn apply_changes(wanted: &SetAccess, users: &Option<Option<UsersSpec>>, before: 
     assign(&mut after.origins, &wanted.origins);
     assign(&mut after.isolated_grace_seconds, &wanted.isolated_grace_seconds);
     assign(&mut after.requests_per_minute, &wanted.requests_per_minute);
+    assign(&mut after.cluster_requests_per_minute, &wanted.cluster_requests_per_minute);
     after
 }
 
@@ -245,6 +246,7 @@ fn render(state: &ClusterState, resource: &record::Resource) -> ResourceAccess {
         origins: settings.origins.clone(),
         isolated_grace_seconds: settings.isolated_grace_seconds,
         requests_per_minute: settings.requests_per_minute,
+        cluster_requests_per_minute: settings.cluster_requests_per_minute,
     }
 }
 

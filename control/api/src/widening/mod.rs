@@ -58,6 +58,13 @@ impl Change<'_> {
         {
             warnings.push(format!("{host} no longer limits clients to {rate} requests per minute"));
         }
+        if named.cluster_requests_per_minute.is_none()
+            && let Some(rate) = raised(was.cluster_requests_per_minute, is.cluster_requests_per_minute)
+        {
+            warnings.push(format!(
+                "{host} no longer limits clients to {rate} requests per minute in the cluster"
+            ));
+        }
         if named.isolated_grace_seconds.is_none()
             && !is.public
             && let Some(grace) = raised(was.isolated_grace_seconds, is.isolated_grace_seconds)

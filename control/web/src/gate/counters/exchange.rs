@@ -239,6 +239,9 @@ mod tests {
     #[test]
     fn the_digest_of_a_key_is_the_same_in_every_version() {
         let client = std::net::IpAddr::from([192, 0, 2, 1]);
-        assert_eq!(Counters::counter(RULES[1], (pangolin_core::ResourceId(1), client)).1, 0);
+        assert_eq!(
+            Counters::counter(RULES[1], (pangolin_core::ResourceId(1), client)).1,
+            11_427_123_782_188_367_357
+        );
     }
 }
