@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::Result;
+use pangolin_core::model::ServiceKind;
 
 use super::{output::say, setup::DemoCluster};
 use crate::{cluster::Cluster, process};
@@ -17,7 +18,7 @@ pub(super) fn table(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn print(demo: &DemoCluster) -> Result<()> {
-    let DemoCluster { cluster, site, .. } = demo;
+    let DemoCluster { cluster, site, servers, .. } = demo;
     say("");
     table(cluster)?;
     let host = &site.host;
@@ -36,6 +37,10 @@ pub(super) fn print(demo: &DemoCluster) -> Result<()> {
     for node in &cluster.nodes {
         let program = cluster.programs.pangolinctl.display();
         say(&format!("  {program} --socket {} status", node.socket().display()));
+    }
+    if let Some(postgres) = servers.iter().find(|server| server.kind == ServiceKind::Postgres) {
+        say("Query the resources in Postgres:");
+        say(&format!("  {}", postgres.psql("SELECT id, name, full_domain, enabled FROM pangolin.resource")));
     }
     say("Kill a node and start it again (the others continue to serve):");
     for node in &cluster.nodes {

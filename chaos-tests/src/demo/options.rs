@@ -10,6 +10,9 @@ pub struct DemoOptions {
     /// free ports if one of them is in use, or with --check]
     #[arg(long)]
     pub base_port: Option<u16>,
+    /// Use neither Postgres nor Valkey, even if they are installed
+    #[arg(long)]
+    pub no_services: bool,
     /// Log filter of the nodes, as for tracing [default: messages for operators]
     #[arg(long)]
     pub log: Option<String>,

@@ -2,17 +2,21 @@
 
 use std::{
     io::IsTerminal,
+    net::{Ipv4Addr, TcpListener},
     time::{Duration, Instant},
 };
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
+use pangolin_core::model::ServiceKind;
 
 use super::{options::DemoOptions, output::say};
 use crate::{
     cluster::{Backend, Cluster, Options, START_TIMEOUT, Timing},
+    host::Host,
     https::Https,
     ports::{Ports, demo_addresses, own_addresses},
+    server::Server,
     site::Site,
 };
 
@@ -26,12 +30,16 @@ pub(super) struct DemoCluster {
     pub(super) site: Site,
     pub(super) cluster: Cluster,
     pub(super) https: Https,
+    /// Postgres and Valkey, if they are installed.
+    pub(super) servers: Vec<Server>,
 }
 
 impl DemoCluster {
     pub(super) async fn start(options: &DemoOptions) -> Result<Self> {
         let (addresses, ports) = choose_addresses(options)?;
-        let mut steps = Steps::new(6);
+        let is_used = |kind: &ServiceKind| !options.no_services && Server::program(*kind).is_some();
+        let services: Vec<ServiceKind> = ServiceKind::ALL.into_iter().filter(is_used).collect();
+        let mut steps = Steps::new(6 + services.len());
         let options = Options {
             addresses,
             ports,
@@ -51,6 +59,14 @@ impl DemoCluster {
         steps.begin("waiting until all three nodes vote");
         cluster.wait_until_healthy(START_TIMEOUT).await?;
 
+        let mut servers = Vec::new();
+        for kind in services {
+            steps.begin(&format!("starting {kind}, and connecting the cluster to it"));
+            let server = start_server(kind, &cluster).await;
+            servers
+                .push(server.with_context(|| format!("to run the demo without {kind}, add --no-services"))?);
+        }
+
         steps.begin("creating a site with a connector and a backend through the API");
         Site::create_org(&cluster).await?;
         let mut site = Site::publish(&cluster, "lab", "hello", Some(TUNNELS)).await?;
@@ -62,8 +78,17 @@ impl DemoCluster {
             site.wait_until_served_by(&cluster, &https, position).await?;
         }
         steps.end();
-        Ok(Self { site, cluster, https })
+        Ok(Self { site, cluster, https, servers })
     }
+}
+
+/// Starts a server on a free port, and connects the cluster to it.
+async fn start_server(kind: ServiceKind, cluster: &Cluster) -> Result<Server> {
+    let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+    let server = Server::create(kind, address, Host::default()).await?;
+    server.connect(cluster).await?;
+    server.wait_until_used(cluster, START_TIMEOUT).await?;
+    Ok(server)
 }
 
 /// Returns the documented addresses and ports, or free ports for checks and if a documented port is in use.

@@ -10,10 +10,13 @@ mod membership;
 mod partition;
 mod pause;
 mod restart;
+mod service;
 mod sync;
 mod tail;
 
 use anyhow::{Result, bail};
+use nix::sys::signal::Signal;
+use pangolin_core::model::ServiceKind;
 
 use crate::rng::SeededRng;
 
@@ -79,7 +82,17 @@ pub const ALL: &[Kind] = kinds! {
     "lost-tail", "the log of a killed node lacks acknowledged records; the node has to join again", true, |rng| tail::create(tail::Damage::Lost, rng);
     "rolling-restart", "all nodes are restarted, one after the other", true, restart::create;
     "membership", "a node joins while the leader is killed, and then replaces it", true, membership::create;
+    "kill-postgres", "kill -9 of Postgres", true, |_| service::create(ServiceKind::Postgres, Signal::SIGKILL);
+    "pause-postgres", "Postgres is stopped (SIGSTOP) for 1 to 20 seconds", true, |_| service::create(ServiceKind::Postgres, Signal::SIGSTOP);
+    "kill-valkey", "kill -9 of Valkey", true, |_| service::create(ServiceKind::Valkey, Signal::SIGKILL);
+    "pause-valkey", "Valkey is stopped (SIGSTOP) for 1 to 20 seconds", true, |_| service::create(ServiceKind::Valkey, Signal::SIGSTOP);
 };
+
+/// Returns the service that the fault with this name affects.
+#[must_use]
+pub fn service_of(name: &str) -> Option<ServiceKind> {
+    ServiceKind::ALL.into_iter().find(|kind| name.ends_with(kind.name()))
+}
 
 /// Returns the kinds with these names, or all kinds if there are no names.
 ///

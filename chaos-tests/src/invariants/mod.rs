@@ -11,6 +11,7 @@ pub mod dns_serves;
 pub mod epoch_grows;
 pub mod in_order;
 pub mod linearizable;
+pub mod needs_no_service;
 pub mod one_home;
 pub mod one_leader;
 pub mod serves_again;
@@ -96,6 +97,11 @@ pub const ALL: &[Invariant] = &[
         name: "serves-through",
         description: "a node without a fault always serves visitors",
         check: serves_through::check,
+    },
+    Invariant {
+        name: "needs-no-service",
+        description: "no request of a visitor fails while Postgres or Valkey is killed or stopped",
+        check: needs_no_service::check,
     },
     Invariant {
         name: "in-order",

@@ -28,6 +28,7 @@ use crate::{
     leftovers,
     load::{self, clients::Client},
     rng::SeededRng,
+    server::Server,
     testbed::{
         bed::{BedOptions, TestBed, keys},
         network,
@@ -118,8 +119,14 @@ pub async fn run(options: &RunOptions) -> Result<CheckResult> {
         }
         return Ok(CheckResult::True);
     }
-    let kinds = faults::named(&options.faults)?;
-    if let Some(reason) = network::missing() {
+    let mut kinds = faults::named(&options.faults)?;
+    let missing = |kind: &faults::Kind| {
+        faults::service_of(kind.name).filter(|service| Server::program(*service).is_none())
+    };
+    let not_installed =
+        kinds.iter().find_map(|kind| missing(kind)).map(|service| format!("{service} is not installed"));
+    // Only a fault that was named is necessary.
+    if let Some(reason) = network::missing().or(not_installed.filter(|_| !options.faults.is_empty())) {
         say(&format!("skipped: {reason}"));
         if !options.possible {
             say(&json!({ "verdict": CheckResult::Unknown, "skipped": reason }).to_string());
@@ -128,6 +135,9 @@ pub async fn run(options: &RunOptions) -> Result<CheckResult> {
     }
     if options.possible {
         return Ok(CheckResult::True);
+    }
+    for kind in kinds.extract_if(.., |kind| missing(kind).is_some()) {
+        say(&format!("skipped {}: the service is not installed", kind.name));
     }
     for removed in leftovers::clean()?.folders {
         say(&format!("removed the remains of an earlier run in {}", removed.display()));
@@ -180,6 +190,7 @@ async fn run_steps(
         small_disks: true,
         keys: settings.load.keys,
         log: options.log.clone(),
+        services: kinds.iter().filter_map(|kind| faults::service_of(kind.name)).collect(),
     };
     let mut bed = TestBed::build(&bed_options, recorder.clone()).await.context("creating the test bed")?;
     say(&format!("created after {:.1} s", recorder.began().elapsed().as_secs_f64()));
@@ -195,6 +206,11 @@ async fn run_steps(
     say("all faults have ended; checking that the cluster works again");
     if let Err(error) = bed.wait_until_healthy(RECOVERY_TIMEOUT).await {
         problems.push(format!("the cluster did not become healthy again: {error:#}"));
+    }
+    for server in bed.servers.values() {
+        if let Err(error) = server.wait_until_used(&bed.cluster, RECOVERY_TIMEOUT).await {
+            problems.push(format!("{error:#}"));
+        }
     }
     tokio::time::sleep(QUIET_END).await;
     clients.stop()?;
@@ -255,6 +271,9 @@ fn header(options: &RunOptions, seed: u64, kinds: &[&'static faults::Kind]) -> H
     let faults: BTreeSet<String> = kinds.iter().map(|kind| kind.name.to_owned()).collect();
     if faults.iter().any(|fault| matches!(fault.as_str(), "kill-leader" | "kill-random")) {
         expects.insert("dead-node-gone".to_owned());
+    }
+    if faults.iter().any(|fault| faults::service_of(fault).is_some()) {
+        expects.insert("needs-no-service".to_owned());
     }
     Header {
         format: FORMAT,

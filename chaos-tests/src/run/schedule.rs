@@ -155,7 +155,9 @@ fn choose_duration(
     let (shortest, longest) = fault_durations.pause;
     let duration = match kind {
         "kill-leader" | "kill-random" => return (fault_durations.killed, KILLED_EXTRA),
-        "pause-leader" | "pause-random" => shortest + (longest - shortest).mul_f64(rng.fraction()),
+        "pause-leader" | "pause-random" | "pause-postgres" | "pause-valkey" => {
+            shortest + (longest - shortest).mul_f64(rng.fraction())
+        }
         // Their steps determine the duration.
         "rolling-restart" | "membership" | "lost-tail" => Duration::ZERO,
         _ => rng.around(fault_durations.usual),

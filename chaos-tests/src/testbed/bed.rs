@@ -1,7 +1,7 @@
 //! The test bed: a cluster, a site, and the network between them.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     path::PathBuf,
     process::ExitStatus,
@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use pangolin_core::{
     NodeId,
+    model::ServiceKind,
     record::{KeyScope, NodeHealth},
 };
 use pangolin_wire::{ClusterStatus, CreateApiKey, CreateOrg, CreatedApiKey, Health, Leave, Org, RaftPart};
@@ -30,6 +31,7 @@ use crate::{
     kernel,
     ports::Ports,
     process,
+    server::Server,
     shim::{Controls, Library},
     site::Site,
 };
@@ -42,6 +44,8 @@ pub const SITE_HOST: &str = "site";
 pub const CLIENTS_HOST: &str = "clients";
 /// Host of the visitors and resolvers.
 pub const VISITORS_HOST: &str = "visitors";
+/// Host of Postgres and Valkey.
+const SERVICES_HOST: &str = "services";
 /// Size of a node's disk.
 const DISK_BYTES: u64 = 256 * 1024 * 1024;
 /// Time limit for a health request.
@@ -66,6 +70,8 @@ pub struct BedOptions {
     pub keys: usize,
     /// Log filter of the nodes (`tracing` syntax); none = the default.
     pub log: Option<String>,
+    /// The services to which the cluster is connected.
+    pub services: BTreeSet<ServiceKind>,
 }
 
 /// The test bed. Dropping it ends all its processes.
@@ -75,6 +81,8 @@ pub struct TestBed {
     pub site: Site,
     /// The nodes, including those that are not members.
     pub cluster: Cluster,
+    /// Postgres and Valkey, if the cluster uses them.
+    pub servers: BTreeMap<ServiceKind, Server>,
     /// Disk and clock faults of the nodes.
     pub controls: Vec<Controls>,
     /// Addresses, ids and processes of the nodes.
@@ -116,7 +124,7 @@ impl TestBed {
     pub async fn build(options: &BedOptions, recorder: Recorder) -> Result<Self> {
         let hosts = options.nodes + options.spares;
         let mut names: Vec<String> = (1..=hosts).map(|number| format!("n{number}")).collect();
-        names.extend([SITE_HOST, CLIENTS_HOST, VISITORS_HOST].map(str::to_owned));
+        names.extend([SITE_HOST, CLIENTS_HOST, VISITORS_HOST, SERVICES_HOST].map(str::to_owned));
         let virtual_network = VirtualNetwork::new(&names)?;
         let mut cluster = prepare(options, &virtual_network.plugs[..hosts])?;
         let (mut mounts, mut controls) = (Vec::new(), Vec::new());
@@ -138,6 +146,13 @@ impl TestBed {
         cluster.init().await?;
         for position in 1..options.nodes {
             cluster.join(position).await?;
+        }
+        let (plug, mut servers) = (virtual_network.plug(SERVICES_HOST)?, BTreeMap::new());
+        for (kind, port) in options.services.iter().copied().zip(5432..) {
+            let host = Host { network: Some(plug.network.clone()), ..Host::default() };
+            let server = Server::create(kind, (plug.address, port).into(), host).await?;
+            server.connect(&cluster).await?;
+            servers.insert(kind, server);
         }
         let registry = HostRegistry::new(cluster.nodes.iter().map(entry).collect());
         let first = cluster.nodes[0].client().with_deadline(BUILD_TIMEOUT);
@@ -166,6 +181,7 @@ impl TestBed {
             bad_links: BTreeSet::new(),
             site,
             cluster,
+            servers,
             controls,
             registry,
             recorder,
