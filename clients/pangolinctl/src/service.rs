@@ -115,7 +115,7 @@ pub(crate) fn summary(connection: &ServiceConnection) -> String {
     parts.extend(connection.lag_ms.map(|lag| format!("lag {lag} ms")));
     let latest = nodes.iter().max_by_key(|node| (node.up == Some(false), node.last_error_at.map(|at| at.0)));
     parts.extend(latest.and_then(last_error).map(|error| format!("last error {error}")));
-    escape::line(&format!("{url}: {}", parts.join(", "))).to_string()
+    escape::line(&format!("{url}: {}", parts.join(", ")))
 }
 
 fn last_error(node: &ServiceAtNode) -> Option<String> {
