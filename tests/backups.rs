@@ -126,3 +126,21 @@ async fn a_restore_reports_entries_that_are_missing_in_the_archive() {
         assert_eq!(has_org(&client, "later").await, at == last.revision);
     }
 }
+
+#[tokio::test]
+async fn a_cluster_is_restored_with_a_key_that_is_newer_than_its_last_full_backup() {
+    let (mut cluster, key) = start_first_node(2).await;
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    back_up(&client).await;
+    assert!(pangolinctl(&cluster, 0, &["keyring", "rotate"]).success);
+    crate::hosts::wait_for("all secrets use the new key", || async {
+        let status: pangolin_wire::KeyringStatus = client.get("/cluster/keyring").await.expect("the keys");
+        status.keys.iter().any(|key| key.number == 1 && key.sealed == 0).then_some(())
+    })
+    .await;
+    wait_for_archive(&client).await;
+    cluster.nodes[0].kill();
+    let backups = cluster.nodes[0].state_dir().join("backups");
+    let (is_restored, output) = restore_on_second_host(&mut cluster, &backups, &key).await;
+    assert!(is_restored, "{output}");
+}

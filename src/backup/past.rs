@@ -113,13 +113,23 @@ pub fn state_at(
     let headers: Vec<Header> = files.iter().map(|(_, header)| header.clone()).collect();
     let chain = chain(&headers, point).map_err(BackupError::NoSuchPoint)?;
     let mut used = vec![files[chain.base].0.clone()];
-    let (mut state, keyring) = read_state(place, &used[0], key)?;
+    let (mut state, mut keyring) = read_state(place, &used[0], key)?;
     for position in chain.segments {
         let name = &files[position].0;
         used.push(name.clone());
-        if replay(&mut state, read_segment(place, name, key)?, point)? {
+        let (Opened::Log(segment), later) = read(place, name, key)? else {
+            return Err(wrong_kind(name, "a state, not a log segment"));
+        };
+        // The segment can contain a key rotation.
+        keyring = keyring.zip(later).map(|(earlier, later)| earlier.merged(later));
+        if replay(&mut state, segment, point)? {
             break;
         }
+    }
+    if let Some(keyring) = &mut keyring {
+        let activated = keyring.activate(state.keys().active_number());
+        activated
+            .map_err(|error| StorageError::Backup { name: used.join(", "), found: error.to_string() })?;
     }
     Ok(Past { state, keyring, files: used })
 }
