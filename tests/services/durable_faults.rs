@@ -15,7 +15,7 @@ use pangolin_chaos::{
     cluster::{Cluster, Options},
     rng::SeededRng,
 };
-use pangolin_wire::{Client, ClientResponse};
+use pangolin_wire::{Client, ClientError, ClientResponse};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -56,7 +56,11 @@ impl Operator {
                     self.requests.push(format!("{method} /api/v1{path}"));
                     return data;
                 }
-                Err(error) => assert!(error.is_temporary() && Instant::now() < end, "{path}: {error}"),
+                Err(error) => {
+                    // A leader that was paused does not know the newest objects yet.
+                    let is_stale = matches!(&error, ClientError::Refused(failure) if failure.status == 404);
+                    assert!((error.is_temporary() || is_stale) && Instant::now() < end, "{path}: {error}");
+                }
             }
             sleep(Duration::from_millis(20)).await;
         }

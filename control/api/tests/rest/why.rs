@@ -141,7 +141,7 @@ async fn decisions_and_observations_of_nodes_are_one_list() {
     let texts: Vec<&str> = next.events.iter().map(|event| event.what.as_str()).collect();
     assert_eq!(texts, ["org lab: name lab -> Lab 2", "POST /api/v1/org/lab was answered 200"]);
 
-    // Without `node`, the fields are those of version 0.1.0.
+    // Without `node`, the fields are those of version 0.1.0, and `history`.
     let plain = server.send(Method::GET, "/events?limit=1", "").await.body["data"].clone();
     let fields = |value: &serde_json::Value| {
         value.as_object().expect("an object").keys().cloned().collect::<Vec<_>>().join(" ")
