@@ -7,9 +7,9 @@ use pangolin_core::{ClusterState, NodeId, Revision};
 use pangolin_http::Backoff;
 use pangolin_peer::keys::Keyring;
 use pangolin_storage::{
-    Entry,
+    Entry, StorageError,
     backup::{Key, Point},
-    postgres::{Head, Postgres, RowChanges, Update},
+    postgres::{Created, Head, Postgres, RowChanges, Update},
 };
 use tokio::{
     task::spawn_blocking,
@@ -18,10 +18,12 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::{DurableData, archive, events};
-use crate::keys::Keys;
+use crate::{clock, keys::Keys};
 
 /// How often the revision is confirmed without changes. This detects an outage, and a database that was restored.
 const CONFIRM_EVERY: Duration = Duration::from_secs(3);
+/// How often tables that an operator has dropped are created again.
+const MIGRATE_EVERY: Duration = Duration::from_secs(30);
 /// Pause after a failure. Synchronous changes wait for the next attempt.
 const RETRY: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(1) };
 /// How often all rows are compared, and the whole state is stored.
@@ -37,6 +39,7 @@ const READ_BYTES: usize = 1024 * 1024;
 #[derive(Clone)]
 struct LastBackup {
     at: Instant,
+    name: String,
     revision: Revision,
     /// The keyring that it contains.
     keyring: Arc<Keyring>,
@@ -53,6 +56,8 @@ struct Stored {
     state: Option<Arc<ClusterState>>,
     /// None: another term has written the data, so the rows must be compared.
     backup: Option<LastBackup>,
+    /// Whether the table of events is new, so that it needs those before the head too.
+    lacks_events: bool,
 }
 
 /// Writes to one database in one term.
@@ -85,8 +90,12 @@ impl<'a> Writer<'a> {
     /// Writes each new state, until the database contains something else than this node has written.
     async fn follow(&mut self) -> anyhow::Result<()> {
         self.resume().await?;
-        let mut states = self.data.cluster.watch();
+        let (mut states, mut resumed) = (self.data.cluster.watch(), Instant::now());
         loop {
+            if resumed.elapsed() > MIGRATE_EVERY {
+                self.resume().await?;
+                resumed = Instant::now();
+            }
             let state = states.borrow_and_update().clone();
             let revision = state.revision();
             if !self.write(state).await? {
@@ -105,12 +114,15 @@ impl<'a> Writer<'a> {
         let state = self.data.cluster.state();
         let own = Head::of(&state).context("the cluster has not been initialised")?;
         if let Some((head, age)) = &found {
-            own.check_replaces(head, *age)
+            own.check_replaces(head, *age, clock::now())
                 .map_err(|problem| anyhow!("can't write to the database: {problem}"))?;
         }
         let head = found.map(|(head, _)| head);
-        if self.postgres.migrate().await? || head != self.stored.head {
-            self.stored = Stored { head, ..Stored::default() };
+        let created = self.postgres.migrate().await?;
+        if created != Created::Nothing || head != self.stored.head {
+            let lacks_events =
+                created == Created::Events || (self.stored.lacks_events && head == self.stored.head);
+            self.stored = Stored { head, lacks_events, ..Stored::default() };
         }
         Ok(())
     }
@@ -159,6 +171,10 @@ impl<'a> Writer<'a> {
         {
             match self.read_state(since).await {
                 Ok(earlier) => self.stored.state = Some(earlier),
+                // The next attempt can still avoid the gap.
+                Err(error) if matches!(error.downcast_ref(), Some(StorageError::Outside { .. })) => {
+                    return Err(error);
+                }
                 Err(error) => {
                     warn!(%error, "failed to read the state from Postgres; its history might have a gap")
                 }
@@ -167,8 +183,9 @@ impl<'a> Writer<'a> {
         let (stored, keyring, node) = (self.stored.clone(), self.keys.now(), self.data.cluster.status().node);
         let (update, stored) = spawn_blocking(move || stored.update_to(state, log, keyring, node)).await??;
         let is_written = self.postgres.update(&update).await?;
-        if is_written {
-            self.stored = stored;
+        match is_written {
+            true => self.stored = stored,
+            false => self.stored.backup = None,
         }
         debug!(revision = %update.head.revision, events = update.events.len(), is_written, "wrote to Postgres");
         Ok(is_written)
@@ -187,7 +204,10 @@ impl Stored {
         let head = Head::of(&state).context("the cluster has not been initialised")?;
         let since = self.head.as_ref().map(|head| head.revision).unwrap_or_default();
         let before = self.state.as_deref().zip(log.as_deref());
-        let events = events::rows(since, before, &state)?;
+        let events = match self.lacks_events {
+            true => events::rows(Revision::default(), None, &state)?,
+            false => events::rows(since, before, &state)?,
+        };
         let mut files = Vec::new();
         let mut backup = self.backup;
         if let Some((backup, log)) = backup.as_mut().zip(log.as_deref()) {
@@ -200,16 +220,24 @@ impl Stored {
                 && head.revision.index - backup.revision.index <= LOG_ENTRIES_MAX
                 && backup.log_bytes <= LOG_BYTES_MAX
         };
-        let (rows, backup) = match backup.zip(before.map(|(before, _)| before)).filter(is_current) {
-            Some((backup, before)) => (RowChanges::between(before, &state), backup),
+        let (rows, continues, backup) = match backup.zip(before.map(|(before, _)| before)).filter(is_current)
+        {
+            Some((backup, before)) => {
+                (RowChanges::between(before, &state), Some(backup.name.clone()), backup)
+            }
             None => {
-                files.push(archive::seal_state(&state, &keyring, node)?);
-                let backup =
-                    LastBackup { at: Instant::now(), revision: head.revision, keyring, log_bytes: 0 };
-                (RowChanges::all(&state), backup)
+                let (header, bytes) = archive::seal_state(&state, &keyring, node)?;
+                let (at, name) = (Instant::now(), header.file_name());
+                files.push((header, bytes));
+                (
+                    RowChanges::all(&state),
+                    None,
+                    LastBackup { at, name, revision: head.revision, keyring, log_bytes: 0 },
+                )
             }
         };
-        let stored = Self { head: Some(head.clone()), state: Some(state), backup: Some(backup) };
-        Ok((Update { base: self.head, head, rows, events, files }, stored))
+        let stored =
+            Self { head: Some(head.clone()), state: Some(state), backup: Some(backup), lacks_events: false };
+        Ok((Update { base: self.head, head, rows, events, files, continues }, stored))
     }
 }

@@ -164,6 +164,10 @@ impl Valkey {
         if reason.contains("NOAUTH") {
             return Err(TestFailure::without_password());
         }
+        if reason.contains("timed out") {
+            let remedy = "Check the address and the firewall. A server without TLS needs valkey:// instead of valkeys://.";
+            return Err(TestFailure::new(reason).remedy(remedy));
+        }
         if !["uthentication failed", "WRONGPASS", "permissions", "a subscriber"]
             .iter()
             .any(|part| reason.contains(part))

@@ -175,6 +175,14 @@ async fn a_restored_database_is_corrected_and_other_data_is_not_replaced() {
     assert_eq!(postgres.query("SELECT DISTINCT limits_ports FROM pangolin.organization"), ["64"]);
     assert!(!postgres.query(drop).is_empty());
     wait_for("the dropped tables are correct", is_correct).await;
+    postgres.query("TRUNCATE pangolin_private.backup");
+    let states = "SELECT count(*) FROM pangolin_private.backup WHERE is_state";
+    wait_for("a new copy of the state", || postgres.query(states) == ["1"]).await;
+    postgres.query("DROP TABLE pangolin.event, pangolin_journal");
+    create_org(&client, "next").await;
+    assert!(postgres.query(events).starts_with(&all_events), "the history is complete again");
+    let journals = "SELECT schemaname FROM pg_tables WHERE tablename = 'pangolin_journal'";
+    wait_for("a journal that reports can't read", || postgres.query(journals) == ["public"]).await;
 
     for (change, undo, problem) in [
         ("log_index = log_index + 1000", "log_index = log_index - 1000", "but this node has only"),

@@ -71,7 +71,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                         .await
                         .inspect_err(|_| {
                             print::remark(
-                                "The key above is not active. The previous recovery key is still valid.",
+                                "The key above might not be active. Keep it, and also the previous recovery key.",
                             );
                         })?;
                     session.parse::<ActiveRecoveryKey>(&active)?.warning

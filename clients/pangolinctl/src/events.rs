@@ -84,6 +84,12 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
     {
         describe(range).iter().for_each(|text| print::remark(text));
     }
+    if let Some(object) = args.object.as_ref().filter(|_| page.events.is_empty() && !page.more && !json) {
+        print::remark(&format!(
+            "No event matches. Check that {object:?} is an ID, or a name as events show it: a host name in lower case, an \
+             email address, or ORG/SITE."
+        ));
+    }
     let (mut is_reported, mut unavailable) = (false, BTreeMap::new());
     loop {
         show(&page, &unavailable, json)?;

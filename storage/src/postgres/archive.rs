@@ -51,6 +51,15 @@ pub(super) fn table() -> Table {
     Table { setup, ..Table::new(PRIVATE, "backup", comment, vec![key], columns) }
 }
 
+/// Returns whether a file is stored.
+pub(super) async fn contains(
+    transaction: &Transaction<'_>,
+    name: &str,
+) -> Result<bool, tokio_postgres::Error> {
+    let query = "SELECT FROM pangolin_private.backup WHERE name = $1";
+    Ok(transaction.query_typed_opt(query, &[(&name, Type::TEXT)]).await?.is_some())
+}
+
 /// Stores a file. After a copy of the whole state, deletes the oldest files.
 pub(super) async fn insert(
     transaction: &Transaction<'_>,

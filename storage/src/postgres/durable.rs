@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{StorageError, backup::Header};
 
-/// Time for which an earlier lineage must not have written before a later one replaces its data. A test of a restore must not
-/// take the database from a cluster that still runs.
+/// Time for which an earlier lineage must not have written before a later one replaces its data. If it writes after the
+/// recovery, it still runs, and keeps the database: the recovery might only be a test.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
 
 /// Starts each write. The server ends the transaction of a leader that hangs or is disconnected, so that the next one gets
@@ -109,11 +109,11 @@ impl Head {
         ))
     }
 
-    /// Checks that this state can replace the stored one, which was last confirmed `age` ago.
+    /// Checks that this state can replace the stored one, which was last confirmed `age` before `now`.
     ///
     /// # Errors
     /// The stored data must stay. The message says why.
-    pub fn check_replaces(&self, stored: &Self, age: Duration) -> Result<(), String> {
+    pub fn check_replaces(&self, stored: &Self, age: Duration, now: Timestamp) -> Result<(), String> {
         Self::check_origin(Some(self), stored)?;
         if stored.revision > self.revision {
             return Err(format!(
@@ -121,11 +121,21 @@ impl Head {
                 stored.revision, self.revision
             ));
         }
-        if stored.revision.lineage < self.revision.lineage && age < TAKEOVER_AFTER {
+        if stored.revision.lineage == self.revision.lineage {
+            return Ok(());
+        }
+        // The age is rounded to seconds.
+        if now > self.began_at + age + Duration::from_secs(2) {
             return Err(format!(
-                "the cluster from before the recovery has written to it in the last {} s: if that cluster still runs, \
-                 stop it or use another database",
-                TAKEOVER_AFTER.as_secs()
+                "the cluster from before the recovery has written to it since then. If this is a test, run `pangolinctl \
+                 postgres disconnect`. To take the database, stop that cluster and run: UPDATE {READABLE}.revision SET \
+                 confirmed_at = 'epoch'"
+            ));
+        }
+        if age < TAKEOVER_AFTER {
+            let seconds = TAKEOVER_AFTER.as_secs();
+            return Err(format!(
+                "waiting until the cluster from before the recovery has not written for {seconds} s"
             ));
         }
         Ok(())
@@ -164,14 +174,27 @@ pub struct Update {
     pub events: Vec<String>,
     /// Encrypted backup files.
     pub files: Vec<(Header, Vec<u8>)>,
+    /// Name of the stored copy of the state that these files continue. None: they contain a new one.
+    pub continues: Option<String>,
+}
+
+/// What a migration has created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Created {
+    /// Everything existed.
+    Nothing,
+    /// Schemas, tables or columns, but not the table of events.
+    Parts,
+    /// The table of events, and possibly more.
+    Events,
 }
 
 impl Postgres {
-    /// Creates missing schemas, tables and columns. Returns whether anything was changed.
+    /// Creates missing schemas, tables and columns.
     ///
     /// # Errors
     /// The database can't be reached, or returned an error.
-    pub async fn migrate(&self) -> Result<bool, StorageError> {
+    pub async fn migrate(&self) -> Result<Created, StorageError> {
         self.with("create the schema pangolin", async |client| {
             let transaction = client.transaction().await?;
             transaction.batch_execute(&[LIMITS, LOCK].concat()).await?;
@@ -183,9 +206,14 @@ impl Postgres {
             for table in TABLES.all().chain(&[head_table(), EventRow::table(), archive::table()]) {
                 statements.extend(table.migration(&existing));
             }
+            let created = match existing.contains_key(&EventRow::table().name) {
+                true if statements.is_empty() => Created::Nothing,
+                true => Created::Parts,
+                false => Created::Events,
+            };
             transaction.batch_execute(&statements.join(";\n")).await?;
             transaction.commit().await?;
-            Ok(!statements.is_empty())
+            Ok(created)
         })
         .await
     }
@@ -198,7 +226,8 @@ impl Postgres {
         self.with("read the revision", async |client| read_head(&*client.transaction().await?).await).await
     }
 
-    /// Writes an update completely. Returns false, and writes nothing, if the database has another head than its base.
+    /// Writes an update completely. Returns false, and writes nothing, if the database has another head than its base, or
+    /// lacks the copy that it continues.
     ///
     /// # Errors
     /// The database can't be reached, or returned an error. The update might have been written.
@@ -208,6 +237,11 @@ impl Postgres {
             transaction.batch_execute(LIMITS).await?;
             // This locks the row, so there is only one writer at a time.
             if !replace_head(&transaction, update.base.as_ref(), &update.head).await? {
+                return Ok(false);
+            }
+            if let Some(name) = &update.continues
+                && !archive::contains(&transaction, name).await?
+            {
                 return Ok(false);
             }
             for (statement, rows) in &update.rows.0 {
@@ -263,9 +297,14 @@ mod tests {
             (head("a", 9, 3, 10), 99, Some("another recovery")),
             (head("b", 7, 2, 10), 99, Some("another cluster")),
         ] {
-            let found = own.check_replaces(&stored, Duration::from_secs(seconds)).err();
+            let found = own.check_replaces(&stored, Duration::from_secs(seconds), Timestamp(7)).err();
             assert_eq!(found.is_some(), problem.is_some(), "{stored:?}");
             assert!(found.unwrap_or_default().contains(problem.unwrap_or_default()), "{stored:?}");
         }
+        // An hour after the recovery.
+        let check =
+            |age| own.check_replaces(&head("a", 1, 1, 90), Duration::from_secs(age), Timestamp(3_600_007));
+        assert!(check(600).is_err_and(|error| error.contains("since then")), "it ran after the recovery");
+        assert_eq!(check(3600), Ok(()));
     }
 }

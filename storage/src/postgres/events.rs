@@ -36,10 +36,16 @@ AND ($3 IS NULL OR strpos(author, $3) > 0) AND ($4 IS NULL OR org_id = $4)
 AND ($5 IS NULL OR at >= $5::timestamptz) AND ($6 IS NULL OR at < $6::timestamptz)
 AND (lineage, log_index) > ($7, $8) AND (lineage, log_index) <= ($9, $10)";
 
+/// The last missing event, and the time from which all exist. If the first row is not the creation of the cluster, an operator
+/// has deleted earlier ones.
 const RANGE: &str = "
 SELECT gap.lineage, gap.log_index, (extract(epoch FROM greatest(gap.at, oldest.at)) * 1000)::bigint
 FROM (SELECT min(at) AS at FROM pangolin.event) AS oldest LEFT JOIN (
-    SELECT lineage, log_index, at FROM pangolin.event WHERE action = 'gap' ORDER BY lineage DESC, log_index DESC LIMIT 1
+    (SELECT lineage, log_index, at FROM pangolin.event WHERE action = 'gap' ORDER BY lineage DESC, log_index DESC LIMIT 1)
+    UNION ALL
+    SELECT lineage, log_index - 1, at FROM (SELECT * FROM pangolin.event ORDER BY lineage, log_index, number LIMIT 1) AS first
+    WHERE action <> 'gap' AND (kind, action) NOT IN (('cluster', 'created'), ('cluster', 'leader_elected'))
+    ORDER BY lineage DESC, log_index DESC LIMIT 1
 ) AS gap ON true";
 
 /// Number of changes that explain an object, for each action and set of changed fields.

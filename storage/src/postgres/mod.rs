@@ -27,7 +27,7 @@ use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 pub use copies::PostgresCopies;
-pub use durable::{Head, Update};
+pub use durable::{Created, Head, Update};
 pub use events::{EventFilter, EventRow, EventSelection, FoundEvents};
 pub use journal::{JournalRow, LastRow};
 pub use rows::RowChanges;
@@ -47,6 +47,12 @@ const UNCONFIRMED_MAX: Duration = Duration::from_secs(15);
 const KEEPALIVE: Duration = Duration::from_secs(60);
 /// An arbitrary lock number, so that nodes that start at the same time don't create the tables concurrently.
 const LOCK: &str = "SELECT pg_advisory_xact_lock(7420536518);";
+/// Selects a schema for the tables of nodes. For the user `pangolin`, the default is the schema that reports can read.
+const OTHER_SCHEMA: &str = "
+SELECT set_config('search_path', quote_ident(name), true) FROM (
+    SELECT name FROM unnest(current_schemas(false)) AS name
+    WHERE name <> 'pangolin' AND has_schema_privilege(name, 'CREATE') LIMIT 1
+) AS first;";
 
 /// Settings of the database connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,6 +139,15 @@ fn is_local(host: &Host) -> bool {
     }
 }
 
+/// A connection with work in progress. If the caller stops waiting, it is closed, so that no other work waits behind it.
+struct Busy(Option<Object>);
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        drop(self.0.take().map(Object::take));
+    }
+}
+
 /// A client for the database. Cheap to clone. Connects on first use.
 #[derive(Clone)]
 pub struct Postgres {
@@ -180,8 +195,10 @@ impl Postgres {
     ) -> Result<T, StorageError> {
         let late = |_| self.wrong(format!("can't {what}: no response"));
         let done = async {
-            let mut client = timeout(READY_TIMEOUT, self.client()).await.map_err(late)??;
-            let done = timeout(STATEMENT_TIMEOUT, work(&mut client)).await.map_err(late)?;
+            let mut busy = Busy(None);
+            let client = busy.0.insert(timeout(READY_TIMEOUT, self.client()).await.map_err(late)??);
+            let done = timeout(STATEMENT_TIMEOUT, work(client)).await.map_err(late)?;
+            drop(busy.0.take());
             done.map_err(|error| self.wrong(format!("can't {what}: {}", error_text(&error))))
         };
         let done = done.await;
@@ -255,7 +272,10 @@ impl Postgres {
             return Ok(());
         }
         // Several statements in one message are one transaction.
-        client.batch_execute(&[LOCK, journal::TABLE, copies::TABLE].concat()).await.map_err(failed)
+        client
+            .batch_execute(&[LOCK, OTHER_SCHEMA, journal::TABLE, copies::TABLE].concat())
+            .await
+            .map_err(failed)
     }
 }
 

@@ -133,8 +133,13 @@ async fn new_key(call: CallTo<PostRecoveryKey>) -> Reply<PostRecoveryKey> {
     let backups = call.app.node.backups();
     let ChangeRecoveryKey { inactive, activate } = call.body()?;
     if let Some(public_key) = activate {
-        let key = backups.activate_recovery_key(public_key, call.cause(), call.request_id()).await?;
-        wait_for_postgres(&call.app).await?;
+        let mut key = backups.activate_recovery_key(public_key, call.cause(), call.request_id()).await?;
+        // After an error, clients report that the key is not active.
+        if key.warning.is_none() && wait_for_postgres(&call.app).await.is_err() {
+            key.warning = Some(
+                "Postgres has no backup for this key yet: keep the previous key until it has".to_owned(),
+            );
+        }
         let message =
             format!("recovery key {} activated: new backups are encrypted with it", key.fingerprint);
         return Ok(ApiResponse::new(
@@ -148,12 +153,8 @@ async fn new_key(call: CallTo<PostRecoveryKey>) -> Reply<PostRecoveryKey> {
         let message = format!("recovery key {} created: it is not active yet", key.fingerprint);
         return Ok(ApiResponse::new(call.state.revision(), message, ChangedRecoveryKey::Created(key)));
     }
-    let mut key = backups.new_recovery_key(call.cause(), call.request_id()).await?;
-    // The key is already in use, so an error must not replace the only response that contains it.
-    if key.warning.is_none() && wait_for_postgres(&call.app).await.is_err() {
-        key.warning =
-            Some("Postgres has no backup for this key yet: keep the previous key until it has".to_owned());
-    }
+    // This does not wait for Postgres: the response is the only copy of a key that is already in use.
+    let key = backups.new_recovery_key(call.cause(), call.request_id()).await?;
     let message = format!("recovery key {} created: new backups are encrypted with it", key.fingerprint);
     Ok(ApiResponse::new(call.app.cluster.state().revision(), message, ChangedRecoveryKey::Created(key)))
 }
