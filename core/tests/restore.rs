@@ -20,6 +20,7 @@ use pangolin_core::{
         tables::{Routing, TargetRouting},
     },
     model::{
+        Key, ZoneSpec,
         dns::{AnswerPolicy, DnsChange},
         routing::{PathMatch, PathRule, Redirect},
         traffic::{Balancing, PortKind, PortRules, Share},
@@ -377,10 +378,8 @@ fn a_restore_brings_back_dns_settings_but_not_removed_keys() {
         earlier.catalog()
     };
     assert!(matches!(restore(&mut other, &catalog), Outcome::Done(_)));
-    assert!(
-        other.dns().transfer_keys.is_empty()
-            && other.specs().keys().all(|key| key.kind() != pangolin_core::model::Kind::Zone)
-    );
+    let signed = other.get::<ZoneSpec>(&Key::Zone(zone.clone())).expect("a signed zone");
+    assert!(other.dns().transfer_keys.is_empty() && signed.secondaries.is_empty());
     assert!(matches!(restore(&mut other, &with_other_key), Outcome::Done(_)));
     assert_eq!(other.dns().zone_keys[&zone].public, vec![7; 64]);
     apply(&mut other, dns(DnsChange::SigningStopped(zone.clone())));

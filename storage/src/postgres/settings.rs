@@ -192,7 +192,7 @@ mod tests {
             ("id", "bigint", json!(7)),
             ("domain_id", "bigint", json!(2)),
             ("enabled", "boolean", json!(true)),
-            ("balancing", "text", json!("round_robin")),
+            ("balancing", "text", json!("round-robin")),
             ("has_access_pin", "boolean", json!(true)),
             ("has_access_password", "boolean", json!(false)),
             ("access_basic", "jsonb", json!({ "ann": STORED })),
