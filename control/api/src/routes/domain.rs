@@ -64,8 +64,8 @@ async fn show(call: CallTo<GetDomain>) -> Reply<GetDomain> {
 async fn remove(call: CallTo<DeleteDomain>) -> Reply<DeleteDomain> {
     let DeleteDomain(id) = call.path();
     let changed = call.delete(Key::Domain(id)).await?;
-    let gone = call.compare(&changed).deleted_record_sets(changed.revision);
-    Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")).with_warnings(gone))
+    let warning = call.compare(&changed).deleted_record_sets(changed.revision);
+    Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")).with_warnings(warning))
 }
 
 fn render(domain: &record::Domain) -> Domain {

@@ -58,8 +58,8 @@ pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport
         _ => format!("{record_sets} record sets imported into {zone}"),
     };
     let imported = ImportedRecords { record_sets, skipped, warnings };
-    let gone = call.compare(&changed).deleted_record_sets(changed.revision);
-    Ok(ApiResponse::new(changed.revision, message, imported).with_warnings(gone.filter(|_| replace)))
+    let warning = call.compare(&changed).deleted_record_sets(changed.revision);
+    Ok(ApiResponse::new(changed.revision, message, imported).with_warnings(warning.filter(|_| replace)))
 }
 
 /// Keeps the form of existing values, so that an import does not add them again.
