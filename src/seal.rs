@@ -2,7 +2,7 @@
 //! place.
 
 use pangolin_core::{ClusterState, HostName, TokenId, cluster::keyring::SealedPlace, model::Key};
-use pangolin_pages::seal::{MAIL_SERVER, identity_provider, totp};
+use pangolin_pages::seal::{MAIL_SERVER, identity_provider, refresh_token, totp};
 
 /// The nodes' certificate authority.
 pub const AUTHORITY: &str = "authority";
@@ -66,6 +66,7 @@ pub fn place(state: &ClusterState, place: &SealedPlace) -> Option<String> {
         SealedPlace::External(directory) => external_account(directory),
         SealedPlace::Totp(user) => totp(*user),
         SealedPlace::IdentityProvider(id) => identity_provider(id),
+        SealedPlace::RefreshToken(_, session) => refresh_token(*session),
         SealedPlace::MailServer => MAIL_SERVER.to_owned(),
         SealedPlace::Password(key) => password(key),
         SealedPlace::ZoneKey(zone) | SealedPlace::NextZoneKey(zone) => zone_key(zone),

@@ -8,7 +8,12 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::{AccessChange, account::AccountChange, identity::IdentityChange},
+    access::{
+        AccessChange,
+        account::AccountChange,
+        identity::{Confirmation, IdentityChange},
+        people::PeopleChange,
+    },
     certificates::CertificatesChange,
     cluster::{keyring::KeyringChange, node_authority::AuthorityChange, tunnels::TunnelsChange},
     feature::{self, FeatureLevel},
@@ -115,6 +120,14 @@ pub enum Fence {
         site: SiteId,
         /// Epoch on which the decision is based.
         epoch: Epoch,
+    },
+    /// The user is not suspended, and has the same credentials and sessions. It needs feature level 3: use
+    /// [`ClusterState::account_fence`](crate::ClusterState::account_fence).
+    Account {
+        /// The user.
+        user: UserId,
+        /// The revision at which the password, the passkey or the session of the user was checked.
+        proved: Revision,
     },
 }
 
@@ -284,9 +297,27 @@ pub enum Body {
         /// The feature level that the batch needs.
         level: FeatureLevel,
     },
+    /// Personal tokens or credentials were changed, or an identity provider has confirmed users.
+    People(Box<PeopleChange>),
 }
 
 impl Body {
+    /// Returns what an identity provider has confirmed, if the command is such a sign-in.
+    #[must_use]
+    pub fn confirmation(&self) -> Option<&Confirmation> {
+        match self {
+            Self::Identity(change) => match &**change {
+                IdentityChange::Confirmed(confirmation) => Some(confirmation),
+                _ => None,
+            },
+            Self::People(change) => match &**change {
+                PeopleChange::Confirmed { confirmation, .. } => Some(confirmation),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     /// The variant's name, for logs.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -328,6 +359,7 @@ impl Body {
             Self::Account(change) => change.name(),
             Self::NodeAuthority(change) => change.name(),
             Self::Identity(change) => change.name(),
+            Self::People(change) => change.name(),
             Self::Batch(_) => "Batch",
             Self::StagedBatch { .. } => "StagedBatch",
         }
@@ -348,6 +380,7 @@ impl Body {
             | Self::Account(_)
             | Self::NodeAuthority(_)
             | Self::Identity(_) => feature::SECOND,
+            Self::People(_) => feature::THIRD,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

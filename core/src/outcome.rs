@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    access::people::AccountRefusal,
     id::{
         CertificateId, DomainId, Epoch, NodeId, ResourceId, Revision, RoleId, SiteId, TargetId, TokenId,
         UserId,
@@ -149,6 +150,9 @@ pub enum Refusal {
     /// A batch does not fit the state.
     #[error("{0}")]
     Batch(Box<Problem>),
+    /// A sign-in or a change of an account is not possible.
+    #[error(transparent)]
+    Account(#[from] AccountRefusal),
 }
 
 /// Outcome of a command.

@@ -90,6 +90,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::Account(_)
         | Body::NodeAuthority(_)
         | Body::Identity(_)
+        | Body::People(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {

@@ -2,6 +2,7 @@
 
 use pangolin_core::{
     NameError, Object, Refusal,
+    access::people::AccountRefusal,
     model::{Fault, InvalidSetting, Key, Problem},
 };
 use pangolin_raft::ProposeError;
@@ -134,7 +135,7 @@ impl From<Refusal> for ApiFailure {
     fn from(refusal: Refusal) -> Self {
         let code = match &refusal {
             Refusal::Batch(problem) => return Self::of_problem(problem, ToString::to_string),
-            Refusal::NotFound(_) => Code::NotFound,
+            Refusal::NotFound(_) | Refusal::Account(AccountRefusal::NoCredential) => Code::NotFound,
             Refusal::Invalid(_) => Code::Invalid,
             Refusal::NoCluster => Code::Behind,
             Refusal::Forbidden(_) => Code::Forbidden,
@@ -150,6 +151,7 @@ impl From<Refusal> for ApiFailure {
             | Refusal::Limit { .. }
             | Refusal::Forgotten { .. }
             | Refusal::ClusterExists
+            | Refusal::Account(_)
             | Refusal::Changed(_) => Code::Conflict,
         };
         let reason = match &refusal {

@@ -211,13 +211,6 @@ pub enum IdentityChange {
 }
 
 impl Identity {
-    /// Returns whether a change adds an account at a provider, and possibly a user.
-    #[must_use]
-    pub fn adds_subject(&self, change: &IdentityChange) -> bool {
-        matches!(change, IdentityChange::Confirmed(Confirmation { provider, subject, .. })
-            if !self.subjects.contains_key(&(provider.clone(), subject.clone())))
-    }
-
     /// Returns the number of accounts at the providers that create users in this organisation.
     #[must_use]
     pub fn subjects_of(&self, org: &Slug) -> usize {
@@ -258,5 +251,11 @@ impl IdentityProvider {
     #[must_use]
     pub fn confirms(&self, domain: &str) -> bool {
         self.domains.contains(domain) || self.domains.contains(ANY_DOMAIN)
+    }
+
+    /// Whether the provider can confirm this email address.
+    #[must_use]
+    pub fn confirms_address(&self, email: &str) -> bool {
+        email.rsplit_once('@').is_some_and(|(_, domain)| self.confirms(domain))
     }
 }

@@ -3,10 +3,12 @@
 
 pub mod account;
 mod claims;
+pub mod credential_list;
 mod credentials;
 pub mod identity;
 mod parse;
 mod path;
+pub mod people;
 pub mod principal;
 mod readings;
 mod review;

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::{Accesses, identity::IdentityChange},
+    access::{Accesses, people::PeopleChange},
     certificates::CertificatesChange,
     cluster::tunnels::TunnelsChange,
     command::{Actor, Body, Command},
@@ -181,6 +181,7 @@ pub fn adds(body: &Body) -> bool {
         Body::Access(change) => change.adds(),
         Body::Account(change) => change.adds(),
         Body::Identity(change) => change.adds(),
+        Body::People(change) => matches!(**change, PeopleChange::TokenCreated { .. }),
         Body::Object(change) => matches!(
             change.action,
             Action::Update(
@@ -210,7 +211,8 @@ pub fn extends_settings(state: &ClusterState, body: &Body) -> bool {
 /// of the state permanently, so the others still work if the state is full.
 #[must_use]
 pub fn is_first_sign_in(state: &ClusterState, body: &Body) -> bool {
-    matches!(body, Body::Identity(change) if state.identity().adds_subject(change))
+    let key = body.confirmation().map(|confirmed| (confirmed.provider.clone(), confirmed.subject.clone()));
+    key.is_some_and(|key| !state.identity().subjects.contains_key(&key))
 }
 
 /// Returns the organisation for which a command was proposed. `None` for the cluster and its administrators.
@@ -222,8 +224,7 @@ fn tenant(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refus
     }
     if state.feature_level() >= feature::THIRD
         && is_first_sign_in(state, &command.body)
-        && let Body::Identity(change) = &command.body
-        && let IdentityChange::Confirmed(confirmation) = &**change
+        && let Some(confirmation) = command.body.confirmation()
     {
         let provider = state.identity().providers.get(&confirmation.provider);
         return Ok(provider.and_then(|provider| provider.org.clone()));
@@ -243,6 +244,7 @@ fn tenant(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refus
                 | Body::Access(_)
                 | Body::Account(_)
                 | Body::Identity(_)
+                | Body::People(_)
                 | Body::Object(_)
                 | Body::Batch(_)
         ) =>
@@ -329,7 +331,8 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::Tunnels(_)
         | Body::Access(_)
         | Body::Account(_)
-        | Body::Identity(_) => Ok(()),
+        | Body::Identity(_)
+        | Body::People(_) => Ok(()),
         // Organisations can't request these.
         Body::ClusterCreated(_)
         | Body::LeaderStarted { .. }

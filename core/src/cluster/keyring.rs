@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    id::{CertificateId, NodeId, TokenId, UserId},
+    id::{CertificateId, NodeId, SessionId, TokenId, UserId},
     model::Key,
     name::{HostName, Slug},
     record::{AdminState, Digest, Node, NodeHealth, NodeRole, Sealed},
@@ -112,6 +112,8 @@ pub enum SealedPlace {
     MailServer,
     /// Password of a connection that is stored by name.
     Password(Key),
+    /// Refresh token of a session at an identity provider.
+    RefreshToken(UserId, SessionId),
 }
 
 /// A secret whose data key was encrypted with another KEK.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Der, Key, Secret, Settings,
-    invalid::{Checked, at_most, text},
+    invalid::{Checked, at_most, in_range, text},
 };
 use crate::{
     access::identity::{ClaimRole, IdentityProvider, MailEncryption, MailServer},
@@ -16,8 +16,23 @@ use crate::{
     state::CLAIM_ROLES_MAX,
 };
 
+/// Maximum number of additional scopes of a provider.
+const SCOPES_MAX: usize = 20;
+/// Longest time for a provider's sessions and checks, in seconds: the lifetime of all sessions.
+const SESSION_MAX: u32 = 30 * 86_400;
+/// Shortest time for them. Each check is a request to the provider, and an entry of the log.
+const SESSION_MIN: u32 = 5;
+
+fn default_check_seconds() -> u32 {
+    15 * 60
+}
+
+fn default_session_seconds() -> u32 {
+    12 * 3600
+}
+
 /// An identity provider with OpenID Connect.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ProviderSpec {
     /// Display name, for the sign-in page.
@@ -48,9 +63,45 @@ pub struct ProviderSpec {
     #[serde(default)]
     #[schemars(length(max = CLAIM_ROLES_MAX))]
     pub roles: Vec<ClaimRole>,
+    /// Whether addresses count as verified even if the provider sends `email_verified: false`.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub unverified_emails: bool,
+    /// Scopes to request in addition to those that the cluster needs.
+    #[serde(default)]
+    #[schemars(length(max = SCOPES_MAX), extend("x-level" = 3))]
+    pub scopes: BTreeSet<String>,
+    /// Seconds after which a session in use is checked with the provider again.
+    #[serde(default = "default_check_seconds")]
+    #[schemars(range(min = SESSION_MIN, max = SESSION_MAX), extend("x-level" = 3))]
+    pub check_seconds: u32,
+    /// Lifetime of a session for which the provider sends no refresh token, in seconds.
+    #[serde(default = "default_session_seconds")]
+    #[schemars(range(min = SESSION_MIN, max = SESSION_MAX), extend("x-level" = 3))]
+    pub session_seconds: u32,
 }
 
-#[allow(clippy::needless_update, reason = "later settings get their defaults")]
+impl Default for ProviderSpec {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            issuer: String::new(),
+            client_id: String::new(),
+            client_secret: None,
+            roots: Vec::new(),
+            domains: BTreeSet::new(),
+            org_id: None,
+            emails_verified: false,
+            second_factor: false,
+            roles: Vec::new(),
+            unverified_emails: false,
+            scopes: BTreeSet::new(),
+            check_seconds: default_check_seconds(),
+            session_seconds: default_session_seconds(),
+        }
+    }
+}
+
 impl From<IdentityProvider> for ProviderSpec {
     fn from(provider: IdentityProvider) -> Self {
         Self {
@@ -75,6 +126,10 @@ impl Settings for ProviderSpec {
         text("issuer", &self.issuer)?;
         text("clientId", &self.client_id)?;
         self.domains.iter().try_for_each(|domain| text("domains", domain))?;
+        at_most("scopes", "scopes of an identity provider", self.scopes.len(), SCOPES_MAX)?;
+        self.scopes.iter().try_for_each(|scope| text("scopes", scope))?;
+        in_range("checkSeconds", "number of seconds", self.check_seconds, SESSION_MIN..=SESSION_MAX)?;
+        in_range("sessionSeconds", "number of seconds", self.session_seconds, SESSION_MIN..=SESSION_MAX)?;
         at_most("roles", "roles of an identity provider", self.roles.len(), CLAIM_ROLES_MAX)?;
         self.roles
             .iter()

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     feature,
-    id::RoleId,
+    id::{RoleId, UserId},
     name::{Slug, check_title},
     record::Digest,
     typed::mail_address,
@@ -31,12 +31,23 @@ pub struct UserSpec {
     /// Organisations of the user, with the user's roles in each one.
     #[serde(default)]
     pub memberships: BTreeMap<Slug, BTreeSet<RoleId>>,
+    /// Whether the user can read everything through the API.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub viewer: bool,
+    /// Whether the user is locked out: no credential works, and no new one can be added.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub suspended: bool,
+    /// Whether a user of an identity provider can also have a password, passkeys and personal tokens.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub local_credentials: bool,
 }
 
 impl Settings for UserSpec {
     fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
-        fixed("email", &self.email, before.map(|before| &before.email))?;
-        if before.is_none() {
+        if before.is_none_or(|before| before.email != self.email) {
             self.email = mail_address(&self.email).map_err(in_field("email"))?.to_lowercase();
             check_title("email address", &self.email, feature::NEWEST).map_err(in_field("email"))?;
         }
@@ -55,13 +66,17 @@ pub struct RoleSpec {
     /// Whether this is the role for administrators, which is created and deleted with the organisation.
     #[serde(default)]
     pub administrators: bool,
+    /// Whether its users can read the objects of the organisation through the API.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub viewers: bool,
 }
 
 impl RoleSpec {
     /// Returns a role with the defaults.
     #[must_use]
     pub fn new(org_id: Slug, name: String) -> Self {
-        Self { org_id, name, administrators: false }
+        Self { org_id, name, administrators: false, viewers: false }
     }
 }
 
@@ -84,19 +99,29 @@ pub struct ApiKeySpec {
     pub org_id: Option<Slug>,
     /// SHA-256 of the secret half.
     pub secret: Secret<Digest>,
+    /// Whether the key can only read.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub read_only: bool,
+    /// The person to whom the key belongs. It has at most their rights, and ends when they are suspended or deleted.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub user_id: Option<UserId>,
 }
 
 impl ApiKeySpec {
     /// Returns a key with the defaults.
     #[must_use]
     pub fn new(name: String, org_id: Option<Slug>, secret: Digest) -> Self {
-        Self { name, org_id, secret: Secret(secret) }
+        Self { name, org_id, secret: Secret(secret), read_only: false, user_id: None }
     }
 }
 
 impl Settings for ApiKeySpec {
     fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
         fixed("orgId", &self.org_id, before.map(|before| &before.org_id))?;
+        fixed("readOnly", &self.read_only, before.map(|before| &before.read_only))?;
+        fixed("userId", &self.user_id, before.map(|before| &before.user_id))?;
         title(&mut self.name, before.map(|before| &before.name))
     }
 }

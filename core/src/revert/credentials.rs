@@ -78,6 +78,7 @@ impl Filter<'_> {
         if let (Key::User(id), None) = (key, self.now.spec(key)) {
             let kept = self.now.user_set_aside(*id).filter(|_| self.is_restore);
             user.administrator = kept.is_some_and(|kept| kept.administrator);
+            (user.viewer, user.local_credentials) = (false, false);
             let memberships = kept.into_iter().flat_map(|kept| &kept.memberships);
             user.memberships =
                 memberships.map(|(org, roles)| (org.clone(), roles.iter().copied().collect())).collect();

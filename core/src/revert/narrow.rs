@@ -29,6 +29,14 @@ pub(super) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
         (Spec::User(then), Spec::User(now)) => {
             let user = Arc::make_mut(then);
             (user.administrator, user.memberships) = (now.administrator, now.memberships.clone());
+            (user.viewer, user.suspended) = (now.viewer, now.suspended);
+            // Another person can have the earlier address now. Without local credentials, passkeys would be deleted.
+            (user.email, user.local_credentials) = (now.email.clone(), now.local_credentials);
+        }
+        (Spec::Role(then), Spec::Role(now)) => Arc::make_mut(then).viewers &= now.viewers,
+        (Spec::ApiKey(then), Spec::ApiKey(now)) => {
+            let key = Arc::make_mut(then);
+            (key.read_only, key.user_id) = (now.read_only, now.user_id);
         }
         (Spec::Site(then), Spec::Site(now)) => site(Arc::make_mut(then), now),
         (Spec::Resource(then), Spec::Resource(now)) => resource(Arc::make_mut(then), now, state),
@@ -168,5 +176,8 @@ fn provider(provider: &mut ProviderSpec, now: &ProviderSpec) {
     // Both are statements of trust in the provider.
     provider.emails_verified &= now.emails_verified;
     provider.second_factor &= now.second_factor;
+    provider.unverified_emails &= now.unverified_emails;
+    provider.check_seconds = provider.check_seconds.min(now.check_seconds);
+    provider.session_seconds = provider.session_seconds.min(now.session_seconds);
     provider.roles.retain(|role| now.roles.contains(role));
 }

@@ -33,12 +33,23 @@ pub fn restore(
         .map(|change| (change.key.clone(), change.after.map(|spec| sealed::as_in(now, spec))))
         .collect();
     let is_undone = |key: &Key| undone.is_some_and(|undone| undone.spec(key) == now.spec(key));
+    let keeps_address = |email: &str| {
+        let holder = now.user_with_email(email);
+        holder.is_some_and(|user| now.is_suspended(user.id) || then.users().contains_key(&user.id))
+    };
     let mut wanted = Wanted::new();
     for (key, spec) in &earlier {
         let spec = match (key, spec, current(now, key, spec.as_ref())) {
             // A deletion would end the links between accounts and the provider, which no restore could undo.
             (Key::Provider(_), None, _) | (Key::Provider(_), _, None) => continue,
-            (_, Some(spec), Some((own, current))) if !is_undone(&own) => Some(narrow(spec, current, now)),
+            // An identity provider would create the user again, without the suspension.
+            (Key::User(id), None, _) if now.is_suspended(*id) => continue,
+            (Key::User(_), Some(Spec::User(user)), None) if keeps_address(&user.email) => continue,
+            (_, Some(spec), Some((own, current)))
+                if !is_undone(&own) || matches!(own, Key::User(id) if now.is_suspended(id)) =>
+            {
+                Some(narrow(spec, current, now))
+            }
             _ => spec.clone(),
         };
         wanted.insert(key.clone(), spec);

@@ -86,12 +86,12 @@ pub fn undo(
     let allowed = Filter { now, wanted: &wanted, is_restore, reseal }.allowed();
     let (batch, result) = prepare(now, before, &allowed, is_restore.then_some(before.revision()))?;
     // A deletion can remove what depends on the object, and a public resource loses its users.
-    let ends_provider = allowed.iter().any(|(key, spec)| key.kind() == Kind::Provider && spec.is_none());
+    let changes_provider = allowed.keys().any(|key| key.kind() == Kind::Provider);
     for change in now.spec_changes(&result) {
         let planned = allowed.get(change.key).map_or(change.before, Option::as_ref);
         let is_expected = match change.key {
             Key::Issuer(_) => true,
-            Key::User(_) if ends_provider => true,
+            Key::User(_) if changes_provider => true,
             _ => change.before.is_none() || planned == change.after,
         };
         if !is_expected {
@@ -138,6 +138,9 @@ fn remove_withdrawn_rights(wanted: Option<&mut Spec>, now: Option<&Spec>) {
     let (Some(Spec::User(user)), Some(Spec::User(now))) = (wanted, now) else { return };
     let user = Arc::make_mut(user);
     user.administrator &= now.administrator;
+    user.viewer &= now.viewer;
+    user.local_credentials &= now.local_credentials;
+    user.suspended |= now.suspended;
     user.memberships.retain(|org, roles| {
         now.memberships.get(org).inspect(|current| roles.retain(|role| current.contains(role))).is_some()
     });

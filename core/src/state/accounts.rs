@@ -1,16 +1,21 @@
 //! Commands that change accounts: credentials, sessions and one-time links.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use imbl::OrdMap;
 
 use super::{Applied, ClusterState, access::check_hash, retain};
 use crate::{
-    access::account::{
-        AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInRules, Totp,
+    access::{
+        account::{
+            AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInRules, Totp,
+        },
+        people::SignInMethod,
     },
+    feature,
     id::{ResourceId, SessionId, UserId},
     legacy::apply::credential_id,
+    model::{Key, ProviderSpec},
     name::Slug,
     outcome::{Object, Refusal},
     record::Digest,
@@ -38,6 +43,11 @@ fn no_credentials(user: UserId) -> Refusal {
     invalid(format!("user {user} has no password yet"))
 }
 
+/// Returns the keys of all sessions of a user.
+pub(crate) fn sessions_of(user: UserId) -> RangeInclusive<(UserId, SessionId)> {
+    (user, SessionId([0; 16]))..=(user, SessionId([u8::MAX; 16]))
+}
+
 impl ClusterState {
     pub(crate) fn change_account(&mut self, change: &AccountChange) -> Applied {
         match change {
@@ -46,12 +56,20 @@ impl ClusterState {
                 self.use_account_link(id, administrator.as_ref(), password)
             }
             AccountChange::PasswordSet { user, password, keep } => self.set_password(*user, password, *keep),
+            AccountChange::SecondFactorSet { user, factor: None, session: None }
+                if self.feature_level >= feature::THIRD =>
+            {
+                self.reset_second_factors(*user)
+            }
             AccountChange::SecondFactorSet { user, factor, session } => {
                 self.set_second_factor(*user, factor.as_ref())?;
                 self.end_sessions(*user, |_| true);
                 match session {
                     Some((id, session)) => {
-                        self.keep_provider(*user, *id);
+                        // From level 3 on, the session keeps its ID.
+                        if self.feature_level < feature::THIRD {
+                            self.keep_provider(*user, *id);
+                        }
                         self.add_session(*user, *id, session, 1 + u8::from(factor.is_some()))
                     }
                     None => Ok(None),
@@ -73,9 +91,7 @@ impl ClusterState {
 
     fn create_account_link(&mut self, id: &str, link: &AccountLink) -> Applied {
         credential_id(id)?;
-        if let Some(user) = link.user.filter(|user| !self.users.contains_key(user)) {
-            return Err(Refusal::NotFound(Object::User(user)));
-        }
+        link.user.map_or(Ok(()), |user| self.need_active_user(user))?;
         if link.until <= self.time {
             return Err(invalid("a one-time link must expire in the future"));
         }
@@ -116,9 +132,7 @@ impl ClusterState {
     }
 
     fn set_password(&mut self, user: UserId, password: &str, keep: Option<SessionId>) -> Applied {
-        if !self.users.contains_key(&user) {
-            return Err(Refusal::NotFound(Object::User(user)));
-        }
+        self.need_active_user(user)?;
         check_hash(password)?;
         let password = password.to_owned();
         match self.accounts.credentials.get_mut(&user) {
@@ -129,6 +143,19 @@ impl ClusterState {
             }
         }
         self.end_sessions(user, |session| Some(session) != keep);
+        Ok(None)
+    }
+
+    /// Removes the authenticator app and all passkeys, which can be on the same lost phone.
+    fn reset_second_factors(&mut self, user: UserId) -> Applied {
+        if !self.users.contains_key(&user) {
+            return Err(Refusal::NotFound(Object::User(user)));
+        }
+        if let Some(own) = self.accounts.credentials.get_mut(&user) {
+            (own.totp, own.recovery_codes) = (None, BTreeSet::new());
+        }
+        retain(&mut self.identity.passkeys, |_, passkey| passkey.user != user);
+        self.end_sessions(user, |_| true);
         Ok(None)
     }
 
@@ -161,6 +188,14 @@ impl ClusterState {
     ) -> Applied {
         let by_provider = self.identity.sessions.contains_key(&(user, id));
         let by_passkey = matches!(second_factor, Some(SecondFactor::Passkey { .. }));
+        let limited;
+        let session = match self.feature_level >= feature::THIRD {
+            true => {
+                limited = self.admit_sign_in((user, id), session, by_passkey)?;
+                &limited
+            }
+            false => session,
+        };
         let mut without_password =
             Credentials { password: String::new(), totp: None, recovery_codes: BTreeSet::new() };
         let credentials = match self.accounts.credentials.get_mut(&user) {
@@ -196,6 +231,32 @@ impl ClusterState {
         self.add_session(user, id, session, 1 + u8::from(second_factor.is_some()))
     }
 
+    /// Checks and records a sign-in. Returns the session, which is shorter if its identity provider can't be asked again.
+    fn admit_sign_in(
+        &mut self,
+        key @ (user, _): (UserId, SessionId),
+        session: &Session,
+        by_passkey: bool,
+    ) -> Result<Session, Refusal> {
+        self.need_active_user(user)?;
+        let method = match self.identity.sessions.get(&key) {
+            Some(known) => SignInMethod::Provider(known.provider.clone()),
+            None if by_passkey => self.need_local_credentials(user).map(|()| SignInMethod::Passkey)?,
+            None if self.has_password(user) => SignInMethod::Password,
+            None => return Err(no_credentials(user)),
+        };
+        let mut session = session.clone();
+        if let SignInMethod::Provider(id) = &method
+            && !self.people.refresh_tokens.contains_key(&key)
+            && let Some(provider) = self.get::<ProviderSpec>(&Key::Provider(id.clone()))
+        {
+            session.until =
+                session.until.min(self.time + Duration::from_secs(provider.session_seconds.into()));
+        }
+        self.account_record(user).last_sign_in = Some((self.time, method));
+        Ok(session)
+    }
+
     fn add_session(&mut self, user: UserId, id: SessionId, session: &Session, factors: u8) -> Applied {
         if session.until <= self.time || session.device.len() > DEVICE_MAX {
             return Err(invalid("a session must expire in the future, and describe its device shortly"));
@@ -204,7 +265,7 @@ impl ClusterState {
         if sessions.contains_key(&(user, id)) {
             return Err(invalid("this session already exists"));
         }
-        let own = sessions.range((user, SessionId([0; 16]))..=(user, SessionId([u8::MAX; 16])));
+        let own = sessions.range(sessions_of(user));
         let mut own: Vec<(Timestamp, SessionId)> = own.map(|((_, id), known)| (known.created, *id)).collect();
         own.sort_unstable();
         let gone: Vec<_> = own.iter().rev().skip(USER_SESSIONS_MAX - 1).map(|(_, id)| (user, *id)).collect();
@@ -220,22 +281,22 @@ impl ClusterState {
     /// Whether the user has signed in with an identity provider or a passkey.
     fn has_other_sign_in(&self, user: UserId) -> bool {
         let sessions = &self.identity.sessions;
-        sessions.range((user, SessionId([0; 16]))..=(user, SessionId([u8::MAX; 16]))).next().is_some()
+        sessions.range(sessions_of(user)).next().is_some()
             || self.identity.passkeys.values().any(|passkey| passkey.user == user)
     }
 
     /// A session that replaces another one ends with the same session at the provider.
     fn keep_provider(&mut self, user: UserId, id: SessionId) {
         let sessions = &mut self.identity.sessions;
-        let own = sessions.range((user, SessionId([0; 16]))..=(user, SessionId([u8::MAX; 16])));
+        let own = sessions.range(sessions_of(user));
         if let Some(latest) = own.map(|(_, session)| session).max_by_key(|session| session.since).cloned() {
             sessions.insert((user, id), latest);
         }
     }
 
-    fn end_sessions(&mut self, user: UserId, ends: impl Fn(SessionId) -> bool) {
+    pub(super) fn end_sessions(&mut self, user: UserId, ends: impl Fn(SessionId) -> bool) {
         let sessions = &mut self.accounts.sessions;
-        let own = sessions.range((user, SessionId([0; 16]))..=(user, SessionId([u8::MAX; 16])));
+        let own = sessions.range(sessions_of(user));
         let ended: Vec<_> = own.map(|(key, _)| *key).filter(|(_, id)| ends(*id)).collect();
         for key in ended {
             sessions.remove(&key);

@@ -12,7 +12,7 @@ mod tunnels;
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
-pub(crate) use self::dns::{Difference, differences};
+pub(crate) use self::dns::{Difference, added_or_removed, differences};
 use crate::{
     cluster::keyring::KeyringChange,
     command::Body,

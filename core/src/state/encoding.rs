@@ -85,4 +85,5 @@ sections! {
     63 authority_replacement
     64 identity
     65 named_fields
+    66 people
 }

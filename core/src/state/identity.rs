@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Applied, ClusterState, retain};
+use super::{Applied, ClusterState, accounts::sessions_of, retain};
 use crate::{
     access::identity::{Confirmation, IdentityChange, IdentityProvider, Passkey, ProviderSession, Subject},
+    feature,
     id::{ResourceId, RoleId, SessionId, UserId},
     name::{Slug, TITLE_MAX},
     outcome::{Object, Refusal},
@@ -38,6 +39,9 @@ impl ClusterState {
         match change {
             IdentityChange::ProviderSet { id, provider } => self.set_provider(id, provider),
             IdentityChange::ProviderRemoved(id) => self.remove_provider(id),
+            IdentityChange::Confirmed(confirmation) if self.feature_level >= feature::THIRD => {
+                self.confirm_person(confirmation, None, None)
+            }
             IdentityChange::Confirmed(confirmation) => self.confirm_identity(confirmation),
             IdentityChange::SessionsEnded { provider, subject, session } => {
                 self.end_provider_sessions(|known| {
@@ -64,9 +68,8 @@ impl ClusterState {
     }
 
     fn add_passkey(&mut self, id: &[u8], passkey: &Passkey) -> Applied {
-        if !self.users.contains_key(&passkey.user) {
-            return Err(Refusal::NotFound(Object::User(passkey.user)));
-        }
+        self.need_active_user(passkey.user)?;
+        self.need_local_credentials(passkey.user)?;
         if id.len() > CREDENTIAL_MAX
             || passkey.public_key.len() > CREDENTIAL_MAX
             || passkey.device.len() > TEXT_MAX
@@ -105,12 +108,11 @@ impl ClusterState {
         }
     }
 
-    /// Finds or creates the user. Returns the user as the object of the command.
-    fn confirm_identity(&mut self, confirmation: &Confirmation) -> Applied {
-        let Confirmation { provider: provider_id, subject, email, name, roles, id, session } = confirmation;
-        let provider = self.identity.providers.get(provider_id).cloned();
-        let provider =
-            provider.ok_or_else(|| invalid(format!("there is no identity provider {provider_id}")))?;
+    /// Returns the provider of a confirmation, after checking its IDs.
+    pub(super) fn provider_of(&self, confirmation: &Confirmation) -> Result<IdentityProvider, Refusal> {
+        let Confirmation { provider: id, subject, session, .. } = confirmation;
+        let provider = self.identity.providers.get(id).cloned();
+        let provider = provider.ok_or_else(|| invalid(format!("there is no identity provider {id}")))?;
         if [Some(subject), session.as_ref()]
             .into_iter()
             .flatten()
@@ -118,7 +120,29 @@ impl ClusterState {
         {
             return Err(invalid(format!("IDs at an identity provider have 1 to {SUBJECT_MAX} bytes")));
         }
-        let key = (provider_id.clone(), subject.clone());
+        Ok(provider)
+    }
+
+    /// Records the session at the provider for the session that is opened next.
+    pub(super) fn begin_provider_session(&mut self, user: UserId, confirmation: &Confirmation) {
+        // Sessions that were ended otherwise, and sign-ins that were not finished.
+        let (now, open) = (self.time, &self.accounts.sessions);
+        let own = self.identity.sessions.range(sessions_of(user));
+        let gone = own.filter(|(key, known)| !open.contains_key(*key) && known.since + SIGN_IN_TIME <= now);
+        let gone: Vec<_> = gone.map(|(key, _)| *key).collect();
+        let sessions = &mut self.identity.sessions;
+        for key in gone {
+            sessions.remove(&key);
+        }
+        let Confirmation { provider, subject, id, session, .. } = confirmation.clone();
+        sessions.insert((user, id), ProviderSession { provider, subject, session, since: now });
+    }
+
+    /// Finds or creates the user, below feature level 3. Returns the user as the object of the command.
+    fn confirm_identity(&mut self, confirmation: &Confirmation) -> Applied {
+        let Confirmation { provider: id, subject, email, name, roles, .. } = confirmation;
+        let provider = self.provider_of(confirmation)?;
+        let key = (id.clone(), subject.clone());
         let known =
             self.identity.subjects.get(&key).filter(|known| self.users.contains_key(&known.user)).cloned();
         let (user, before) = match known {
@@ -127,18 +151,7 @@ impl ClusterState {
         };
         let roles = self.replace_roles(user, &before, roles);
         self.identity.subjects.insert(key, Subject { user, roles });
-        // Sessions that were ended otherwise, and sign-ins that were not finished.
-        let (now, open) = (self.time, &self.accounts.sessions);
-        let own = self.identity.sessions.range((user, SessionId([0; 16]))..=(user, SessionId([u8::MAX; 16])));
-        let gone = own.filter(|(key, known)| !open.contains_key(*key) && known.since + SIGN_IN_TIME <= now);
-        let gone: Vec<_> = gone.map(|(key, _)| *key).collect();
-        let sessions = &mut self.identity.sessions;
-        for key in gone {
-            sessions.remove(&key);
-        }
-        let (provider, subject) = (provider_id.clone(), subject.clone());
-        sessions
-            .insert((user, *id), ProviderSession { provider, subject, session: session.clone(), since: now });
+        self.begin_provider_session(user, confirmation);
         Ok(Some(Object::User(user)))
     }
 
@@ -176,7 +189,7 @@ impl ClusterState {
     }
 
     /// Replaces the roles that a provider has assigned. Returns those that the user has only because of the provider.
-    fn replace_roles(
+    pub(super) fn replace_roles(
         &mut self,
         user: UserId,
         before: &BTreeSet<RoleId>,

@@ -72,6 +72,8 @@ impl ClusterState {
             Some((SealedPlace::Password(key), &password.as_ref()?.0))
         });
         found.extend(passwords);
+        let tokens = self.people.refresh_tokens.iter();
+        found.extend(tokens.map(|((user, id), known)| (SealedPlace::RefreshToken(*user, *id), &known.token)));
         found
     }
 
@@ -115,6 +117,9 @@ impl ClusterState {
                 credentials.map(|(_, password)| password)
             }
             SealedPlace::Password(_) => None,
+            SealedPlace::RefreshToken(user, id) => {
+                self.people.refresh_tokens.get_mut(&(*user, *id)).map(|known| &mut known.token)
+            }
             SealedPlace::Totp(user) => {
                 self.accounts.credentials.get_mut(user)?.totp.as_mut().map(|totp| &mut totp.secret)
             }

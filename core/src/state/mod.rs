@@ -19,6 +19,9 @@ mod keyring;
 mod lineage;
 mod node_authority;
 pub(crate) mod nodes;
+mod origins;
+mod people;
+mod provider_links;
 mod relations;
 mod requests;
 mod rollover;
@@ -57,6 +60,7 @@ use crate::{
         Accesses,
         account::Accounts,
         identity::Identity,
+        people::{AccountRefusal, People},
         tenancy::{self, Limits, Tenancy},
     },
     certificates::Issuance,
@@ -138,6 +142,7 @@ pub struct ClusterState {
     authority_replacement: AuthorityReplacement,
     pub(crate) identity: Identity,
     named_fields: NamedFields,
+    pub(crate) people: People,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
     /// Derived from the records.
@@ -198,6 +203,8 @@ impl ClusterState {
         authority_replacement: AuthorityReplacement;
         /// Identity providers and the mail server.
         identity: Identity;
+        /// Personal tokens, links to identity providers, and the origins of grants.
+        people: People;
     }
 
     /// Returns the limits of an organisation.
@@ -363,6 +370,7 @@ impl ClusterState {
         };
         let made = next.change(command)?;
         next.update_specs(self);
+        next.follow_origins(self, command)?;
         tenancy::check(self, &next, command)?;
         next.add_decision(command, self.changes_to(&next, &command.body));
         Ok((next, made))
@@ -395,6 +403,13 @@ impl ClusterState {
             Fence::Placement { site, epoch: decided, .. } => {
                 let current = self.placements.get(&site).map(|p| p.epoch).unwrap_or_default();
                 if decided == current { Ok(()) } else { Err(Refusal::StaleEpoch { site, decided, current }) }
+            }
+            Fence::Account { user, proved } => {
+                self.need_active_user(user)?;
+                match self.account_changed_after(user, proved) {
+                    true => Err(AccountRefusal::Changed.into()),
+                    false => Ok(()),
+                }
             }
             Fence::None | Fence::Term(_) => Ok(()),
         }
@@ -451,6 +466,7 @@ impl ClusterState {
             Body::Account(change) => self.change_account(change),
             Body::NodeAuthority(change) => self.change_node_authority(change),
             Body::Identity(change) => self.change_identity(change),
+            Body::People(change) => self.change_people(change),
             Body::Batch(batch) => self.apply_batch(batch),
             Body::StagedBatch { digest, .. } => self.apply_batch(&self.staged_batch(*digest)?),
         }

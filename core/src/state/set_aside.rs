@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, batch::Resolved, retain};
 use crate::{
-    access::AccessKey,
+    access::{AccessKey, people::Grant},
     cluster::tunnels::ProvisioningKey,
     id::{SiteId, UserId},
     legacy::Catalog,
@@ -108,6 +108,13 @@ impl ClusterState {
         add_new(keys, known, earlier.tunnels.provisioning_keys);
         add_new(&mut self.accesses.keys, &before.accesses.keys, earlier.accesses.keys);
         self.set_aside = earlier.set_aside;
+        // These would return without their owner or their restrictions.
+        let (aside, origins) = (&mut self.set_aside, &before.people.origins);
+        retain(&mut aside.api_keys, |id, _| !before.named_fields.contains_key(&Key::ApiKey(id.clone())));
+        retain(&mut aside.access_keys, |id, _| !origins.contains_key(&Grant::AccessKey(id.clone())));
+        retain(&mut aside.provisioning_keys, |id, _| {
+            !origins.contains_key(&Grant::ProvisioningKey(id.clone()))
+        });
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn small_cluster() -> ClusterState {
 
 /// Returns objects for [`small_cluster`], with the temporary IDs of `batch`. They belong to the organisation `full`.
 pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
-    let [role, user, site, domain, resource, open, target] = [(); 7].map(|()| batch.new_id());
+    let [role, user, site, domain, resource, open, target, leaver] = [(); 8].map(|()| batch.new_id());
     let key = |kind: Kind, id| kind.key(id).expect("a kind with IDs");
     let (hash, digest, rate) = ("$argon2id$hash", [7; 32], json!({ "burst": 1, "every_ms": 2 }));
     let fields = json!([{ "name": "x-one", "value": "confidential" }]);
@@ -63,11 +63,13 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             key(Kind::User, user),
             json!({
                 "email": "ada@example.com", "name": "Ada", "administrator": true, "memberships": { "full": [role] },
+                "suspended": false,
             }),
         ),
+        (key(Kind::User, leaver), json!({ "email": "eve@example.com", "name": "Eve" })),
         (
             Key::ApiKey("FULLFULLFULLKEY".to_owned()),
-            json!({ "name": "robot", "orgId": "full", "secret": digest }),
+            json!({ "name": "robot", "orgId": "full", "secret": digest, "userId": user }),
         ),
         (
             key(Kind::Site, site),
@@ -138,6 +140,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "name": "SSO", "issuer": "https://sso.test", "clientId": "cluster", "clientSecret": sealed(), "roots": ["AQID"],
                 "domains": ["example.com"], "orgId": "full", "emailsVerified": true, "secondFactor": true,
                 "roles": [{ "claim": "groups", "value": "staff", "role": role }],
+                "scopes": ["groups"], "checkSeconds": 60, "sessionSeconds": 600,
             }),
         ),
         (

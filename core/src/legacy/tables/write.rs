@@ -15,6 +15,7 @@ use crate::{
         identity::{IdentityProvider, MailServer},
     },
     cluster::tunnels::Capacity,
+    feature,
     id::{ResourceId, RoleId, SiteId, TargetId, UserId},
     legacy::apply::{SITE_FIRST, TUNNEL_PORT_FIRST},
     model::{
@@ -391,12 +392,13 @@ impl ClusterState {
             roles: spec.roles.clone(),
         };
         // Other people can have the same IDs at another issuer.
-        if self
-            .identity
-            .providers
-            .insert(id.clone(), provider)
-            .is_some_and(|before| before.issuer != spec.issuer)
-        {
+        let is_other = |before: &str| match self.feature_level >= feature::THIRD {
+            true => before.trim_end_matches('/') != spec.issuer.trim_end_matches('/'),
+            false => before != spec.issuer,
+        };
+        let has_other_issuer = self.identity.providers.get(id).is_some_and(|before| is_other(&before.issuer));
+        self.identity.providers.insert(id.clone(), provider);
+        if has_other_issuer {
             self.forget_provider(id);
         }
     }

@@ -1,12 +1,17 @@
 //! Changes of credentials, and of requirements for signing in. Sessions are not reported, because those of 50,000 users would
 //! displace the decisions of operators.
 
-use super::{Changes, Edits, Record, dns::differences};
+use super::{
+    Changes, Edits, Record,
+    dns::{added_or_removed, differences},
+};
 use crate::{
     access::{
         account::{Credentials, SignInRules},
+        credential_list::CredentialId,
         identity::{IdentityProvider, MailServer},
     },
+    id::UserId,
     why::decision::Subject,
 };
 
@@ -17,6 +22,9 @@ impl Changes<'_> {
         for change in differences(&before.credentials, &after.credentials) {
             let user = self.after.users.get(change.key).map(|user| user.subject(self.after));
             found.push((user, credential_edits(change.old, change.new)));
+        }
+        if !self.has_labels() {
+            found.extend(self.other_credentials());
         }
         if self.has_labels() {
             for change in differences(&before.orgs, &after.orgs) {
@@ -32,6 +40,35 @@ impl Changes<'_> {
         for (subject, edits) in found {
             self.edited(subject, edits);
         }
+    }
+
+    /// Returns the passkeys, links to providers and personal tokens that were added or removed.
+    fn other_credentials(&self) -> Vec<(Option<Subject>, Edits)> {
+        let (before, after) = (self.before, self.after);
+        let edit = |user: UserId, id: CredentialId, name: &str, is_added: bool| {
+            let subject = after.users.get(&user).map(|user| user.subject(after));
+            (subject, Edits::default().flag(&format!("{id} ({name})"), !is_added, is_added))
+        };
+        let passkeys = added_or_removed(&before.identity.passkeys, &after.identity.passkeys);
+        let passkeys = passkeys.map(|(id, passkey, is_added)| {
+            edit(passkey.user, CredentialId::Passkey(id.clone()), &passkey.device, is_added)
+        });
+        let links = added_or_removed(&before.identity.subjects, &after.identity.subjects);
+        // The first link of a new user is part of the user's creation.
+        let links = links.filter(|(_, subject, _)| before.users.contains_key(&subject.user));
+        let links = links.map(|((provider, id), subject, is_added)| {
+            edit(
+                subject.user,
+                CredentialId::Provider(provider.clone(), id.clone()),
+                provider.as_str(),
+                is_added,
+            )
+        });
+        let tokens = added_or_removed(&before.people.tokens, &after.people.tokens);
+        let tokens = tokens.map(|(id, token, is_added)| {
+            edit(token.user, CredentialId::Token(id.clone()), &token.name, is_added)
+        });
+        passkeys.chain(links).chain(tokens).collect()
     }
 
     pub(super) fn identity(&mut self) {

@@ -30,6 +30,15 @@ pub(crate) fn differences<'a, K: Ord, V: PartialEq>(
     })
 }
 
+/// Returns the entries that only one of two maps has, and whether it is the later one.
+pub(crate) fn added_or_removed<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, &'a V, bool)> {
+    differences(before, after)
+        .filter_map(|change| Some((change.key, change.old.xor(change.new)?, change.old.is_none())))
+}
+
 fn is_set<T>(value: Option<&T>) -> bool {
     value.is_some()
 }

@@ -1,0 +1,248 @@
+//! Ends everything whose origin has ended, after each command.
+//!
+//! This compares the states before and after the command. So it covers every way in which a user, a credential or a provider
+//! can change, including restores.
+
+use std::collections::BTreeSet;
+
+use imbl::OrdMap;
+
+use super::{
+    ClusterState,
+    changes::{added_or_removed, differences},
+    retain,
+};
+use crate::{
+    access::{
+        account::{AccountChange, Credentials},
+        identity::Subject,
+        people::{Grant, Origin},
+    },
+    command::{Actor, Body, Command},
+    feature,
+    id::UserId,
+    model::{Key, Spec, UserSpec},
+    name::Slug,
+    outcome::Refusal,
+};
+
+/// Returns the secrets in credentials. Their use and a new encryption key don't change them.
+fn secrets(credentials: Option<&Credentials>) -> (&str, Option<&[u8]>) {
+    let totp = credentials.and_then(|own| own.totp.as_ref()).map(|totp| totp.secret.content.as_slice());
+    (credentials.map_or("", |own| &own.password), totp)
+}
+
+/// Returns the settings of a user that decide who can sign in to the account.
+fn sign_in_settings(spec: Option<&Spec>) -> Option<(&str, bool, bool)> {
+    let Some(Spec::User(user)) = spec else { return None };
+    Some((&user.email, user.suspended, user.local_credentials))
+}
+
+impl ClusterState {
+    /// Completes a command that has changed the state `before`.
+    ///
+    /// # Errors
+    /// The command gives a suspended user an API key.
+    pub(super) fn follow_origins(&mut self, before: &Self, command: &Command) -> Result<(), Refusal> {
+        if self.feature_level < feature::THIRD {
+            return Ok(());
+        }
+        if before.feature_level < feature::THIRD {
+            self.record_links(&OrdMap::new());
+        }
+        let matters = |key: &Key, after: Option<&Spec>| match key {
+            Key::User(_) | Key::ApiKey(_) | Key::Provider(_) => true,
+            Key::Resource(_) => after.is_none(),
+            _ => false,
+        };
+        if before.spec_changes(self).any(|change| matters(change.key, change.after)) {
+            let applied = self.clone();
+            self.follow_settings(before, &applied, command)?;
+            self.update_specs(&applied);
+        }
+        self.follow_credentials(before, command);
+        self.record_origins(before, command);
+        Ok(())
+    }
+
+    fn follow_settings(&mut self, before: &Self, applied: &Self, command: &Command) -> Result<(), Refusal> {
+        let named: BTreeSet<&Key> = match &command.body {
+            Body::Batch(batch) => batch.changes().map(|operation| &operation.key).collect(),
+            _ => BTreeSet::new(),
+        };
+        let (mut gone, mut demoted) = (BTreeSet::new(), BTreeSet::new());
+        let (mut deletes_key, mut deletes_resource) = (false, false);
+        for change in before.spec_changes(applied) {
+            match (change.key, change.before, change.after) {
+                (Key::User(id), _, None) => drop(gone.insert(*id)),
+                (Key::User(id), Some(Spec::User(old)), Some(Spec::User(new))) => {
+                    gone.extend(Some(id).filter(|_| new.suspended && !old.suspended));
+                    demoted.extend(Some(*id).filter(|_| old.administrator && !new.administrator));
+                    if named.contains(change.key) {
+                        self.take_over_memberships(*id, old, new);
+                    }
+                    self.end_provider_memberships(*id);
+                }
+                (Key::Provider(id), Some(Spec::Provider(old)), Some(Spec::Provider(new))) => {
+                    self.follow_provider(id, old, new);
+                }
+                (_, _, Some(Spec::ApiKey(key))) => {
+                    key.user_id.map_or(Ok(()), |user| self.need_active_user(user))?
+                }
+                (Key::ApiKey(_), _, None) => deletes_key = true,
+                (Key::Resource(_), _, None) => deletes_resource = true,
+                _ => {}
+            }
+        }
+        // Also the links of a deleted provider, which have given no role.
+        for (_, subject, _) in added_or_removed(&before.identity.subjects, &applied.identity.subjects) {
+            self.end_provider_memberships(subject.user);
+        }
+        if !gone.is_empty() {
+            self.end_access_of(&gone, applied);
+        }
+        if deletes_resource {
+            let resources = &self.resources;
+            retain(&mut self.people.tokens, |_, token| {
+                token.resource.is_none_or(|id| resources.contains_key(&id))
+            });
+        }
+        if deletes_key || !gone.is_empty() || !demoted.is_empty() {
+            self.end_grants(&gone, &demoted);
+        }
+        Ok(())
+    }
+
+    /// A membership that an administrator changes no longer ends with the roles from a provider.
+    fn take_over_memberships(&mut self, user: UserId, old: &UserSpec, new: &UserSpec) {
+        if let Some(record) = self.people.accounts.get_mut(&user) {
+            record.provider_memberships.retain(|org| old.memberships.get(org) == new.memberships.get(org));
+        }
+    }
+
+    /// Ends the sessions, tokens and API keys of users who were suspended or deleted.
+    fn end_access_of(&mut self, users: &BTreeSet<UserId>, applied: &Self) {
+        retain(&mut self.accounts.sessions, |(user, _), _| !users.contains(user));
+        retain(&mut self.identity.sessions, |(user, _), _| !users.contains(user));
+        retain(&mut self.people.tokens, |_, token| !users.contains(&token.user));
+        let is_theirs = |id: &String| {
+            applied.person_of(&Actor::ApiKey(id.clone())).is_some_and(|user| users.contains(&user))
+        };
+        retain(&mut self.api_keys, |id, _| !is_theirs(id));
+    }
+
+    /// Ends the grants of users who are `gone`, and the one-time links of deleted API keys. Former administrators lose the
+    /// grants that only administrators can create.
+    fn end_grants(&mut self, gone: &BTreeSet<UserId>, demoted: &BTreeSet<UserId>) {
+        for (grant, origin) in self.people.origins.clone() {
+            let is_in = |users: &BTreeSet<UserId>| origin.user.is_some_and(|user| users.contains(&user));
+            let has_lost_key = origin.api_key.as_ref().is_some_and(|key| !self.api_keys.contains_key(key));
+            match grant {
+                Grant::AccountLink(id) if is_in(gone) || is_in(demoted) || has_lost_key => {
+                    self.accounts.links.remove(&id);
+                }
+                Grant::JoinToken(id) if is_in(gone) || is_in(demoted) => drop(self.tokens.remove(&id)),
+                Grant::AccessKey(id) if is_in(gone) => drop(self.accesses.keys.remove(&id)),
+                Grant::ProvisioningKey(id) if is_in(gone) => drop(self.tunnels.provisioning_keys.remove(&id)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Updates the links of users after a change of the accounts at providers. Returns these users.
+    fn record_links(&mut self, before: &OrdMap<(Slug, String), Subject>) -> BTreeSet<UserId> {
+        let (after, mut users) = (self.identity.subjects.clone(), BTreeSet::new());
+        for (key, subject, is_added) in added_or_removed(before, &after) {
+            let record = self.account_record(subject.user);
+            record.has_had_link = true;
+            match is_added {
+                true => drop(record.links.entry(key.clone()).or_default()),
+                false => drop(record.links.remove(key)),
+            }
+            users.insert(subject.user);
+        }
+        users
+    }
+
+    /// Ends the one-time links, proofs and challenges of users whose credentials have changed, or whose sessions have ended.
+    fn follow_credentials(&mut self, before: &Self, command: &Command) {
+        let mut changed = self.record_links(&before.identity.subjects);
+        let credentials = differences(&before.accounts.credentials, &self.accounts.credentials);
+        changed.extend(credentials.filter(|one| secrets(one.old) != secrets(one.new)).map(|one| *one.key));
+        let passkeys = added_or_removed(&before.identity.passkeys, &self.identity.passkeys);
+        changed.extend(passkeys.map(|(_, passkey, _)| passkey.user));
+        changed.extend(before.spec_changes(self).filter_map(|change| match change.key {
+            Key::User(id) if sign_in_settings(change.before) != sign_in_settings(change.after) => Some(*id),
+            _ => None,
+        }));
+        if let Body::Account(change) = &command.body
+            && let AccountChange::SessionsEnded { user, id: None }
+            | AccountChange::SecondFactorSet { user, .. } = &**change
+        {
+            changed.insert(*user);
+        }
+        if !changed.is_empty() {
+            retain(&mut self.accounts.links, |_, link| link.user.is_none_or(|user| !changed.contains(&user)));
+            self.end_local_credentials(&changed);
+        }
+        let (sessions, at_providers) = (self.accounts.sessions.clone(), self.identity.sessions.clone());
+        for (key, session, _) in added_or_removed(&before.accounts.sessions, &sessions).filter(|one| !one.2) {
+            changed.extend(Some(key.0).filter(|_| session.until > self.time));
+            self.identity.sessions.remove(key);
+            self.people.refresh_tokens.remove(key);
+        }
+        for (key, ..) in added_or_removed(&before.identity.sessions, &at_providers).filter(|one| !one.2) {
+            self.people.refresh_tokens.remove(key);
+        }
+        for user in changed {
+            // A user that a restore has removed can return.
+            match self.users.contains_key(&user) || self.user_set_aside(user).is_some() {
+                true => self.account_record(user).changed = self.revision,
+                false => drop(self.people.accounts.remove(&user)),
+            }
+        }
+    }
+
+    /// Removes the passkeys and own tokens of those users who must not have any.
+    fn end_local_credentials(&mut self, users: &BTreeSet<UserId>) {
+        let users: BTreeSet<&UserId> =
+            users.iter().filter(|user| !self.allows_local_credentials(**user)).collect();
+        if !users.is_empty() {
+            retain(&mut self.identity.passkeys, |_, passkey| !users.contains(&passkey.user));
+            retain(&mut self.people.tokens, |_, token| {
+                token.by_administrator || !users.contains(&token.user)
+            });
+        }
+    }
+
+    /// Records who has created new grants.
+    fn record_origins(&mut self, before: &Self, command: &Command) {
+        fn grants<K: Ord + Clone, V: PartialEq>(
+            (before, after): (&OrdMap<K, V>, &OrdMap<K, V>),
+            grant: fn(K) -> Grant,
+        ) -> Vec<(Grant, bool)> {
+            added_or_removed(before, after).map(|(id, _, is_added)| (grant(id.clone()), is_added)).collect()
+        }
+        let provisioning_keys = (&before.tunnels.provisioning_keys, &self.tunnels.provisioning_keys);
+        let all = [
+            grants((&before.accounts.links, &self.accounts.links), Grant::AccountLink),
+            grants((&before.accesses.keys, &self.accesses.keys), Grant::AccessKey),
+            grants(provisioning_keys, Grant::ProvisioningKey),
+            grants((&before.tokens, &self.tokens), Grant::JoinToken),
+        ];
+        let actor = &command.cause.actor;
+        for (grant, is_added) in all.into_iter().flatten() {
+            let api_key = match (actor, &grant) {
+                (Actor::ApiKey(id), Grant::AccountLink(_)) => Some(id.clone()),
+                _ => None,
+            };
+            let origin = Origin { user: before.person_of(actor), api_key };
+            // A batch adds only the grants that a restore brings back, and those belong to the cluster.
+            let is_own = is_added && !matches!(command.body, Body::Batch(_));
+            match is_own && (origin.user.is_some() || origin.api_key.is_some()) {
+                true => drop(self.people.origins.insert(grant, origin)),
+                false => drop(self.people.origins.remove(&grant)),
+            }
+        }
+    }
+}

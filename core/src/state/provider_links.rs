@@ -1,0 +1,280 @@
+//! Links between users and their accounts at identity providers, from feature level 3 on.
+
+use std::collections::BTreeSet;
+
+use super::{Applied, ClusterState, access::limited};
+use crate::{
+    access::{
+        ADMINISTRATORS,
+        account::roles_in,
+        identity::{Confirmation, IdentityProvider, Subject},
+        people::{
+            AccountRefusal, CHECKED_SESSIONS_MAX, Profile, ProviderAnswer, ProviderLink, REFRESH_TOKEN_MAX,
+            REFRESH_TOKENS_MAX, RefreshToken, SessionCheck,
+        },
+    },
+    id::{RoleId, UserId},
+    model::ProviderSpec,
+    name::{Slug, TITLE_MAX, check_title},
+    outcome::{Object, Refusal},
+    record::{Sealed, User},
+    time::Timestamp,
+};
+
+/// A provider, and the ID of an account there.
+type LinkKey = (Slug, String);
+
+/// Returns an address as users have it. `None` if a letter would become an ASCII letter, as the Kelvin sign does.
+fn folded(email: Option<&String>) -> Option<String> {
+    let imitates_ascii =
+        |letter: char| !letter.is_ascii() && letter.to_lowercase().any(|lower| lower.is_ascii());
+    email.filter(|email| !email.contains(imitates_ascii)).map(|email| email.trim().to_lowercase())
+}
+
+/// Returns a display name that can be stored, or `None` if nothing is left.
+fn storable(name: &str) -> Option<String> {
+    let name: String = name.chars().filter(|letter| !letter.is_control()).take(TITLE_MAX).collect();
+    Some(name.trim().to_owned()).filter(|name| !name.is_empty())
+}
+
+fn check_domain(provider: &IdentityProvider, email: &str) -> Result<(), AccountRefusal> {
+    let domain = email.rsplit_once('@').map(|(_, domain)| domain).unwrap_or_default();
+    match provider.confirms(domain) {
+        true => Ok(()),
+        false => {
+            Err(AccountRefusal::OtherDomain { provider: provider.name.clone(), domain: domain.to_owned() })
+        }
+    }
+}
+
+impl ClusterState {
+    /// Finds, links or creates the user. Returns the user as the object of the command.
+    pub(super) fn confirm_person(
+        &mut self,
+        confirmation: &Confirmation,
+        refresh_token: Option<&Sealed>,
+        link_to: Option<UserId>,
+    ) -> Applied {
+        let provider = self.provider_of(confirmation)?;
+        let key = (confirmation.provider.clone(), confirmation.subject.clone());
+        let user = match (self.identity.subjects.get(&key), link_to) {
+            (Some(known), Some(user)) if known.user != user => {
+                return Err(AccountRefusal::OtherUser(provider.name).into());
+            }
+            (Some(known), _) => known.user,
+            (None, _) => self.link(&key, &provider, confirmation, link_to)?,
+        };
+        self.need_active_user(user)?;
+        self.users.get(&user).map_or(Ok(()), |known| check_domain(&provider, &known.email))?;
+        let Confirmation { email, name, roles, .. } = confirmation.clone();
+        self.apply_profile(&key, &provider, &Profile { email, name, roles: Some(roles) });
+        self.begin_provider_session(user, confirmation);
+        let has_room = self.people.refresh_tokens.len() < REFRESH_TOKENS_MAX;
+        if let Some(token) =
+            refresh_token.filter(|token| has_room && token.content.len() <= REFRESH_TOKEN_MAX)
+        {
+            let token = RefreshToken { token: token.clone(), checked: self.time };
+            self.people.refresh_tokens.insert((user, confirmation.id), token);
+        }
+        Ok(Some(Object::User(user)))
+    }
+
+    /// Links an account at a provider that has no user yet.
+    fn link(
+        &mut self,
+        key: &LinkKey,
+        provider: &IdentityProvider,
+        confirmation: &Confirmation,
+        link_to: Option<UserId>,
+    ) -> Result<UserId, Refusal> {
+        let (email, name) = (folded(confirmation.email.as_ref()), storable(&confirmation.name));
+        let (user, org) = match link_to {
+            Some(user) => (user, None),
+            None => {
+                let email =
+                    email.as_deref().ok_or_else(|| AccountRefusal::NoAddress(provider.name.clone()))?;
+                self.user_of_address(&key.0, provider, email, name.as_deref())?
+            }
+        };
+        self.check_first_link(user, &key.0, provider)?;
+        // The provider's name replaces only the default name, which is the address.
+        let name = name.filter(|_| self.users.get(&user).is_some_and(|known| known.name != known.email));
+        let link = ProviderLink { created: Some(self.time), org: org.clone(), email, name };
+        let record = self.account_record(user);
+        record.links.insert(key.clone(), link);
+        record.provider_memberships.extend(org);
+        self.identity.subjects.insert(key.clone(), Subject { user, roles: BTreeSet::new() });
+        Ok(user)
+    }
+
+    fn check_first_link(&self, user: UserId, id: &Slug, provider: &IdentityProvider) -> Result<(), Refusal> {
+        self.need_active_user(user)?;
+        let record = self.people.accounts.get(&user);
+        match record.is_some_and(|record| record.links.keys().any(|(known, _)| known == id)) {
+            true => Err(AccountRefusal::OtherSubject(provider.name.clone()).into()),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the user with a confirmed address. Also returns the organisation of a user who was created for it.
+    fn user_of_address(
+        &mut self,
+        id: &Slug,
+        provider: &IdentityProvider,
+        email: &str,
+        name: Option<&str>,
+    ) -> Result<(UserId, Option<Slug>), Refusal> {
+        check_domain(provider, email)?;
+        if let Some(user) = self.user_with_email(email) {
+            self.check_first_link(user.id, id, provider)?;
+            // Anyone who can set this address at the provider would control the cluster or an organisation.
+            if self.administers_anything(user) && !self.credentials_of(user.id).is_empty() {
+                return Err(AccountRefusal::Administrator(provider.name.clone()).into());
+            }
+            return Ok((user.id, None));
+        }
+        let no_account = || Refusal::from(AccountRefusal::NoAccount(email.to_owned()));
+        let org = provider.org.clone().filter(|org| self.orgs.contains_key(org)).ok_or_else(no_account)?;
+        let Some(Object::User(user)) = self.create_user(None, email, name.unwrap_or(email), false)? else {
+            return Err(no_account());
+        };
+        self.edit_user(user, |user| drop(user.memberships.insert(org.clone(), imbl::OrdSet::new())));
+        Ok((user, Some(org)))
+    }
+
+    fn administers_anything(&self, user: &User) -> bool {
+        let administers = |org| roles_in(self, user, org).iter().any(|role| role == ADMINISTRATORS);
+        user.administrator || user.memberships.keys().any(administers)
+    }
+
+    fn edit_user(&mut self, id: UserId, edit: impl FnOnce(&mut User)) {
+        let Some(known) = self.users.get(&id).cloned() else { return };
+        let mut user = known.clone();
+        edit(&mut user);
+        if user != known {
+            self.index.remove_user(&known);
+            self.index.add_user(&user);
+            self.users.insert(id, user);
+        }
+    }
+
+    /// Gives a linked user the address, name and roles from the provider. An address that another user has must wait.
+    fn apply_profile(&mut self, key: &LinkKey, provider: &IdentityProvider, profile: &Profile) {
+        let Some(user) = self.identity.subjects.get(key).map(|subject| subject.user) else { return };
+        let mut link = self.account_record(user).links.get(key).cloned().unwrap_or_default();
+        let is_usable = |email: &String| {
+            provider.confirms_address(email)
+                && check_title("email address", email, self.feature_level).is_ok()
+                && self.index.user_of(email).is_none_or(|holder| holder == user)
+        };
+        let email = folded(profile.email.as_ref()).filter(is_usable);
+        if let Some(email) = email.filter(|email| link.email.as_ref() != Some(email)) {
+            self.edit_user(user, |user| user.email.clone_from(&email));
+            link.email = Some(email);
+        }
+        if let Some(name) = storable(&profile.name).filter(|name| link.name.as_ref() != Some(name)) {
+            self.edit_user(user, |user| user.name.clone_from(&name));
+            link.name = Some(name);
+        }
+        self.account_record(user).links.insert(key.clone(), link);
+        if let Some(roles) = &profile.roles {
+            // The settings of the provider can have changed since the claims were read.
+            let is_mapped = |role: &&RoleId| provider.roles.iter().any(|mapped| mapped.role == **role);
+            self.set_provider_roles(key, &roles.iter().filter(is_mapped).copied().collect());
+        }
+    }
+
+    /// Replaces the roles that a user has because of one link, and records the memberships that they cause.
+    fn set_provider_roles(&mut self, key: &LinkKey, roles: &BTreeSet<RoleId>) {
+        let Some(Subject { user, roles: before }) = self.identity.subjects.get(key).cloned() else { return };
+        let is_new =
+            |org: &Slug| self.users.get(&user).is_some_and(|known| !known.memberships.contains_key(org));
+        let orgs = roles.iter().filter_map(|role| Some(self.roles.get(role)?.org.clone()));
+        let joined: Vec<Slug> = orgs.filter(is_new).collect();
+        self.account_record(user).provider_memberships.extend(joined);
+        let roles = self.replace_roles(user, &before, roles);
+        self.identity.subjects.insert(key.clone(), Subject { user, roles });
+        self.end_provider_memberships(user);
+    }
+
+    /// Ends the memberships that providers have caused, if neither a role nor the link that has created the user is left.
+    pub(super) fn end_provider_memberships(&mut self, id: UserId) {
+        let Some((record, user)) = self.people.accounts.get(&id).zip(self.users.get(&id)) else { return };
+        let is_created_in = |org: &Slug| {
+            let mut links = record.links.iter().filter(|(key, _)| self.identity.subjects.contains_key(*key));
+            links.any(|(_, link)| link.org.as_ref() == Some(org))
+        };
+        let has_ended = |org: &&Slug| {
+            user.memberships.get(*org).is_none_or(|roles| roles.is_empty() && !is_created_in(org))
+        };
+        let ended: Vec<Slug> = record.provider_memberships.iter().filter(has_ended).cloned().collect();
+        for org in ended {
+            self.account_record(id).provider_memberships.remove(&org);
+            self.edit_user(id, |user| drop(user.memberships.remove(&org)));
+        }
+    }
+
+    /// Ends a link with its sessions, roles and memberships.
+    pub(super) fn unlink(&mut self, key: &LinkKey) {
+        self.set_provider_roles(key, &BTreeSet::new());
+        let Some(Subject { user, .. }) = self.identity.subjects.remove(key) else { return };
+        let own = self.identity.sessions.range(super::accounts::sessions_of(user));
+        let ended = own.filter(|(_, session)| (&session.provider, &session.subject) == (&key.0, &key.1));
+        for session in ended.map(|(session, _)| *session).collect::<Vec<_>>() {
+            self.identity.sessions.remove(&session);
+            self.accounts.sessions.remove(&session);
+        }
+        self.end_provider_memberships(user);
+    }
+
+    /// Ends the links and roles that the new settings of a provider no longer allow. A role with a changed mapping returns
+    /// when the provider confirms the user the next time.
+    pub(super) fn follow_provider(&mut self, id: &Slug, before: &ProviderSpec, after: &ProviderSpec) {
+        let removed = before.roles.iter().filter(|mapped| !after.roles.contains(mapped));
+        let removed: BTreeSet<RoleId> = removed.map(|mapped| mapped.role).collect();
+        let Some(provider) = self.identity.providers.get(id).cloned() else { return };
+        if removed.is_empty() && before.domains.is_subset(&after.domains) {
+            return;
+        }
+        let subjects = self.identity.subjects.clone();
+        for (key, subject) in
+            subjects.range((id.clone(), String::new())..).take_while(|(key, _)| key.0 == *id)
+        {
+            if !self.users.get(&subject.user).is_some_and(|user| provider.confirms_address(&user.email)) {
+                self.unlink(key);
+            } else if !subject.roles.is_disjoint(&removed) {
+                self.set_provider_roles(key, &(&subject.roles - &removed));
+            }
+        }
+    }
+
+    pub(super) fn record_checks(&mut self, checks: &[SessionCheck]) -> Applied {
+        limited("checked sessions at once", checks.len(), CHECKED_SESSIONS_MAX)?;
+        for SessionCheck { session, previous, answer } in checks {
+            let known = self.people.refresh_tokens.get(session).filter(|known| known.checked == *previous);
+            let Some((known, at)) = known.zip(self.identity.sessions.get(session)) else { continue };
+            let (stored, key) = (known.token.clone(), (at.provider.clone(), at.subject.clone()));
+            match answer {
+                ProviderAnswer::Confirmed { token, profile }
+                    if token.as_ref().is_none_or(|token| token.content.len() <= REFRESH_TOKEN_MAX) =>
+                {
+                    // The time also identifies the token, so it must change.
+                    let checked = self.time.max(Timestamp(previous.0.saturating_add(1)));
+                    let token = token.clone().unwrap_or(stored);
+                    self.people.refresh_tokens.insert(*session, RefreshToken { token, checked });
+                    if let Some((profile, provider)) =
+                        profile.as_ref().zip(self.identity.providers.get(&key.0))
+                    {
+                        self.apply_profile(&key, &provider.clone(), profile);
+                    }
+                }
+                // A session whose token can't be stored could never be checked again.
+                ProviderAnswer::Confirmed { .. } | ProviderAnswer::Refused => {
+                    self.identity.sessions.remove(session);
+                    self.accounts.sessions.remove(session);
+                }
+            }
+        }
+        Ok(None)
+    }
+}
