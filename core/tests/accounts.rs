@@ -458,7 +458,16 @@ fn accounts_at_a_provider_count_as_objects_from_level_3_on() {
         let limits = LimitsSet { org: org.clone(), limits: Limits { objects, ..Limits::default() } };
         assert_eq!(cluster.apply(NOW, Body::LimitsSet(limits.into())), "done");
         assert_eq!(cluster.confirm_sign_in("eve", Some("eve@example.com"), &[], 1), "done");
-        for (subject, email) in [("joe", "joe@example.com"), ("eve again", "eve@example.com")] {
+        cluster.apply(
+            NOW,
+            Body::Catalog(Box::new(CatalogChange::UserCreated {
+                id: None,
+                email: "bob@example.com".to_owned(),
+                name: "Bob".to_owned(),
+                administrator: false,
+            })),
+        );
+        for (subject, email) in [("joe", "joe@example.com"), ("bob", "bob@example.com")] {
             let result = cluster.confirm_sign_in(subject, Some(email), &[], 2);
             assert!(result.contains(expected), "level {level}, {subject}: {result}");
         }

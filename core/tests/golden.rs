@@ -18,7 +18,9 @@ use pangolin_core::{
     access::{
         AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret,
         account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
+        credential_list::CredentialId,
         identity::{Confirmation, IdentityChange, IdentityProvider, MailEncryption, MailServer, Passkey},
+        people::{PeopleChange, PersonalToken, Profile, ProviderAnswer, SessionCheck},
         tenancy::Limits,
     },
     certificates::{CertificatesChange, Issuer, OrderStep, Window},
@@ -150,7 +152,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 132;
+const VARIANTS: usize = 136;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -209,7 +211,60 @@ fn all_commands() -> Vec<Command> {
     list.extend(identity().into_iter().zip(at..).map(|(body, at)| command(at, body)));
     let at = 1_800_000_000_000 + list.len() as u64;
     list.extend(batches().into_iter().zip(at..).map(|(body, at)| command(at, body)));
+    let at = 1_800_000_000_000 + list.len() as u64;
+    let fence = Fence::Account { user: UserId(300), proved: Revision { lineage: 1, index: 2 } };
+    list.extend(
+        people().into_iter().map(|change| Command { fence, ..command(at, Body::People(Box::new(change))) }),
+    );
     list
+}
+
+/// Only their bytes matter here: `tests/people.rs` has their effects.
+fn people() -> Vec<PeopleChange> {
+    let (user, id, text) = (UserId(300), SessionId([4; 16]), || "text".to_owned());
+    let (email, roles) = (Some(text()), BTreeSet::from([RoleId(7)]));
+    let confirmation = Confirmation {
+        provider: slug("sso"),
+        subject: text(),
+        email,
+        name: text(),
+        roles: roles.clone(),
+        id,
+        session: None,
+    };
+    let profile = Some(Profile { email: None, name: text(), roles: Some(roles) });
+    let answers =
+        [ProviderAnswer::Confirmed { token: Some(facts::sealed()), profile }, ProviderAnswer::Refused];
+    let checks = answers.map(|answer| SessionCheck { session: (user, id), previous: Timestamp(5), answer });
+    let token = PersonalToken {
+        user,
+        name: text(),
+        secret: Digest([1; 32]),
+        created: Timestamp(5),
+        until: Some(Timestamp(6)),
+        resource: Some(ResourceId(4)),
+        factors: 2,
+        by_administrator: true,
+    };
+    let credentials = [
+        CredentialId::Password,
+        CredentialId::Authenticator,
+        CredentialId::Passkey(vec![1]),
+        CredentialId::Provider(slug("sso"), text()),
+        CredentialId::Token(text()),
+    ];
+    let mut changes = vec![
+        PeopleChange::Confirmed { confirmation, refresh_token: Some(facts::sealed()), link_to: Some(user) },
+        PeopleChange::SessionsChecked(checks.into()),
+        PeopleChange::TokenCreated { id: text(), token },
+        PeopleChange::LinkRevoked(text()),
+    ];
+    changes.extend(credentials.map(|credential| PeopleChange::CredentialRemoved {
+        user,
+        credential,
+        keep: Some(id),
+    }));
+    changes
 }
 
 /// Batches. Their bytes contain the names and defaults of all settings.

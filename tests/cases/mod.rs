@@ -14,6 +14,7 @@ mod invitations;
 mod machines;
 mod names;
 mod networks;
+mod people;
 mod providers;
 mod publish;
 mod reverts;

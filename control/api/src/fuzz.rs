@@ -58,6 +58,7 @@ pub fn bodies(bytes: &[u8]) {
         UpdateSite,
         UpdateTarget,
         UpdateUser,
+        CreatePersonalToken,
         UpgradeAction,
     );
 }

@@ -1,6 +1,6 @@
 //! Accounts: how people sign in, their sessions, and which resources they can use with an account.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,12 @@ pub struct Accounts {
     pub(crate) resources: OrdMap<ResourceId, SignIn>,
     /// Requirements of organisations. One without an entry has none.
     pub(crate) orgs: OrdMap<Slug, SignInRules>,
+}
+
+/// Returns the range of keys of a user's sessions.
+#[must_use]
+pub fn sessions_of(user: UserId) -> RangeInclusive<(UserId, SessionId)> {
+    (user, SessionId([0; 16]))..=(user, SessionId([u8::MAX; 16]))
 }
 
 /// How a user proves who they are.
@@ -155,6 +161,16 @@ pub fn roles_in(state: &ClusterState, user: &User, org: &Slug) -> Vec<String> {
     let administers = user.administrator || own.is_some_and(|roles| roles.iter().any(is_administrator));
     let fixed = [administers.then_some(ADMINISTRATORS), own.map(|_| MEMBERS)].into_iter().flatten();
     fixed.map(str::to_owned).chain(own.into_iter().flatten().map(ToString::to_string)).collect()
+}
+
+/// Returns the enabled resources that a user can open after signing in. Rules and requirements can still refuse a request.
+pub fn applications_of<'a>(state: &'a ClusterState, user: &'a User) -> impl Iterator<Item = &'a Resource> {
+    let is_active = !state.is_suspended(user.id);
+    state.resources().values().filter(move |resource| {
+        let allows =
+            |sign_in: PlannedSignIn| sign_in.allows(&user.email, &roles_in(state, user, &resource.org));
+        is_active && resource.enabled && PlannedSignIn::of(state, resource).is_some_and(allows)
+    })
 }
 
 /// Proof of a second factor. The command that opens the session also uses it up.

@@ -177,7 +177,8 @@ impl ClusterState {
     /// Returns whether the credentials of a user have changed, or a session has ended, after a revision.
     #[must_use]
     pub fn account_changed_after(&self, user: UserId, revision: Revision) -> bool {
-        revision.lineage < self.revision.lineage
+        // Proofs of version 0.2 have no revision.
+        (self.feature_level >= feature::THIRD && revision.lineage < self.revision.lineage)
             || self.people.accounts.get(&user).is_some_and(|record| record.changed > revision)
     }
 

@@ -1,6 +1,6 @@
 //! Commands that change accounts: credentials, sessions and one-time links.
 
-use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use imbl::OrdMap;
 
@@ -9,6 +9,7 @@ use crate::{
     access::{
         account::{
             AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInRules, Totp,
+            sessions_of,
         },
         people::SignInMethod,
     },
@@ -43,11 +44,6 @@ fn no_credentials(user: UserId) -> Refusal {
     invalid(format!("user {user} has no password yet"))
 }
 
-/// Returns the keys of all sessions of a user.
-pub(crate) fn sessions_of(user: UserId) -> RangeInclusive<(UserId, SessionId)> {
-    (user, SessionId([0; 16]))..=(user, SessionId([u8::MAX; 16]))
-}
-
 impl ClusterState {
     pub(crate) fn change_account(&mut self, change: &AccountChange) -> Applied {
         match change {
@@ -55,7 +51,10 @@ impl ClusterState {
             AccountChange::LinkUsed { id, administrator, password } => {
                 self.use_account_link(id, administrator.as_ref(), password)
             }
-            AccountChange::PasswordSet { user, password, keep } => self.set_password(*user, password, *keep),
+            AccountChange::PasswordSet { user, password, keep } => {
+                self.need_local_credentials(*user)?;
+                self.set_password(*user, password, *keep)
+            }
             AccountChange::SecondFactorSet { user, factor: None, session: None }
                 if self.feature_level >= feature::THIRD =>
             {

@@ -2,9 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Applied, ClusterState, accounts::sessions_of, retain};
+use super::{Applied, ClusterState, retain};
 use crate::{
-    access::identity::{Confirmation, IdentityChange, IdentityProvider, Passkey, ProviderSession, Subject},
+    access::{
+        account::sessions_of,
+        identity::{Confirmation, IdentityChange, IdentityProvider, Passkey, ProviderSession, Subject},
+    },
     feature,
     id::{ResourceId, RoleId, SessionId, UserId},
     name::{Slug, TITLE_MAX},
@@ -28,7 +31,7 @@ pub const GUESTS_MAX: usize = 200;
 /// Maximum length of an email address, in bytes (RFC 5321 §4.5.3.1.3).
 pub(crate) const EMAIL_MAX: usize = 254;
 /// How long people can take to finish a sign-in after a provider has confirmed them.
-const SIGN_IN_TIME: Duration = Duration::from_secs(900);
+pub(super) const SIGN_IN_TIME: Duration = Duration::from_secs(900);
 
 fn invalid(reason: impl Into<String>) -> Refusal {
     Refusal::Invalid(reason.into())

@@ -10,6 +10,7 @@ use imbl::OrdMap;
 use super::{
     ClusterState,
     changes::{added_or_removed, differences},
+    identity::SIGN_IN_TIME,
     retain,
 };
 use crate::{
@@ -191,7 +192,11 @@ impl ClusterState {
             self.identity.sessions.remove(key);
             self.people.refresh_tokens.remove(key);
         }
-        for (key, ..) in added_or_removed(&before.identity.sessions, &at_providers).filter(|one| !one.2) {
+        for (key, session, _) in
+            added_or_removed(&before.identity.sessions, &at_providers).filter(|one| !one.2)
+        {
+            // The user might be about to enter a code, which would open the session.
+            changed.extend(Some(key.0).filter(|_| session.since + SIGN_IN_TIME > self.time));
             self.people.refresh_tokens.remove(key);
         }
         for user in changed {

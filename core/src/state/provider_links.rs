@@ -6,7 +6,7 @@ use super::{Applied, ClusterState, access::limited};
 use crate::{
     access::{
         ADMINISTRATORS,
-        account::roles_in,
+        account::{roles_in, sessions_of},
         identity::{Confirmation, IdentityProvider, Subject},
         people::{
             AccountRefusal, CHECKED_SESSIONS_MAX, Profile, ProviderAnswer, ProviderLink, REFRESH_TOKEN_MAX,
@@ -218,7 +218,7 @@ impl ClusterState {
     pub(super) fn unlink(&mut self, key: &LinkKey) {
         self.set_provider_roles(key, &BTreeSet::new());
         let Some(Subject { user, .. }) = self.identity.subjects.remove(key) else { return };
-        let own = self.identity.sessions.range(super::accounts::sessions_of(user));
+        let own = self.identity.sessions.range(sessions_of(user));
         let ended = own.filter(|(_, session)| (&session.provider, &session.subject) == (&key.0, &key.1));
         for session in ended.map(|(session, _)| *session).collect::<Vec<_>>() {
             self.identity.sessions.remove(&session);

@@ -86,6 +86,18 @@ response! {
         memberships: Vec<Membership>,
         /// When the user was created.
         created_at: Moment,
+        /// Whether the user can read everything through the API.
+        #[serde(default)]
+        viewer: bool,
+        /// Whether the user is locked out.
+        #[serde(default)]
+        suspended: bool,
+        /// Whether a user of an identity provider can also have a password, passkeys and personal tokens.
+        #[serde(default)]
+        local_credentials: bool,
+        /// Credentials, applications and the last sign-in. Only `GET /user/{userId}` returns them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        account: Option<crate::UserAccount>,
     }
 
     /// A user's roles in one organisation.
@@ -386,6 +398,7 @@ request! {
     }
 
     /// Request body of `POST /user/{userId}`.
+    #[derive(Default)]
     UpdateUser {
         /// Display name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -393,6 +406,15 @@ request! {
         /// Whether the user can administer the whole cluster.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         administrator: Option<bool>,
+        /// Email address.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        email: Option<String>,
+        /// Whether the user can read everything through the API.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        viewer: Option<bool>,
+        /// Whether a user of an identity provider can also have a password, passkeys and personal tokens.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        local_credentials: Option<bool>,
     }
 
     /// Request body of `POST /org/{orgId}/user/{userId}`: makes the user a member with exactly these roles.

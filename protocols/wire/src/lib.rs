@@ -22,6 +22,7 @@ mod journal;
 mod keyring;
 mod manifest;
 mod moment;
+mod people;
 mod routing;
 mod services;
 mod settings;
@@ -48,6 +49,7 @@ pub use journal::{ApiWrite, JournalEntry, JournalEvent, JournalLine, JournalPage
 pub use keyring::*;
 pub use manifest::*;
 pub use moment::Moment;
+pub use people::*;
 pub use routing::*;
 pub use services::*;
 pub use settings::{SettingsChange, SettingsOf};

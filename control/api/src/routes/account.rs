@@ -5,14 +5,14 @@ use std::time::Duration;
 use pangolin_core::{
     Body, ClusterState, RequestId, Revision, Slug, UserId,
     access::{
-        account::{AccountChange, AccountLink, Credentials},
+        account::{AccountChange, AccountLink, sessions_of},
         read_access_key,
     },
     id::ClientId,
     model::{Key, OrgSpec},
 };
 use pangolin_wire::{
-    CreateAccountLink, CreatedAccountLink, OrgSignIn, SetOrgSignIn, UserSession, UserSessionList,
+    Code, CreateAccountLink, CreatedAccountLink, OrgSignIn, SetOrgSignIn, UserSession, UserSessionList,
     endpoints::{
         DeleteSecondFactor, DeleteUserSessions, GetOrgSignIn, GetUserSessions, PostOrgSignIn,
         PutAdministratorLink, PutUserLink,
@@ -20,7 +20,7 @@ use pangolin_wire::{
     random_bytes, random_id, random_secret,
 };
 
-use super::{access::now, identity, site};
+use super::{access::now, identity, person, site};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -53,16 +53,33 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
     let PutUserLink(id) = call.path();
     let CreateAccountLink { mail } = call.body()?;
     let user = call.view().user(id)?;
-    let (revision, link) = link(&call, Some(id)).await?;
-    if !mail {
-        return Ok(ApiResponse::new(revision, format!("link for {} created", user.email), link));
+    let (state, email) = (&call.state, &user.email);
+    if state.is_suspended(id) {
+        let failure = ApiFailure::new(Code::Conflict, format!("{email} is suspended"));
+        return Err(
+            failure.hint(format!("To let the person sign in again, run `pangolinctl user resume {email}`."))
+        );
     }
+    let (revision, link) = link(&call, Some(id)).await?;
+    let warning = (!state.allows_local_credentials(id))
+        .then(|| person::outlasts_provider("password from this link", email));
+    if !mail {
+        return Ok(
+            ApiResponse::new(revision, format!("link for {email} created"), link).with_warnings(warning)
+        );
+    }
+    let sender = state.person_of(&call.actor()).and_then(|id| state.users().get(&id));
+    let until = link.expires_at.to_string().replace('T', " ");
     let text = format!(
-        "Hello {},\n\nyou have been invited. To choose a password, open this link by {}:\n\n{}\n",
-        user.name, link.expires_at, link.url
+        "Hello {},\n\n{} has invited you to the applications at {}.\nTo choose a password, open this link by {} UTC:\n\n{}\n",
+        user.name,
+        sender.map_or("an administrator", |sender| &sender.name),
+        site::endpoint(state),
+        until.get(..16).unwrap_or(&until),
+        link.url
     );
-    identity::send(&call, &user.email, "Your invitation", text).await?;
-    Ok(ApiResponse::new(revision, format!("link sent to {}", user.email), link))
+    identity::send(&call, email, "Your invitation", text).await?;
+    Ok(ApiResponse::new(revision, format!("link sent to {email}"), link).with_warnings(warning))
 }
 
 async fn link(call: &Call, user: Option<UserId>) -> Result<(Revision, CreatedAccountLink), ApiFailure> {
@@ -81,7 +98,7 @@ async fn sessions(call: CallTo<GetUserSessions>) -> Reply<GetUserSessions> {
     let GetUserSessions(id) = call.path();
     let email = &call.view().user(id)?.email;
     let accounts = call.state.accounts();
-    let own = accounts.sessions.iter().filter(|((user, _), session)| *user == id && session.until > now());
+    let own = accounts.sessions.range(sessions_of(id)).filter(|(_, session)| session.until > now());
     let mut own: Vec<_> = own.collect();
     own.sort_by_key(|(_, session)| std::cmp::Reverse(session.created));
     let sessions = own.into_iter().map(|((user, id), session)| UserSession {
@@ -92,11 +109,10 @@ async fn sessions(call: CallTo<GetUserSessions>) -> Reply<GetUserSessions> {
         created_at: session.created.into(),
         expires_at: session.until.into(),
     });
-    let credentials = accounts.credentials.get(&id);
     let list = UserSessionList {
         sessions: sessions.collect(),
-        password: credentials.is_some_and(Credentials::has_password),
-        second_factor: credentials.is_some_and(|known| known.totp.is_some()),
+        password: call.state.has_password(id),
+        second_factor: call.state.has_authenticator(id),
     };
     Ok(ApiResponse::new(call.state.revision(), format!("sessions of {email}"), list))
 }
@@ -113,7 +129,14 @@ async fn remove_second_factor(call: CallTo<DeleteSecondFactor>) -> Reply<DeleteS
     let email = &call.view().user(user)?.email;
     let change = AccountChange::SecondFactorSet { user, factor: None, session: None };
     let changed = propose(&call, change).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("second factor of {email} removed")))
+    let (before, after) = (call.state.credentials_of(user), changed.state.credentials_of(user));
+    let passkeys = before.iter().filter(|own| own.id.kind() == "passkey" && !after.contains(own)).count();
+    let passkeys = if passkeys == 0 { String::new() } else { format!(", with the passkeys ({passkeys})") };
+    let message = format!("second factor of {email} removed{passkeys}");
+    let has_tokens = after.iter().any(|own| own.id.kind() == "token");
+    let warning = has_tokens
+        .then(|| format!("personal tokens still work. To list them, run `pangolinctl user show {email}`"));
+    Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
 }
 
 async fn propose(call: &Call, change: AccountChange) -> Result<AppliedChange, ApiFailure> {

@@ -17,6 +17,7 @@ mod keyring;
 mod manifest;
 mod node;
 mod org;
+mod person;
 mod resource;
 mod role;
 mod routing;
@@ -51,6 +52,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         node::routes,
         org::routes,
         user::routes,
+        person::routes,
         role::routes,
         key::routes,
         keyring::routes,

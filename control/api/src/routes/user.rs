@@ -1,7 +1,7 @@
 //! Users, and their membership in organisations.
 
 use pangolin_core::{
-    Object, UserId,
+    ClusterState, Object, UserId,
     model::{Key, UserSpec},
     record,
 };
@@ -10,6 +10,7 @@ use pangolin_wire::{
     endpoints::{DeleteOrgUser, DeleteUser, GetOrgUsers, GetUser, GetUsers, PostOrgUser, PostUser, PutUser},
 };
 
+use super::person;
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -38,12 +39,13 @@ async fn create(call: CallTo<PutUser>) -> Reply<PutUser> {
         Object::User(id) => Some(*id),
         _ => None,
     })?;
-    let user = render(call.view_of(&changed).user(id)?);
+    let user = render(&changed.state, call.view_of(&changed).user(id)?);
     Ok(ApiResponse::new(changed.revision, format!("user {} created with id {id}", user.email), user))
 }
 
 async fn list(call: CallTo<GetUsers>) -> Reply<GetUsers> {
-    let (users, pagination) = call.list(call.state.users().values(), |user| user.id, render)?;
+    let (users, pagination) =
+        call.list(call.state.users().values(), |user| user.id, |user| render(&call.state, user))?;
     Ok(ApiResponse::new(call.state.revision(), "users", UserList { users, pagination }))
 }
 
@@ -52,7 +54,7 @@ async fn members(call: CallTo<GetOrgUsers>) -> Reply<GetOrgUsers> {
     let GetOrgUsers(org) = call.path();
     let members = call.state.users().values().filter(|user| user.memberships.contains_key(&org));
     let render = |user| {
-        let mut user = render(user);
+        let mut user = render(&call.state, user);
         user.memberships.retain(|membership| membership.org_id == org);
         user
     };
@@ -62,28 +64,56 @@ async fn members(call: CallTo<GetOrgUsers>) -> Reply<GetOrgUsers> {
 
 async fn show(call: CallTo<GetUser>) -> Reply<GetUser> {
     let GetUser(id) = call.path();
-    Ok(ApiResponse::new(call.state.revision(), format!("user {id}"), render(call.view().user(id)?)))
+    let known = call.view().user(id)?;
+    let user = User { account: Some(person::account(&call.state, known)), ..render(&call.state, known) };
+    Ok(ApiResponse::new(call.state.revision(), format!("user {id}"), user))
 }
 
 async fn update(call: CallTo<PostUser>) -> Reply<PostUser> {
     let PostUser(id) = call.path();
-    let UpdateUser { name, administrator } = call.body()?;
-    if name.is_none() && administrator.is_none() {
-        return Err(ApiFailure::invalid("nothing to change: set name or administrator"));
+    let update: UpdateUser = call.body()?;
+    if update == UpdateUser::default() {
+        return Err(ApiFailure::invalid(
+            "nothing to change: set name, email, administrator, viewer or localCredentials",
+        ));
     }
     call.view().user(id)?;
     let change = |user: &mut UserSpec| {
-        assign(&mut user.name, &name);
-        assign(&mut user.administrator, &administrator);
+        assign(&mut user.name, &update.name);
+        assign(&mut user.email, &update.email);
+        assign(&mut user.administrator, &update.administrator);
+        assign(&mut user.viewer, &update.viewer);
+        assign(&mut user.local_credentials, &update.local_credentials);
     };
     let changed = call.set(Key::User(id), change).await?;
-    respond(&call, &changed, id, "updated")
+    let (state, email) = (&changed.state, &call.view_of(&changed).user(id)?.email);
+    let has_link = state.people().accounts.get(&id).is_some_and(|record| !record.links.is_empty());
+    let local = match update.local_credentials {
+        Some(true) if has_link => {
+            Some(person::outlasts_provider("password, passkey or token that they add", email))
+        }
+        Some(false) if has_link && state.has_password(id) => Some(format!(
+            "{email} still has a password, and so can have passkeys and tokens. To remove it, run `pangolinctl user credential \
+             remove {email} password`"
+        )),
+        _ => person::lost_local_credentials(&call.state, state, id),
+    };
+    Ok(respond(&call, &changed, id, "updated")?.with_warnings(local))
 }
 
 async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
     let DeleteUser(id) = call.path();
     let changed = call.delete(Key::User(id)).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("user {id} deleted")))
+    let email = call.state.users().get(&id).map_or("", |user| user.email.as_str());
+    let mut providers = changed.state.identity().providers.iter();
+    let creator = providers.find(|(_, provider)| provider.org.is_some() && provider.confirms_address(email));
+    let warning = creator.map(|(provider, _)| {
+        format!(
+            "{email} gets a new account by signing in with {provider}. To prevent this, disable the account there, or run \
+             `pangolinctl user create {email}` and `pangolinctl user suspend {email}`"
+        )
+    });
+    Ok(ApiResponse::without_data(changed.revision, format!("user {id} deleted")).with_warnings(warning))
 }
 
 async fn set_roles(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {
@@ -111,11 +141,12 @@ fn respond(
     id: UserId,
     done: &str,
 ) -> Result<ApiResponse<User>, ApiFailure> {
-    let user = render(call.view_of(changed).user(id)?);
+    let user = render(&changed.state, call.view_of(changed).user(id)?);
     Ok(ApiResponse::new(changed.revision, format!("user {id} {done}"), user))
 }
 
-fn render(user: &record::User) -> User {
+pub(super) fn render(state: &ClusterState, user: &record::User) -> User {
+    let has = |flag: fn(&UserSpec) -> bool| state.user_spec(user.id).is_some_and(flag);
     let memberships = user.memberships.iter();
     let memberships = memberships
         .map(|(org, roles)| Membership { org_id: org.clone(), role_ids: roles.iter().copied().collect() });
@@ -126,5 +157,9 @@ fn render(user: &record::User) -> User {
         administrator: user.administrator,
         memberships: memberships.collect(),
         created_at: user.created_at.into(),
+        viewer: has(|spec| spec.viewer),
+        suspended: has(|spec| spec.suspended),
+        local_credentials: has(|spec| spec.local_credentials),
+        account: None,
     }
 }

@@ -211,7 +211,7 @@ pub(crate) fn shortened(mut texts: Vec<String>) -> Vec<String> {
 }
 
 /// Joins names with commas. `None` if there are none.
-fn listed(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+pub(crate) fn listed(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
     let names = shortened(names.into_iter().map(|name| name.to_string()).collect());
     (!names.is_empty()).then(|| names.join(", "))
 }
@@ -252,7 +252,7 @@ pub(crate) fn of_former_member(state: &ClusterState, org: &Slug, user: UserId) -
     let (hosts, email) = (listed(own.map(|resource| &resource.host))?, &state.users().get(&user)?.email);
     Some(format!(
         "{email} still has access to these applications, which name the user: {hosts}. To end it, replace their users with \
-         `pangolinctl access set`, or run `pangolinctl user delete`"
+         `pangolinctl access set`, or run `pangolinctl user suspend`"
     ))
 }
 

@@ -130,7 +130,8 @@ async fn a_user_gets_roles_in_an_org_and_loses_them() {
         .assert_error(Code::Invalid, "exactly one role for administrators");
     client.delete(&format!("/role/{}", role.role_id)).await.expect("the role is deleted");
     client.delete(&path).await.expect("the membership is deleted");
-    let update = UpdateUser { name: Some("Ada L.".into()), administrator: Some(true) };
+    let update =
+        UpdateUser { name: Some("Ada L.".into()), administrator: Some(true), ..UpdateUser::default() };
     let path = format!("/user/{}", user.user_id);
     let updated: User = client.post(&path, &update).await.expect("an update");
     assert!(updated.administrator && updated.memberships.is_empty() && updated.name == "Ada L.");

@@ -30,7 +30,8 @@ const FORBIDDEN: &str = "
     PutIdentityProvider DeleteIdentityProvider GetMailServer PutMailServer DeleteMailServer PostMailTest GetRecords
     GetZoneFile GetZoneCheck PostZoneImport PostSecondary PutSigning DeleteSigning PutRollover PostRollover
     GetRegions PostRegion GetTransferKeys PutTransferKey DeleteTransferKey GetIssuers PutIssuer DeleteIssuer
-    PostIssuerAccountKey GetPostgres PutPostgres DeletePostgres GetValkey PutValkey DeleteValkey";
+    PostIssuerAccountKey GetPostgres PutPostgres DeletePostgres GetValkey PutValkey DeleteValkey
+    PostUserSuspend PostUserResume DeleteUserCredential PutUserToken GetAccountLinks DeleteAccountLink";
 /// Every key can call them. Their own tests check that they are limited to its scope.
 const ALLOWED: &str = "
     GetHealth GetOpenApi GetInternalIssuer GetWhy GetEvents GetOrgs PutApiKey GetApiKeys PutRecord PostRecordRemove

@@ -34,6 +34,18 @@ pub enum HashError {
     Busy,
 }
 
+/// Returns whether a password is among the first that anyone would try.
+#[must_use]
+pub fn is_obvious(password: &str) -> bool {
+    const WORDS: [&str; 9] =
+        ["password", "passw0rd", "p@ssw0rd", "iloveyou", "welcome", "letmein", "admin", "qwerty", "changeme"];
+    const ROWS: [&str; 4] = ["01234567890", "9876543210", "qwertyuiop", "abcdefghijklmnopqrstuvwxyz"];
+    let lower = password.to_lowercase();
+    WORDS.contains(&lower.trim_end_matches(['1', '2', '3', '4', '!']))
+        || ROWS.iter().any(|row| row.contains(&lower))
+        || lower.chars().all(|letter| lower.starts_with(letter))
+}
+
 /// Returns the [`hash`] of a password, computed by the pool.
 ///
 /// # Errors

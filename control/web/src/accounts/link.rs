@@ -55,15 +55,15 @@ impl AccountPages {
         let administrator =
             known.is_none().then(|| (email.clone(), request.form.get("name").trim().to_owned()));
         let change = AccountChange::LinkUsed { id, administrator, password };
-        match self.change(user, "used a one-time link", change).await {
-            Ok(_) => {}
+        let revision = match self.change(user, "used a one-time link", change).await {
+            Ok(revision) => revision,
             Err(Problem::Refused(refusal)) => return form(Some(&refusal.to_string())),
             Err(Problem::Unavailable) => return unavailable(),
-        }
+        };
         let state = self.cluster.state();
         let user = known.map(|user| user.id).or_else(|| state.user_with_email(&email).map(|user| user.id));
         match user {
-            Some(user) => self.after_password(request, user, None).await,
+            Some(user) => self.after_password(request, (user, revision), None).await,
             None => self.ask_password(request, None, None),
         }
     }

@@ -6,6 +6,7 @@
 mod device;
 mod link;
 mod long_path;
+mod overview;
 mod passkey;
 mod provider;
 mod provider_logout;
@@ -15,10 +16,11 @@ mod routes;
 mod session;
 mod settings;
 mod sign_in;
+mod tokens;
 
 use std::{net::SocketAddr, sync::Arc};
 
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use pangolin_core::{
     Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId, access::account::AccountChange,
@@ -28,13 +30,13 @@ use pangolin_edge::EdgeBody;
 use pangolin_raft::{Cluster, Proposal};
 use provider::Providers;
 pub use provider::settings_of;
-use request::PageRequest;
+use request::{Login, PageRequest};
 use reset::Mailed;
 use tower::Service as _;
 use tracing::info;
 
 use crate::{
-    APPLY_TIMEOUT,
+    APPLY_TIMEOUT, cookies,
     gate::{
         NodeGate,
         assertions::{Assertions, KEYS_PATH},
@@ -47,6 +49,8 @@ use crate::{
     templates::visitor::Message,
 };
 
+/// The first page: the applications of the user.
+const HOME: &str = "/";
 const SIGN_IN: &str = "/sign-in";
 const SIGN_IN_CODE: &str = "/sign-in/code";
 /// Sends a link for a new password by mail.
@@ -112,7 +116,7 @@ impl AccountPages {
         let is_below =
             |page: &str| path.strip_prefix(page).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         is_below(SIGN_IN)
-            || path == SIGN_OUT
+            || [HOME, SIGN_OUT].contains(&path)
             || is_below(ACCOUNT)
             || path.starts_with(SET_PASSWORD)
             || path == KEYS_PATH
@@ -126,6 +130,10 @@ impl AccountPages {
     ) -> Response<EdgeBody> {
         let mut routed = Request::new(String::new());
         (*routed.method_mut(), *routed.uri_mut()) = (request.method().clone(), request.uri().clone());
+        // The user might have sent the last form, for example with a new password, to another node.
+        if request.method() == Method::POST && cookies::read(request.headers(), cookies::LOGIN).is_some() {
+            self.cluster.catch_up(self.cluster.state().revision()).await;
+        }
         let request = match PageRequest::read(request, peer, &self.cluster).await {
             Ok(request) => request,
             Err((status, text)) => {
@@ -147,13 +155,32 @@ impl AccountPages {
         reason: &str,
         change: AccountChange,
     ) -> Result<Revision, Problem> {
-        // The ID of a new session makes it safe to repeat this change. The cluster remembers a limited number of requests, and
-        // those of operators must not be displaced.
-        let is_session = matches!(change, AccountChange::SessionOpened { .. });
-        let client = ClientId(uuid::Uuid::new_v4().into_bytes());
-        let request = (!is_session).then_some(RequestId { client, serial: 0 });
         let body = Body::Account(Box::new(change));
-        self.commit(user, reason, request, body).await.map(|(revision, _)| revision)
+        self.commit(user, reason, Some(new_request()), body).await.map(|(revision, _)| revision)
+    }
+
+    /// Changes the credentials of the signed-in user, unless they have changed or a session has ended since the request.
+    async fn change_own(
+        &self,
+        request: &PageRequest,
+        login: &Login,
+        reason: &str,
+        body: Body,
+    ) -> Result<Revision, Problem> {
+        self.commit_proved((login.user.id, request.seen), reason, Some(new_request()), body).await
+    }
+
+    /// Commits a command that relies on what a user has proved at a revision.
+    async fn commit_proved(
+        &self,
+        (user, proved): (UserId, Revision),
+        reason: &str,
+        request: Option<RequestId>,
+        body: Body,
+    ) -> Result<Revision, Problem> {
+        let (cause, fence) =
+            (Cause::new(Actor::User(user), reason), self.cluster.state().account_fence(user, proved));
+        self.propose(Proposal { request, cause, fence, body }).await.map(|(revision, _)| revision)
     }
 
     /// Commits a command, and waits until this node has applied it. Also returns the object that it has created.
@@ -165,7 +192,11 @@ impl AccountPages {
         body: Body,
     ) -> Result<(Revision, Option<Object>), Problem> {
         let actor = user.map_or_else(|| Actor::Node(self.cluster.status().node), Actor::User);
-        let proposal = Proposal { request, cause: Cause::new(actor, reason), fence: Fence::None, body };
+        self.propose(Proposal { request, cause: Cause::new(actor, reason), fence: Fence::None, body }).await
+    }
+
+    async fn propose(&self, proposal: Proposal) -> Result<(Revision, Option<Object>), Problem> {
+        let reason = proposal.cause.reason.clone();
         let committed = self.cluster.propose(proposal).await.map_err(|error| {
             info!(%error, reason, "failed to change an account");
             Problem::Unavailable
@@ -173,6 +204,17 @@ impl AccountPages {
         let _ = self.cluster.wait_applied(committed.revision, APPLY_TIMEOUT).await;
         committed.outcome.into_result().map(|made| (committed.revision, made)).map_err(Problem::Refused)
     }
+}
+
+fn new_request() -> RequestId {
+    RequestId { client: ClientId(uuid::Uuid::new_v4().into_bytes()), serial: 0 }
+}
+
+/// Returns a refusal as a sentence for a page.
+fn sentence(refusal: &Refusal) -> String {
+    let text = refusal.to_string();
+    let mut letters = text.chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
 }
 
 /// Public keys, which anyone can read.

@@ -1,25 +1,24 @@
 //! Passkeys: adding them on the account page, and signing in with them.
 //!
-//! The challenge is a signed value, so that any node can verify the answer. It names the session that is opened next: one
-//! signature opens one session.
+//! The challenge is a signed value, so that any node can verify the answer. It names the session that is opened next, so one
+//! signature opens one session. It also has a revision, so it is invalid after the end of that session.
 
 use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::Response;
 use pangolin_core::{
-    Body, Revision, UserId,
+    Body, UserId,
     access::{
         account::SecondFactor,
         identity::{IdentityChange, Passkey},
     },
-    id::SessionId,
 };
 use pangolin_edge::{UserVisit, Visit};
 use pangolin_identity::passkey::{self, Expected};
 
 use super::{
-    ACCOUNT, AccountPages, Problem,
+    ACCOUNT, AccountPages,
     request::{Destination, Login, PageRequest},
     session::new_id,
     settings::Failure,
@@ -44,17 +43,17 @@ impl AccountPages {
     fn challenge(&self, user: UserId) -> Option<String> {
         let state = self.cluster.state();
         let scope = Scope { browser: Some(PURPOSE), ..super::sign_in::proof_scope(control_host(&state)?) };
-        let visit = UserVisit { user, session: new_id(), revision: Revision::default() };
+        let visit = UserVisit { user, session: new_id(), revision: state.revision() };
         Some(self.proofs.sign(scope, &Visit::User(visit), clock::now() + CHALLENGE_LIFETIME))
     }
 
-    /// Returns the future session of a challenge that this cluster has issued for the user.
-    fn answered(&self, challenge: &str, user: UserId) -> Option<SessionId> {
+    /// Returns the future session and the revision of a challenge that this cluster has issued for the user.
+    fn answered(&self, challenge: &str, user: UserId) -> Option<UserVisit> {
         let state = self.cluster.state();
         let text = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(challenge).ok()?).ok()?;
         let scope = Scope { browser: Some(PURPOSE), ..super::sign_in::proof_scope(control_host(&state)?) };
         match self.proofs.read(scope, clock::now(), &text)? {
-            Visit::User(visit) if visit.user == user => Some(visit.session),
+            Visit::User(visit) if visit.user == user => Some(visit),
             _ => None,
         }
     }
@@ -93,6 +92,7 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
     ) -> Result<&'static str, Failure> {
+        self.need_proof(login)?;
         let state = self.cluster.state();
         let Some(host) = control_host(&state) else { return Err(Failure::Unavailable) };
         let expected = Expected { host: host.as_str(), origin: &request.address("") };
@@ -100,41 +100,21 @@ impl AccountPages {
         let new = passkey::register(&bytes(request, "client"), &bytes(request, "data"), key, expected);
         let (new, challenge) =
             new.map_err(|reason| Failure::Text(format!("The passkey was not added: {reason}.")))?;
-        if self.answered(&challenge, login.user.id).is_none() {
+        let answered = self.answered(&challenge, login.user.id);
+        if answered.is_none_or(|issued| state.account_changed_after(issued.user, issued.revision)) {
             return Err(Failure::text("That took too long. Try again."));
         }
         let passkey = Passkey {
             user: login.user.id,
             algorithm: new.algorithm,
             public_key: new.public_key,
-            signatures: 0,
+            signatures: new.signatures,
             device: request.device.clone(),
             created: clock::now(),
         };
-        let change = IdentityChange::PasskeyAdded { id: new.id, passkey };
-        self.change_identity(login, "added a passkey", change).await?;
+        let body = Body::Identity(Box::new(IdentityChange::PasskeyAdded { id: new.id, passkey }));
+        self.change_own(request, login, "added a passkey", body).await?;
         Ok("The passkey was added.")
-    }
-
-    /// Removes a passkey of the user.
-    pub(super) async fn remove_passkey(
-        &self,
-        request: &PageRequest,
-        login: &Login,
-    ) -> Result<&'static str, Failure> {
-        let change = IdentityChange::PasskeyRemoved { user: login.user.id, id: bytes(request, "id") };
-        self.change_identity(login, "removed a passkey", change).await?;
-        Ok("The passkey was removed.")
-    }
-
-    async fn change_identity(
-        &self,
-        login: &Login,
-        reason: &str,
-        change: IdentityChange,
-    ) -> Result<(), Problem> {
-        let body = Body::Identity(Box::new(change));
-        self.commit(Some(login.user.id), reason, None, body).await.map(drop)
     }
 
     /// Signs in with a passkey.
@@ -166,10 +146,14 @@ impl AccountPages {
             Ok(verified) => verified,
             Err(reason) => return again(&reason),
         };
-        let Some(session) = self.answered(&challenge, UserId(0)) else {
+        let handle = bytes(request, "user");
+        if !handle.is_empty() && handle != known.user.to_string().as_bytes() {
+            return again("the passkey names another user");
+        }
+        let Some(issued) = self.answered(&challenge, UserId(0)) else {
             return self.ask_password(request, destination, Some("That took too long. Try again."));
         };
         let proof = SecondFactor::Passkey { id, signatures };
-        self.after_first_factor(request, (known.user, session), Some(proof), destination).await
+        self.after_proof(request, UserVisit { user: known.user, ..issued }, Some(proof), destination).await
     }
 }

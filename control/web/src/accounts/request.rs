@@ -45,6 +45,8 @@ pub(super) struct PageRequest {
     pub(super) peer: IpAddr,
     /// Browser and operating system.
     pub(super) device: String,
+    /// The revision of this node before it has looked up the session.
+    pub(super) seen: pangolin_core::Revision,
     pub(super) login: Option<Login>,
     /// The path that the browser has kept during a sign-in at an identity provider.
     pub(super) long_path: String,
@@ -88,6 +90,7 @@ impl PageRequest {
             is_same_origin: is_same_origin(&authority, &head.headers),
             peer: peer.ip().to_canonical(),
             device: device::name(text(header::USER_AGENT)),
+            seen: cluster.state().revision(),
             login: login(cluster, &head.headers).await,
             long_path: long_path::read(&head.headers),
             browser: cookies::browser(&head.headers),
@@ -125,7 +128,7 @@ async fn login(cluster: &Cluster, headers: &HeaderMap) -> Option<Login> {
     let (user, id, revision) =
         (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
     let secret = parts.next()?;
-    if !cluster.state().accounts().sessions.contains_key(&(user, id)) {
+    if cluster.state().revision() < revision {
         let _ = cluster.wait_applied(revision, APPLY_TIMEOUT).await;
     }
     let state = cluster.state();

@@ -74,16 +74,16 @@ impl AccountPages {
                 warn!(reason, "failed to send a link for a new password");
             }
         });
-        let text =
-            "If there is an account with this address, a link was sent to it. It works once, within an hour.";
+        let text = "If there is an account with this address that can have a password, a link was sent to it. It works once, within an hour.";
         message(StatusCode::OK, "Check your mail", text)
     }
 
     async fn mail_link(&self, email: &str) -> Result<(), String> {
         let state = self.cluster.state();
         let found = state.user_with_email(email).zip(state.identity().mail.as_ref());
-        let Some((user, server)) = found.filter(|(user, _)| self.mailed.admit(Instant::now(), user.id))
-        else {
+        let Some((user, server)) = found.filter(|(user, _)| {
+            state.allows_reset_by_mail(user.id) && self.mailed.admit(Instant::now(), user.id)
+        }) else {
             return Ok(());
         };
         // A user has only one link, so a new one would let anyone end an invitation.

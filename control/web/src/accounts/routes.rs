@@ -8,12 +8,13 @@ use warp::{Filter as _, filters::BoxedFilter, path::FullPath};
 
 use self::Handler::{Public, User};
 use super::{
-    ACCOUNT, AccountPages, RESET, SECOND_FACTOR, SET_PASSWORD, SIGN_IN, SIGN_IN_CODE, SIGN_OUT, json,
+    ACCOUNT, AccountPages, HOME, RESET, SECOND_FACTOR, SET_PASSWORD, SIGN_IN, SIGN_IN_CODE, SIGN_OUT, json,
     message,
     passkey::SIGN_IN_PASSKEY,
     provider::{RETURN, START},
     provider_logout::LOGOUT,
     request::{Login, PageRequest},
+    session::ask_sign_out,
 };
 use crate::gate::{assertions::KEYS_PATH, response::see_other};
 
@@ -37,10 +38,12 @@ pub(super) fn all() -> Route {
         || message(StatusCode::METHOD_NOT_ALLOWED, "This request is not possible", "Use GET or POST.");
     let show_account = User(|p, r, login| ready(p.show_account(r, login, Ok(""))).boxed());
     let routes = [
-        get(at(SIGN_IN), Public(|p, r| ready(p.show_sign_in(r)).boxed())),
+        get(at(HOME), User(|p, r, login| ready(p.show_applications(r, login)).boxed())),
+        get(at(SIGN_IN), Public(|p, r| p.show_sign_in(r).boxed())),
         post(at(SIGN_IN), Public(|p, r| p.sign_in(r).boxed())),
         post(at(SIGN_IN_CODE), Public(|p, r| p.check_code(r).boxed())),
         post(at(SIGN_IN_PASSKEY), Public(|p, r| p.sign_in_with_passkey(r).boxed())),
+        get(at(SIGN_OUT), Public(|_, r| ready(ask_sign_out(r)).boxed())),
         post(at(SIGN_OUT), Public(|p, r| p.sign_out(r).boxed())),
         get(at(RESET), Public(|p, r| ready(p.reset(r, false)).boxed())),
         post(at(RESET), Public(|p, r| ready(p.reset(r, true)).boxed())),
@@ -57,9 +60,10 @@ pub(super) fn all() -> Route {
         post(at("/account/end-session"), User(|p, r, l| p.show_after(r, l, p.end_session(r, l)).boxed())),
         post(at("/account/passkey"), User(|p, r, l| p.show_after(r, l, p.add_passkey(r, l)).boxed())),
         post(
-            at("/account/remove-passkey"),
-            User(|p, r, l| p.show_after(r, l, p.remove_passkey(r, l)).boxed()),
+            at("/account/remove-credential"),
+            User(|p, r, l| p.show_after(r, l, p.remove_credential(r, l)).boxed()),
         ),
+        post(at("/account/token"), User(|p, r, l| p.show_new_token(r, l).boxed())),
         post(at("/account/password"), User(|p, r, l| p.show_after(r, l, p.change_password(r, l)).boxed())),
         get(below(ACCOUNT), User(|_, _, _| not_found())),
         post(below(ACCOUNT), User(|_, _, _| not_found())),
@@ -96,8 +100,10 @@ fn post(path: BoxedFilter<()>, handler: Handler) -> Route {
             let text = "Open the address again, and send the form from there.";
             return message(StatusCode::FORBIDDEN, "The form was not sent from this page", text);
         }
-        // The user might have sent the last form, for example with a new password, to another node.
-        pages.cluster.catch_up(pages.cluster.state().revision()).await;
+        // Another node might have just stored a new password. Requests with a session have caught up before.
+        if request.login.is_none() {
+            pages.cluster.catch_up(pages.cluster.state().revision()).await;
+        }
         respond((pages, request), handler).await
     };
     warp::post().and(path).and(warp::ext::get()).then(checked).boxed()

@@ -2,7 +2,7 @@
 
 use http::{Response, StatusCode};
 use pangolin_core::{
-    ClusterState, Revision, UserId,
+    Body, Revision, UserId,
     access::{
         account::{AccountChange, PlannedSignIn, SecondFactor, Session},
         principal,
@@ -13,7 +13,7 @@ use pangolin_edge::{SessionState, UserVisit, Visit};
 use pangolin_wire::random_secret;
 
 use super::{
-    ACCOUNT, AccountPages, Problem, SECOND_FACTOR, SIGN_IN, SIGN_OUT,
+    ACCOUNT, AccountPages, HOME, Problem, SECOND_FACTOR, SIGN_IN, SIGN_OUT,
     request::{Destination, Login, PageRequest, login_cookie},
 };
 use crate::{
@@ -30,6 +30,26 @@ use crate::{
 const CODE_LIFETIME: std::time::Duration = std::time::Duration::from_secs(60);
 /// Attempts to open a session while the leader changes.
 pub(super) const ATTEMPTS: usize = 3;
+
+/// The field of the sign-in page that has the revision of a sign-out.
+pub(super) const SIGNED_OUT: &str = "signed-out";
+
+/// Returns an address with one more field. The value needs no encoding.
+pub(super) fn with_field(address: &str, name: &str, value: &str) -> String {
+    format!("{address}{}{name}={value}", if address.contains('?') { '&' } else { '?' })
+}
+
+/// Shows the page to which the "Sign out" links of applications lead.
+pub(super) fn ask_sign_out(request: &PageRequest) -> Response<String> {
+    let destination = Destination::read(&request.form);
+    match &request.login {
+        Some(login) => {
+            let fields = Destination::fields(destination.as_ref());
+            html(StatusCode::OK, account::sign_out(&login.user.email, SIGN_OUT, &fields))
+        }
+        None => see_other(&request.address(&Destination::keep(destination.as_ref(), SIGN_IN)), None),
+    }
+}
 
 /// A session that is not stored yet, and its secret.
 pub(super) struct NewSession {
@@ -50,6 +70,12 @@ impl NewSession {
         Self { session, secret }
     }
 
+    /// Returns a session with a new secret, but with the times of the user's last real sign-in.
+    pub(super) fn replacing(request: &PageRequest, current: &Session) -> Self {
+        let Self { session, secret } = Self::new(request);
+        Self { session: Session { created: current.created, until: current.until, ..session }, secret }
+    }
+
     /// Returns the login cookie, after the session was stored at a revision.
     pub(super) fn cookie(&self, (user, session): (UserId, SessionId), revision: Revision) -> String {
         login_cookie(&UserVisit { user, session, revision }, &self.secret)
@@ -68,7 +94,7 @@ impl AccountPages {
     pub(super) async fn open_session(
         &self,
         request: &PageRequest,
-        (user, id): (UserId, SessionId),
+        UserVisit { user, session: id, revision: proved }: UserVisit,
         second_factor: Option<SecondFactor>,
         destination: Option<&Destination>,
     ) -> Result<Response<String>, Problem> {
@@ -76,8 +102,11 @@ impl AccountPages {
         let mut result = Err(Problem::Unavailable);
         for _ in 0..ATTEMPTS {
             let (session, second_factor) = (new.session.clone(), second_factor.clone());
-            let change = AccountChange::SessionOpened { user, id, session, second_factor };
-            result = self.change(Some(user), "signed in", change).await;
+            let body =
+                Body::Account(Box::new(AccountChange::SessionOpened { user, id, session, second_factor }));
+            // Without a request ID: the ID of the session makes it safe to repeat this. The cluster remembers a limited number
+            // of requests, and those of operators must not be displaced.
+            result = self.commit_proved((user, proved), "signed in", None, body).await;
             if !matches!(result, Err(Problem::Unavailable)) {
                 break;
             }
@@ -86,27 +115,31 @@ impl AccountPages {
         let state = self.cluster.state();
         let known = state.accounts().sessions.get(&(user, id));
         let is_open = known.is_some_and(|known| known.secret == new.session.secret);
-        let revision = if is_open { state.revision() } else { result? };
-        let by_passkey = matches!(second_factor, Some(SecondFactor::Passkey { .. }));
-        self.record_sign_in(request, &state, (user, id), by_passkey);
-        let cookie = new.cookie((user, id), revision);
-        Ok(see_other(&request.address(&Destination::keep(destination, SIGN_IN)), Some(&cookie)))
-    }
-
-    fn record_sign_in(
-        &self,
-        request: &PageRequest,
-        state: &ClusterState,
-        session: (UserId, SessionId),
-        by_passkey: bool,
-    ) {
-        let Some(user) = state.users().get(&session.0) else { return };
-        let provider = state.identity().sessions.get(&session).map(|known| &known.provider);
-        let with = match provider {
-            Some(provider) => provider.to_string(),
-            None => if by_passkey { "a passkey" } else { "a password" }.to_owned(),
+        let email = state.users().get(&user).map_or("", |user| user.email.as_str());
+        let with = match (state.identity().sessions.get(&(user, id)), second_factor) {
+            (Some(known), _) => known.provider.as_str(),
+            (None, Some(SecondFactor::Passkey { .. })) => "a passkey",
+            (None, _) => "a password",
         };
-        self.records.signed_in(&user.email, request.peer, &format!("with {with}, {}", request.device));
+        if let (false, Err(Problem::Refused(refusal))) = (is_open, &result) {
+            self.records.sign_in_refused(user, email, request.peer, &refusal.to_string());
+        }
+        let revision = if is_open { state.revision() } else { result? };
+        self.records.signed_in(email, request.peer, &format!("with {with}, {}", request.device));
+        let mut next = Destination::keep(destination, SIGN_IN);
+        // Applications still have cookies for the replaced session, and signing out would no longer end it.
+        if let Some(Login { user: earlier, id, .. }) = &request.login {
+            let change = AccountChange::SessionsEnded { user: earlier.id, id: Some(*id) };
+            let _ = self.change(Some(earlier.id), "signed in again", change).await;
+            if destination.is_none() {
+                next = ACCOUNT.to_owned();
+            }
+        }
+        // The recipient of a one-time link has no second factor yet.
+        if request.path.starts_with(super::SET_PASSWORD) {
+            next = ACCOUNT.to_owned();
+        }
+        Ok(see_other(&request.address(&next), Some(&new.cookie((user, id), revision))))
     }
 
     /// Sends a signed-in user to the service, if they have access.
@@ -118,7 +151,7 @@ impl AccountPages {
     ) -> Response<String> {
         let state = self.cluster.state();
         let found = destination.and_then(|to| Some((to, state.resource_for(&to.host)?)));
-        let Some((to, resource)) = found else { return see_other(&request.address(ACCOUNT), None) };
+        let Some((to, resource)) = found else { return see_other(&request.address(HOME), None) };
         let Destination { host, path, browser, again } = to;
         let port = request.port();
         let Some(sign_in) = PlannedSignIn::of(&state, resource) else {
@@ -133,11 +166,17 @@ impl AccountPages {
             return self.ask_password(request, destination, Some("This service asks you to sign in again."));
         }
         if !sign_in.allows(&user.email, &user.roles) {
-            let page = account::no_access(host.as_str(), &user.email, SIGN_OUT);
+            let page =
+                account::no_access(host.as_str(), &user.email, SIGN_OUT, &Destination::fields(destination));
+            let topic = (resource.id, login.user.id);
+            self.records.sign_in_refused(topic, &user.email, request.peer, &format!("no access to {host}"));
             return html(StatusCode::FORBIDDEN, page);
         }
         if sign_in.second_factor && user.factors < 2 {
-            // The session would have two factors if the user had set up the second one.
+            if state.has_passkey(login.user.id) {
+                return self.ask_again(request, login, destination, None);
+            }
+            // The session would have two factors if the user had an authenticator app.
             return see_other(&request.address(&Destination::keep(destination, SECOND_FACTOR)), None);
         }
         let scope = Scope { host, resource: resource.id, browser: Some(browser) };
@@ -152,14 +191,16 @@ impl AccountPages {
 
     /// Ends the session of the request.
     pub(super) async fn sign_out(&self, request: &PageRequest) -> Response<String> {
+        let mut next = Destination::keep(Destination::read(&request.form).as_ref(), SIGN_IN);
         if let Some(Login { user, id, .. }) = &request.login {
             let change = AccountChange::SessionsEnded { user: user.id, id: Some(*id) };
-            if self.change(Some(user.id), "signed out", change).await.is_err() {
+            let Ok(revision) = self.change(Some(user.id), "signed out", change).await else {
                 let text = "The servers of this cluster can't agree on changes at the moment. You are still signed in. \
                             Try again in a minute.";
                 return super::message(StatusCode::SERVICE_UNAVAILABLE, "You can't sign out right now", text);
-            }
+            };
+            next = with_field(&next, SIGNED_OUT, &revision.to_string());
         }
-        see_other(&request.address(SIGN_IN), Some(&cookies::write(cookies::LOGIN, "", Some(0))))
+        see_other(&request.address(&next), Some(&cookies::write(cookies::LOGIN, "", Some(0))))
     }
 }

@@ -1,16 +1,20 @@
-//! The account page: sessions, second factor and password of the user.
+//! The actions of the account page: sessions, authenticator app and password of the user, and the removal of credentials.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, future::ready};
 
 use aws_lc_rs::rand;
-use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::{Response, StatusCode};
 use pangolin_core::{
-    ClusterState, Timestamp,
+    Body, Timestamp,
     access::{
-        account::{AccountChange, Credentials, Totp},
+        account::{AccountChange, Session, Totp},
+        credential_list::CredentialId,
+        identity::IdentityChange,
+        people::PeopleChange,
         principal,
     },
+    feature,
+    record::Digest,
 };
 use pangolin_identity::{
     password::{self, Caller, LENGTH_MIN},
@@ -20,8 +24,10 @@ use pangolin_wire::Moment;
 
 use super::{
     ACCOUNT, AccountPages, Problem, SECOND_FACTOR, SIGN_IN,
+    overview::proof_text,
     request::{Destination, Login, PageRequest},
-    session::{NewSession, new_id},
+    sentence,
+    session::NewSession,
     unavailable,
 };
 use crate::{
@@ -31,7 +37,7 @@ use crate::{
         response::{html, see_other, with_cookies},
     },
     seal,
-    templates::account::{self, Account, NewSecondFactor},
+    templates::account::{self, NewSecondFactor},
 };
 
 /// Number of recovery codes.
@@ -52,49 +58,48 @@ impl AccountPages {
         }
     }
 
-    pub(super) fn show_account(
+    /// Returns the session if the user has recently signed in with the strongest factor of the account.
+    pub(super) fn need_proof(&self, login: &Login) -> Result<Session, Failure> {
+        let state = self.cluster.state();
+        let session = state.accounts().sessions.get(&(login.user.id, login.id));
+        let session = session.ok_or_else(|| Failure::text("Your session has ended."))?;
+        match state.missing_proof(login.user.id, session, clock::now()) {
+            Some(missing) => Err(Failure::text(proof_text(missing))),
+            None => Ok(session.clone()),
+        }
+    }
+
+    /// Removes a passkey or a personal token of the user.
+    pub(super) async fn remove_credential(
         &self,
         request: &PageRequest,
         login: &Login,
-        done: Result<&str, &str>,
-    ) -> Response<String> {
-        let state = self.cluster.state();
-        let accounts = state.accounts();
-        let own = accounts.sessions.iter().filter(|((user, _), _)| *user == login.user.id);
-        let mut own: Vec<_> = own.filter(|(_, session)| session.until > clock::now()).collect();
-        if !own.iter().any(|((_, id), _)| *id == login.id) {
-            return see_other(&request.address(SIGN_IN), None);
-        }
-        own.sort_by_key(|(_, session)| std::cmp::Reverse(session.created));
-        let sessions = own.into_iter().map(|((_, id), session)| account::Session {
-            id: id.to_string(),
-            device: session.device.clone(),
-            since: minute(session.created),
-            current: *id == login.id,
-        });
-        let sessions: Vec<_> = sessions.collect();
-        let credentials = accounts.credentials.get(&login.user.id).filter(|known| known.totp.is_some());
-        let passkeys = state.identity().passkeys.iter().filter(|(_, passkey)| passkey.user == login.user.id);
-        let passkeys = passkeys.map(|(id, passkey)| account::Passkey {
-            id: BASE64_URL_SAFE_NO_PAD.encode(id),
-            device: passkey.device.clone(),
-            since: minute(passkey.created),
-        });
-        let (passkeys, new_passkey) = (passkeys.collect::<Vec<_>>(), self.new_passkey(login));
-        let page = Account {
-            name: &login.user.name,
-            email: &login.user.email,
-            path: ACCOUNT,
-            sessions: &sessions,
-            recovery_codes: credentials.map(|known| known.recovery_codes.len()),
-            passkeys: &passkeys,
-            new_passkey: new_passkey.as_ref(),
-            has_password: accounts.credentials.get(&login.user.id).is_some_and(Credentials::has_password),
-            password_min: LENGTH_MIN,
-            done: done.ok().filter(|text| !text.is_empty()),
-            error: done.err(),
+    ) -> Result<&'static str, Failure> {
+        let (state, user) = (self.cluster.state(), login.user.id);
+        let mut own = state.credentials_of(user).into_iter().map(|credential| credential.id);
+        let removed = |credential| {
+            Body::People(Box::new(PeopleChange::CredentialRemoved { user, credential, keep: Some(login.id) }))
         };
-        html(if done.is_ok() { StatusCode::OK } else { StatusCode::BAD_REQUEST }, page.page())
+        let (body, done) = match own.find(|id| id.to_string() == request.form.get("id")) {
+            Some(token @ CredentialId::Token(_)) => (removed(token), "The token was removed."),
+            Some(CredentialId::Passkey(id)) => {
+                // Otherwise the password would be enough to replace the second factor.
+                self.need_proof(login)?;
+                match state.feature_level() >= feature::THIRD {
+                    true => (
+                        removed(CredentialId::Passkey(id)),
+                        "The passkey was removed. All other sessions were ended.",
+                    ),
+                    false => (
+                        Body::Identity(Box::new(IdentityChange::PasskeyRemoved { user, id })),
+                        "The passkey was removed.",
+                    ),
+                }
+            }
+            _ => return Err(Failure::text("There is no such passkey or token.")),
+        };
+        self.change_own(request, login, "removed a credential", body).await?;
+        Ok(done)
     }
 
     pub(super) async fn end_session(
@@ -114,25 +119,33 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
     ) -> Result<&'static str, Failure> {
+        self.need_proof(login)?;
         let state = self.cluster.state();
-        let credentials = state.accounts().credentials.get(&login.user.id);
-        let current = request.form.get("current");
-        let checked = self.check_password((&login.user.email, request.peer), credentials, current).await;
-        checked.map_err(Failure::Text)?;
+        if state.has_password(login.user.id) {
+            let (credentials, current) =
+                (state.accounts().credentials.get(&login.user.id), request.form.get("current"));
+            let checked = self.check_password((&login.user.email, request.peer), credentials, current).await;
+            checked.map_err(Failure::Text)?;
+        } else if state.feature_level() < feature::THIRD {
+            return Err(Failure::text("Ask an administrator for a link with which you set a password."));
+        }
         let password = self.hash_new_password(request).await.map_err(Failure::Text)?;
         let change = AccountChange::PasswordSet { user: login.user.id, password, keep: Some(login.id) };
-        self.change(Some(login.user.id), "changed the password", change).await?;
+        self.change_own(request, login, "changed the password", Body::Account(Box::new(change))).await?;
         Ok("Your password was changed. All other sessions were ended.")
     }
 
     /// Hashes the new password of a form.
     ///
     /// # Errors
-    /// The password is too short or too long, or this node is busy.
+    /// The password is too short, too long or obvious, or this node is busy.
     pub(super) async fn hash_new_password(&self, request: &PageRequest) -> Result<String, String> {
         let text = request.form.get("password");
         if text.chars().count() < LENGTH_MIN {
             return Err(format!("The password is too short: use at least {LENGTH_MIN} characters."));
+        }
+        if password::is_obvious(text) {
+            return Err("This password is too easy to guess: choose another one.".to_owned());
         }
         password::create(Caller::Network(network_of(request.peer)), text)
             .await
@@ -146,17 +159,25 @@ impl AccountPages {
         login: &Login,
         error: Option<&str>,
     ) -> Response<String> {
+        let destination = Destination::read(&request.form);
+        if let Err(Failure::Text(reason)) = self.need_proof(login) {
+            return self.ask_again(request, login, destination.as_ref(), Some(&reason));
+        }
         let known = totp::read_secret(request.form.get("secret")).filter(|_| error.is_some());
         let secret = known.map_or_else(|| random::<{ totp::SECRET_LEN }>().map(|bytes| bytes.to_vec()), Some);
         let Some(secret) = secret else { return unavailable() };
         let state = self.cluster.state();
         let issuer = state.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
         let text = totp::write_secret(&secret);
-        let mut hidden = Destination::fields(Destination::read(&request.form).as_ref());
+        let mut hidden = Destination::fields(destination.as_ref());
         hidden.push(("secret", text.clone()));
         let page = NewSecondFactor {
             action: SECOND_FACTOR,
             hidden: &hidden,
+            host: destination
+                .as_ref()
+                .filter(|to| state.resource_for(&to.host).is_some())
+                .map(|to| to.host.as_str()),
             secret: &text,
             address: &totp::address(&secret, &issuer, &login.user.email),
             error,
@@ -166,8 +187,9 @@ impl AccountPages {
 
     pub(super) async fn set_second_factor(&self, request: &PageRequest, login: &Login) -> Response<String> {
         let user = login.user.id;
-        if has_second_factor(&self.cluster.state(), login) {
-            let error = "You already have a second factor. Remove it first.";
+        let Ok(current) = self.need_proof(login) else { return self.show_new_factor(request, login, None) };
+        if self.cluster.state().has_authenticator(user) {
+            let error = "You already have an authenticator app. Remove it first.";
             return self.show_account(request, login, Err(error));
         }
         let Some(secret) = totp::read_secret(request.form.get("secret")) else {
@@ -183,19 +205,16 @@ impl AccountPages {
         let digests: BTreeSet<_> =
             codes.iter().map(|code| principal::digest(&recovery::write(*code))).collect();
         let factor = Some((Totp { secret, last_step }, digests));
-        let id = new_id();
-        let new = NewSession::new(request);
-        let change =
-            AccountChange::SecondFactorSet { user, factor, session: Some((id, new.session.clone())) };
-        let Ok(revision) = self.change(Some(user), "set up a second factor", change).await else {
-            return unavailable();
+        let cookie = match self.replace_authenticator(request, (login, &current), factor).await {
+            Ok(cookie) => cookie,
+            Err(failure) => return self.show_after(request, login, ready(Err(failure))).await,
         };
         let codes: Vec<String> = codes.into_iter().map(recovery::write).collect();
-        let next = Destination::keep(Destination::read(&request.form).as_ref(), SIGN_IN);
-        with_cookies(
-            html(StatusCode::OK, account::recovery_codes(&codes, &next)),
-            [new.cookie((user, id), revision)],
-        )
+        let next = match Destination::read(&request.form) {
+            Some(destination) => Destination::keep(Some(&destination), SIGN_IN),
+            None => ACCOUNT.to_owned(),
+        };
+        with_cookies(html(StatusCode::OK, account::recovery_codes(&codes, &next)), [cookie])
     }
 
     pub(super) async fn remove_second_factor(
@@ -204,17 +223,30 @@ impl AccountPages {
         login: &Login,
     ) -> Response<String> {
         let (state, user) = (self.cluster.state(), login.user.id);
-        if let Err(error) = self.second_factor(&state, user, request) {
-            return self.show_account(request, login, Err(&error));
+        let removed = async {
+            self.second_factor(&state, user, request).map_err(Failure::Text)?;
+            let current = state.accounts().sessions.get(&(user, login.id)).ok_or(Failure::Unavailable)?;
+            self.replace_authenticator(request, (login, current), None).await
+        };
+        match removed.await {
+            Ok(cookie) => see_other(&request.address(ACCOUNT), Some(&cookie)),
+            Err(failure) => self.show_after(request, login, ready(Err(failure))).await,
         }
-        let id = new_id();
-        let new = NewSession::new(request);
+    }
+
+    /// Ends all other sessions. Returns the new login cookie of the current one.
+    async fn replace_authenticator(
+        &self,
+        request: &PageRequest,
+        (login, current): (&Login, &Session),
+        factor: Option<(Totp, BTreeSet<Digest>)>,
+    ) -> Result<String, Failure> {
+        let (user, new) = (login.user.id, NewSession::replacing(request, current));
+        let reason = if factor.is_some() { "set up a second factor" } else { "removed the second factor" };
         let change =
-            AccountChange::SecondFactorSet { user, factor: None, session: Some((id, new.session.clone())) };
-        match self.change(Some(user), "removed the second factor", change).await {
-            Ok(revision) => see_other(&request.address(ACCOUNT), Some(&new.cookie((user, id), revision))),
-            Err(_) => unavailable(),
-        }
+            AccountChange::SecondFactorSet { user, factor, session: Some((login.id, new.session.clone())) };
+        let revision = self.change_own(request, login, reason, Body::Account(Box::new(change))).await?;
+        Ok(new.cookie((user, login.id), revision))
     }
 }
 
@@ -222,10 +254,6 @@ impl AccountPages {
 pub(super) fn minute(time: Timestamp) -> String {
     let text = Moment::from(time).to_string().replace('T', " ");
     format!("{} UTC", text.get(..16).unwrap_or(&text))
-}
-
-fn has_second_factor(state: &ClusterState, login: &Login) -> bool {
-    state.accounts().credentials.get(&login.user.id).is_some_and(|known| known.totp.is_some())
 }
 
 fn random<const LENGTH: usize>() -> Option<[u8; LENGTH]> {
@@ -249,7 +277,7 @@ impl Failure {
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Self {
         match problem {
-            Problem::Refused(refusal) => Self::Text(refusal.to_string()),
+            Problem::Refused(refusal) => Self::Text(sentence(&refusal)),
             Problem::Unavailable => Self::Unavailable,
         }
     }

@@ -4,7 +4,7 @@ use std::{net::IpAddr, time::Duration};
 
 use http::{Response, StatusCode};
 use pangolin_core::{
-    ClusterState, HostName, ResourceId, Revision, UserId,
+    ClusterState, HostName, Refusal, ResourceId, Revision, UserId,
     access::{
         account::{Credentials, SecondFactor, Totp},
         principal,
@@ -17,12 +17,13 @@ use pangolin_identity::{recovery, totp};
 use super::{
     AccountPages, Problem, RESET, SIGN_IN, SIGN_IN_CODE,
     provider::START,
-    request::{Destination, PageRequest},
-    session::new_id,
+    request::{Destination, Login, PageRequest},
+    sentence,
+    session::{SIGNED_OUT, new_id, with_field},
     unavailable,
 };
 use crate::{
-    clock,
+    APPLY_TIMEOUT, clock,
     gate::{
         failures::{Protected, digest_of},
         passwords::Attempt,
@@ -40,12 +41,39 @@ const PROOF_LIFETIME: Duration = Duration::from_secs(10 * 60);
 const CODE_USED: &str = "This code was already used. Wait for the next one.";
 
 impl AccountPages {
-    /// Shows the form, or continues if the user is signed in.
-    pub(super) fn show_sign_in(&self, request: &PageRequest) -> Response<String> {
+    /// Shows the form, or continues if the user is signed in and does not want to sign in again.
+    pub(super) async fn show_sign_in(&self, request: &PageRequest) -> Response<String> {
+        // A challenge from before the sign-out would not work.
+        if let Ok(revision) = request.form.get(SIGNED_OUT).parse() {
+            let _ = self.cluster.wait_applied(revision, APPLY_TIMEOUT).await;
+        }
         let destination = Destination::read(&request.form);
         match &request.login {
-            Some(login) => self.continue_to(request, login, destination.as_ref()),
+            Some(login) if request.form.get("fresh").is_empty() => {
+                self.continue_to(request, login, destination.as_ref())
+            }
+            Some(login) => self.ask_again(request, login, destination.as_ref(), None),
             None => self.ask_password(request, destination.as_ref(), None),
+        }
+    }
+
+    /// Asks a signed-in user to sign in with the strongest factor of the account.
+    pub(super) fn ask_again(
+        &self,
+        request: &PageRequest,
+        login: &Login,
+        destination: Option<&Destination>,
+        reason: Option<&str>,
+    ) -> Response<String> {
+        let (state, user) = (self.cluster.state(), login.user.id);
+        let session = state.accounts().sessions.get(&(user, login.id));
+        // With two factors, the user might have a provider that confirms both.
+        let needs_passkey = session.is_some_and(|session| session.factors < 2) && state.has_passkey(user);
+        match self.passkey_sign_in().filter(|_| needs_passkey) {
+            Some(form) => {
+                html(StatusCode::OK, account::use_passkey(&form, &Destination::fields(destination)))
+            }
+            None => self.ask_password(request, destination, reason),
         }
     }
 
@@ -60,16 +88,26 @@ impl AccountPages {
         let state = self.cluster.state();
         let destination = destination.filter(|to| state.resource_for(&to.host).is_some());
         let providers = state.identity().providers.iter();
-        let providers = providers.map(|(id, provider)| account::Provider {
-            name: provider.name.clone(),
-            address: Destination::keep(destination, &format!("{START}{id}")),
+        // Otherwise the provider would sign the same person in again, without a question.
+        let fresh = match (&request.login, request.form.find(SIGNED_OUT)) {
+            (Some(_), _) => Some("1"),
+            (None, signed_out) => signed_out.map(|_| "choose"),
+        };
+        let providers = providers.map(|(id, provider)| {
+            let address = Destination::keep(destination, &format!("{START}{id}"));
+            let address = fresh.map_or_else(|| address.clone(), |fresh| with_field(&address, "fresh", fresh));
+            account::Provider { name: provider.name.clone(), address }
         });
         let (providers, passkey) = (providers.collect::<Vec<_>>(), self.passkey_sign_in());
         let page = account::SignIn {
             host: destination.map(|to| to.host.as_str()),
             action: SIGN_IN,
             hidden: &Destination::fields(destination),
-            email: request.form.get("email"),
+            email: request
+                .form
+                .find("email")
+                .or(request.login.as_ref().map(|login| login.user.email.as_str()))
+                .unwrap_or_default(),
             providers: &providers,
             passkey: passkey.as_ref(),
             reset: state.identity().mail.is_some().then_some(RESET),
@@ -115,22 +153,24 @@ impl AccountPages {
             return self.ask_password(request, destination.as_ref(), Some(&error));
         }
         match known {
-            Some((user, _)) => self.after_password(request, user, destination.as_ref()).await,
+            Some((user, _)) => {
+                self.after_password(request, (user, state.revision()), destination.as_ref()).await
+            }
             None => self.ask_password(request, destination.as_ref(), None),
         }
     }
 
-    /// Continues after the user has entered or set the password: asks for a code, or opens a session.
+    /// Continues after the user has entered or set the password at a revision: asks for a code, or opens a session.
     pub(super) async fn after_password(
         &self,
         request: &PageRequest,
-        user: UserId,
+        (user, revision): (UserId, Revision),
         destination: Option<&Destination>,
     ) -> Response<String> {
-        self.after_first_factor(request, (user, new_id()), None, destination).await
+        self.after_proof(request, UserVisit { user, session: new_id(), revision }, None, destination).await
     }
 
-    /// Continues after the user has proved the first factor, and maybe the second one.
+    /// Continues after an identity provider has confirmed the user, and maybe the second factor.
     pub(super) async fn after_first_factor(
         &self,
         request: &PageRequest,
@@ -139,20 +179,34 @@ impl AccountPages {
         destination: Option<&Destination>,
     ) -> Response<String> {
         let state = self.cluster.state();
-        let has_code = state.accounts().credentials.get(&user).is_some_and(|known| known.totp.is_some());
-        if has_code && second_factor.is_none() {
-            // The ID of the future session makes the proof work only once.
-            let visit = UserVisit { user, session, revision: Revision::default() };
+        if !state.identity().sessions.contains_key(&(user, session)) {
+            return self.ask_password(request, destination, Some("Signing in has failed. Try again."));
+        }
+        let proved = UserVisit { user, session, revision: state.revision() };
+        self.after_proof(request, proved, second_factor, destination).await
+    }
+
+    /// Continues after the user has proved the first factor, and maybe the second one. `proved` has the ID of the future
+    /// session, which makes the proof work only once, and the revision of the credentials that were checked.
+    pub(super) async fn after_proof(
+        &self,
+        request: &PageRequest,
+        proved: UserVisit,
+        second_factor: Option<SecondFactor>,
+        destination: Option<&Destination>,
+    ) -> Response<String> {
+        let state = self.cluster.state();
+        if state.has_authenticator(proved.user) && second_factor.is_none() && !state.is_suspended(proved.user)
+        {
             let proof = control_host(&state).map(|host| {
-                self.proofs.sign(proof_scope(host), &Visit::User(visit), clock::now() + PROOF_LIFETIME)
+                self.proofs.sign(proof_scope(host), &Visit::User(proved), clock::now() + PROOF_LIFETIME)
             });
             return ask_code(destination, proof.unwrap_or_default(), None);
         }
-        match self.open_session(request, (user, session), second_factor, destination).await {
+        match self.open_session(request, proved, second_factor, destination).await {
             Ok(response) => response,
-            // The user has set up a second factor in the meantime, for example.
             Err(Problem::Refused(refusal)) => {
-                self.ask_password(request, destination, Some(&refusal.to_string()))
+                self.ask_password(request, destination, Some(&sentence(&refusal)))
             }
             Err(Problem::Unavailable) => unavailable(),
         }
@@ -166,7 +220,10 @@ impl AccountPages {
         let state = self.cluster.state();
         let visit =
             control_host(&state).and_then(|host| self.proofs.read(proof_scope(host), clock::now(), proof));
-        let Some(Visit::User(UserVisit { user, session, .. })) = visit else {
+        let is_current = |proved: &UserVisit| !state.account_changed_after(proved.user, proved.revision);
+        let Some(Visit::User(proved)) =
+            visit.filter(|visit| matches!(visit, Visit::User(proved) if is_current(proved)))
+        else {
             return self.ask_password(
                 request,
                 destination,
@@ -174,12 +231,15 @@ impl AccountPages {
             );
         };
         let again = |error: &str| ask_code(destination, proof.to_owned(), Some(error));
-        let factor = match self.second_factor(&state, user, request) {
+        let factor = match self.second_factor(&state, proved.user, request) {
             Ok(factor) => factor,
             Err(error) => return again(&error),
         };
-        match self.open_session(request, (user, session), Some(factor), destination).await {
+        match self.open_session(request, proved, Some(factor), destination).await {
             Ok(response) => response,
+            Err(Problem::Refused(refusal @ Refusal::Account(_))) => {
+                self.ask_password(request, destination, Some(&sentence(&refusal)))
+            }
             Err(Problem::Refused(_)) => again(CODE_USED),
             Err(Problem::Unavailable) => unavailable(),
         }

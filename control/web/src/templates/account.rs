@@ -1,4 +1,4 @@
-//! Pages for people with an account: signing in, and managing the account.
+//! Pages for people with an account: signing in and out, and setting up a password or an authenticator app.
 
 use maud::{Markup, html};
 use qrcode::{Color, QrCode};
@@ -12,7 +12,7 @@ fn hidden(fields: Hidden<'_>) -> Markup {
     html! { @for (name, value) in fields { input type="hidden" name=(name) value=(value); } }
 }
 
-fn error(text: Option<&str>) -> Markup {
+pub(super) fn error(text: Option<&str>) -> Markup {
     html! { @if let Some(text) = text { p .error role="alert" { (text) } } }
 }
 
@@ -53,10 +53,10 @@ pub struct PasskeyForm {
 }
 
 impl PasskeyForm {
-    fn form(&self, hidden_fields: Hidden<'_>) -> Markup {
+    pub(super) fn form(&self, hidden_fields: Hidden<'_>) -> Markup {
         let (purpose, fields) = match self.user {
-            Some(_) => ("create", ["client", "data", "key", "algorithm"]),
-            None => ("get", ["client", "data", "id", "signature"]),
+            Some(_) => ("create", &["client", "data", "key", "algorithm"][..]),
+            None => ("get", &["client", "data", "id", "signature", "user"][..]),
         };
         html! {
             form method="post" action=(self.action) data-passkey=(purpose) data-challenge=(self.challenge)
@@ -65,22 +65,11 @@ impl PasskeyForm {
                 (hidden(hidden_fields))
                 @for name in fields { input type="hidden" name=(name); }
                 p .error role="alert" hidden { "That did not work. Try again." }
-                button type="submit" { @if self.user.is_some() { "Add a passkey" } @else { "Sign in with a passkey" } }
+                button .secondary type="submit" { @if self.user.is_some() { "Add a passkey" } @else { "Sign in with a passkey" } }
             }
             (script())
         }
     }
-}
-
-/// A passkey on the account page.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Passkey {
-    /// ID, for removing it.
-    pub id: String,
-    /// Browser and operating system with which it was created.
-    pub device: String,
-    /// Creation time.
-    pub since: String,
 }
 
 /// An identity provider on the sign-in page.
@@ -103,6 +92,7 @@ impl SignIn<'_> {
                 p { a .button href=(provider.address) data-fragment="store" { "Continue with " (provider.name) } }
             }
             @if let Some(passkey) = self.passkey { (passkey.form(self.hidden)) }
+            @if !self.providers.is_empty() { p .or { "or" } }
             form method="post" action=(self.action) {
                 (hidden(self.hidden))
                 label for="email" { "Email address" }
@@ -112,7 +102,7 @@ impl SignIn<'_> {
                 input #password name="password" type="password" autocomplete="current-password" maxlength="256"
                     required autofocus[!self.email.is_empty()];
                 (error(self.error))
-                button type="submit" { "Sign in" }
+                button .secondary[!self.providers.is_empty()] type="submit" { "Sign in" }
             }
             @match self.reset {
                 Some(page) => small { a href=(page) { "Forgot your password?" } },
@@ -176,7 +166,7 @@ impl SecondFactor<'_> {
     }
 }
 
-fn code_field(autofocus: bool) -> Markup {
+pub(super) fn code_field(autofocus: bool) -> Markup {
     html! {
         label for="code" { "Code" }
         input #code name="code" autocomplete="one-time-code" maxlength="40" spellcheck="false" required
@@ -226,119 +216,12 @@ impl ChoosePassword<'_> {
     }
 }
 
-fn new_password(min: usize) -> Markup {
+pub(super) fn new_password(min: usize) -> Markup {
     html! {
         label for="password" { "New password" }
         input #password name="password" type="password" autocomplete="new-password" minlength=(min) maxlength="256"
             required aria-describedby="rule";
         small #rule { "At least " (min) " characters." }
-    }
-}
-
-/// A session in the list of the account page.
-#[derive(Clone, Debug)]
-pub struct Session {
-    /// ID, for ending it.
-    pub id: String,
-    /// Browser and operating system.
-    pub device: String,
-    /// Time at which the user signed in.
-    pub since: String,
-    /// Whether it is the session of this request.
-    pub current: bool,
-}
-
-/// The user's own account.
-#[derive(Clone, Copy, Debug)]
-pub struct Account<'a> {
-    /// Display name.
-    pub name: &'a str,
-    /// Email address.
-    pub email: &'a str,
-    /// The path of this page. Forms are sent to paths below it.
-    pub path: &'a str,
-    /// The sessions, newest first.
-    pub sessions: &'a [Session],
-    /// Number of recovery codes that are left. `None`: there is no second factor.
-    pub recovery_codes: Option<usize>,
-    /// The passkeys.
-    pub passkeys: &'a [Passkey],
-    /// The form that adds a passkey.
-    pub new_passkey: Option<&'a PasskeyForm>,
-    /// Whether the user can sign in with a password.
-    pub has_password: bool,
-    /// Minimum number of characters of a password.
-    pub password_min: usize,
-    /// What was done.
-    pub done: Option<&'a str>,
-    /// What was wrong.
-    pub error: Option<&'a str>,
-}
-
-impl Account<'_> {
-    /// Returns the page.
-    #[must_use]
-    pub fn page(&self) -> String {
-        let action = |name: &str| format!("{}/{name}", self.path);
-        let content = html! {
-            h1 { (self.name) }
-            p { (self.email) }
-            @if let Some(done) = self.done { p role="status" { (done) } }
-            (error(self.error))
-            h2 { "Sessions" }
-            ul {
-                @for session in self.sessions {
-                    li {
-                        (session.device) @if session.current { " (this browser)" }
-                        br;
-                        small { "since " (session.since) }
-                        form method="post" action=(action("end-session")) {
-                            input type="hidden" name="session" value=(session.id);
-                            button type="submit" { @if session.current { "Sign out" } @else { "End" } }
-                        }
-                    }
-                }
-            }
-            h2 { "Second factor" }
-            @match self.recovery_codes {
-                Some(left) => {
-                    p { "Signing in needs a code of your authenticator app. " (left) " recovery codes are left." }
-                    form method="post" action=(action("remove-second-factor")) {
-                        (code_field(false))
-                        button type="submit" { "Remove the second factor" }
-                    }
-                }
-                None => p { a .button href=(action("second-factor")) { "Set up an authenticator app" } },
-            }
-            h2 { "Passkeys" }
-            p { "Sign in with your fingerprint, your face or the PIN of your device, without a password." }
-            ul {
-                @for passkey in self.passkeys {
-                    li {
-                        (passkey.device)
-                        br;
-                        small { "since " (passkey.since) }
-                        form method="post" action=(action("remove-passkey")) {
-                            input type="hidden" name="id" value=(passkey.id);
-                            button type="submit" { "Remove" }
-                        }
-                    }
-                }
-            }
-            @if let Some(form) = self.new_passkey { (form.form(&[])) }
-            @if self.has_password {
-                h2 { "Password" }
-                form method="post" action=(action("password")) {
-                    input type="hidden" name="email" autocomplete="username" value=(self.email);
-                    label for="current" { "Current password" }
-                    input #current name="current" type="password" autocomplete="current-password" maxlength="256"
-                        required;
-                    (new_password(self.password_min))
-                    button type="submit" { "Change password" }
-                }
-            }
-        };
-        page("Your account", &content)
     }
 }
 
@@ -349,6 +232,8 @@ pub struct NewSecondFactor<'a> {
     pub action: &'a str,
     /// Its hidden fields.
     pub hidden: Hidden<'a>,
+    /// The service that requires a second factor.
+    pub host: Option<&'a str>,
     /// The secret, for typing it.
     pub secret: &'a str,
     /// The same as an `otpauth` address, for the QR code.
@@ -363,7 +248,10 @@ impl NewSecondFactor<'_> {
     pub fn page(&self) -> String {
         let content = html! {
             h1 { "Set up an authenticator app" }
-            p { "Scan this code with the app, or enter the key " code { (self.secret) } "." }
+            p {
+                @if let Some(host) = self.host { (host) " requires a second factor. " }
+                "Scan this code with the app, or enter the key " code { (in_groups(self.secret)) } "."
+            }
             (qr_code(self.address))
             form method="post" action=(self.action) {
                 (hidden(self.hidden))
@@ -374,6 +262,12 @@ impl NewSecondFactor<'_> {
         };
         page("Set up an authenticator app", &content)
     }
+}
+
+/// Returns a key in groups of four characters.
+fn in_groups(key: &str) -> String {
+    let letters: Vec<char> = key.chars().collect();
+    letters.chunks(4).map(String::from_iter).collect::<Vec<_>>().join(" ")
 }
 
 /// Draws a QR code. Without one, people enter the key.
@@ -413,16 +307,39 @@ pub fn restore_fragment(next: &str) -> String {
     page("Signing in", &content)
 }
 
+/// Asks a user whose second factor is a passkey to use it.
+#[must_use]
+pub fn use_passkey(form: &PasskeyForm, fields: Hidden<'_>) -> String {
+    let content = html! {
+        h1 { "Use your passkey" }
+        p { "This needs your second factor." }
+        (form.form(fields))
+        small { "Lost your passkey? An administrator can remove it." }
+    };
+    page("Use your passkey", &content)
+}
+
 /// Says that an account does not give access to a service.
 #[must_use]
-pub fn no_access(host: &str, email: &str, sign_out: &str) -> String {
+pub fn no_access(host: &str, email: &str, sign_out: &str, fields: Hidden<'_>) -> String {
     let title = format!("You don't have access to {host}");
     let content = html! {
         h1 { (title) }
         p { "You are signed in as " (email) ". Ask the owner of the service for access, or use another account." }
-        form method="post" action=(sign_out) { button type="submit" { "Sign out" } }
+        form method="post" action=(sign_out) { (hidden(fields)) button type="submit" { "Sign out" } }
     };
     page(&title, &content)
+}
+
+/// Asks before a session ends, because any page can link to this one.
+#[must_use]
+pub fn sign_out(email: &str, action: &str, fields: Hidden<'_>) -> String {
+    let content = html! {
+        h1 { "Sign out" }
+        p { "You are signed in as " (email) ". This signs you out of all applications in this browser." }
+        form method="post" action=(action) { (hidden(fields)) button type="submit" autofocus { "Sign out" } }
+    };
+    page("Sign out", &content)
 }
 
 #[cfg(test)]
@@ -434,7 +351,6 @@ mod tests {
     fn text_is_escaped_wherever_it_is_inserted() {
         let evil = "\"><script>alert('1')</script>&";
         let fields = [("to", evil.to_owned())];
-        let session = Session { id: evil.into(), device: evil.into(), since: evil.into(), current: true };
         let (hidden, error) = (&fields[..], Some(evil));
         let providers = &[Provider { name: evil.into(), address: evil.into() }][..];
         let passkey = PasskeyForm {
@@ -454,27 +370,16 @@ mod tests {
             reset: Some(evil),
             error,
         };
-        let account = Account {
-            name: evil,
-            email: evil,
-            path: evil,
-            sessions: &[session],
-            recovery_codes: Some(3),
-            passkeys: &[Passkey { id: evil.into(), device: evil.into(), since: evil.into() }],
-            new_passkey: Some(&passkey),
-            has_password: true,
-            password_min: 8,
-            done: error,
-            error,
-        };
         for page in [
             sign_in.page(),
             SecondFactor { action: evil, hidden, error }.page(),
             ChoosePassword { email: Some(evil), action: evil, password_min: 8, error }.page(),
-            account.page(),
-            NewSecondFactor { action: evil, hidden, secret: evil, address: evil, error }.page(),
+            use_passkey(&passkey, hidden),
+            sign_out(evil, evil, hidden),
+            NewSecondFactor { action: evil, hidden, host: Some(evil), secret: evil, address: evil, error }
+                .page(),
             recovery_codes(&[evil.to_owned()], evil),
-            no_access(evil, evil, evil),
+            no_access(evil, evil, evil, hidden),
             restore_fragment(evil),
         ] {
             let page = page.replace(SCRIPT, "").replace(FRAGMENT_SCRIPT, "").replace("<script></script>", "");

@@ -2,6 +2,7 @@
 
 pub mod account;
 mod layout;
+pub mod own_account;
 mod style;
 pub mod visitor;
 

@@ -27,8 +27,9 @@
     send({
       client: encode(response.clientDataJSON),
       data: encode(response.getAuthenticatorData()),
-      key: encode(response.getPublicKey()),
-      algorithm: response.getPublicKeyAlgorithm(),
+      // Extensions of browsers can lack these. The cluster then reads the key from the data.
+      key: encode(response.getPublicKey?.() ?? []),
+      algorithm: response.getPublicKeyAlgorithm?.() ?? '',
     });
   };
   const signIn = async options => {
@@ -38,6 +39,7 @@
       client: encode(response.clientDataJSON),
       data: encode(response.authenticatorData),
       signature: encode(response.signature),
+      user: encode(response.userHandle ?? []),
     });
   };
   const error = form.querySelector('[role=alert]');

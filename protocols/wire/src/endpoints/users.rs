@@ -32,7 +32,7 @@ endpoints! {
     /// End all sessions of a user.
     DeleteUserSessions(user: UserId) = DELETE "/user/{userId}/sessions"
         { permission: Administrator, response: 200 () }
-    /// Remove the second factor of a user.
+    /// Remove the authenticator app and the passkeys of a user.
     DeleteSecondFactor(user: UserId) = DELETE "/user/{userId}/second-factor"
         { permission: Administrator, response: 200 () }
     /// List the members of an organisation.

@@ -1,12 +1,15 @@
 //! `pangolinctl user`.
 
+mod credentials;
+
 use clap::Subcommand;
 use pangolin_wire::{
     CreateAccountLink, CreateUser, CreatedAccountLink, SetMembership, UpdateUser, User, UserList,
     UserSessionList,
     endpoints::{
         DeleteOrgUser, DeleteSecondFactor, DeleteUser, DeleteUserSessions, GetOrgUsers, GetUser,
-        GetUserSessions, GetUsers, PostOrgUser, PostUser, PutUser, PutUserLink,
+        GetUserSessions, GetUsers, PostOrgUser, PostUser, PostUserResume, PostUserSuspend, PutUser,
+        PutUserLink,
     },
 };
 
@@ -55,7 +58,26 @@ pub(crate) enum Verb {
         /// Id or e-mail address
         user: String,
     },
-    /// Remove the second factor of a user who has lost the phone and the recovery codes
+    /// Lock a user out: end all sessions, connections, tokens and API keys, and refuse every sign-in
+    Suspend {
+        /// Id or e-mail address
+        user: String,
+    },
+    /// Let a suspended user sign in again
+    Resume {
+        /// Id or e-mail address
+        user: String,
+    },
+    /// List and remove the credentials of a user: password, authenticator app, passkeys, provider links, tokens
+    #[command(subcommand)]
+    Credential(credentials::Credential),
+    /// Create personal tokens, with which programs such as git act as a user
+    #[command(subcommand)]
+    Token(credentials::Token),
+    /// List and delete one-time links
+    #[command(subcommand)]
+    Link(credentials::Link),
+    /// Remove the authenticator app and all passkeys of a user who has lost the phone
     ResetSecondFactor {
         /// Id or e-mail address
         user: String,
@@ -64,7 +86,7 @@ pub(crate) enum Verb {
     },
     /// List all users, or with --org the members of an organisation
     List,
-    /// Show a user
+    /// Show a user, with applications, credentials and the last sign-in
     Show {
         /// Id or e-mail address
         user: String,
@@ -79,14 +101,26 @@ pub(crate) enum Verb {
         /// Whether the user is an administrator of the cluster
         #[arg(long, value_name = "true|false")]
         administrator: Option<bool>,
+        /// New e-mail address
+        #[arg(long)]
+        email: Option<String>,
+        /// Whether the user can read everything through the API
+        #[arg(long, value_name = "true|false")]
+        viewer: Option<bool>,
+        /// Whether a user of an identity provider can also have a password, passkeys and personal tokens
+        #[arg(long, value_name = "true|false")]
+        local_credentials: Option<bool>,
     },
     /// Add a user to an organisation, or replace the roles of a member
     Assign {
         /// Id or e-mail address
         user: String,
         /// Id or name of a role (can be repeated)
-        #[arg(long = "role", value_name = "ROLE", required = true)]
+        #[arg(long = "role", value_name = "ROLE", required_unless_present = "no_roles")]
         roles: Vec<String>,
+        /// Make the user a member without roles
+        #[arg(long, conflicts_with = "roles")]
+        no_roles: bool,
     },
     /// Remove a user from an organisation
     Unassign {
@@ -146,9 +180,20 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::user(session, &user).await?;
             session.done(&session.call(DeleteUserSessions(id)).await?)
         }
+        Verb::Suspend { user } => {
+            let id = names::user(session, &user).await?;
+            session.done(&session.call(PostUserSuspend(id)).await?)
+        }
+        Verb::Resume { user } => {
+            let id = names::user(session, &user).await?;
+            session.done(&session.call(PostUserResume(id)).await?)
+        }
+        Verb::Credential(verb) => credentials::credential(session, verb).await,
+        Verb::Token(verb) => credentials::token(session, verb).await,
+        Verb::Link(verb) => credentials::link(session, verb).await,
         Verb::ResetSecondFactor { user, confirmation } => {
             let id = names::user(session, &user).await?;
-            confirmation.ask(&format!("remove the second factor of {user}"))?;
+            confirmation.ask(&format!("remove the second factor and the passkeys of {user}"))?;
             session.done(&session.call(DeleteSecondFactor(id)).await?)
         }
         Verb::List => {
@@ -165,32 +210,22 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                         cell(&user.name),
                         cell(yes(user.administrator)),
                         cell(print::list(&orgs)),
+                        cell(yes(user.suspended)),
                     ]
                 });
-                print::table(["ID", "E-MAIL", "NAME", "ADMINISTRATOR", "ORGS"], rows)
+                print::table(["ID", "E-MAIL", "NAME", "ADMINISTRATOR", "ORGS", "SUSPENDED"], rows)
             })
         }
         Verb::Show { user } => {
             let id = names::user(session, &user).await?;
-            session.show(&session.call(GetUser(id)).await?, |user: User| {
-                let of = |m: &pangolin_wire::Membership| {
-                    format!("{} (roles {})", m.org_id, print::list(&m.role_ids))
-                };
-                print::pairs([
-                    ("user", format!("{} (id {})", user.email, user.user_id)),
-                    ("name", user.name),
-                    ("administrator", yes(user.administrator).to_owned()),
-                    ("member of", print::list(&user.memberships.iter().map(of).collect::<Vec<_>>())),
-                    ("created", print::moment(user.created_at)),
-                ])
-            })
+            session.show(&session.call(GetUser(id)).await?, credentials::describe)
         }
-        Verb::Update { user, name, administrator } => {
+        Verb::Update { user, name, administrator, email, viewer, local_credentials } => {
             let id = names::user(session, &user).await?;
-            let update = UpdateUser { name, administrator };
+            let update = UpdateUser { name, administrator, email, viewer, local_credentials };
             session.done(&session.send(PostUser(id), &update).await?)
         }
-        Verb::Assign { user, roles } => {
+        Verb::Assign { user, roles, no_roles: _ } => {
             let (id, org) = (names::user(session, &user).await?, names::the_org(session).await?);
             let mut role_ids = Vec::with_capacity(roles.len());
             for role in roles {
@@ -218,6 +253,11 @@ async fn invite(
 ) -> Result<(), Failure> {
     let users: Vec<User> = names::entries(session, GetUsers, "users").await?;
     let known = users.into_iter().find(|user| user.email.eq_ignore_ascii_case(email.trim()));
+    // A mistyped role must not leave a user behind.
+    let mut role_ids = Vec::with_capacity(roles.len());
+    for role in &roles {
+        role_ids.push(names::role(session, role).await?);
+    }
     let (user, is_new): (User, bool) = match known {
         Some(user) => (user, false),
         None => {
@@ -226,11 +266,7 @@ async fn invite(
             (session.parse(&session.send(PutUser, &request).await?)?, true)
         }
     };
-    if is_new || !roles.is_empty() {
-        let mut role_ids = Vec::with_capacity(roles.len());
-        for role in &roles {
-            role_ids.push(names::role(session, role).await?);
-        }
+    if is_new || !(roles.is_empty() || user.suspended) {
         // Without a role, new users are members like all others.
         match names::the_org(session).await {
             Ok(org) => {

@@ -1,9 +1,12 @@
 //! Passkeys (Web Authentication Level 2). Their makers and models do not matter, so attestations are not checked.
 
+mod cose;
+
 use aws_lc_rs::{
     digest::{SHA256, digest},
     signature::{
-        ECDSA_P256_SHA256_ASN1, ED25519, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey, VerificationAlgorithm,
+        ECDSA_P256_SHA256_ASN1, ED25519, ParsedPublicKey, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey,
+        VerificationAlgorithm,
     },
 };
 use serde::Deserialize;
@@ -18,6 +21,10 @@ const PRESENT: u8 = 1;
 const VERIFIED: u8 = 1 << 2;
 /// … and the data contains a credential.
 const HAS_CREDENTIAL: u8 = 1 << 6;
+/// The passkey can be copied to other devices …
+const BACKUP_ELIGIBLE: u8 = 1 << 3;
+/// … and was copied.
+const BACKED_UP: u8 = 1 << 4;
 
 /// What a response must match.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +44,8 @@ pub struct NewPasskey {
     pub algorithm: i32,
     /// Public key (`SubjectPublicKeyInfo`, DER).
     pub public_key: Vec<u8>,
+    /// Number of signatures that it has reported.
+    pub signatures: u32,
 }
 
 /// What the browser says about a request (§5.8.1).
@@ -52,7 +61,8 @@ struct ClientData {
 /// Data from the authenticator (§6.1).
 struct AuthenticatorData<'a> {
     counter: u32,
-    credential: Option<&'a [u8]>,
+    /// The ID of a new passkey, and the bytes that begin with its key.
+    credential: Option<(&'a [u8], &'a [u8])>,
 }
 
 fn algorithm(number: i32) -> Option<&'static dyn VerificationAlgorithm> {
@@ -89,34 +99,40 @@ fn authenticator_data<'a>(bytes: &'a [u8], host: &str) -> Result<AuthenticatorDa
     if flags & (PRESENT | VERIFIED) != PRESENT | VERIFIED {
         return Err("the passkey was not unlocked".to_owned());
     }
+    if flags & (BACKUP_ELIGIBLE | BACKED_UP) == BACKED_UP {
+        return Err("the authenticator data is invalid".to_owned());
+    }
     let (counter, rest) = rest.split_first_chunk().ok_or("the authenticator data is incomplete")?;
     let credential = (flags & HAS_CREDENTIAL != 0).then(|| {
         // The model of the authenticator, then the length of the ID.
         let (length, rest) = rest.get(16..)?.split_first_chunk()?;
-        rest.get(..usize::from(u16::from_be_bytes(*length)))
+        rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))
     });
     Ok(AuthenticatorData { counter: u32::from_be_bytes(*counter), credential: credential.flatten() })
 }
 
-/// Checks a new passkey. Returns it, and the challenge that it answers.
+/// Checks a new passkey. Returns it, and the challenge that it answers. The key from the browser is used only if that in
+/// the authenticator data can't be read, because extensions of browsers don't always send it.
 ///
 /// # Errors
 /// The passkey is for another site, or uses an unknown algorithm.
 pub fn register(
     client_data: &[u8],
     data: &[u8],
-    (number, public_key): (i32, &[u8]),
+    from_browser: (i32, &[u8]),
     expected: Expected<'_>,
 ) -> Result<(NewPasskey, String), String> {
     let challenge = challenge(client_data, "webauthn.create", expected)?;
-    let id = authenticator_data(data, expected.host)?.credential.unwrap_or_default();
+    let AuthenticatorData { counter, credential } = authenticator_data(data, expected.host)?;
+    let (id, key) = credential.unwrap_or_default();
+    let (number, public_key) =
+        cose::read_key(key).unwrap_or_else(|| (from_browser.0, from_browser.1.to_vec()));
     if id.is_empty() || id.len() > CREDENTIAL_MAX || public_key.is_empty() || public_key.len() > KEY_MAX {
         return Err("the browser sent no passkey".to_owned());
     }
-    if algorithm(number).is_none() {
-        return Err(format!("unknown signature algorithm {number}"));
-    }
-    Ok((NewPasskey { id: id.to_vec(), algorithm: number, public_key: public_key.to_vec() }, challenge))
+    let algorithm = algorithm(number).ok_or_else(|| format!("unknown signature algorithm {number}"))?;
+    ParsedPublicKey::new(algorithm, &public_key).map_err(|_| "its public key is invalid")?;
+    Ok((NewPasskey { id: id.to_vec(), algorithm: number, public_key, signatures: counter }, challenge))
 }
 
 /// Checks a signature with a passkey. Returns the challenge that it answers, and the number of signatures that the passkey has
@@ -187,6 +203,9 @@ mod tests {
         let new =
             register(&created, &data(EXPECTED.host, 0x45, 0, Some(b"id")), key, EXPECTED).expect("a passkey");
         assert_eq!((new.0.id.as_slice(), new.1.as_str()), (&b"id"[..], "Y2hhbGxlbmdl"));
+        assert!(
+            register(&created, &data(EXPECTED.host, 0x45, 0, Some(b"id")), (-7, b"key"), EXPECTED).is_err()
+        );
         for (flags, credential, algorithm) in
             [(0x41, Some(&b"id"[..]), -7), (0x45, None, -7), (0x45, Some(b""), -7), (0x45, Some(b"id"), -47)]
         {
@@ -204,6 +223,8 @@ mod tests {
             ("webauthn.get", EXPECTED.origin, "evil.test", 5, false),
             ("webauthn.get", EXPECTED.origin, EXPECTED.host, 1, false),
             ("webauthn.get", EXPECTED.origin, EXPECTED.host, 4, false),
+            ("webauthn.get", EXPECTED.origin, EXPECTED.host, 0x1d, true),
+            ("webauthn.get", EXPECTED.origin, EXPECTED.host, 0x15, false),
         ] {
             let (client, data) = (client_data(purpose, origin), data(host, flags, 9, None));
             let signed = [&data[..], digest(&SHA256, &client).as_ref()].concat();

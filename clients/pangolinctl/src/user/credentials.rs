@@ -1,0 +1,179 @@
+//! `pangolinctl user show`, and the commands for credentials, personal tokens and one-time links.
+
+use clap::Subcommand;
+use pangolin_wire::{
+    AccountLinkList, CreatePersonalToken, CreatedPersonalToken, Membership, NamedMembership, User,
+    UserAccount,
+    endpoints::{DeleteAccountLink, DeleteUserCredential, GetAccountLinks, GetUser, PutUserToken},
+};
+
+use crate::{
+    access::Limit,
+    confirm::Confirmation,
+    failure::Failure,
+    names,
+    print::{self, cell, or_dash, yes},
+    session::Session,
+};
+
+/// Maximum number of applications that `user show` names.
+const APPLICATIONS_MAX: usize = 50;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Credential {
+    /// List the credentials of a user, without their secrets
+    List {
+        /// Id or e-mail address
+        user: String,
+    },
+    /// Remove a credential. If people can sign in with it, all sessions of the user end
+    #[command(visible_alias = "delete")]
+    Remove {
+        /// Id or e-mail address
+        user: String,
+        /// Id of the credential, as `user show` prints it
+        id: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Token {
+    /// Create a personal token, and print it. To list and remove tokens, use `user credential`
+    Create {
+        /// Id or e-mail address
+        user: String,
+        /// Name that describes which program the token is for
+        #[arg(long)]
+        name: String,
+        /// The only resource that accepts the token [default: all to which the user has access]
+        #[arg(long)]
+        resource: Option<String>,
+        /// How long the token works, or unlimited
+        #[arg(long = "for", default_value = "90d", value_name = "TIME")]
+        lifetime: Limit,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Link {
+    /// List the unused one-time links, without their secrets
+    List,
+    /// Delete a one-time link
+    Delete {
+        /// Id of the link
+        id: String,
+    },
+}
+
+pub(super) async fn credential(session: &Session, verb: Credential) -> Result<(), Failure> {
+    match verb {
+        Credential::List { user } => {
+            let id = names::user(session, &user).await?;
+            session.show(&session.call(GetUser(id)).await?, |user: User| {
+                user.account.as_ref().map(credential_table).unwrap_or_default()
+            })
+        }
+        Credential::Remove { user, id, confirmation } => {
+            let owner = names::user(session, &user).await?;
+            confirmation.ask(&format!("remove {id} of {user}"))?;
+            session.done(&session.call(DeleteUserCredential(owner, id)).await?)
+        }
+    }
+}
+
+pub(super) async fn token(session: &Session, verb: Token) -> Result<(), Failure> {
+    let Token::Create { user, name, resource, lifetime } = verb;
+    let id = names::user(session, &user).await?;
+    let resource_id = match resource {
+        Some(resource) => Some(names::resource(session, &resource).await?),
+        None => None,
+    };
+    let request = CreatePersonalToken {
+        name,
+        resource_id,
+        lifetime_seconds: Some(lifetime.0.map_or(0, |seconds| seconds.max(1))),
+    };
+    let answer = session.send(PutUserToken(id), &request).await?;
+    // The token alone goes to stdout, so that it can be piped.
+    session.show(&answer, |created: CreatedPersonalToken| created.token)?;
+    if !session.is_json() {
+        print::remark("Programs send this token as the password, with any user name. It is shown only once.");
+    }
+    Ok(())
+}
+
+pub(super) async fn link(session: &Session, verb: Link) -> Result<(), Failure> {
+    match verb {
+        Link::List => session.show(&session.call(GetAccountLinks).await?, |list: AccountLinkList| {
+            let rows = list.links.iter().map(|link| {
+                let user = link.email.as_deref().unwrap_or("a new administrator");
+                [cell(&link.link_id), cell(user), cell(print::moment(link.expires_at))]
+            });
+            print::table(["ID", "FOR", "EXPIRES"], rows)
+        }),
+        Link::Delete { id } => session.done(&session.call(DeleteAccountLink(id)).await?),
+    }
+}
+
+fn credential_table(account: &UserAccount) -> String {
+    let rows = account.credentials.iter().map(|own| {
+        let [created, expires] =
+            [own.created_at, own.expires_at].map(|at| cell(or_dash(at.map(print::moment))));
+        [
+            cell(&own.credential_id),
+            cell(or_dash(Some(&own.name).filter(|name| !name.is_empty()))),
+            created,
+            expires,
+        ]
+    });
+    print::table(["CREDENTIAL", "NAME", "CREATED", "EXPIRES"], rows)
+}
+
+/// Describes a user. Nodes of version 0.2 send no account.
+pub(super) fn describe(user: User) -> String {
+    let account = user.account.as_ref();
+    let named = |own: &NamedMembership| {
+        let roles = (!own.roles.is_empty()).then(|| format!("roles {}", own.roles.join(", ")));
+        let details: Vec<_> =
+            roles.into_iter().chain(own.from_provider.then(|| "from a provider".to_owned())).collect();
+        match details.is_empty() {
+            true => own.org_id.to_string(),
+            false => format!("{} ({})", own.org_id, details.join("; ")),
+        }
+    };
+    let numbered = |own: &Membership| format!("{} (roles {})", own.org_id, print::list(&own.role_ids));
+    let memberships: Vec<String> = match account {
+        Some(account) => account.memberships.iter().map(named).collect(),
+        None => user.memberships.iter().map(numbered).collect(),
+    };
+    let applications = account.map(|account| {
+        let named = &account.applications[..account.applications.len().min(APPLICATIONS_MAX)];
+        match (account.application_count as usize).saturating_sub(named.len()) {
+            0 => print::list(named),
+            more => format!("{} and {more} more", print::list(named)),
+        }
+    });
+    let last = account.and_then(|account| account.last_sign_in.as_ref());
+    let pairs = print::pairs([
+        ("user", format!("{} (id {})", user.email, user.user_id)),
+        ("name", user.name.clone()),
+        ("suspended", yes(user.suspended).to_owned()),
+        ("administrator", yes(user.administrator).to_owned()),
+        ("viewer", yes(user.viewer).to_owned()),
+        ("local credentials", if user.local_credentials { "allowed" } else { "default" }.to_owned()),
+        ("member of", print::list(&memberships)),
+        ("applications", or_dash(applications)),
+        ("last sign-in", or_dash(last.map(|last| format!("{} with {}", print::moment(last.at), last.with)))),
+        ("sessions", or_dash(account.map(|account| account.session_count))),
+        ("created", print::moment(user.created_at)),
+    ]);
+    match account {
+        Some(account) if !account.credentials.is_empty() => {
+            format!("{pairs}\n\n{}", credential_table(account))
+        }
+        Some(_) => format!("{pairs}\n\nThis user has no credentials."),
+        None => pairs,
+    }
+}
