@@ -11,6 +11,7 @@ use crate::{
     access::{
         AccessChange,
         account::AccountChange,
+        device::DeviceChange,
         identity::{Confirmation, IdentityChange},
         people::PeopleChange,
     },
@@ -299,6 +300,8 @@ pub enum Body {
     },
     /// Personal tokens or credentials were changed, or an identity provider has confirmed users.
     People(Box<PeopleChange>),
+    /// A device was added or revoked.
+    Devices(Box<DeviceChange>),
 }
 
 impl Body {
@@ -360,6 +363,7 @@ impl Body {
             Self::NodeAuthority(change) => change.name(),
             Self::Identity(change) => change.name(),
             Self::People(change) => change.name(),
+            Self::Devices(change) => change.name(),
             Self::Batch(_) => "Batch",
             Self::StagedBatch { .. } => "StagedBatch",
         }
@@ -380,7 +384,7 @@ impl Body {
             | Self::Account(_)
             | Self::NodeAuthority(_)
             | Self::Identity(_) => feature::SECOND,
-            Self::People(_) => feature::THIRD,
+            Self::People(_) | Self::Devices(_) => feature::THIRD,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

@@ -7,7 +7,9 @@ use pangolin_core::{
     HostName, Timestamp,
     access::{
         Access, AccessPolicy, Basic, Location, Member, Pass, RequestFacts, RequestKind, Session,
-        check_access, is_cross_origin,
+        check_access,
+        device::{ClientDevice, DeviceProblem},
+        is_cross_origin,
     },
     samples,
 };
@@ -108,6 +110,7 @@ impl Facts {
                 "mail" => policy.mail = rest(),
                 "basic" => policy.basic = true,
                 "2fa" => policy.second_factor = true,
+                "device" => policy.device = true,
                 "idle" => policy.idle_limit = Some(duration(words[1])),
                 "grace" => policy.isolated_grace = Some(duration(words[1])),
                 "cors" => policy.origins = rest(),
@@ -135,7 +138,7 @@ impl Facts {
         let country = place.map(|(_, country, _)| country.as_str());
         let place = Location { country, asn: place.map(|(.., asn)| *asn) };
         let idle = fact("idle").map(duration).unwrap_or_default();
-        let session = fact("session").map(|name| {
+        let session = |name: &str| {
             let (name, issued_for) = name.split_once('@').unwrap_or((name, &self.host));
             match self.sessions.get(name) {
                 _ if issued_for != self.host => Session::OtherHost,
@@ -146,6 +149,12 @@ impl Facts {
                     Session::Open { user, roles: &self.users[user].0, factors: *factors, until: *until, idle }
                 }
             }
+        };
+        let device = fact("device").map(|name| match name {
+            "revoked" => ClientDevice::Refused(DeviceProblem::Unknown),
+            "expired" => ClientDevice::Known { person: None, until: self.now },
+            "shared" => ClientDevice::Known { person: None, until: Timestamp(u64::MAX) },
+            _ => ClientDevice::Known { person: Some(name.to_owned()), until: Timestamp(u64::MAX) },
         });
         let facts = RequestFacts {
             now: fact("at").map_or(self.now, time),
@@ -169,7 +178,9 @@ impl Facts {
                 fact("origin").map(str::as_bytes),
                 fact("site").map(str::as_bytes),
             ),
-            session,
+            session: fact("session").map(session),
+            personal_token: fact("personal").map(session),
+            device: device.as_ref(),
             pin: number("pin"),
             password: number("password"),
             mail: fact("mail"),

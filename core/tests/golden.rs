@@ -93,6 +93,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::NodeAuthority(_)
         | Body::Identity(_)
         | Body::People(_)
+        | Body::Devices(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {

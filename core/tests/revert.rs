@@ -403,7 +403,9 @@ fn admitted(state: &ClusterState, key: &Key, user: &Key, known: &str) -> Vec<boo
         mail: (n / 16).checked_sub(6).and_then(|at| ["one@example.org", "two@example.org"].get(at).copied()),
         link: (n / 16 == 8).then_some(pangolin_core::access::Pass::Known { until: None, has_uses: true }),
         token: None,
+        personal_token: None,
         token_in_basic: false,
+        device: None,
         failures: 0,
         isolated: Default::default(),
     };

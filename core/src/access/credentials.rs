@@ -21,8 +21,9 @@ enum Problem {
     Unsure(&'static str),
 }
 
-/// The only method whose credentials a browser does not add automatically, unless they are Basic credentials.
+/// The only methods whose credentials a browser does not add automatically, unless they are Basic credentials.
 const ACCESS_TOKEN: &str = "access token";
+const PERSONAL_TOKEN: &str = "personal token";
 
 /// Checks all credentials of a request.
 pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessResult {
@@ -41,6 +42,7 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
     };
     // The first success counts. Without one, the first failure is the reason.
     let checked = [
+        request.personal_token.map(|token| (PERSONAL_TOKEN, personal_token(policy, request, token))),
         request
             .session
             .filter(|_| !policy.users.is_empty())
@@ -116,7 +118,7 @@ fn still_valid(policy: &AccessPolicy, request: &RequestFacts<'_>, method: &str) 
     // Browsers add cookies and stored Basic credentials. `SameSite` does not separate hosts of the same domain.
     let is_safe = matches!(request.method, "GET" | "HEAD" | "OPTIONS" | "TRACE");
     let needs_origin = request.kind == RequestKind::WebSocket
-        || (!is_safe && (method != ACCESS_TOKEN || request.token_in_basic));
+        || (!is_safe && (![ACCESS_TOKEN, PERSONAL_TOKEN].contains(&method) || request.token_in_basic));
     match needs_origin && !has_allowed_origin(policy, request) {
         true => Err(Problem::Forbidden("origin not allowed")),
         false => Ok(()),
@@ -173,6 +175,26 @@ fn user(policy: &AccessPolicy, request: &RequestFacts<'_>, session: Session<'_>)
         return Err(Problem::Rejected("second factor required"));
     }
     Ok(Some(user.to_owned()))
+}
+
+impl AccessPolicy {
+    /// Returns whether the personal token of a request gives access. It is preferred to all other credentials.
+    #[must_use]
+    pub fn accepts_personal_token(&self, request: &RequestFacts<'_>) -> bool {
+        let is_accepted = |token| personal_token(self, request, token).is_ok();
+        request.personal_token.is_some_and(is_accepted) && still_valid(self, request, PERSONAL_TOKEN).is_ok()
+    }
+}
+
+fn personal_token(policy: &AccessPolicy, request: &RequestFacts<'_>, token: Session<'_>) -> Checked {
+    match token {
+        _ if policy.users.is_empty() => Err(Problem::Rejected("accounts give no access")),
+        Session::Open { until, .. } if until <= request.now => {
+            Err(Problem::Rejected("personal token expired"))
+        }
+        Session::Open { .. } => user(policy, request, token),
+        _ => Err(Problem::Rejected("personal token not valid here")),
+    }
 }
 
 /// Checks a PIN or password that several people share. `texts`: reasons for a changed one and for one that is no longer

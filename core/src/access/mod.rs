@@ -5,6 +5,7 @@ pub mod account;
 mod claims;
 pub mod credential_list;
 mod credentials;
+pub mod device;
 pub mod identity;
 mod parse;
 mod path;
@@ -24,6 +25,7 @@ use crate::{name::HostName, time::Timestamp};
 
 pub(crate) use credentials::is_listed;
 pub use credentials::{includes_guest, is_cross_origin};
+use device::ClientDevice;
 pub use parse::{ConditionError, ParsedRule, RuleError, split_rule};
 use path::PathError;
 pub use readings::merge_first_slashes;
@@ -62,6 +64,8 @@ pub struct AccessPolicy {
     pub basic: bool,
     /// Users need a second factor. PIN, password, email and Basic credentials give no access.
     pub second_factor: bool,
+    /// Visitors also need a known device, unless a rule allows the request.
+    pub device: bool,
     /// Time without requests after which a session ends.
     pub idle_limit: Option<Duration>,
     /// Time for which an isolated node accepts credentials that might have been revoked. `None`: unlimited.
@@ -82,6 +86,7 @@ impl Default for AccessPolicy {
             mail: Vec::new(),
             basic: false,
             second_factor: false,
+            device: false,
             idle_limit: None,
             isolated_grace: Some(ISOLATED_GRACE),
             origins: Vec::new(),
@@ -229,10 +234,14 @@ pub struct RequestFacts<'a> {
     pub link: Option<Pass>,
     /// An access token.
     pub token: Option<Pass>,
-    /// Whether the token is in Basic credentials, which browsers store and send automatically.
+    /// The user of a personal token, with the factors and the expiry of the token.
+    pub personal_token: Option<Session<'a>>,
+    /// Whether a token is in Basic credentials, which browsers store and send automatically.
     pub token_in_basic: bool,
     /// Basic credentials.
     pub basic: Option<Basic>,
+    /// The device behind the client certificate.
+    pub device: Option<&'a ClientDevice>,
     /// Number of failed attempts of this client and account.
     pub failures: u32,
     /// Time since the last contact with the leader.
@@ -304,7 +313,7 @@ impl AccessResult {
 /// Decides whether a request has access to the resource with this policy.
 #[must_use]
 pub fn check_access(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessResult {
-    let found = match rules::find(&policy.rules, request) {
+    let found = match rules::find(policy, request) {
         Ok(found) => found,
         Err(PathError::Invalid) => return AccessResult::because(Access::Refuse, "invalid path"),
         Err(PathError::TooLong(why)) => return AccessResult::because(Access::TooLong, why),
@@ -317,12 +326,21 @@ pub fn check_access(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
         Some(rule) if rule.action == Action::Deny => by_rule(Access::Deny, rule),
         Some(rule) if rule.action == Action::Allow => {
             // The service gets the name of a user who would have access without the rule, too.
-            let user = match credentials::check(policy, request).access {
+            let user = match without_rules(policy, request).access {
                 Access::Allow(user) => user,
                 _ => None,
             };
             by_rule(Access::Allow(user), rule)
         }
-        _ => credentials::check(policy, request),
+        _ => without_rules(policy, request),
     }
+}
+
+fn without_rules(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessResult {
+    let result = credentials::check(policy, request);
+    // Browsers send preflights without a certificate. Those that the edge answers never reach the service.
+    if !policy.device || result.access == Access::Preflight {
+        return result;
+    }
+    device::check(policy, request).map_or_else(device::DeviceProblem::refusal, |()| result)
 }

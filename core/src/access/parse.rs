@@ -1,4 +1,4 @@
-//! Parses access rules: `PRIORITY allow|deny|pass|off [KIND [not] VALUES and ...]`.
+//! Parses access rules: `PRIORITY allow|deny|pass|off [KIND [not] VALUES and ...]`. The kind `device` has no values.
 //!
 //! Version 0.2.0 stored rules with mistakes, and those must still load. So the parser notes a mistake and continues where it
 //! can. New rules are rejected if they have one.
@@ -16,9 +16,9 @@ use super::{
 /// Maximum number of paths in a rule. With this, the usual patterns of all rules fit into the time for one check.
 const PATHS_MAX: usize = 20;
 /// Words that begin something else, so a condition before them has ended.
-const KEYWORDS: [&str; 14] = [
+const KEYWORDS: [&str; 15] = [
     "or", "not", "except", "but", "unless", "net", "country", "asn", "method", "path", "time", "allow",
-    "deny", "pass",
+    "deny", "pass", "device",
 ];
 /// The codes of ISO 3166-1, and XK, which databases use for Kosovo.
 const COUNTRIES: &str = "\
@@ -158,6 +158,7 @@ impl ParsedRule {
         let no_value =
             || invalid("condition", &words.join(" "), "write a kind and a value, for example path /admin/*");
         let (kind, not, values) = match words {
+            [kind, rest @ ..] if kind.eq_ignore_ascii_case("device") => return device_condition(rest),
             [kind, not, values @ ..] if not.eq_ignore_ascii_case("not") && !values.is_empty() => {
                 (kind.to_lowercase(), true, values)
             }
@@ -201,7 +202,13 @@ impl ParsedRule {
                 Values::Time(window)
             }
             "not" => return Err(ConditionError::Unexpected(kind.to_owned())),
-            _ => return Err(invalid("condition", kind, "use net, country, asn, method, path or time")),
+            _ => {
+                return Err(invalid(
+                    "condition",
+                    kind,
+                    "use net, country, asn, method, path, time or device",
+                ));
+            }
         })
     }
 
@@ -282,6 +289,16 @@ impl ParsedRule {
         }
         pattern
     }
+}
+
+/// `words` follow the word `device`.
+fn device_condition(words: &[&str]) -> Result<Condition, ConditionError> {
+    let not = matches!(words, [word] if word.eq_ignore_ascii_case("not"));
+    if !not && !words.is_empty() {
+        let text = format!("device {}", words.join(" "));
+        return Err(invalid("condition", &text, "write `device` or `device not`, without a value"));
+    }
+    Ok(Condition { not, values: Values::Device })
 }
 
 fn as_number(text: &str) -> Result<u32, ConditionError> {

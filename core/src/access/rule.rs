@@ -48,6 +48,8 @@ pub(super) enum Values {
     Methods(Vec<String>),
     Paths(Vec<PathPattern>),
     Time(TimeWindow),
+    /// The request comes from a known device.
+    Device,
 }
 
 impl Values {
@@ -60,6 +62,7 @@ impl Values {
             Self::Methods(_) => "method",
             Self::Paths(_) => "path",
             Self::Time(_) => "time",
+            Self::Device => "device",
         }
     }
 
@@ -118,6 +121,7 @@ impl fmt::Display for Condition {
             Values::AsNumbers(numbers) => join(numbers, ","),
             Values::Paths(patterns) => join(patterns, ","),
             Values::Time(window) => window.to_string(),
+            Values::Device => return f.write_str(if self.not { "device not" } else { "device" }),
         };
         write!(f, "{} {}{values}", self.values.kind(), if self.not { "not " } else { "" })
     }

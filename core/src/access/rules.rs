@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use super::{
-    RequestFacts,
+    AccessPolicy, RequestFacts, device,
     path::{PathError, RequestPath},
     rule::{Action, Condition, Rule, Values},
 };
@@ -48,7 +48,8 @@ pub(super) struct Match {
 
 /// Returns the rule that applies, or `None` if the access methods decide. An error if a rule checks paths, and can't check this
 /// one.
-pub(super) fn find(rules: &[Rule], request: &RequestFacts<'_>) -> Result<Option<Match>, PathError> {
+pub(super) fn find(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Result<Option<Match>, PathError> {
+    let rules = &policy.rules;
     let checks_paths = rules.iter().any(Rule::uses_path);
     let mut path = checks_paths.then(|| RequestPath::read(request.path)).transpose()?;
     let mut rules: Vec<(&Rule, Action)> =
@@ -59,7 +60,7 @@ pub(super) fn find(rules: &[Rule], request: &RequestFacts<'_>) -> Result<Option<
         let mut result = if rule.is_unclear { MatchResult::Maybe } else { MatchResult::Yes };
         for condition in &rule.conditions {
             if result != MatchResult::No {
-                result = result.min(matches(condition, action, request, path.as_mut())?);
+                result = result.min(matches(condition, action, (policy, request), path.as_mut())?);
             }
         }
         if result == MatchResult::No {
@@ -81,7 +82,7 @@ pub(super) fn find(rules: &[Rule], request: &RequestFacts<'_>) -> Result<Option<
 fn matches(
     Condition { not, values }: &Condition,
     action: Action,
-    request: &RequestFacts<'_>,
+    (policy, request): (&AccessPolicy, &RequestFacts<'_>),
     path: Option<&mut RequestPath>,
 ) -> Result<MatchResult, PathError> {
     let client = request.client.to_canonical();
@@ -112,6 +113,7 @@ fn matches(
             None => MatchResult::Maybe,
         },
         Values::Time(window) => window.contains(request.now).into(),
+        Values::Device => device::matches(policy, request),
     };
     Ok(if *not { result.negate() } else { result })
 }

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{AccessPolicy, ISOLATED_GRACE, ParsedRule};
+use super::{AccessPolicy, ISOLATED_GRACE, ParsedRule, device::PlannedDevices};
 use crate::{access::account::PlannedSignIn, id::ResourceId, record::Digest, time::Timestamp};
 
 /// Access settings of a resource. A resource without them is public.
@@ -154,6 +154,8 @@ pub struct PlannedAccess {
     pub guests: Arc<BTreeSet<String>>,
     /// Maximum number of requests per minute of one client at all nodes together. `None`: unlimited.
     pub cluster_requests_per_minute: Option<u32>,
+    /// Whether a known device is required, and the authorities of devices.
+    pub devices: PlannedDevices,
 }
 
 impl PlannedAccess {
@@ -163,7 +165,11 @@ impl PlannedAccess {
     /// A rule is invalid.
     pub fn policy(&self) -> Result<AccessPolicy, String> {
         let policy = self.settings.policy(self.sign_in.as_deref())?;
-        Ok(AccessPolicy { mail: self.guests.iter().cloned().collect(), ..policy })
+        Ok(AccessPolicy {
+            mail: self.guests.iter().cloned().collect(),
+            device: self.devices.required,
+            ..policy
+        })
     }
 
     /// Returns whether people can sign in on a page.

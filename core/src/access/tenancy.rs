@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::{Accesses, people::PeopleChange},
+    access::{Accesses, device::DeviceChange, people::PeopleChange},
     certificates::CertificatesChange,
     cluster::tunnels::TunnelsChange,
     command::{Actor, Body, Command},
@@ -181,6 +181,7 @@ pub fn adds(body: &Body) -> bool {
         Body::Access(change) => change.adds(),
         Body::Account(change) => change.adds(),
         Body::Identity(change) => change.adds(),
+        Body::Devices(change) => matches!(**change, DeviceChange::Added { .. }),
         Body::People(change) => matches!(**change, PeopleChange::TokenCreated { .. }),
         Body::Object(change) => matches!(
             change.action,
@@ -245,6 +246,7 @@ fn tenant(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refus
                 | Body::Account(_)
                 | Body::Identity(_)
                 | Body::People(_)
+                | Body::Devices(_)
                 | Body::Object(_)
                 | Body::Batch(_)
         ) =>
@@ -332,6 +334,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::Access(_)
         | Body::Account(_)
         | Body::Identity(_)
+        | Body::Devices(_)
         | Body::People(_) => Ok(()),
         // Organisations can't request these.
         Body::ClusterCreated(_)

@@ -36,6 +36,9 @@ pub struct AccessSpec {
     /// People who get a code by mail: addresses, or `*@DOMAIN`.
     #[schemars(length(max = GUESTS_MAX))]
     pub guests: BTreeSet<String>,
+    /// Whether visitors also need a known device, unless a rule allows the request.
+    #[schemars(extend("x-level" = 3))]
+    pub device: bool,
     /// Rules with their numbers, for example `10 deny country not DE and path /admin/*`.
     #[schemars(length(max = ACCESS_RULES_MAX))]
     pub rules: Vec<String>,
@@ -76,6 +79,7 @@ impl Default for AccessSpec {
             basic: BTreeMap::new(),
             sign_in: None,
             guests: BTreeSet::new(),
+            device: false,
             rules: Vec::new(),
             origins: Vec::new(),
             isolated_grace_seconds: Some(ISOLATED_GRACE.as_secs()),

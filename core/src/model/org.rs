@@ -4,10 +4,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    InvalidSetting, Key, Settings,
-    invalid::{Checked, title},
+    Der, InvalidSetting, Key, Settings,
+    invalid::{Checked, at_most, title},
 };
-use crate::access::tenancy::Limits;
+use crate::access::{
+    device::{AUTHORITIES_MAX, AUTHORITY_SIZE_MAX},
+    tenancy::Limits,
+};
 
 /// An organisation. It owns sites, domains and resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -24,11 +27,27 @@ pub struct OrgSpec {
     /// Seconds after which users must sign in again. Null: when the session expires.
     #[serde(default)]
     pub session_limit_seconds: Option<u32>,
+    /// Authorities whose client certificates count as known devices at the resources of the organisation.
+    #[serde(default)]
+    #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3))]
+    pub device_authorities: Vec<Der>,
 }
 
 impl Settings for OrgSpec {
     fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
         title(&mut self.name, before.map(|before| &before.name))?;
+        at_most(
+            "deviceAuthorities",
+            "authorities of devices",
+            self.device_authorities.len(),
+            AUTHORITIES_MAX,
+        )?;
+        if self.device_authorities.iter().any(|der| der.0.len() > AUTHORITY_SIZE_MAX) {
+            let reason = format!(
+                "the certificate of an authority has more than {AUTHORITY_SIZE_MAX} bytes, the limit"
+            );
+            return Err(InvalidSetting::new("deviceAuthorities", reason));
+        }
         let Limits { first_port, last_port, .. } = self.limits;
         if (1..=last_port).contains(&first_port) {
             return Ok(());

@@ -10,6 +10,7 @@ use ipnet::IpNet;
 
 use super::tunnel::{self, TunnelTarget};
 use crate::{
+    access::device::PlannedDevices,
     access::{
         AccessKey, AccessSettings, PlannedAccess,
         account::{PlannedSignIn, needs_second_factor},
@@ -182,6 +183,7 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
 pub fn is_restricted(state: &ClusterState, resource: ResourceId) -> bool {
     let (access, tls) = (state.access_of(resource), state.port_spec(resource, PortKind::Tls));
     !access.public
+        || access.device
         || !access.rules.is_empty()
         || tls.is_some_and(|rules| !rules.allow.is_empty() || !rules.deny.is_empty())
 }
@@ -230,7 +232,11 @@ fn access(state: &ClusterState) -> BTreeMap<ResourceId, PlannedAccess> {
             }
         }
         let (settings, guests) = (Arc::new(settings), Arc::new(guests));
-        Some((*id, PlannedAccess { settings, keys, sign_in, guests, cluster_requests_per_minute: None }))
+        let devices = PlannedDevices::default();
+        Some((
+            *id,
+            PlannedAccess { settings, keys, sign_in, guests, cluster_requests_per_minute: None, devices },
+        ))
     });
     let mut planned: BTreeMap<ResourceId, PlannedAccess> = planned.collect();
     let public = |keys| PlannedAccess {
@@ -239,17 +245,30 @@ fn access(state: &ClusterState) -> BTreeMap<ResourceId, PlannedAccess> {
         sign_in: None,
         guests: Arc::default(),
         cluster_requests_per_minute: None,
+        devices: PlannedDevices::default(),
     };
     // The edge removes links and tokens from requests, also while their resource is public.
     planned.extend(keys.into_iter().map(|(id, keys)| (id, public(keys))));
-    for (key, spec) in state.specs().range(Key::Resource(ResourceId(0))..=Key::Resource(ResourceId(u64::MAX)))
-    {
-        if let (Key::Resource(id), Spec::Resource(resource)) = (key, spec)
-            && let Some(most) = resource.access.cluster_requests_per_minute
-        {
-            planned.entry(*id).or_insert_with(|| public(BTreeMap::new())).cluster_requests_per_minute =
-                Some(most);
+    let mut authorities = BTreeMap::new();
+    for (id, resource) in state.resource_specs() {
+        let (most, required) = (resource.access.cluster_requests_per_minute, resource.access.device);
+        if most.is_none() && !required && resource.access.rules.is_empty() {
+            continue;
         }
+        let own = || {
+            Arc::new(
+                state
+                    .org_spec(&resource.org_id)
+                    .map(|org| org.device_authorities.clone())
+                    .unwrap_or_default(),
+            )
+        };
+        let access = planned.entry(id).or_insert_with(|| public(BTreeMap::new()));
+        access.cluster_requests_per_minute = most;
+        access.devices = PlannedDevices {
+            required,
+            authorities: Arc::clone(authorities.entry(&resource.org_id).or_insert_with(own)),
+        };
     }
     planned
 }

@@ -23,6 +23,7 @@ pub(super) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
         (Spec::Org(then), Spec::Org(now)) => {
             let org = Arc::make_mut(then);
             org.second_factor |= now.second_factor;
+            org.device_authorities.retain(|authority| now.device_authorities.contains(authority));
             org.session_limit_seconds = lower(org.session_limit_seconds, now.session_limit_seconds);
         }
         // Rights that were granted since remain, or a restore could remove the only administrator.
@@ -110,7 +111,8 @@ fn port(port: &mut PortSpec, now: &PortSpec) {
 }
 
 fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId) -> bool) {
-    access.rules = rules::merge(&access.rules, &now.rules, now.public);
+    access.rules = rules::merge(&access.rules, &now.rules, now.public && !now.device);
+    access.device |= now.device;
     access.isolated_grace_seconds = lower(access.isolated_grace_seconds, now.isolated_grace_seconds);
     access.requests_per_minute = lower(access.requests_per_minute, now.requests_per_minute);
     access.cluster_requests_per_minute =

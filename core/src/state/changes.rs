@@ -4,6 +4,7 @@
 
 mod access;
 mod accounts;
+mod devices;
 mod dns;
 mod issuance;
 mod keyring;
@@ -78,6 +79,7 @@ impl ClusterState {
         changes.identity();
         changes.tunnels();
         changes.limits();
+        changes.devices();
         changes.found
     }
 

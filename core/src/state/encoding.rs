@@ -86,4 +86,5 @@ sections! {
     64 identity
     65 named_fields
     66 people
+    67 devices
 }

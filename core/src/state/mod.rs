@@ -9,6 +9,7 @@ mod batch;
 mod certificates;
 pub(crate) mod changes;
 mod decisions;
+mod devices;
 pub(crate) mod dns;
 mod encoding;
 pub(crate) mod identity;
@@ -59,6 +60,7 @@ use crate::{
     access::{
         Accesses,
         account::Accounts,
+        device::Devices,
         identity::Identity,
         people::{AccountRefusal, People},
         tenancy::{self, Limits, Tenancy},
@@ -143,6 +145,7 @@ pub struct ClusterState {
     pub(crate) identity: Identity,
     named_fields: NamedFields,
     pub(crate) people: People,
+    devices: Devices,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
     /// Derived from the records.
@@ -205,6 +208,8 @@ impl ClusterState {
         identity: Identity;
         /// Personal tokens, links to identity providers, and the origins of grants.
         people: People;
+        /// Devices of people, and revoked certificates of devices.
+        devices: Devices;
     }
 
     /// Returns the limits of an organisation.
@@ -467,6 +472,7 @@ impl ClusterState {
             Body::NodeAuthority(change) => self.change_node_authority(change),
             Body::Identity(change) => self.change_identity(change),
             Body::People(change) => self.change_people(change),
+            Body::Devices(change) => self.change_devices(change),
             Body::Batch(batch) => self.apply_batch(batch),
             Body::StagedBatch { digest, .. } => self.apply_batch(&self.staged_batch(*digest)?),
         }

@@ -121,11 +121,12 @@ impl ClusterState {
         }
     }
 
-    /// Ends the sessions, tokens and API keys of users who were suspended or deleted.
+    /// Ends the sessions, tokens and API keys of users who were suspended or deleted, and the devices of deleted ones.
     fn end_access_of(&mut self, users: &BTreeSet<UserId>, applied: &Self) {
         retain(&mut self.accounts.sessions, |(user, _), _| !users.contains(user));
         retain(&mut self.identity.sessions, |(user, _), _| !users.contains(user));
         retain(&mut self.people.tokens, |_, token| !users.contains(&token.user));
+        retain(&mut self.devices.issued, |_, device| applied.users.contains_key(&device.user));
         let is_theirs = |id: &String| {
             applied.person_of(&Actor::ApiKey(id.clone())).is_some_and(|user| users.contains(&user))
         };

@@ -54,7 +54,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
         (
             Key::Org(slug("full")),
             json!({
-                "name": "Full", "secondFactor": true, "sessionLimitSeconds": 3600,
+                "name": "Full", "secondFactor": true, "sessionLimitSeconds": 3600, "deviceAuthorities": ["AQID"],
                 "limits": { "objects": 900, "ports": 5, "provisioningKeys": 1, "certificates": 9, "firstPort": 2000, "lastPort": 3000 },
             }),
         ),
@@ -98,7 +98,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "access": {
                     "pin": hash, "password": hash, "basic": { "ci": hash }, "guests": ["*@example.org"],
                     "signIn": { "members": true, "users": [user], "roles": [role], "secondFactor": true },
-                    "rules": ["10 deny path /admin/*"], "origins": ["https://app.example"],
+                    "rules": ["10 deny path /admin/*"], "origins": ["https://app.example"], "device": true,
                     "isolatedGraceSeconds": null, "requestsPerMinute": 60, "clusterRequestsPerMinute": 90,
                 },
                 "ports": { "2053/udp": {

@@ -15,6 +15,7 @@ use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
+    sync::Notify,
     time::{Sleep, sleep},
 };
 use tokio_util::sync::CancellationToken;
@@ -30,6 +31,7 @@ pub(crate) struct Activity {
     /// When the first byte of the next request arrived.
     head_since: AtomicU64,
     aborted: CancellationToken,
+    retired: Notify,
 }
 
 /// Result of a timeout check.
@@ -52,6 +54,7 @@ impl Activity {
             idle_since: AtomicU64::new(now),
             head_since: AtomicU64::new(NEVER),
             aborted: CancellationToken::new(),
+            retired: Notify::new(),
         }
     }
 
@@ -62,6 +65,15 @@ impl Activity {
 
     pub(crate) async fn aborted(&self) {
         self.aborted.cancelled().await;
+    }
+
+    /// Closes the connection after its open requests.
+    pub(crate) fn retire(&self) {
+        self.retired.notify_one();
+    }
+
+    pub(crate) async fn retired(&self) {
+        self.retired.notified().await;
     }
 
     fn now(&self) -> u64 {

@@ -7,11 +7,14 @@ use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use pangolin_core::{
     HostName, ResourceId, Revision, Timestamp, UserId,
-    access::{Pass, PlannedAccess, Session},
+    access::{
+        Pass, PlannedAccess, Session,
+        device::{ClientCertificate, ClientDevice, DeviceProblem},
+    },
     id::SessionId,
 };
 
-use crate::body::EdgeBody;
+use crate::{access::personal_token::PersonalToken, body::EdgeBody};
 
 /// Paths with this prefix belong to the edge, on every host with access settings.
 pub const OWN_PATHS: &str = "/.pangolin/";
@@ -70,7 +73,7 @@ pub struct UserVisit {
 /// A request of a session is open until this value is dropped.
 pub type SessionGuard = Box<dyn Send + Sync>;
 
-/// A session, according to the state of this node.
+/// A session or a personal token, according to the state of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionState {
     /// This node's state is too old.
@@ -84,6 +87,8 @@ pub enum SessionState {
 /// A signed-in user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedInUser {
+    /// The account. Guests have none.
+    pub id: Option<UserId>,
     /// Email address.
     pub email: String,
     /// Display name.
@@ -94,7 +99,7 @@ pub struct SignedInUser {
     pub role_names: Vec<String>,
     /// Number of authentication factors.
     pub factors: u8,
-    /// End of the session.
+    /// End of the session or the personal token.
     pub until: Timestamp,
 }
 
@@ -103,7 +108,15 @@ impl SignedInUser {
     #[must_use]
     pub fn guest(email: String) -> Self {
         let (roles, role_names) = (Vec::new(), Vec::new());
-        Self { name: email.clone(), email, roles, role_names, factors: 1, until: Timestamp(u64::MAX) }
+        Self {
+            id: None,
+            name: email.clone(),
+            email,
+            roles,
+            role_names,
+            factors: 1,
+            until: Timestamp(u64::MAX),
+        }
     }
 }
 
@@ -163,7 +176,7 @@ pub struct ClientPlace {
     pub asn: Option<u32>,
 }
 
-/// While this is the same, so are the gate's answers about cookies, sessions and share links, apart from their expiry.
+/// While this is the same, so are the gate's answers about cookies and other credentials, apart from their expiry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GateVersion {
     /// The revision of the node's state.
@@ -181,16 +194,27 @@ pub trait Gate: Send + Sync + 'static {
     /// Returns the state of a session.
     fn session(&self, resource: ResourceId, visit: &UserVisit) -> SessionState;
 
+    /// Returns the user of a personal token. `NotHereYet`: no token has its ID. `Ended`: its secret is wrong, or it is for
+    /// another resource.
+    fn personal_token(&self, resource: ResourceId, token: &PersonalToken) -> SessionState;
+
+    /// Returns whether an email address belongs to a suspended user.
+    fn is_suspended(&self, email: &str) -> bool;
+
+    /// Returns the device behind a certificate. `is_trusted`: an authority of the resource's organisation has issued it.
+    fn device(&self, resource: ResourceId, certificate: &ClientCertificate, is_trusted: bool)
+    -> ClientDevice;
+
     /// Checks a share link that the visitor has opened. Access ends when the link expires or is revoked.
     fn link(&self, resource: ResourceId, id: &str) -> Pass;
 
     /// Returns the version of the data behind the answers above.
     fn version(&self) -> GateVersion;
 
-    /// Waits briefly for a session or share link that might be so new that this node does not know it yet.
-    fn catch_up<'a>(&'a self, visit: &'a Visit) -> BoxFuture<'a, ()>;
+    /// Waits briefly for a session, or for other credentials, that might be so new that this node does not know them yet.
+    fn catch_up<'a>(&'a self, session: Option<&'a UserVisit>) -> BoxFuture<'a, ()>;
 
-    /// Returns a signed statement about a user, which the service can verify. Guests have no session.
+    /// Returns a signed statement about a user, which the service can verify. Guests and tokens have no session.
     fn assertion(
         &self,
         visitor: &Visitor<'_>,
@@ -234,4 +258,7 @@ pub trait Gate: Send + Sync + 'static {
 
     /// Returns the page for a browser without access. The status gives the reason; with 401, the visitor can sign in.
     fn page(&self, visitor: &Visitor<'_>, status: StatusCode) -> Response<EdgeBody>;
+
+    /// Returns the page for a browser that needs a known device.
+    fn device_page(&self, visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<EdgeBody>;
 }

@@ -58,7 +58,10 @@ mod upgrade;
 mod upstream;
 mod upstream_connection;
 
-pub use access::cluster_rate::{ClusterRates, RateUse};
+pub use access::{
+    cluster_rate::{ClusterRates, RateUse},
+    personal_token::PersonalToken,
+};
 pub use balance::TargetCondition;
 pub use body::EdgeBody;
 pub use certificates::OpenKey;

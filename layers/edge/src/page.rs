@@ -76,6 +76,11 @@ pub(crate) const MISDIRECTED: Page = page(
     "Wrong connection",
     "This connection was opened for another address. Please open a new one.",
 );
+pub(crate) const NOT_ASKED: Page = page(
+    StatusCode::MISDIRECTED_REQUEST,
+    "Reload this page",
+    "This address now asks for the certificate of your device, which needs a new connection.",
+);
 pub(crate) const NO_TARGET: Page = page(
     StatusCode::SERVICE_UNAVAILABLE,
     "No service behind this address",

@@ -27,7 +27,7 @@ use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_util::task::TaskTracker;
 
 use crate::{
-    access::{self, AccessOutcome, RequestInfo},
+    access::{self, AccessOutcome, RequestInfo, device::ClientChain},
     body::{EdgeBody, RunningRequest},
     client_address,
     config::Limits,
@@ -67,6 +67,9 @@ struct ClientConnection {
     fields: ClientFields,
     /// Server name of the TLS handshake.
     name: Box<str>,
+    /// Whether the handshake has asked for a certificate, and what the client has sent.
+    was_asked: bool,
+    chain: Option<Arc<ClientChain>>,
     activity: Arc<Activity>,
     permit: Arc<Permit>,
     owner: Arc<Owner>,
@@ -96,8 +99,8 @@ pub(crate) async fn serve_tls(
             (peer, permit) = (client, own);
         }
     }
-    let stream = match accept_tls(&context, stream, peer).await {
-        HandshakeOutcome::Decrypted(stream) => stream,
+    let (stream, was_asked) = match accept_tls(&context, stream, peer).await {
+        HandshakeOutcome::Decrypted { stream, was_asked } => (stream, was_asked),
         HandshakeOutcome::Passthrough { port, port_permit, incoming } => {
             // These connections can last for days, so they must not delay the shutdown.
             context.background.clone().spawn(async move {
@@ -123,6 +126,8 @@ pub(crate) async fn serve_tls(
         peer,
         fields: ClientFields::new(peer),
         name,
+        was_asked,
+        chain: session.peer_certificates().and_then(ClientChain::read).map(Arc::new),
         activity: Arc::clone(&activity),
         permit: Arc::new(permit),
         owner: Arc::default(),
@@ -203,7 +208,11 @@ fn http1_builder(context: &EdgeContext) -> http1::Builder {
 
 /// Result of the TLS handshake on an HTTPS address.
 enum HandshakeOutcome {
-    Decrypted(Box<TlsStream<PrefixedStream<TcpStream>>>),
+    Decrypted {
+        stream: Box<TlsStream<PrefixedStream<TcpStream>>>,
+        /// Whether the edge has asked for a certificate.
+        was_asked: bool,
+    },
     /// TLS passthrough: a target gets the connection without decryption.
     Passthrough {
         port: Arc<Port>,
@@ -234,8 +243,9 @@ async fn accept_tls(context: &EdgeContext, mut stream: TcpStream, peer: SocketAd
         }
         prefix = hello.bytes;
     }
-    let decrypted = handshake(context, PrefixedStream::new(prefix, stream), deadline).await;
-    decrypted.map_or(HandshakeOutcome::Failed, |stream| HandshakeOutcome::Decrypted(Box::new(stream)))
+    handshake(context, PrefixedStream::new(prefix, stream), deadline)
+        .await
+        .unwrap_or(HandshakeOutcome::Failed)
 }
 
 /// Completes the TLS handshake if there is a certificate for the server name.
@@ -243,12 +253,20 @@ async fn handshake(
     context: &EdgeContext,
     stream: PrefixedStream<TcpStream>,
     deadline: tokio::time::Instant,
-) -> Option<TlsStream<PrefixedStream<TcpStream>>> {
+) -> Option<HandshakeOutcome> {
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream);
     let Ok(Ok(mut start)) = timeout_at(deadline, hello).await else { return None };
-    let known = match start.client_hello().server_name() {
-        Some(name) => context.snapshot.load().certificates.find(&name.to_ascii_lowercase()).is_some(),
-        None => context.has_own_certificate,
+    let (known, asking) = match start.client_hello().server_name() {
+        Some(name) => {
+            let (snapshot, name) = (context.snapshot.load(), name.to_ascii_lowercase());
+            // A wildcard never serves the control host.
+            let route = snapshot.route(&name).filter(|_| snapshot.control_host.as_deref() != Some(&name));
+            (
+                snapshot.certificates.find(&name).is_some(),
+                route.and_then(|route| route.devices()?.tls(&context.tls)),
+            )
+        }
+        None => (context.has_own_certificate, None),
     };
     if !known {
         let _ = timeout_at(deadline, async {
@@ -258,7 +276,12 @@ async fn handshake(
         .await;
         return None;
     }
-    timeout_at(deadline, start.into_stream(Arc::clone(&context.tls))).await.ok()?.ok()
+    let was_asked = asking.is_some();
+    let stream = start.into_stream(asking.unwrap_or_else(|| Arc::clone(&context.tls)));
+    Some(HandshakeOutcome::Decrypted {
+        stream: Box::new(timeout_at(deadline, stream).await.ok()?.ok()?),
+        was_asked,
+    })
 }
 
 /// Runs a connection until it ends, a timeout expires, or the edge closes.
@@ -284,13 +307,19 @@ async fn run<C: Future>(
             }
         };
         tokio::select! {
-            _ = connection.as_mut() => return,
+            // The client must learn of the end before it gets the response, or it repeats the request on this connection.
+            biased;
+            () = activity.retired(), if !stopping => {
+                stopping = true;
+                shut_down(connection.as_mut());
+            }
             () = context.close.cancelled() => return,
             () = activity.aborted() => return,
             () = context.stop.cancelled(), if !stopping => {
                 stopping = true;
                 shut_down(connection.as_mut());
             }
+            _ = connection.as_mut() => return,
             () = sleep(wait) => {}
         }
     }
@@ -376,13 +405,26 @@ impl ClientConnection {
         };
         let source = forwarded.map_or_else(|| self.permit.source(), limits::client_network);
         let client = forwarded.unwrap_or_else(|| self.peer.ip());
-        let info = RequestInfo { resource: route.resource, host, client, source, request_id: id };
+        let version = request.version();
+        if route.devices().is_some() {
+            // Browsers share connections between names, but select a certificate for one name.
+            if host.name != *self.name {
+                return Err(page::MISDIRECTED.into());
+            }
+            if !self.was_asked {
+                return Ok(self.close_after(page::response(&self.context, &page::NOT_ASKED, id), version));
+            }
+        }
+        // The certificate of a proxy says nothing about its clients.
+        let chain = self.chain.as_ref().filter(|_| forwarded.is_none());
+        let info = RequestInfo { resource: route.resource, host, client, source, request_id: id, chain };
         let (request, claims, user) =
             match access::admit(&self.context, route.access.as_deref(), request, info).await {
                 AccessOutcome::Forward(request, claims, user) => (request, claims, user),
                 AccessOutcome::Respond(response) => return Ok(response),
+                AccessOutcome::RespondLast(response) => return Ok(self.close_after(response, version)),
             };
-        let open = self.context.open.add(claims, &self.activity, request.version());
+        let open = self.context.open.add(claims, &self.activity, version);
         let fields = forwarded.map(|client| ClientFields::new(SocketAddr::new(client, 0)));
         let client = proxy::ClientInfo {
             fields: fields.as_ref().unwrap_or(&self.fields),
@@ -405,6 +447,15 @@ impl ClientConnection {
         }
         route.response_fields.apply(response.headers_mut());
         Ok(response.map(|body| body.until_withdrawn(open)))
+    }
+
+    /// Closes the connection after this response, and after its other open requests.
+    fn close_after(&self, mut response: Response<EdgeBody>, version: Version) -> Response<EdgeBody> {
+        match version {
+            Version::HTTP_2 => self.activity.retire(),
+            _ => drop(response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"))),
+        }
+        response
     }
 
     /// Returns the client of a request that a trusted proxy has forwarded.

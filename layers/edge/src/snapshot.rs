@@ -19,7 +19,7 @@ use pangolin_core::{
 };
 
 use crate::{
-    access::control::AccessControl,
+    access::{control::AccessControl, device::DeviceControl},
     balance::{Candidate, Selector, choose},
     certificates::Certificates,
     counters::Counters,
@@ -77,6 +77,11 @@ impl Route {
             // Starts at the resource's ID, so that not all resources begin with the same target.
             turn: AtomicUsize::new(usize::try_from(planned.resource.0).unwrap_or_default()),
         })
+    }
+
+    /// Returns how to check devices, if requests can need one.
+    pub(crate) fn devices(&self) -> Option<&DeviceControl> {
+        self.access.as_ref()?.devices.as_ref()
     }
 
     /// Returns the route for a normalized path, with its rule.

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use http::HeaderValue;
-use pangolin_core::{ClusterState, HostName, ResourceId, id::SessionId};
+use pangolin_core::{ClusterState, HostName, ResourceId, UserId, id::SessionId};
 use pangolin_edge::{RecentMap, SignedInUser, UserVisit, Visitor};
 use pangolin_identity::assertion::{Assertion, AssertionKey, public_keys};
 use parking_lot::Mutex;
@@ -24,6 +24,9 @@ const SENT_AGAIN: Duration = Duration::from_secs(60);
 /// Assertions that are remembered: about 10 MB.
 const REMEMBERED: usize = 1 << 14;
 
+/// The user, the session and the service of an assertion.
+type Place = (Option<UserId>, Option<SessionId>, ResourceId);
+
 struct Signed {
     host: HostName,
     user: SignedInUser,
@@ -34,7 +37,7 @@ struct Signed {
 /// Signs assertions, with keys that all nodes derive from the keyring.
 pub(crate) struct Assertions {
     keys: DerivedKeys<AssertionKey>,
-    signed: Mutex<RecentMap<(SessionId, ResourceId), Option<Arc<Signed>>>>,
+    signed: Mutex<RecentMap<Place, Option<Arc<Signed>>>>,
 }
 
 impl Assertions {
@@ -57,11 +60,7 @@ impl Assertions {
         user: &SignedInUser,
     ) -> Option<HeaderValue> {
         let now = clock::now().0 / 1000;
-        let (subject, session) = match session {
-            Some(visit) => (visit.user.to_string(), visit.session),
-            None => (user.email.clone(), SessionId([0; 16])),
-        };
-        let (key, host) = ((session, visitor.resource), visitor.host);
+        let (key, host) = ((user.id, session.map(|visit| visit.session), visitor.resource), visitor.host);
         let known = self.signed.lock().entry(key).clone();
         let is_same = |known: &Arc<Signed>| {
             known.at + SENT_AGAIN.as_secs() > now && known.host == *host && known.user == *user
@@ -73,7 +72,7 @@ impl Assertions {
         let token = self.keys.now().first()?.sign(&Assertion {
             iss: &format!("https://{control_host}"),
             aud: &format!("https://{host}"),
-            sub: &subject,
+            sub: &user.id.map_or_else(|| user.email.clone(), |id| id.to_string()),
             email: &user.email,
             name: &user.name,
             roles: &user.role_names,

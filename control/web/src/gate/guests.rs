@@ -8,7 +8,7 @@ use aws_lc_rs::{constant_time::verify_slices_are_equal, digest};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use pangolin_core::{Timestamp, access::includes_guest};
-use pangolin_edge::{SIGN_IN_PATH, Visit, Visitor};
+use pangolin_edge::{Gate as _, SIGN_IN_PATH, Visit, Visitor};
 use pangolin_identity::mail::Mail;
 use tracing::warn;
 
@@ -53,7 +53,7 @@ impl NodeGate {
             return wait_page(visitor, (email, path), wait);
         }
         let (browser, cookie) = browser(request.headers());
-        if includes_guest(visitor.access.guests.iter(), email) {
+        if includes_guest(visitor.access.guests.iter(), email) && !self.is_suspended(email) {
             let [until, _] = ends(clock::now());
             let (code, host) = (self.guest_code(visitor, &browser, email, until), visitor.host);
             let text = format!(
@@ -83,7 +83,7 @@ impl NodeGate {
         let (browser, _) = browser(request.headers());
         let is_right = |until: &Timestamp| {
             let right = self.guest_code(visitor, &browser, email, *until);
-            verify_slices_are_equal(right.as_bytes(), code.as_bytes()).is_ok()
+            verify_slices_are_equal(right.as_bytes(), code.as_bytes()).is_ok() && !self.is_suspended(email)
         };
         let attempt = self.attempt(visitor, Some(email), "wrong code");
         match self.passwords.check_code(attempt, || ends(clock::now()).into_iter().find(is_right)) {

@@ -12,6 +12,7 @@ pub(crate) mod passwords;
 pub(crate) mod records;
 pub(crate) mod response;
 mod sign_in;
+mod sign_out;
 #[cfg(test)]
 mod tests;
 pub(crate) mod users;
@@ -34,10 +35,16 @@ use failures::{Protected, digest_of};
 use futures_util::future::BoxFuture;
 use guests::GUEST_CODES;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use pangolin_core::{NodeId, ResourceId, Timestamp, access::Pass};
+use pangolin_core::{
+    NodeId, ResourceId, Timestamp,
+    access::{
+        Pass,
+        device::{ClientCertificate, ClientDevice, DeviceProblem},
+    },
+};
 use pangolin_edge::{
-    ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH,
-    SessionGuard, SessionState, SignedInUser, UserVisit, Visit, Visitor,
+    ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PasswordCheck, PersonalToken, PlaceQuery,
+    SIGN_IN_PATH, SessionGuard, SessionState, SignedInUser, UserVisit, Visit, Visitor,
 };
 use pangolin_peer::keys::Keyring;
 use pangolin_raft::Cluster;
@@ -180,6 +187,24 @@ impl Gate for NodeGate {
         users::session(&self.cluster.state(), resource, visit)
     }
 
+    fn personal_token(&self, resource: ResourceId, token: &PersonalToken) -> SessionState {
+        users::personal_token(&self.cluster.state(), resource, token)
+    }
+
+    fn is_suspended(&self, email: &str) -> bool {
+        let state = self.cluster.state();
+        state.user_with_email(email).is_some_and(|user| state.is_suspended(user.id))
+    }
+
+    fn device(
+        &self,
+        resource: ResourceId,
+        certificate: &ClientCertificate,
+        is_trusted: bool,
+    ) -> ClientDevice {
+        self.cluster.state().client_device(resource, certificate, is_trusted)
+    }
+
     fn link(&self, resource: ResourceId, id: &str) -> Pass {
         links::opened(&self.cluster.state(), resource, id)
     }
@@ -189,11 +214,11 @@ impl Gate for NodeGate {
         GateVersion { revision: self.cluster.state().revision(), oldest_key }
     }
 
-    fn catch_up<'a>(&'a self, visit: &'a Visit) -> BoxFuture<'a, ()> {
+    fn catch_up<'a>(&'a self, session: Option<&'a UserVisit>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            match visit {
-                Visit::User(visit) => self.wait_for_session(visit).await,
-                _ => drop(self.cluster.catch_up(self.cluster.state().revision()).await),
+            match session {
+                Some(visit) => self.wait_for_session(visit).await,
+                None => drop(self.cluster.catch_up(self.cluster.state().revision()).await),
             }
         })
     }
@@ -263,6 +288,9 @@ impl Gate for NodeGate {
                 (&Method::GET | &Method::HEAD, None) if path == users::ENTER_PATH => {
                     self.enter_with_code(visitor, &request).await
                 }
+                (&Method::GET | &Method::HEAD | &Method::POST, None) if path == sign_out::SIGN_OUT_PATH => {
+                    self.sign_out(visitor, visit, &request)
+                }
                 (&Method::GET | &Method::HEAD | &Method::POST, Some(link)) => {
                     self.open_link(visitor, visit, &request, link).await
                 }
@@ -281,6 +309,10 @@ impl Gate for NodeGate {
             StatusCode::UNAUTHORIZED => sign_in::required(visitor).map(EdgeBody::full),
             _ => response::refused(visitor, status).map(EdgeBody::full),
         }
+    }
+
+    fn device_page(&self, visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<EdgeBody> {
+        response::needs_device(visitor, problem).map(EdgeBody::full)
     }
 }
 

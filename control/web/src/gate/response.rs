@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
+use pangolin_core::access::device::DeviceProblem;
 use pangolin_edge::{OWN_PATHS, Visitor};
 
 use crate::templates::{security_policy, visitor::Message};
@@ -62,6 +63,35 @@ pub(super) fn refused(visitor: &Visitor<'_>, status: StatusCode) -> Response<Str
         ),
     };
     message(visitor, status, title, text)
+}
+
+/// Returns the message for a browser without a known device.
+pub(super) fn needs_device(visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<String> {
+    const INSTALL: &str = "Ask your administrator for a certificate file, and open it on this device. Then restart your \
+        browser, open this address again, and select the certificate.";
+    let text = match problem {
+        DeviceProblem::Missing => {
+            format!(
+                "Your browser has sent no certificate. {INSTALL} If you already have one, only restart your browser."
+            )
+        }
+        DeviceProblem::Unknown => {
+            format!("The certificate of this device is unknown or was revoked. {INSTALL}")
+        }
+        DeviceProblem::Expired => format!("The certificate of this device has expired. {INSTALL}"),
+        DeviceProblem::InactivePerson => {
+            "The owner of this device has no access. To request it, send the ID below to your administrator."
+                .to_owned()
+        }
+        DeviceProblem::OtherPerson => format!(
+            "This device belongs to another person than the one who is signed in. Use your own device, or sign out at \
+             https://{}{}.",
+            visitor.authority,
+            super::sign_out::SIGN_OUT_PATH
+        ),
+        DeviceProblem::Isolated => return refused(visitor, StatusCode::SERVICE_UNAVAILABLE),
+    };
+    message(visitor, StatusCode::FORBIDDEN, &format!("{} needs a known device", visitor.host), &text)
 }
 
 /// Tells a client when it can try again.

@@ -232,9 +232,8 @@ async fn a_request_right_after_the_sign_in_waits_for_the_session() {
     let (visit, resource) =
         (UserVisit { user, session: id, revision }, lab.visitor(&lab.access(), &Method::GET, "/").resource);
     assert_eq!(lab.gate.session(resource, &visit), SessionState::NotHereYet);
-    let cookie = pangolin_edge::Visit::User(visit);
     let seen = async {
-        lab.gate.catch_up(&cookie).await;
+        lab.gate.catch_up(Some(&visit)).await;
         lab.gate.session(resource, &visit)
     };
     let (seen, _) = tokio::join!(seen, lab.change(Body::Account(Box::new(opened))));

@@ -5,13 +5,16 @@
 
 use std::time::Duration;
 
-use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::{
+    constant_time::verify_slices_are_equal,
+    digest::{SHA256, digest},
+};
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use form_urlencoded::Serializer;
 use http::{Request, Response, StatusCode};
-use pangolin_core::{ClusterState, ResourceId, access::account::roles_in};
-use pangolin_edge::{SessionState, SignedInUser, UserVisit, Visit, Visitor};
+use pangolin_core::{ClusterState, ResourceId, Slug, Timestamp, access::account::roles_in, record::User};
+use pangolin_edge::{PersonalToken, SessionState, SignedInUser, UserVisit, Visit, Visitor};
 
 use super::{
     NodeGate,
@@ -38,14 +41,37 @@ pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVi
     };
     let session_limit = state.org_spec(org).and_then(|org| org.session_limit_seconds);
     let limit = session_limit.map(|limit| session.created + Duration::from_secs(limit.into()));
+    open(state, user, org, (session.factors, limit.map_or(session.until, |limit| limit.min(session.until))))
+}
+
+/// Returns the state of a personal token for a service.
+pub(super) fn personal_token(
+    state: &ClusterState,
+    resource: ResourceId,
+    sent: &PersonalToken,
+) -> SessionState {
+    let Some(token) = state.people().tokens.get(&sent.id) else { return SessionState::NotHereYet };
+    let is_valid = verify_slices_are_equal(&token.secret.0, &sent.secret.0).is_ok()
+        && token.resource.is_none_or(|only| only == resource);
+    match state.users().get(&token.user).zip(state.resources().get(&resource)).filter(|_| is_valid) {
+        Some((user, resource)) => {
+            open(state, user, &resource.org, (token.factors, token.until.unwrap_or(Timestamp(u64::MAX))))
+        }
+        None => SessionState::Ended,
+    }
+}
+
+/// Describes a user for the services of an organisation.
+fn open(state: &ClusterState, user: &User, org: &Slug, (factors, until): (u8, Timestamp)) -> SessionState {
     let names = user.memberships.get(org).into_iter().flatten().filter_map(|role| state.roles().get(role));
     SessionState::Open(Box::new(SignedInUser {
+        id: Some(user.id),
         email: user.email.clone(),
         name: user.name.clone(),
         roles: roles_in(state, user, org),
         role_names: names.map(|role| role.name.clone()).collect(),
-        factors: session.factors,
-        until: limit.map_or(session.until, |limit| limit.min(session.until)),
+        factors,
+        until,
     }))
 }
 

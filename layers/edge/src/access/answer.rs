@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request::Parts};
-use pangolin_core::access::{Access, AccessPolicy};
+use pangolin_core::access::{Access, AccessPolicy, device::DeviceProblem};
 
 use super::client::ClientKind;
 use crate::{
@@ -26,11 +26,13 @@ pub(super) struct Refused {
     code: &'static str,
     grpc: &'static str,
     pub(super) retry_after: Option<Duration>,
+    /// What is wrong with the device, if that is the cause.
+    pub(super) device: Option<DeviceProblem>,
 }
 
 impl Refused {
     const fn new(status: StatusCode, code: &'static str, grpc: &'static str) -> Self {
-        Self { status, code, grpc, retry_after: None }
+        Self { status, code, grpc, retry_after: None, device: None }
     }
 
     pub(super) const SIGN_IN: Self = Self::new(StatusCode::UNAUTHORIZED, "sign_in_required", "16");
@@ -40,6 +42,10 @@ impl Refused {
     pub(super) const fn too_many(wait: Duration) -> Self {
         let refused = Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", "8");
         Self { retry_after: Some(wait), ..refused }
+    }
+
+    pub(super) const fn device(problem: DeviceProblem) -> Self {
+        Self { device: Some(problem), ..Self::new(StatusCode::FORBIDDEN, "device_required", "7") }
     }
 
     pub(super) const fn unavailable() -> Self {
@@ -66,10 +72,11 @@ impl Refused {
         visitor: &Visitor<'_>,
         (client, shows_dialog): (ClientKind, bool),
     ) -> Response<EdgeBody> {
-        let Self { status, code, grpc, retry_after } = self;
+        let Self { status, code, grpc, retry_after, device } = self;
         let mut response = match client {
             ClientKind::Page => {
-                let page = gate.page(visitor, status);
+                let page = device
+                    .map_or_else(|| gate.page(visitor, status), |problem| gate.device_page(visitor, problem));
                 // People with an account sign in at the control host.
                 if page.status().is_redirection() {
                     return page;

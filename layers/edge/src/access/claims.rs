@@ -1,20 +1,28 @@
 //! What the access check needs to know about a request. It is kept while the request is open, so that the check can be
 //! repeated.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use http::{HeaderValue, Method, header, request::Parts, uri::PathAndQuery};
 use pangolin_core::{
     HostName, ResourceId, Timestamp,
-    access::{Basic, Location, Pass, RequestFacts, is_cross_origin},
+    access::{
+        Basic, Location, Pass, RequestFacts,
+        device::{ClientDevice, DeviceProblem},
+        is_cross_origin,
+    },
 };
 
 use super::{
     client::{self, ClientKind},
     control::{AccessControl, Token},
+    device::ClientChain,
+    personal_token::PersonalToken,
 };
 use crate::{
-    gate::{ClientPlace, Gate, PlaceQuery, SessionGuard, SessionState, Visit, Visitor},
+    gate::{
+        ClientPlace, Gate, PlaceQuery, SessionGuard, SessionState, SignedInUser, UserVisit, Visit, Visitor,
+    },
     request::{Host, path_of},
 };
 
@@ -28,6 +36,8 @@ pub(crate) struct RequestInfo<'a> {
     /// The client address for limits: an IPv4 address or an IPv6 /64.
     pub(crate) source: IpAddr,
     pub(crate) request_id: &'a HeaderValue,
+    /// The certificates of the client.
+    pub(crate) chain: Option<&'a Arc<ClientChain>>,
 }
 
 /// Properties and credentials of a request.
@@ -45,39 +55,79 @@ pub(crate) struct Claims {
     /// Values of the visit cookies.
     visits: Vec<String>,
     pub(super) token: Option<Token>,
+    pub(super) personal_token: Option<PersonalToken>,
     pub(super) token_in_basic: bool,
+    chain: Option<Arc<ClientChain>>,
     /// The user of correct Basic credentials, and the hash that the password has matched.
     pub(super) basic: Option<(String, String)>,
     /// Counts the request as an open one of its session.
     pub(super) session: Option<SessionGuard>,
 }
 
-/// What the gate knows about the visit cookie of a request.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// What the gate knows about the visit cookie, the personal token and the certificate of a request.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Proof {
     pub(super) visit: Option<Visit>,
     pub(super) session: Option<SessionState>,
     pub(super) link: Option<Pass>,
+    pub(super) personal_token: Option<SessionState>,
+    pub(super) device: Option<ClientDevice>,
 }
 
 impl Proof {
-    /// Looks up a session or share link in the current state of the node.
-    pub(super) fn current(gate: &dyn Gate, resource: ResourceId, visit: Option<Visit>) -> Self {
+    /// Looks up the credentials in the current state of the node.
+    pub(super) fn current(
+        gate: &dyn Gate,
+        (claims, control): (&Claims, &AccessControl),
+        visit: Option<Visit>,
+    ) -> Self {
+        let resource = claims.resource;
+        let visit = visit.filter(|visit| !matches!(visit, Visit::Guest(email) if gate.is_suspended(email)));
         let (session, link) = match &visit {
             Some(Visit::User(user)) => (Some(gate.session(resource, user)), None),
             Some(Visit::Link(id)) => (None, Some(gate.link(resource, id))),
             _ => (None, None),
         };
-        Self { visit, session, link }
+        let personal_token = claims.personal_token.as_ref().map(|token| gate.personal_token(resource, token));
+        let chain = claims.chain.as_ref().zip(control.devices.as_ref());
+        let device = chain
+            .map(|(chain, devices)| gate.device(resource, &chain.certificate, chain.is_trusted(devices)));
+        Self { visit, session, link, personal_token, device }
     }
 
-    /// The same, but waits for a session or share link that another node might have just created.
-    pub(super) async fn latest(gate: &dyn Gate, resource: ResourceId, visit: Option<Visit>) -> Self {
-        let proof = Self::current(gate, resource, visit);
-        let is_missing = proof.session == Some(SessionState::NotHereYet) || proof.link == Some(Pass::Unknown);
-        let Some(visit) = proof.visit.as_ref().filter(|_| is_missing) else { return proof };
-        gate.catch_up(visit).await;
-        Self::current(gate, resource, proof.visit)
+    /// The same, but waits for a session, a share link or a device that another node might have just created.
+    pub(super) async fn latest(
+        gate: &dyn Gate,
+        request: (&Claims, &AccessControl),
+        visit: Option<Visit>,
+    ) -> Self {
+        let proof = Self::current(gate, request, visit);
+        let session = match (&proof.visit, &proof.session) {
+            (Some(Visit::User(visit)), Some(SessionState::NotHereYet)) => Some(visit),
+            _ => None,
+        };
+        let is_new_device = proof.device == Some(ClientDevice::Refused(DeviceProblem::Unknown))
+            && request.0.chain.as_deref().is_some_and(ClientChain::can_wait);
+        if session.is_none() && proof.link != Some(Pass::Unknown) && !is_new_device {
+            return proof;
+        }
+        gate.catch_up(session).await;
+        Self::current(gate, request, proof.visit)
+    }
+
+    /// Returns the users of the personal token and the session.
+    pub(super) fn users(&self) -> impl Iterator<Item = &SignedInUser> {
+        self.personal_token.iter().chain(&self.session).filter_map(SessionState::user)
+    }
+
+    /// Returns the user or guest to whom the access check has given access, and the session if it was used. `by_token`: the
+    /// personal token has given it.
+    pub(super) fn into_user(self, email: String, by_token: bool) -> (Option<UserVisit>, Box<SignedInUser>) {
+        match (self.visit, self.session, self.personal_token) {
+            (.., Some(SessionState::Open(user))) if by_token => (None, user),
+            (Some(Visit::User(visit)), Some(SessionState::Open(user)), _) => (Some(visit), user),
+            _ => (None, Box::new(SignedInUser::guest(email))),
+        }
     }
 }
 
@@ -102,7 +152,9 @@ impl Claims {
             ),
             visits: client::visits(&head.headers).map(str::to_owned).collect(),
             token: None,
+            personal_token: None,
             token_in_basic: false,
+            chain: info.chain.cloned(),
             basic: None,
             session: None,
         }
@@ -171,7 +223,9 @@ impl Claims {
                 .basic
                 .as_ref()
                 .map(|basic| if is_unchanged(basic) { Basic::Correct } else { Basic::Wrong }),
+            personal_token: proof.personal_token.as_ref().map(SessionState::to_fact),
             token_in_basic: self.token_in_basic,
+            device: proof.device.as_ref(),
             failures: 0,
             isolated: gate.isolated(),
         };

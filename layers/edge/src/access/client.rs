@@ -117,13 +117,19 @@ pub(crate) fn clean_set_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the fields with access tokens and returns the token, `ID.SECRET`.
+/// Removes the fields with tokens and returns the token, `ID.SECRET`.
 pub(super) fn take_token(headers: &mut HeaderMap) -> Option<String> {
-    let mut take = |name| {
-        let value = headers.remove(name)?;
-        value.to_str().ok().map(|text| text.trim().to_owned())
-    };
-    let (own, secret, id) = (take(TOKEN), take(PANGOLIN_TOKEN), take(PANGOLIN_TOKEN_ID));
+    let token = token(headers);
+    for name in [TOKEN, PANGOLIN_TOKEN, PANGOLIN_TOKEN_ID] {
+        headers.remove(name);
+    }
+    token
+}
+
+/// Returns the token in the header fields, `ID.SECRET`.
+pub(super) fn token(headers: &HeaderMap) -> Option<String> {
+    let read = |name: HeaderName| headers.get(name)?.to_str().ok().map(|text| text.trim().to_owned());
+    let (own, secret, id) = (read(TOKEN), read(PANGOLIN_TOKEN), read(PANGOLIN_TOKEN_ID));
     own.or_else(|| match (id, secret?) {
         (Some(id), secret) => Some(format!("{id}.{secret}")),
         (None, whole) => Some(whole),

@@ -9,7 +9,7 @@ use pangolin_core::{
     record::Digest,
 };
 
-use super::client::BasicCredentials;
+use super::{client::BasicCredentials, device::DeviceControl};
 use crate::gate::PlaceQuery;
 
 /// Access settings of a resource, prepared for checks.
@@ -20,11 +20,19 @@ pub(crate) struct AccessControl {
     pub(super) policy: Option<AccessPolicy>,
     has_tokens: bool,
     pub(super) place: PlaceQuery,
+    /// None if no request needs a device.
+    pub(crate) devices: Option<DeviceControl>,
 }
 
 /// The ID of the access token of a request. None if the token is unknown, or its secret is wrong.
 #[derive(Debug)]
 pub(super) struct Token(Option<String>);
+
+impl Token {
+    pub(super) fn is_known(&self) -> bool {
+        self.0.is_some()
+    }
+}
 
 impl AccessControl {
     /// Returns `former` if the settings are the same.
@@ -47,7 +55,9 @@ impl AccessControl {
         };
         let (country, asn) = policy.as_ref().map(AccessPolicy::uses_location).unwrap_or_default();
         let place = PlaceQuery { country, asn };
-        Arc::new(Self { planned: planned.clone(), policy, has_tokens, place })
+        let uses_device = policy.as_ref().is_some_and(AccessPolicy::uses_device);
+        let devices = uses_device.then(|| DeviceControl::new(&planned.devices.authorities));
+        Arc::new(Self { planned: planned.clone(), policy, has_tokens, place, devices })
     }
 
     /// Checks an access token, `ID.SECRET`.
@@ -72,7 +82,7 @@ impl AccessControl {
     pub(super) fn token_in(&self, basic: &BasicCredentials) -> Option<Token> {
         let BasicCredentials { user, password } = basic;
         let texts = [password.clone(), format!("{user}.{password}")];
-        texts.iter().filter(|_| self.has_tokens).map(|text| self.token(text)).find(|token| token.0.is_some())
+        texts.iter().filter(|_| self.has_tokens).map(|text| self.token(text)).find(Token::is_known)
     }
 
     /// Returns the state of a token that was checked with these or earlier settings.
@@ -97,6 +107,7 @@ mod tests {
             sign_in: None,
             guests: Arc::default(),
             cluster_requests_per_minute: None,
+            devices: Default::default(),
         }
     }
 

@@ -7,7 +7,9 @@ mod claims;
 pub(crate) mod client;
 pub(crate) mod cluster_rate;
 pub(crate) mod control;
+pub(crate) mod device;
 pub(crate) mod open;
+pub(crate) mod personal_token;
 pub(crate) mod rate;
 mod user_fields;
 
@@ -23,8 +25,9 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use pangolin_core::{
     HostName, Timestamp,
-    access::{Access, Basic, FAILURES_MAX, Reason, check_access, merge_first_slashes},
+    access::{Access, Basic, FAILURES_MAX, Reason, RequestFacts, check_access, merge_first_slashes},
 };
+use personal_token::PersonalToken;
 use tokio::time::timeout;
 
 #[cfg(any(test, fuzzing))]
@@ -33,7 +36,7 @@ pub(crate) use self::{claims::RequestInfo, client::clean_set_cookies, user_field
 use crate::{
     body::EdgeBody,
     context::EdgeContext,
-    gate::{OWN_PATHS, PasswordCheck, SessionGuard, SessionState, SignedInUser, Visit, Visitor},
+    gate::{Gate, OWN_PATHS, PasswordCheck, SessionGuard, SignedInUser, Visit, Visitor},
     page,
     request::{Refusal, path_of},
 };
@@ -50,6 +53,8 @@ pub(crate) enum AccessOutcome {
     Forward(Request<Incoming>, Claims, Option<SignedIn>),
     /// Send this response.
     Respond(Response<EdgeBody>),
+    /// Send this response and close the connection, because only a new one can have another certificate.
+    RespondLast(Response<EdgeBody>),
 }
 
 /// The user of a request.
@@ -85,14 +90,27 @@ pub(crate) async fn admit(
         head.headers.remove(header::REFERER);
     }
     let Some(control) = control else {
-        let claims = Claims::of(&head, info);
+        let mut claims = Claims::of(&head, info);
+        let gate = &*context.gate;
+        if let Some(text) = client::token(&head.headers)
+            && let Some(token) = PersonalToken::find(gate, info.resource, &text).await
+        {
+            client::take_token(&mut head.headers);
+            claims.personal_token = Some(token);
+        }
+        if let Some(basic) = client::basic(&head.headers)
+            && let Some(token) =
+                PersonalToken::take_basic(gate, info.resource, &basic, &mut head.headers).await
+        {
+            (claims.personal_token, claims.token_in_basic) = (Some(token), true);
+        }
         return AccessOutcome::Forward(Request::from_parts(head, body), claims, None);
     };
     let Ok(host) = info.host.name.parse::<HostName>() else {
         let refusal = Refusal::BadHost;
         return AccessOutcome::Respond(page::refusal(refusal.status(), &refusal.to_string()));
     };
-    let (mut claims, basic) = read_claims(control, &mut head, info);
+    let (mut claims, basic) = read_claims((&*context.gate, control), &mut head, info).await;
     let visitor = claims.visitor(control, &host, info.request_id.to_str().unwrap_or_default());
     let is_own = is_own_path(claims.path.path());
     let client = if is_own { ClientKind::Page } else { claims.kind };
@@ -134,7 +152,10 @@ pub(crate) async fn admit(
             if let Some(policy) = control.policy.as_ref().filter(|_| client == ClientKind::Fetch) {
                 answer::allow_origin(policy, &head.headers, response.headers_mut());
             }
-            AccessOutcome::Respond(response)
+            match refused.device {
+                Some(_) => AccessOutcome::RespondLast(response),
+                None => AccessOutcome::Respond(response),
+            }
         }
     }
 }
@@ -145,15 +166,16 @@ fn is_own_path(path: &str) -> bool {
     path.starts_with(OWN_PATHS) || *path == OWN_PATHS[..OWN_PATHS.len() - 1]
 }
 
-/// Removes access tokens from a request, and gives it the path that rules check. Also returns its Basic credentials, unless
+/// Removes tokens from a request, and gives it the path that rules check. Also returns its Basic credentials, unless
 /// they are a token.
-fn read_claims(
-    control: &AccessControl,
+async fn read_claims(
+    (gate, control): (&dyn Gate, &AccessControl),
     head: &mut Parts,
     info: RequestInfo<'_>,
 ) -> (Claims, Option<BasicCredentials>) {
     let in_address = client::take_token_in_address(head).map(|text| control.token_in_address(&text));
-    let in_field = client::take_token(&mut head.headers).map(|text| control.token(&text));
+    let field = client::take_token(&mut head.headers);
+    let in_field = field.as_ref().map(|text| control.token(text));
     let basic = client::basic(&head.headers);
     let in_basic = basic.as_ref().and_then(|basic| control.token_in(basic));
     if in_basic.is_some() {
@@ -165,9 +187,18 @@ fn read_claims(
         parts.path_and_query = path;
         head.uri = Uri::from_parts(parts).unwrap_or_default();
     }
-    let basic = basic.filter(|_| in_basic.is_none());
+    let mut basic = basic.filter(|_| in_basic.is_none());
     let mut claims = Claims::of(head, info);
-    claims.token_in_basic = in_basic.is_some();
+    if let Some(credentials) = &basic {
+        claims.personal_token =
+            PersonalToken::take_basic(gate, info.resource, credentials, &mut head.headers).await;
+    }
+    claims.token_in_basic = in_basic.is_some() || claims.personal_token.is_some();
+    if claims.personal_token.is_some() {
+        basic = None;
+    } else if let Some(text) = field.filter(|_| !in_field.as_ref().is_some_and(control::Token::is_known)) {
+        claims.personal_token = PersonalToken::find(gate, info.resource, &text).await;
+    }
     claims.token = in_basic.or(in_field).or(in_address);
     (claims, basic)
 }
@@ -196,14 +227,19 @@ async fn check(
         return refuse(Refused::INVALID, why);
     }
     let now = now();
-    let proof = Proof::latest(gate, visitor.resource, claims.visit(gate, visitor, now)).await;
+    let proof = Proof::latest(gate, (claims, control), claims.visit(gate, visitor, now)).await;
     let place = claims.place(gate, control);
     let mut facts = claims.facts((gate, control), visitor.host, (&proof, &place), now);
     if is_own {
         // People can sign in even if a rule denies methods other than GET.
         (facts.method, facts.method_override, facts.kind) =
             (Method::GET.as_str(), None, ClientKind::Page.kind());
+        // They can sign out even if the device belongs to another person.
+        (facts.session, facts.mail) = (None, None);
     }
+    let denied = |facts: &RequestFacts<'_>, reason| {
+        policy.denied_device(facts, reason).map_or(Refused::DENIED, Refused::device)
+    };
     let mut result = check_access(policy, &facts);
     if result.access == Access::TooLong {
         return (Decision::TooLong, result.reason);
@@ -212,7 +248,7 @@ async fn check(
         // Anyone can sign in, unless a rule denies it.
         let decision = match (&result.access, result.reason) {
             (Access::Refuse, _) => Decision::Refused(Refused::INVALID),
-            (Access::Deny, Reason::Rule { .. }) => Decision::Refused(Refused::DENIED),
+            (Access::Deny, Reason::Rule { .. }) => Decision::Refused(denied(&facts, result.reason)),
             _ => Decision::Own(proof.visit),
         };
         return (decision, result.reason);
@@ -246,20 +282,16 @@ async fn check(
         }
     }
     let decision = match Refused::of(&result.access, wait) {
-        Some(refused) => {
-            if refused == Refused::DENIED {
-                let user = proof.session.as_ref().and_then(SessionState::user);
-                gate.record_refusal(visitor, claims.client, user, &result.reason.to_string());
-            }
-            Decision::Refused(refused)
+        Some(Refused::DENIED) => {
+            gate.record_refusal(visitor, claims.client, proof.users().next(), &result.reason.to_string());
+            Decision::Refused(denied(&facts, result.reason))
         }
+        Some(refused) => Decision::Refused(refused),
         None if result.access == Access::Preflight => Decision::Preflight,
         None => {
-            let user = match (result.access, proof.visit, proof.session) {
-                (Access::Allow(Some(_)), Some(Visit::User(session)), Some(SessionState::Open(user))) => {
-                    Some((Some(session), user))
-                }
-                (Access::Allow(Some(guest)), _, None) => Some((None, Box::new(SignedInUser::guest(guest)))),
+            let by_token = policy.accepts_personal_token(&facts);
+            let user = match result.access {
+                Access::Allow(Some(email)) => Some(proof.into_user(email, by_token)),
                 _ => None,
             };
             let session = user.as_ref().and_then(|(session, _)| session.as_ref());

@@ -13,7 +13,7 @@ use futures_util::task::AtomicWaker;
 use http::Version;
 use pangolin_core::{
     HostName, Timestamp,
-    access::{Access, Pass, Reason, check_access},
+    access::{Access, Pass, Reason, check_access, device::ClientDevice},
 };
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
@@ -181,7 +181,7 @@ impl Round<'_> {
         let host: HostName = claims.host.name.parse().map_err(|_| Reason::Because("invalid host"))?;
         let visit = claims.visit(self.gate, &claims.visitor(control, &host, ""), self.now);
         let (proof, place) =
-            (Proof::current(self.gate, claims.resource, visit), claims.place(self.gate, control));
+            (Proof::current(self.gate, (claims, control), visit), claims.place(self.gate, control));
         let facts = claims.facts((self.gate, control), &host, (&proof, &place), self.now);
         let result = check_access(policy, &facts);
         if !matches!(result.access, Access::Allow(_)) {
@@ -194,11 +194,15 @@ impl Round<'_> {
         // Databases of places can be replaced at any time.
         let next_minute = (policy.uses_time() || control.place != PlaceQuery::default())
             .then(|| Timestamp((self.now.0 / MINUTE_MS + 1) * MINUTE_MS));
-        let session_end = proof.session.as_ref().and_then(|session| Some(session.user()?.until));
+        let device_end = match proof.device {
+            Some(ClientDevice::Known { until, .. }) => Some(until),
+            _ => None,
+        };
         // Only the gate knows when a cookie expires.
         let cookie_check = proof.visit.as_ref().map(|_| Timestamp(self.now.0 + MINUTE_MS));
-        let times = [expiry(facts.link), expiry(facts.token), session_end, next_minute, cookie_check];
-        let until = times.into_iter().flatten().filter(|time| *time > self.now).min();
+        let times = [expiry(facts.link), expiry(facts.token), device_end, next_minute, cookie_check];
+        let times = times.into_iter().flatten().chain(proof.users().map(|user| user.until));
+        let until = times.filter(|time| *time > self.now).min();
         *last = Some(LastCheck {
             control: Arc::clone(control),
             proof,
@@ -209,11 +213,11 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Keys of cookies, sessions, roles and limits of organisations are not part of the plan.
+    /// Keys of cookies, sessions, personal tokens, devices, roles and limits of organisations are not part of the plan.
     fn has_same_proof(&self, claims: &Claims, last: &mut LastCheck) -> bool {
         let before = std::mem::replace(&mut last.version, self.version);
         before.oldest_key == self.version.oldest_key
             && (before.revision == self.version.revision
-                || Proof::current(self.gate, claims.resource, last.proof.visit.clone()) == last.proof)
+                || Proof::current(self.gate, (claims, &last.control), last.proof.visit.clone()) == last.proof)
     }
 }

@@ -14,18 +14,21 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode};
 use pangolin_core::{
-    ResourceId, Revision, Timestamp,
+    ResourceId, Revision, Timestamp, UserId,
     access::{
         AccessKey, AccessKeyKind, AccessSettings, Member, Pass, PlannedAccess, SharedSecret,
-        account::PlannedSignIn, read_access_key,
+        account::PlannedSignIn,
+        device::{ClientCertificate, ClientDevice, DeviceProblem},
+        read_access_key,
     },
     id::SessionId,
-    record::Method,
+    record::{Digest, Method},
 };
 use pangolin_edge::{
-    ClientPlace, EdgeBody, Gate, GateVersion, PasswordCheck, PlaceQuery, SessionState, SignedInUser,
-    UserVisit, Visit, Visitor,
+    ClientPlace, EdgeBody, Gate, GateVersion, PasswordCheck, PersonalToken, PlaceQuery, SessionState,
+    SignedInUser, UserVisit, Visit, Visitor,
 };
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::lab::{Client, FullResponse, Lab, Target, TargetProtocol, empty, full, name, wait_until};
@@ -48,6 +51,12 @@ pub(crate) struct TestGate {
     pub(crate) is_key_retired: AtomicBool,
     /// All sessions have ended.
     ended: CancellationToken,
+    /// The users of personal tokens by ID, and the tokens that this node knows after it has caught up.
+    pub(crate) tokens: Mutex<BTreeMap<String, u64>>,
+    pub(crate) new_tokens: Mutex<BTreeMap<String, u64>>,
+    pub(crate) is_guest_suspended: AtomicBool,
+    /// The people of devices, by key.
+    pub(crate) devices: Mutex<BTreeMap<Digest, String>>,
 }
 
 impl Gate for TestGate {
@@ -74,6 +83,7 @@ impl Gate for TestGate {
     fn session(&self, _: ResourceId, visit: &UserVisit) -> SessionState {
         let user = |email: &str, name: &str| {
             SessionState::Open(Box::new(SignedInUser {
+                id: Some(visit.user),
                 email: email.to_owned(),
                 name: name.to_owned(),
                 roles: Vec::new(),
@@ -90,6 +100,28 @@ impl Gate for TestGate {
         }
     }
 
+    fn personal_token(&self, resource: ResourceId, token: &PersonalToken) -> SessionState {
+        let Some(user) = self.tokens.lock().get(&token.id).copied() else { return SessionState::NotHereYet };
+        let visit =
+            UserVisit { user: UserId(user), session: SessionId([0; 16]), revision: Revision::default() };
+        self.session(resource, &visit)
+    }
+
+    fn is_suspended(&self, _: &str) -> bool {
+        self.is_guest_suspended.load(Relaxed)
+    }
+
+    fn device(&self, _: ResourceId, certificate: &ClientCertificate, is_trusted: bool) -> ClientDevice {
+        match self.devices.lock().get(&certificate.key).cloned() {
+            None if !is_trusted => ClientDevice::Refused(DeviceProblem::Unknown),
+            person => ClientDevice::Known { person, until: certificate.until },
+        }
+    }
+
+    fn device_page(&self, _: &Visitor<'_>, problem: DeviceProblem) -> Response<EdgeBody> {
+        Response::new(EdgeBody::full(format!("device {problem:?}")))
+    }
+
     fn link(&self, _: ResourceId, id: &str) -> Pass {
         match id {
             "llllllll" => Pass::Known { until: None, has_uses: true },
@@ -103,17 +135,13 @@ impl Gate for TestGate {
         GateVersion { revision, oldest_key: self.is_key_retired.load(Relaxed).into() }
     }
 
-    fn catch_up<'a>(&'a self, _: &'a Visit) -> BoxFuture<'a, ()> {
+    fn catch_up<'a>(&'a self, _: Option<&'a UserVisit>) -> BoxFuture<'a, ()> {
+        self.tokens.lock().append(&mut self.new_tokens.lock());
         Box::pin(async {})
     }
 
-    fn assertion(
-        &self,
-        _: &Visitor<'_>,
-        session: Option<&UserVisit>,
-        user: &SignedInUser,
-    ) -> Option<HeaderValue> {
-        let subject = session.map_or_else(|| user.email.clone(), |session| session.user.to_string());
+    fn assertion(&self, _: &Visitor<'_>, _: Option<&UserVisit>, user: &SignedInUser) -> Option<HeaderValue> {
+        let subject = user.id.map_or_else(|| user.email.clone(), |id| id.to_string());
         HeaderValue::try_from(format!("signed-{subject}")).ok()
     }
 
@@ -195,6 +223,7 @@ pub(crate) async fn lab(settings: AccessSettings) -> (Lab, Target) {
         sign_in: None,
         guests,
         cluster_requests_per_minute: None,
+        devices: Default::default(),
     };
     lab.plan.routes.get_mut(&name(HOST)).expect("a route").access = Some(planned);
     lab.apply();
@@ -217,7 +246,7 @@ pub(crate) async fn ask(
     client.ask(request).await
 }
 
-fn basic(credentials: &str) -> String {
+pub(crate) fn basic(credentials: &str) -> String {
     use base64::Engine as _;
     format!("Basic {}", base64::prelude::BASE64_STANDARD.encode(credentials))
 }

@@ -495,18 +495,29 @@ impl Lab {
     }
 
     pub(crate) async fn http1(&self, host: &str) -> Client {
-        let stream = connect(self.https, host, &[b"http/1.1"]).await.expect("a handshake");
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("HTTP/1");
-        tokio::spawn(connection.with_upgrades());
-        Client { sender: Sender::Http1(sender), host: host.into() }
+        self.client(host, &Arc::new(client_config(&[b"http/1.1"]))).await.0
     }
 
     pub(crate) async fn http2(&self, host: &str) -> Client {
-        let stream = connect(self.https, host, &[b"h2"]).await.expect("a handshake");
-        let (sender, connection) =
-            http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.expect("HTTP/2");
-        tokio::spawn(connection);
-        Client { sender: Sender::Http2(sender), host: host.into() }
+        self.client(host, &Arc::new(client_config(&[b"h2"]))).await.0
+    }
+
+    /// Connects with these settings, which select the version of HTTP. Also returns whether the session was resumed.
+    pub(crate) async fn client(&self, host: &str, config: &Arc<rustls::ClientConfig>) -> (Client, bool) {
+        let stream = connect_with(self.https, host, Arc::clone(config)).await.expect("a handshake");
+        let session = stream.get_ref().1;
+        let is_resumed = session.handshake_kind() == Some(rustls::HandshakeKind::Resumed);
+        let sender = if session.alpn_protocol() == Some(b"h2") {
+            let (sender, connection) =
+                http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.expect("HTTP/2");
+            tokio::spawn(connection);
+            Sender::Http2(sender)
+        } else {
+            let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("HTTP/1");
+            tokio::spawn(connection.with_upgrades());
+            Sender::Http1(sender)
+        };
+        (Client { sender, host: host.into() }, is_resumed)
     }
 
     /// Sends a GET request on a new connection.
@@ -563,7 +574,7 @@ enum Sender {
 /// A client connection to the edge.
 pub(crate) struct Client {
     sender: Sender,
-    host: String,
+    pub(crate) host: String,
 }
 
 /// A complete response.

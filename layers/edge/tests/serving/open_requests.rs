@@ -27,13 +27,13 @@ const TOKEN: (&str, &str) = ("pangolin-access-token", "aaaaaaaa.secret-secret");
 const GUEST: (&str, &str) = ("cookie", "__Host-pangolin_visit=guest.joe@partner.example");
 
 /// A request whose body the target sends back.
-struct Echo {
+pub(crate) struct Echo {
     upload: mpsc::Sender<Bytes>,
     download: Incoming,
 }
 
 impl Echo {
-    async fn open(client: &mut Client, (field, value): (&'static str, &str)) -> Self {
+    pub(crate) async fn open(client: &mut Client, (field, value): (&'static str, &str)) -> Self {
         let (upload, mut pieces) = mpsc::channel(1);
         let pieces = futures_util::stream::poll_fn(move |cx| {
             pieces.poll_recv(cx).map(|piece| piece.map(Frame::data).map(Ok))
@@ -52,17 +52,17 @@ impl Echo {
         matches!(in_time(self.download.frame()).await, Some(Ok(_)))
     }
 
-    async fn works(&mut self) -> bool {
+    pub(crate) async fn works(&mut self) -> bool {
         self.upload.send(Bytes::from("more")).await.is_ok() && self.receives().await
     }
 
     /// The client must not mistake the end for that of a complete response.
-    async fn wait_for_failure(mut self, what: &str) {
+    pub(crate) async fn wait_for_failure(mut self, what: &str) {
         assert!(matches!(in_time(self.download.frame()).await, Some(Err(_))), "{what}");
     }
 }
 
-fn access(lab: &mut Lab) -> &mut PlannedAccess {
+pub(crate) fn access(lab: &mut Lab) -> &mut PlannedAccess {
     lab.plan.routes.get_mut(&name(HOST)).and_then(|route| route.access.as_mut()).expect("settings")
 }
 

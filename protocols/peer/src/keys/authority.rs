@@ -29,7 +29,7 @@ pub const NODE_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(365 * 86_400
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
 
 /// How far the start of a certificate is set back, for hosts whose clocks are slow.
-const BACKDATE: Duration = Duration::from_secs(3600);
+pub(super) const BACKDATE: Duration = Duration::from_secs(3600);
 
 /// Most names in a certificate, as with public authorities.
 const NAMES_MAX: usize = 100;
@@ -216,7 +216,7 @@ pub(super) fn dns(name: &str) -> Result<SanType, IdentityError> {
 }
 
 /// 16 random bytes, positive (RFC 5280 §4.1.2.2).
-fn serial() -> Result<SerialNumber, IdentityError> {
+pub(super) fn serial() -> Result<SerialNumber, IdentityError> {
     let mut bytes: [u8; 16] = random()?;
     bytes[0] = bytes[0] & 0x7f | 0x40;
     Ok(SerialNumber::from_slice(&bytes))

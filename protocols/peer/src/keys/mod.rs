@@ -6,17 +6,20 @@
 mod authority;
 mod bundle;
 mod chain;
+mod device;
 mod escrow;
 mod key;
 mod keyring;
 mod keyring_file;
 mod keyring_text;
+mod pkcs12;
 pub mod private_file;
 mod recovery;
 
 pub use authority::{AuthorityKey, CLUSTER_NAME, IssuedCertificate, NODE_CERTIFICATE_LIFETIME, node_name};
 pub use bundle::{Bundle, read_bundle};
 pub use chain::{CertificateRequest, Inspected, check_chain, inspect_certificate, request_certificate};
+pub use device::{DEVICE_ISSUER, IssuedDevice, read_client_certificate};
 #[cfg(any(test, fuzzing))]
 pub(crate) use escrow::text_of as escrow_of;
 pub(crate) use key::sha256;

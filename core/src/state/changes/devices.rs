@@ -1,0 +1,21 @@
+//! Devices that were added or revoked.
+
+use super::{Changes, Edits, Record as _, dns::added_or_removed};
+use crate::access::device::device_id;
+
+impl Changes<'_> {
+    pub(super) fn devices(&mut self) {
+        let (before, after) = (self.before, self.after);
+        for (key, device, is_added) in added_or_removed(&before.devices.issued, &after.devices.issued) {
+            let field = format!("device {} ({})", device_id(key), device.name);
+            let user = after.users.get(&device.user).map(|user| user.subject(after));
+            self.edited(user, Edits::default().flag(&field, !is_added, is_added));
+        }
+        let revoked = added_or_removed(&before.devices.revoked, &after.devices.revoked);
+        for ((org, key), certificate, _) in revoked.filter(|(.., is_added)| *is_added) {
+            let field = format!("device {} ({})", device_id(key), certificate.name);
+            let org = after.orgs.get(org).map(|org| org.subject(after));
+            self.edited(org, Edits::default().flag(&field, true, false));
+        }
+    }
+}
