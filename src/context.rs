@@ -1,6 +1,7 @@
 //! Data that most tasks of a node need.
 
 use pangolin_core::{NodeId, record::NodeRole};
+use pangolin_pages::health::SignInHealth;
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
 
@@ -19,6 +20,8 @@ pub struct NodeContext {
     pub reports: Reports,
     /// Datagrams that this node has dropped because they were too long.
     pub dropped: DropCounts,
+    /// Its last requests to the mail server and to identity providers.
+    pub sign_in_health: SignInHealth,
 }
 
 impl NodeContext {

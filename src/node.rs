@@ -63,7 +63,7 @@ use crate::{
     },
     history::Journal,
     keys::Keys,
-    leader::LeaderTasks,
+    leader::{LeaderTasks, sessions::SessionChecks},
     membership::{JoinHandler, Renewal, check::open_ports, is_interrupted, spec_of},
     metrics::{BoundMetrics, LayerSources, Sources},
     reconcile::{
@@ -250,6 +250,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         peers: peers.clone(),
         reports,
         dropped: Default::default(),
+        sign_in_health: Default::default(),
     };
     let connections =
         Connections::new(&config, cluster.clone(), journal.clone(), keyring.clone(), tasks.traffic().clone());
@@ -397,7 +398,8 @@ async fn start_layers(
         ClientPlace { country, asn }
     });
     let (contact, note) = (core.config.state_dir.join("contact"), move |event| journal.note(event));
-    let gate = Arc::new(NodeGate::new(core.ctx.cluster.clone(), keyring.watch(), contact, note, locate)?);
+    let (cluster, health) = (core.ctx.cluster.clone(), core.ctx.sign_in_health.clone());
+    let gate = Arc::new(NodeGate::new(cluster, keyring.watch(), contact, note, locate, health)?);
     tasks.spawn("gate", gate.clone().run(shutdown.clone()));
     let host = ControlHost { control: control.clone(), accounts: Arc::new(AccountPages::new(&gate)), api };
     certify_addresses(&mut edge, core, &keyring.now(), first);
@@ -405,6 +407,8 @@ async fn start_layers(
     let bus =
         Arc::new(Bus::new(core.ctx.clone(), keyring.clone(), &core.backend.connections, gate, edge.clone()));
     core.ctx.peers.serve(Service::Bus, Arc::new(BusHandler { bus: bus.clone(), runtime: traffic.clone() }));
+    let checks = SessionChecks::new(core.ctx.clone(), keyring.clone(), bus.clone());
+    tasks.spawn_traffic("sessions", checks.run(core.stopping.clone(), shutdown.clone()));
     tasks.spawn_traffic("bus", core.backend.bus.get_or_init(|| bus).clone().run(shutdown.clone()));
     let results = CheckResults::default();
     core.backend.targets.serve(edge.clone(), results.clone());

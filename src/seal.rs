@@ -1,7 +1,8 @@
 //! The associated data (AAD) of encrypted secrets. It binds a secret to its purpose, so that it can't be decrypted in another
 //! place.
 
-use pangolin_core::{ClusterState, HostName, TokenId, cluster::keyring::SealedPlace, model::Key};
+use pangolin_core::{ClusterState, HostName, TokenId, cluster::keyring::SealedPlace};
+pub use pangolin_pages::seal::password;
 use pangolin_pages::seal::{MAIL_SERVER, identity_provider, refresh_token, totp};
 
 /// The nodes' certificate authority.
@@ -37,12 +38,6 @@ pub fn account(directory: &str) -> String {
 #[must_use]
 pub fn external_account(directory: &str) -> String {
     format!("external account|{directory}")
-}
-
-/// The password of the connection to Postgres or Valkey.
-#[must_use]
-pub fn password(key: &Key) -> String {
-    format!("password|{key:?}")
 }
 
 /// The private key of a certificate for these names.

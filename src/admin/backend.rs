@@ -55,6 +55,7 @@ use crate::{
     reports::{
         clocks::wrong_clocks,
         locations::{location_remarks, rule_warnings},
+        sign_in_services::failing_services,
     },
 };
 
@@ -119,6 +120,7 @@ impl ApiBackend {
         remarks.extend(dropped::warnings(&state, &seen, now).into_values());
         remarks.extend(full_disks(&state, &seen, now));
         remarks.extend(location_remarks(&state, &seen, now));
+        remarks.extend(failing_services(&seen, now));
         remarks.extend(untrusted(&state, state.time()));
         let nodes = || state.nodes().values();
         let addresses = nodes().map(|node| (node.id, (node.spec.name.clone(), node.spec.peer_address)));

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use pangolin_api::{ApiFailure, IdentityPort};
+use pangolin_api::{ApiFailure, IdentityPort, ProviderTest};
 use pangolin_core::{
     Slug,
-    access::identity::{IdentityProvider, MailServer},
-    cluster::keyring::SealedPlace,
+    cluster::{keyring::SealedPlace, observation::SignInService},
+    model::ProviderSpec,
     record::Sealed,
 };
-use pangolin_identity::{mail::Mail, oidc::OidcClient};
-use pangolin_pages::{accounts::settings_of, mail};
+use pangolin_identity::{mail::Mail, oidc::OidcError};
+use pangolin_pages::{mail, providers::Providers};
 use pangolin_wire::Code;
 use tokio::time::timeout;
 
@@ -21,10 +21,16 @@ use crate::seal;
 /// How long a service can take to respond: less than a client of the API waits.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Waits for the result of a request to another service.
-async fn within<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    let timed_out = || Err(format!("there was no response within {} s", RESPONSE_TIMEOUT.as_secs()));
-    timeout(RESPONSE_TIMEOUT, request).await.unwrap_or_else(|_| timed_out())
+/// Returns the response for a provider whose configuration can't be read.
+fn unusable(id: &Slug, reason: &str) -> ApiFailure {
+    let hint = match reason.contains("invalid peer certificate") {
+        true => {
+            "Check the host name. To trust a private authority or a self-signed certificate, add --roots FILE."
+        }
+        false if reason.contains("signing key") => "Change the settings of the client at the provider.",
+        false => "Check the issuer. Its configuration must be at ISSUER/.well-known/openid-configuration.",
+    };
+    ApiFailure::new(Code::Conflict, format!("the identity provider {id} can't be used: {reason}")).hint(hint)
 }
 
 impl IdentityPort for ApiBackend {
@@ -39,25 +45,27 @@ impl IdentityPort for ApiBackend {
     fn check_provider<'a>(
         &'a self,
         id: &'a Slug,
-        provider: &'a IdentityProvider,
-    ) -> BoxFuture<'a, Result<(), ApiFailure>> {
+        provider: &'a ProviderSpec,
+    ) -> BoxFuture<'a, Result<ProviderTest, ApiFailure>> {
         Box::pin(async move {
-            let keyring = require_keys(self.keyring.as_ref())?.now();
-            let checked = async {
-                let client = OidcClient::new(settings_of(&keyring, id, provider)?)
-                    .map_err(|error| error.to_string())?;
-                client.check().await.map_err(|error| error.to_string())
-            };
-            within(checked).await.map_err(|reason| {
-                ApiFailure::new(Code::Conflict, format!("the identity provider {id} can't be used: {reason}"))
-                    .hint("Check the issuer. Its configuration must be at ISSUER/.well-known/openid-configuration.")
-            })
+            let (keyring, state) = (require_keys(self.keyring.as_ref())?.now(), self.ctx.cluster.state());
+            let client = Providers::default().client(&state, &keyring, (id, provider));
+            let client = client.map_err(|reason| unusable(id, &reason))?;
+            let tests = async { Ok::<_, OidcError>((client.check().await?, client.check_secret().await)) };
+            let timed_out = |_| unusable(id, &format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()));
+            let tested = timeout(RESPONSE_TIMEOUT, Box::pin(tests)).await.map_err(timed_out)?;
+            let (can_end_sessions, secret) = tested.map_err(|error| unusable(id, &error.to_string()))?;
+            // A failure might concern only the new settings, which are then not stored.
+            if secret.is_ok() {
+                self.ctx.sign_in_health.record(SignInService::Discovery(id.clone()), &secret);
+                self.ctx.sign_in_health.record(SignInService::Tokens(id.clone()), &secret);
+            }
+            Ok(ProviderTest { can_end_sessions, client_error: secret.err().map(|error| error.to_string()) })
         })
     }
 
     fn send_mail<'a>(
         &'a self,
-        server: &'a MailServer,
         to: &'a str,
         subject: &'a str,
         text: String,
@@ -66,7 +74,8 @@ impl IdentityPort for ApiBackend {
             let keyring = require_keys(self.keyring.as_ref())?.now();
             let state = self.ctx.cluster.state();
             let mail = Mail { to, subject, text };
-            let sent = within(mail::send(&state, &keyring, server, &mail)).await;
+            let sent =
+                mail::send_once(&state, &keyring, &self.ctx.sign_in_health, &mail, RESPONSE_TIMEOUT).await;
             sent.map_err(|reason| {
                 ApiFailure::new(Code::Conflict, format!("the mail was not sent: {reason}"))
                     .hint("Check the settings with `pangolinctl mail show`, and try `pangolinctl mail test ADDRESS`.")

@@ -5,6 +5,7 @@ mod distance;
 mod issuance;
 mod keyring;
 mod members;
+pub(crate) mod sessions;
 
 use std::{
     collections::BTreeSet,

@@ -5,6 +5,7 @@ pub mod challenge_records;
 pub(crate) mod clocks;
 pub(crate) mod locations;
 pub mod reporter;
+pub(crate) mod sign_in_services;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -96,6 +96,7 @@ impl Reporter {
                 dropped_datagrams: self.ctx.dropped.recent(began),
                 locations: locations.borrow().clone(),
                 services: self.connections.seen(),
+                sign_in_services: self.ctx.sign_in_health.report(&self.ctx.cluster.state()),
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use pangolin_core::access::identity::MailEncryption;
 use pangolin_wire::{
-    MailServerInfo, SetMailServer, TestMail,
+    MailServerInfo, SetMailOAuth, SetMailServer, TestMail,
     endpoints::{DeleteMailServer, GetMailServer, PostMailTest, PutMailServer},
 };
 
@@ -20,6 +20,8 @@ use crate::{
 
 /// Port for TLS from the beginning (RFC 8314).
 const TLS_PORT: u16 = 465;
+/// The other port of Amazon SES for this.
+const SES_TLS_PORT: u16 = 2465;
 /// Port for STARTTLS (RFC 6409).
 const START_TLS_PORT: u16 = 587;
 
@@ -28,7 +30,7 @@ pub(crate) enum Verb {
     /// Show the mail server
     Show,
     /// Set the server through which the cluster sends invitations and links for new passwords
-    Set(Set),
+    Set(Box<Set>),
     /// Send a test message
     Test {
         /// E-mail address of the recipient
@@ -39,8 +41,10 @@ pub(crate) enum Verb {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:
-  pangolinctl mail set smtp.example.com --user lab@example.com --from \"Lab <lab@example.com>\"")]
+#[command(after_help = "Examples:
+  pangolinctl mail set smtp.example.com --user lab@example.com --from \"Lab <lab@example.com>\"
+  pangolinctl mail set smtp.office365.com --user lab@example.com --from lab@example.com --client-id ID \\
+      --token-url https://login.microsoftonline.com/TENANT-ID/oauth2/v2.0/token")]
 pub(crate) struct Set {
     /// Host name of the server, and its port if it is not the usual one: HOST[:PORT]
     server: String,
@@ -53,10 +57,25 @@ pub(crate) struct Set {
     /// File with the password of the user (- reads standard input) [default: ask for it]
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
-    /// Encryption of the connection [default: tls with port 465, otherwise starttls]
+    /// Sign in with access tokens from this address (XOAUTH2) instead of a password
+    #[arg(long, value_name = "URL", requires_all = ["user", "client_id"], conflicts_with = "password_file")]
+    token_url: Option<String>,
+    /// Client ID for access tokens
+    #[arg(long, value_name = "ID", requires = "token_url")]
+    client_id: Option<String>,
+    /// File with the client secret (- reads standard input) [default: ask for it]
+    #[arg(long, value_name = "FILE", requires = "token_url")]
+    client_secret_file: Option<PathBuf>,
+    /// File with a refresh token of the user, which Google needs
+    #[arg(long, value_name = "FILE", requires = "token_url")]
+    refresh_token_file: Option<PathBuf>,
+    /// Scope of the access tokens [default for Microsoft: that of Exchange Online]
+    #[arg(long, requires = "token_url")]
+    scope: Option<String>,
+    /// Encryption of the connection [default: tls with port 465 or 2465, otherwise starttls]
     #[arg(long, value_enum)]
     encryption: Option<Encryption>,
-    /// PEM file with CA certificates to trust for the connection, in addition to the system's
+    /// PEM file with CA certificates to trust in addition to the system's, or the server's self-signed certificate
     #[arg(long, value_name = "FILE")]
     roots: Option<PathBuf>,
 }
@@ -87,7 +106,21 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 impl Set {
     fn request(self) -> Result<SetMailServer, Failure> {
         let (host, port, encryption) = server(&self.server, self.encryption)?;
-        let password = match &self.user {
+        let oauth = match self.token_url.zip(self.client_id) {
+            Some((token_url, client_id)) => Some(SetMailOAuth {
+                token_url,
+                client_id,
+                client_secret: secret::choose(
+                    "client secret",
+                    self.client_secret_file.as_deref(),
+                    "--client-secret-file",
+                )?,
+                scope: self.scope,
+                refresh_token: self.refresh_token_file.as_deref().map(secret::read_file).transpose()?,
+            }),
+            None => None,
+        };
+        let password = match self.user.as_ref().filter(|_| oauth.is_none()) {
             Some(user) => {
                 let what = format!("password of {user}");
                 Some(secret::choose(&what, self.password_file.as_deref(), "--password-file")?)
@@ -100,6 +133,7 @@ impl Set {
             encryption,
             user: self.user,
             password,
+            oauth,
             roots: self.roots.as_ref().map(pem).transpose()?,
             from: self.from,
         })
@@ -122,7 +156,7 @@ fn server(text: &str, encryption: Option<Encryption>) -> Result<(String, u16, Ma
         return Err(invalid());
     }
     let encryption = match (encryption, port) {
-        (Some(Encryption::Tls), _) | (None, Some(TLS_PORT)) => MailEncryption::Tls,
+        (Some(Encryption::Tls), _) | (None, Some(TLS_PORT | SES_TLS_PORT)) => MailEncryption::Tls,
         (Some(Encryption::None), _) => MailEncryption::None,
         (Some(Encryption::Starttls) | None, _) => MailEncryption::StartTls,
     };
@@ -146,6 +180,10 @@ fn shown(server: MailServerInfo) -> String {
         ("server", format!("{host}, port {}", server.port)),
         ("encryption", encryption.to_owned()),
         ("user", or_dash(server.user)),
+        (
+            "access tokens",
+            or_dash(server.oauth.map(|oauth| format!("{}, client {}", oauth.token_url, oauth.client_id))),
+        ),
         ("sender", server.from),
     ])
 }
@@ -160,6 +198,7 @@ mod tests {
         for (text, encryption, expected) in [
             ("smtp.example.com", None, Some(("smtp.example.com", 587, MailEncryption::StartTls))),
             ("smtp.example.com:465", None, Some(("smtp.example.com", 465, MailEncryption::Tls))),
+            ("smtp.example.com:2465", None, Some(("smtp.example.com", 2465, MailEncryption::Tls))),
             ("smtp.example.com", Some(E::Tls), Some(("smtp.example.com", 465, MailEncryption::Tls))),
             ("127.0.0.1:1025", Some(E::None), Some(("127.0.0.1", 1025, MailEncryption::None))),
             ("[fd00::1]:25", Some(E::Starttls), Some(("fd00::1", 25, MailEncryption::StartTls))),

@@ -7,11 +7,13 @@ use pangolin_core::Slug;
 use pangolin_wire::{
     IdentityProviderInfo, IdentityProviderList, RoleOfClaim, SetIdentityProvider,
     endpoints::{DeleteIdentityProvider, GetIdentityProviders, PutIdentityProvider},
+    issuer_url,
 };
 
 use crate::{
+    args::duration,
     cert::pem,
-    confirm::Confirmation,
+    confirm::{Confirmation, is_interactive},
     failure::Failure,
     names,
     print::{self, cell, list, or_dash, yes},
@@ -58,7 +60,7 @@ pub(crate) struct Set {
     /// Client ID from the provider
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// File with the client secret (- reads standard input) [default: ask for it, for a new provider]
+    /// File with the client secret (- reads standard input) [default: ask for it, for a new provider or issuer]
     #[arg(long, value_name = "FILE")]
     client_secret_file: Option<PathBuf>,
     /// The provider has given no client secret
@@ -76,7 +78,7 @@ pub(crate) struct Set {
     /// Create no accounts
     #[arg(long, conflicts_with = "create_accounts")]
     no_create_accounts: bool,
-    /// Whether the provider verifies all e-mail addresses without saying so, as Microsoft Entra ID does
+    /// Whether to accept addresses that the provider does not call verified. Use it only if its users can't choose their address
     #[arg(long, value_name = "true|false")]
     emails_verified: Option<bool>,
     /// Whether the provider requires a second factor from everyone
@@ -85,6 +87,29 @@ pub(crate) struct Set {
     /// Give people with this value of a claim a role: id or name (can be repeated). Replaces all roles
     #[arg(long = "role", value_name = "CLAIM=VALUE:ROLE", value_parser = claim_role)]
     roles: Vec<(String, String, String)>,
+    /// Request this scope in addition to the necessary ones (can be repeated). Replaces all scopes; "" removes them
+    #[arg(long = "scope", value_name = "SCOPE")]
+    scopes: Vec<String>,
+    /// Check sessions in use with the provider this often, 5s to 30d [default: 15m]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    check_interval: Option<u32>,
+    /// End sessions after this time if the provider sends no refresh token, 5s to 30d [default: 12h]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    session_lifetime: Option<u32>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+fn seconds(text: &str) -> Result<u32, String> {
+    u32::try_from(duration(text)?.as_secs()).map_err(|_| format!("{text} is too long"))
+}
+
+/// Returns a number of seconds with the largest unit that divides it, such as `15m`.
+fn time_text(seconds: u32) -> String {
+    let unit =
+        [(86_400, "d"), (3600, "h"), (60, "m")].into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit));
+    let (unit, letter) = unit.unwrap_or((1, "s"));
+    format!("{}{letter}", seconds / unit)
 }
 
 /// Reads `CLAIM=VALUE:ROLE`. Claims and values can contain colons.
@@ -142,10 +167,21 @@ async fn providers(session: &Session) -> Result<Vec<IdentityProviderInfo>, Failu
 
 impl Set {
     async fn request(self, session: &Session) -> Result<SetIdentityProvider, Failure> {
-        let is_new = !providers(session).await?.iter().any(|provider| provider.provider_id == self.name);
+        let known = providers(session).await?.into_iter().find(|provider| provider.provider_id == self.name);
+        let issuers = known.as_ref().zip(self.issuer.as_ref());
+        let is_moved = issuers.is_some_and(|(known, issuer)| issuer_url(&known.issuer) != issuer_url(issuer));
+        if is_moved {
+            let action = format!(
+                "end all sessions of {} and its links to users, because the issuer changes",
+                self.name
+            );
+            self.confirmation.ask(&action)?;
+        }
+        // Scripts can set the secret for another issuer with a second command.
+        let needs_secret = known.is_none() || (is_moved && is_interactive());
         let client_secret = match (&self.client_secret_file, self.no_client_secret) {
             (_, true) => Some(None),
-            (None, _) if !is_new => None,
+            (None, _) if !needs_secret => None,
             (file, _) => {
                 Some(Some(secret::choose("client secret", file.as_deref(), "--client-secret-file")?))
             }
@@ -169,20 +205,37 @@ impl Set {
             emails_verified: self.emails_verified,
             second_factor: self.second_factor,
             roles: (!roles.is_empty()).then_some(roles),
+            scopes: (!self.scopes.is_empty()).then_some(self.scopes),
+            check_seconds: self.check_interval,
+            session_seconds: self.session_lifetime,
         })
     }
 }
 
 fn shown(provider: &IdentityProviderInfo) -> String {
-    let role = |role: &RoleOfClaim| format!("{}={}: role {}", role.claim, role.value, role.role_id);
+    let role = |(at, role): (usize, &RoleOfClaim)| {
+        let name = provider.role_names.get(at).cloned().unwrap_or_else(|| role.role_id.to_string());
+        format!("{}={}: role {name}", role.claim, role.value)
+    };
+    let addresses = match (provider.unverified_emails, provider.emails_verified) {
+        (true, _) => "all",
+        (false, true) => "all except unverified ones",
+        (false, false) => "only verified ones",
+    };
+    let lifetime =
+        provider.session_seconds.map(|seconds| format!("{} without a refresh token", time_text(seconds)));
     print::pairs([
         ("provider", format!("{} ({})", provider.provider_id, provider.name)),
         ("issuer", provider.issuer.clone()),
         ("client ID", provider.client_id.clone()),
         ("domains", list(&provider.domains)),
+        ("addresses", addresses.to_owned()),
         ("new accounts", or_dash(provider.org_id.as_ref())),
         ("second factor", yes(provider.second_factor).to_owned()),
-        ("roles", list(&provider.roles.iter().map(role).collect::<Vec<_>>())),
+        ("roles", list(&provider.roles.iter().enumerate().map(role).collect::<Vec<_>>())),
+        ("additional scopes", list(&provider.scopes)),
+        ("check interval", or_dash(provider.check_seconds.map(time_text))),
+        ("session lifetime", or_dash(lifetime)),
         ("redirect address", provider.redirect_url.clone()),
         ("logout address", provider.logout_url.clone()),
     ])

@@ -78,8 +78,14 @@ pub(crate) fn read_file(file: &Path) -> Result<String, Failure> {
     let name = file.display();
     read.map_err(|error| Failure::usage(format!("can't read {name}: {error}")))?;
     let text = decode_text(&bytes).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
-    let text = text.trim_end_matches(['\r', '\n']).to_owned();
+    let text = without_blank_lines(&text).to_owned();
     if text.is_empty() { Err(Failure::usage(format!("{name} is empty"))) } else { Ok(text) }
+}
+
+/// Removes the line end after the last visible character, and all that follows. Spaces before it can be part of a password.
+fn without_blank_lines(text: &str) -> &str {
+    let visible = text.trim_end().len();
+    text[visible..].find(['\r', '\n']).map_or(text, |end| &text[..visible + end])
 }
 
 /// Reads a line from the terminal without showing it.
@@ -103,6 +109,15 @@ pub(crate) fn ask(question: &str) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blank_lines_are_not_part_of_a_secret() {
+        for (text, expected) in
+            [("a b\n  \n", "a b"), ("a \r\n", "a "), ("a ", "a "), ("a\nb\n", "a\nb"), ("\n", "")]
+        {
+            assert_eq!(without_blank_lines(text), expected, "{text:?}");
+        }
+    }
 
     #[test]
     fn a_new_pin_has_six_digits() {

@@ -1,14 +1,18 @@
 //! What the API needs from the node for identity providers and mail.
 
 use futures_util::future::BoxFuture;
-use pangolin_core::{
-    Slug,
-    access::identity::{IdentityProvider, MailServer},
-    cluster::keyring::SealedPlace,
-    record::Sealed,
-};
+use pangolin_core::{Slug, cluster::keyring::SealedPlace, model::ProviderSpec, record::Sealed};
 
 use crate::failure::ApiFailure;
+
+/// The result of testing the settings of an identity provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProviderTest {
+    /// Whether the provider offers refresh tokens or back-channel logout.
+    pub can_end_sessions: bool,
+    /// Why the test of the client ID and secret has failed.
+    pub client_error: Option<String>,
+}
 
 /// Encrypts secrets, and contacts identity providers and the mail server.
 pub trait IdentityPort: Send + Sync {
@@ -18,23 +22,22 @@ pub trait IdentityPort: Send + Sync {
     /// This node has no keys.
     fn encrypt(&self, place: &SealedPlace, secret: &str) -> Result<Sealed, ApiFailure>;
 
-    /// Reads the configuration of a provider.
+    /// Reads the configuration and keys of a provider, and tests the client secret.
     ///
     /// # Errors
     /// The provider can't be reached, or is another one.
     fn check_provider<'a>(
         &'a self,
         id: &'a Slug,
-        provider: &'a IdentityProvider,
-    ) -> BoxFuture<'a, Result<(), ApiFailure>>;
+        provider: &'a ProviderSpec,
+    ) -> BoxFuture<'a, Result<ProviderTest, ApiFailure>>;
 
-    /// Sends a message through this server.
+    /// Sends a message through the mail server of the cluster.
     ///
     /// # Errors
     /// The server can't be reached, or refuses the message.
     fn send_mail<'a>(
         &'a self,
-        server: &'a MailServer,
         to: &'a str,
         subject: &'a str,
         text: String,

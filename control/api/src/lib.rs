@@ -44,7 +44,7 @@ pub use backups::{BackupPort, PreparedReversal};
 pub use caller::{Caller, Credentials};
 pub use certificates::CertificatePort;
 pub use failure::ApiFailure;
-pub use identity::IdentityPort;
+pub use identity::{IdentityPort, ProviderTest};
 pub use keyring::KeyringPort;
 pub use node_port::{NewToken, NodePort};
 pub use service::{Api, ResponseBody};

@@ -6,8 +6,10 @@ mod form;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod gate;
+pub mod health;
 mod keys;
 pub mod mail;
+pub mod providers;
 pub mod seal;
 pub mod templates;
 

@@ -1,6 +1,7 @@
 //! The associated data (AAD) of the encrypted secrets for signing in. It binds a secret to its purpose.
 
-use pangolin_core::{Slug, UserId, id::SessionId};
+use pangolin_core::{Slug, UserId, id::SessionId, model::Key, record::Sealed};
+use pangolin_peer::keys::Keyring;
 
 /// The password for the mail server.
 pub const MAIL_SERVER: &str = "mail server";
@@ -21,4 +22,19 @@ pub fn identity_provider(id: &Slug) -> String {
 #[must_use]
 pub fn refresh_token(session: SessionId) -> String {
     format!("refresh token|{session}")
+}
+
+/// The password of the connection to Postgres or Valkey, or the refresh token for the mail server.
+#[must_use]
+pub fn password(key: &Key) -> String {
+    format!("password|{key:?}")
+}
+
+/// Decrypts a text that was encrypted for a purpose.
+///
+/// # Errors
+/// This node lacks the key, or the secret has another purpose.
+pub fn open_text(keyring: &Keyring, sealed: &Sealed, purpose: &str) -> Result<String, String> {
+    let bytes = keyring.open(sealed, purpose).map_err(|error| error.to_string())?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

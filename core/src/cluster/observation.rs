@@ -14,6 +14,7 @@ use crate::{
     feature::FeatureLevel,
     id::{NodeId, Revision, SiteId, TargetId},
     model::{ServiceKind, traffic::PortKind},
+    name::Slug,
     time::Timestamp,
 };
 
@@ -152,6 +153,28 @@ pub struct Report {
     pub dropped_probes: Option<String>,
     /// Its connections to Postgres and Valkey.
     pub services: Vec<ServiceSeen>,
+    /// Its last requests to the mail server and to identity providers.
+    pub sign_in_services: BTreeMap<SignInService, LastRequest>,
+}
+
+/// Another service that people need for signing in.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SignInService {
+    /// The mail server.
+    Mail,
+    /// The configuration and keys of an identity provider.
+    Discovery(Slug),
+    /// The token endpoint of an identity provider.
+    Tokens(Slug),
+}
+
+/// The result of a node's last request to another service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastRequest {
+    /// Wall-clock time.
+    pub at: Timestamp,
+    /// Why it has failed.
+    pub error: Option<String>,
 }
 
 /// The state of one node's connection to Postgres or Valkey.
@@ -195,6 +218,7 @@ impl Report {
             dropped_datagrams: BTreeMap::new(),
             locations: None,
             dropped_probes: None,
+            sign_in_services: BTreeMap::new(),
             ..self
         }
     }

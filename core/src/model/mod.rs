@@ -42,7 +42,7 @@ pub use key::{Key, Kind};
 pub use org::OrgSpec;
 pub use port::{PortName, PortSpec, ProxyVersion};
 pub use problem::{Fault, Problem};
-pub use provider::{MailCredentials, MailSpec, ProviderSpec};
+pub use provider::{MailCredentials, MailOAuth, MailSpec, ProviderSpec};
 pub use resource::{RedirectSpec, ResourceSpec};
 pub use secret::{Der, STORED, Secret};
 pub use services::{Connection, PostgresSpec, ServiceKind, ValkeySpec};

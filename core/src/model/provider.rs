@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Der, Key, Secret, Settings,
+    Der, InvalidSetting, Key, Secret, Settings,
     invalid::{Checked, at_most, in_range, text},
 };
 use crate::{
@@ -156,6 +156,26 @@ pub struct MailSpec {
     pub roots: Vec<Der>,
     /// The sender, such as `Lab <lab@example.com>`.
     pub from: String,
+    /// How the cluster gets access tokens for XOAUTH2. The password in `credentials` is then the client secret.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub oauth: Option<MailOAuth>,
+}
+
+/// The cluster's client at the service that issues access tokens for the mail server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct MailOAuth {
+    /// URL of the token endpoint.
+    pub token_url: String,
+    /// Client ID.
+    pub client_id: String,
+    /// Scope to request.
+    #[serde(default)]
+    pub scope: Option<String>,
+    /// Encrypted refresh token. Null: the client ID and secret are enough.
+    #[serde(default)]
+    pub refresh_token: Option<Secret<Sealed>>,
 }
 
 /// The cluster's account at the mail server.
@@ -172,7 +192,7 @@ impl MailSpec {
     /// Returns a server with the defaults.
     #[must_use]
     pub fn new(host: String, port: u16, encryption: MailEncryption, from: String) -> Self {
-        Self { host, port, encryption, credentials: None, roots: Vec::new(), from }
+        Self { host, port, encryption, credentials: None, roots: Vec::new(), from, oauth: None }
     }
 }
 
@@ -192,6 +212,18 @@ impl Settings for MailSpec {
     fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
         text("host", &self.host)?;
         text("from", &self.from)?;
+        if let Some(oauth) = &self.oauth {
+            text("oauth.tokenUrl", &oauth.token_url)?;
+            text("oauth.clientId", &oauth.client_id)?;
+            oauth.scope.iter().try_for_each(|scope| text("oauth.scope", scope))?;
+            if !oauth.token_url.starts_with("https://") {
+                let reason = format!("invalid URL {:?}: it must start with https://", oauth.token_url);
+                return Err(InvalidSetting::new("oauth.tokenUrl", reason));
+            }
+            if self.credentials.is_none() {
+                return Err(InvalidSetting::new("credentials", "OAuth needs a user and a client secret"));
+            }
+        }
         self.credentials.iter().try_for_each(|credentials| text("credentials.user", &credentials.user))
     }
 }

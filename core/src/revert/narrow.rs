@@ -45,7 +45,8 @@ pub(super) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
         (Spec::Provider(then), Spec::Provider(now)) => provider(Arc::make_mut(then), now),
         // The password of the same account was replaced, so the earlier one no longer works.
         (Spec::Mail(then), Spec::Mail(now)) if account(then) == account(now) => {
-            Arc::make_mut(then).credentials.clone_from(&now.credentials);
+            let then = Arc::make_mut(then);
+            (then.credentials, then.oauth) = (now.credentials.clone(), now.oauth.clone());
         }
         _ => {}
     }

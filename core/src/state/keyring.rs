@@ -63,10 +63,11 @@ impl ClusterState {
         }));
         let password = self.identity.mail.as_ref().and_then(|mail| mail.credentials.as_ref());
         found.extend(password.map(|(_, password)| (SealedPlace::MailServer, password)));
-        let passwords = [Key::Postgres, Key::Valkey].into_iter().filter_map(|key| {
+        let passwords = [Key::Postgres, Key::Valkey, Key::Mail].into_iter().filter_map(|key| {
             let password = match self.spec(&key)? {
                 Spec::Postgres(spec) => &spec.password,
                 Spec::Valkey(spec) => &spec.password,
+                Spec::Mail(spec) => &spec.oauth.as_ref()?.refresh_token,
                 _ => return None,
             };
             Some((SealedPlace::Password(key), &password.as_ref()?.0))
@@ -81,8 +82,11 @@ impl ClusterState {
     fn change_password(&mut self, key: &Key, change: impl FnOnce(&mut Sealed)) {
         let Some(mut spec) = self.spec(key).cloned() else { return };
         let password = match &mut spec {
-            Spec::Postgres(spec) => &mut Arc::make_mut(spec).password,
-            Spec::Valkey(spec) => &mut Arc::make_mut(spec).password,
+            Spec::Postgres(spec) => Arc::make_mut(spec).password.as_mut(),
+            Spec::Valkey(spec) => Arc::make_mut(spec).password.as_mut(),
+            Spec::Mail(spec) => {
+                Arc::make_mut(spec).oauth.as_mut().and_then(|oauth| oauth.refresh_token.as_mut())
+            }
             _ => return,
         };
         if let Some(password) = password {

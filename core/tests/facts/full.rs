@@ -148,6 +148,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             json!({
                 "host": "mail.test", "port": 465, "encryption": "tls", "credentials": { "user": "cluster", "password": sealed() },
                 "roots": ["AQID"], "from": "lab@example.com",
+                "oauth": { "tokenUrl": "https://sso.test/token", "clientId": "mail", "scope": "smtp", "refreshToken": sealed() },
             }),
         ),
         (

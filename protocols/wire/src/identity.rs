@@ -8,8 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     catalog::nullable,
-    shape::{request, response},
+    shape::{object, request, response},
 };
+
+/// Returns the part of a URL that identifies an issuer. People also type a slash at its end, or the path of its configuration.
+#[must_use]
+pub fn issuer_url(text: &str) -> &str {
+    text.trim().trim_end_matches('/').trim_end_matches("/.well-known/openid-configuration")
+}
 
 /// Users whose claim has this value get this role when they sign in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -40,10 +46,25 @@ response! {
         org_id: Option<Slug>,
         /// The provider verifies all email addresses, even if it does not say so.
         emails_verified: bool,
+        /// Addresses count even if the provider calls them unverified.
+        #[serde(default)]
+        unverified_emails: bool,
         /// The provider requires a second factor from everyone.
         second_factor: bool,
         /// Roles of users with certain claims.
         roles: Vec<RoleOfClaim>,
+        /// `ORG/NAME` of each of these roles, in the same order.
+        #[serde(default)]
+        role_names: Vec<String>,
+        /// Scopes that are requested in addition to the necessary ones.
+        #[serde(default)]
+        scopes: Vec<String>,
+        /// Seconds after which a session in use is checked with the provider again.
+        #[serde(default)]
+        check_seconds: Option<u32>,
+        /// Lifetime of a session without a refresh token, in seconds.
+        #[serde(default)]
+        session_seconds: Option<u32>,
         /// Redirect address that the provider must allow.
         redirect_url: String,
         /// Address to which the provider can send back-channel logouts.
@@ -66,8 +87,23 @@ response! {
         encryption: MailEncryption,
         /// User name.
         user: Option<String>,
+        /// Where the cluster gets access tokens; none = it uses a password, or no credentials.
+        #[serde(default)]
+        oauth: Option<MailOAuthInfo>,
         /// The sender.
         from: String,
+    }
+
+    /// The cluster's client at the service that issues access tokens for the mail server.
+    MailOAuthInfo {
+        /// URL of the token endpoint.
+        token_url: String,
+        /// Client ID.
+        client_id: String,
+        /// The requested scope.
+        scope: Option<String>,
+        /// Whether the cluster has a refresh token.
+        has_refresh_token: bool,
     }
 }
 
@@ -99,7 +135,7 @@ pub struct SetIdentityProvider {
     /// Organisation of new users; null = the provider creates no accounts.
     #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
     pub org_id: Option<Option<Slug>>,
-    /// Whether the provider verifies all email addresses, even if it does not say so.
+    /// Whether all addresses count as verified, even those that the provider calls unverified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub emails_verified: Option<bool>,
     /// Whether the provider requires a second factor from everyone.
@@ -108,6 +144,15 @@ pub struct SetIdentityProvider {
     /// Roles of users with certain claims. Replaces all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<RoleOfClaim>>,
+    /// Scopes to request in addition to the necessary ones. Replaces all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scopes: Option<Vec<String>>,
+    /// Seconds after which a session in use is checked with the provider again: 5 to 2,592,000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check_seconds: Option<u32>,
+    /// Lifetime of a session without a refresh token, in seconds: 5 to 2,592,000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_seconds: Option<u32>,
 }
 
 impl fmt::Debug for SetIdentityProvider {
@@ -137,11 +182,32 @@ pub struct SetMailServer {
     /// Password of the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// Sign in with access tokens (XOAUTH2) instead of a password.
+    #[serde(default, deserialize_with = "object", skip_serializing_if = "Option::is_none")]
+    pub oauth: Option<SetMailOAuth>,
     /// Certificates to trust for the connection, in addition to the system's, PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roots: Option<String>,
     /// The sender, such as `Lab <lab@example.com>`.
     pub from: String,
+}
+
+/// The cluster's client at the service that issues access tokens for the mail server.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SetMailOAuth {
+    /// URL of the token endpoint, with https.
+    pub token_url: String,
+    /// Client ID.
+    pub client_id: String,
+    /// Client secret.
+    pub client_secret: String,
+    /// Scope to request. For Microsoft, the default is `https://outlook.office365.com/.default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<String>,
+    /// Refresh token of the user; none = the client ID and secret are enough.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refresh_token: Option<String>,
 }
 
 impl fmt::Debug for SetMailServer {

@@ -164,8 +164,15 @@ async fn identity_providers_and_the_mail_server_are_set_from_files() {
     let more =
         ["--client-secret-file", secret, "--domain", "example.com", "--role", "groups=editors:Editors"];
     let shown = ok(&server, &[&set[..], &more].concat()).await;
-    assert!(shown.contains("/sign-in/from/google") && shown.contains("groups=editors: role"), "{shown}");
-    ok(&server, &["provider", "set", "google", "--create-accounts", "lab"]).await;
+    assert!(
+        shown.contains("/sign-in/from/google") && shown.contains("groups=editors: role lab/Editors"),
+        "{shown}"
+    );
+    let times = ["--scope", "groups phone", "--check-interval", "5m", "--session-lifetime", "90m"];
+    ok(&server, &[&["provider", "set", "google"][..], &times].concat()).await;
+    let shown = ok(&server, &["provider", "set", "google", "--create-accounts", "lab"]).await;
+    assert!(["groups,phone", " 5m", "90m without"].iter().all(|text| shown.contains(text)), "{shown}");
+    assert!(!ok(&server, &["provider", "set", "google", "--scope", ""]).await.contains("phone"));
     let list = ok(&server, &["provider", "list"]).await;
     assert!(list.contains("example.com") && list.contains("lab") && !list.contains("s3cret"), "{list}");
     let shown = ok(&server, &["-o", "json", "provider", "show", "google"]).await;
@@ -181,6 +188,10 @@ async fn identity_providers_and_the_mail_server_are_set_from_files() {
     let set = ["mail", "set", "smtp.example.com", "--from", "Lab <lab@example.com>", "--user", "lab"];
     let shown = ok(&server, &[&set[..], &["--password-file", secret]].concat()).await;
     assert!(shown.contains("port 587") && shown.contains("STARTTLS"), "{shown}");
+    let oauth =
+        ["--token-url", "https://login.example/token", "--client-id", "a", "--client-secret-file", secret];
+    let shown = ok(&server, &[&set[..], &oauth, &["--refresh-token-file", secret]].concat()).await;
+    assert!(shown.contains("https://login.example/token, client a"), "{shown}");
     assert!(
         fails(&server, 2, &["mail", "set", "smtp://a", "--from", "a@b.c"]).await.contains("invalid server")
     );

@@ -1,23 +1,26 @@
 //! Identity providers, and the mail server of the cluster.
 
-use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use pangolin_core::{
     ClusterState, Slug,
-    access::identity::{ANY_DOMAIN, ClaimRole, IdentityProvider, MailEncryption, MailServer},
+    access::identity::{ANY_DOMAIN, ClaimRole, MailEncryption},
     certificates::pem,
     cluster::keyring::SealedPlace,
-    model::{Key, MailSpec, ProviderSpec},
+    feature,
+    model::{Der, Key, MailCredentials, MailOAuth, MailSpec, ProviderSpec, Secret, Spec},
+    record::Sealed,
     typed::{host_name, mail_address},
 };
 use pangolin_identity::mail::check_sender;
 use pangolin_wire::{
-    Code, IdentityProviderInfo, IdentityProviderList, MailServerInfo, RoleOfClaim, SetIdentityProvider,
-    TestMail,
+    Code, IdentityProviderInfo, IdentityProviderList, MailOAuthInfo, MailServerInfo, RoleOfClaim,
+    SetIdentityProvider, SetMailOAuth, TestMail,
     endpoints::{
         DeleteIdentityProvider, DeleteMailServer, GetIdentityProviders, GetMailServer, PostMailTest,
         PutIdentityProvider, PutMailServer,
     },
+    issuer_url,
 };
 
 use super::site;
@@ -27,7 +30,12 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
 };
+
+/// The beginning of Microsoft's token endpoints, and its scope for sending mail.
+const MICROSOFT: (&str, &str) =
+    ("https://login.microsoftonline.com/", "https://outlook.office365.com/.default");
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(list);
@@ -40,97 +48,145 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn list(call: CallTo<GetIdentityProviders>) -> Reply<GetIdentityProviders> {
-    let providers = call.state.identity().providers.iter();
-    let identity_providers = providers.map(|(id, provider)| render(&call.state, id, provider)).collect();
+    let providers = call.state.identity().providers.keys();
+    let identity_providers =
+        providers.filter_map(|id| Some(render(&call.state, id, provider_of(&call.state, id)?))).collect();
     let list = IdentityProviderList { identity_providers };
     Ok(ApiResponse::new(call.state.revision(), "identity providers", list))
 }
 
+fn provider_of<'a>(state: &'a ClusterState, id: &Slug) -> Option<&'a ProviderSpec> {
+    state.get(&Key::Provider(id.clone()))
+}
+
 async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
     let wanted = call.body()?;
-    let id = wanted.provider_id.clone();
+    let (id, key) = (&wanted.provider_id, Key::Provider(wanted.provider_id.clone()));
     let latest = call.latest().await;
-    let provider = merge(&call, wanted.clone(), latest.identity().providers.get(&id))?;
+    let provider = merge(&call, &wanted, &latest)?;
+    Spec::from(provider.clone()).prepare(&key, latest.spec(&key))?;
     // A wrong address or secret is easier to find now than when the first user signs in.
-    call.app.node.identity().check_provider(&id, &provider).await?;
-    let change = |state: &ClusterState| {
-        let provider = merge(&call, wanted.clone(), state.identity().providers.get(&id))?;
-        Ok(Some(ProviderSpec::from(provider).into()))
-    };
-    let changed = call.replace(&Key::Provider(id.clone()), change).await?;
-    let provider = render(&changed.state, &id, &provider);
+    let test = call.app.node.identity().check_provider(id, &provider).await?;
+    let mut warnings = Vec::new();
+    if let Some(error) = test.client_error {
+        // An expired secret must not prevent other changes, such as the removal of a domain.
+        if matches!(wanted.client_secret, Some(Some(_))) {
+            return Err(ApiFailure::new(
+                Code::Conflict,
+                format!("the identity provider {id} can't be used: {error}"),
+            )
+            .field("clientSecret")
+            .hint("Copy the client ID and the value of the secret from the provider again."));
+        }
+        warnings
+            .push(format!("nobody can sign in with {id}: {error}. Set the secret with --client-secret-file"));
+    }
+    if !test.can_end_sessions {
+        warnings.push(format!(
+            "{id} offers neither refresh tokens nor back-channel logout: people whom you disable there keep their \
+             sessions for up to {} s (--session-lifetime), unless you run `pangolinctl user suspend`",
+            provider.session_seconds
+        ));
+    }
+    let before = provider_of(&latest, id);
+    if before.is_some_and(|before| issuer_url(&before.issuer) != issuer_url(&provider.issuer)) {
+        warnings.push(format!("{id} has another issuer, so its sessions and its links to users have ended"));
+    }
+    if provider.unverified_emails && !before.is_some_and(|before| before.unverified_emails) {
+        warnings.push(format!(
+            "addresses now count even if {id} calls them unverified: make sure that its users can't choose their address"
+        ));
+    }
+    let changed = call.replace(&key, |state| Ok(Some(merge(&call, &wanted, state)?.into()))).await?;
+    let provider = render(&changed.state, id, &provider);
     let response = ApiResponse::new(changed.revision, format!("identity provider {id} set"), provider);
-    Ok(response.with_warnings(call.compare(&changed).of_provider(&id)))
+    Ok(response.with_warnings(call.compare(&changed).of_provider(id).into_iter().chain(warnings)))
 }
 
 /// Returns the provider with the new settings. Others keep their value, or the default.
 fn merge(
     call: &Call,
-    wanted: SetIdentityProvider,
-    known: Option<&IdentityProvider>,
-) -> Result<IdentityProvider, ApiFailure> {
-    let id = wanted.provider_id;
+    wanted: &SetIdentityProvider,
+    state: &ClusterState,
+) -> Result<ProviderSpec, ApiFailure> {
+    let (id, is_upgraded) = (&wanted.provider_id, state.feature_level() >= feature::THIRD);
     let missing = |what, field: &str| {
-        ApiFailure::invalid(format!("the identity provider {id} is new: {what} is missing")).field(field)
+        Err(ApiFailure::invalid(format!("the identity provider {id} is new: {what} is missing")).field(field))
     };
-    let issuer = wanted
-        .issuer
-        .or(known.map(|known| known.issuer.clone()))
-        .ok_or_else(|| missing("its issuer", "issuer"))?;
-    if !issuer.starts_with("https://") {
-        return Err(ApiFailure::invalid(format!("invalid issuer {issuer:?}: it must start with https://"))
-            .field("issuer"));
-    }
-    let client_id = wanted.client_id.or(known.map(|known| known.client_id.clone()));
-    let client_secret = match wanted.client_secret {
-        Some(Some(secret)) => {
-            let place = SealedPlace::IdentityProvider(id.clone());
-            Some(call.app.node.identity().encrypt(&place, secret.trim())?)
+    let mut provider = match provider_of(state, id) {
+        Some(known) => known.clone(),
+        None if wanted.issuer.is_none() => return missing("its issuer", "issuer"),
+        None if wanted.client_id.is_none() => return missing("its client ID", "clientId"),
+        None => ProviderSpec { name: id.to_string(), ..ProviderSpec::default() },
+    };
+    if let Some(issuer) = &wanted.issuer {
+        if !issuer.trim().starts_with("https://") {
+            let reason = format!("invalid issuer {issuer:?}: it must start with https://");
+            return Err(ApiFailure::invalid(reason).field("issuer"));
         }
-        Some(None) => None,
+        let is_same = issuer_url(issuer) == issuer_url(&provider.issuer);
         // A secret belongs to one issuer.
-        None => known.filter(|known| known.issuer == issuer).and_then(|known| known.client_secret.clone()),
-    };
-    let domain = |text: String| match text.trim() {
+        provider.client_secret.take_if(|_| !is_same);
+        // For earlier versions, another slash at the end is another issuer.
+        if is_upgraded || !is_same {
+            provider.issuer =
+                format!("{}{}", issuer_url(issuer), if issuer.trim().ends_with('/') { "/" } else { "" });
+        }
+    }
+    if let Some(secret) = &wanted.client_secret {
+        let place = SealedPlace::IdentityProvider(id.clone());
+        provider.client_secret =
+            secret.as_ref().map(|secret| encrypt(call, &place, secret.trim())).transpose()?;
+    }
+    let domain = |text: &String| match text.trim() {
         ANY_DOMAIN => Ok(ANY_DOMAIN.to_owned()),
         text => host_name(text.trim_start_matches('@')).map(|host| host.to_string()),
     };
-    let domains =
-        wanted.domains.map(|domains| domains.into_iter().map(domain).collect::<Result<BTreeSet<_>, _>>());
-    let domains =
-        domains.transpose().map_err(|error| ApiFailure::invalid(error.to_string()).field("domains"))?;
-    let roles = wanted.roles.map(|roles| {
+    if let Some(domains) = &wanted.domains {
+        let domains: Result<_, _> = domains.iter().map(domain).collect();
+        provider.domains =
+            domains.map_err(|error| ApiFailure::invalid(error.to_string()).field("domains"))?;
+    }
+    if let Some(roles) = wanted.roles.clone() {
         let role = |RoleOfClaim { claim, value, role_id }| ClaimRole { claim, value, role: role_id };
-        roles.into_iter().map(role).collect()
-    });
-    Ok(IdentityProvider {
-        name: wanted.name.or(known.map(|known| known.name.clone())).unwrap_or_else(|| id.to_string()),
-        client_id: client_id.ok_or_else(|| missing("its client ID", "clientId"))?,
-        client_secret,
-        roots: match wanted.roots {
-            Some(text) => roots(&text)?,
-            None => known.map(|known| known.roots.clone()).unwrap_or_default(),
-        },
-        domains: domains.or(known.map(|known| known.domains.clone())).unwrap_or_default(),
-        org: wanted.org_id.unwrap_or_else(|| known.and_then(|known| known.org.clone())),
-        emails_verified: wanted.emails_verified.unwrap_or(known.is_some_and(|known| known.emails_verified)),
-        second_factor: wanted.second_factor.unwrap_or(known.is_some_and(|known| known.second_factor)),
-        roles: roles.or(known.map(|known| known.roles.clone())).unwrap_or_default(),
-        issuer,
-    })
+        provider.roles = roles.into_iter().map(role).collect();
+    }
+    if let Some(scopes) = &wanted.scopes {
+        provider.scopes = scopes.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned).collect();
+    }
+    if let Some(is_trusted) = wanted.emails_verified {
+        (provider.emails_verified, provider.unverified_emails) = (is_trusted, is_trusted && is_upgraded);
+    }
+    assign(&mut provider.roots, &wanted.roots.as_deref().map(roots).transpose()?);
+    assign(&mut provider.name, &wanted.name);
+    assign(&mut provider.client_id, &wanted.client_id);
+    assign(&mut provider.org_id, &wanted.org_id);
+    assign(&mut provider.second_factor, &wanted.second_factor);
+    assign(&mut provider.check_seconds, &wanted.check_seconds);
+    assign(&mut provider.session_seconds, &wanted.session_seconds);
+    Ok(provider)
 }
 
-fn roots(text: &str) -> Result<Vec<Vec<u8>>, ApiFailure> {
-    pem::certificates(text.as_bytes())
-        .map_err(|error| ApiFailure::invalid(format!("roots: {error}")).field("roots"))
+fn encrypt(call: &Call, place: &SealedPlace, secret: &str) -> Result<Secret<Sealed>, ApiFailure> {
+    call.app.node.identity().encrypt(place, secret).map(Secret)
 }
 
-fn render(state: &ClusterState, id: &Slug, provider: &IdentityProvider) -> IdentityProviderInfo {
+fn roots(text: &str) -> Result<Vec<Der>, ApiFailure> {
+    let roots = pem::certificates(text.as_bytes());
+    let roots = roots.map_err(|error| ApiFailure::invalid(format!("roots: {error}")).field("roots"))?;
+    Ok(roots.into_iter().map(Der).collect())
+}
+
+fn render(state: &ClusterState, id: &Slug, provider: &ProviderSpec) -> IdentityProviderInfo {
     let control = site::endpoint(state);
     let role = |role: &ClaimRole| RoleOfClaim {
         claim: role.claim.clone(),
         value: role.value.clone(),
         role_id: role.role,
+    };
+    let role_name = |mapped: &ClaimRole| {
+        let role = state.roles().get(&mapped.role);
+        role.map_or_else(|| mapped.role.to_string(), |role| format!("{}/{}", role.org, role.name))
     };
     IdentityProviderInfo {
         provider_id: id.clone(),
@@ -138,10 +194,15 @@ fn render(state: &ClusterState, id: &Slug, provider: &IdentityProvider) -> Ident
         issuer: provider.issuer.clone(),
         client_id: provider.client_id.clone(),
         domains: provider.domains.iter().cloned().collect(),
-        org_id: provider.org.clone(),
+        org_id: provider.org_id.clone(),
         emails_verified: provider.emails_verified,
+        unverified_emails: provider.unverified_emails,
         second_factor: provider.second_factor,
         roles: provider.roles.iter().map(role).collect(),
+        role_names: provider.roles.iter().map(role_name).collect(),
+        scopes: provider.scopes.iter().cloned().collect(),
+        check_seconds: Some(provider.check_seconds),
+        session_seconds: Some(provider.session_seconds),
         redirect_url: format!("{control}/sign-in/from/{id}"),
         logout_url: format!("{control}/sign-in/logout/{id}"),
     }
@@ -156,16 +217,22 @@ async fn remove(call: CallTo<DeleteIdentityProvider>) -> Reply<DeleteIdentityPro
 }
 
 async fn mail_server(call: CallTo<GetMailServer>) -> Reply<GetMailServer> {
-    let mail = call.state.identity().mail.as_ref();
+    let mail = call.state.get(&Key::Mail);
     Ok(ApiResponse::new(call.state.revision(), "mail server", render_mail(mail)))
 }
 
-fn render_mail(mail: Option<&MailServer>) -> MailServerInfo {
+fn render_mail(mail: Option<&MailSpec>) -> MailServerInfo {
     MailServerInfo {
         host: mail.map(|mail| mail.host.clone()),
         port: mail.map_or(0, |mail| mail.port),
         encryption: mail.map_or(MailEncryption::None, |mail| mail.encryption),
-        user: mail.and_then(|mail| Some(mail.credentials.as_ref()?.0.clone())),
+        user: mail.and_then(|mail| Some(mail.credentials.as_ref()?.user.clone())),
+        oauth: mail.and_then(|mail| mail.oauth.clone()).map(|oauth| MailOAuthInfo {
+            token_url: oauth.token_url,
+            client_id: oauth.client_id,
+            scope: oauth.scope,
+            has_refresh_token: oauth.refresh_token.is_some(),
+        }),
         from: mail.map(|mail| mail.from.clone()).unwrap_or_default(),
     }
 }
@@ -173,27 +240,44 @@ fn render_mail(mail: Option<&MailServer>) -> MailServerInfo {
 async fn set_mail_server(call: CallTo<PutMailServer>) -> Reply<PutMailServer> {
     let wanted = call.body()?;
     check_sender(&wanted.from).map_err(|reason| ApiFailure::invalid(reason).field("from"))?;
-    let credentials = match (wanted.user, wanted.password) {
-        (Some(user), Some(password)) => {
-            Some((user, call.app.node.identity().encrypt(&SealedPlace::MailServer, &password)?))
+    let secret = match (&wanted.password, &wanted.oauth) {
+        (Some(_), Some(_)) => {
+            return Err(ApiFailure::invalid("use either a password or OAuth").field("oauth"));
+        }
+        (password, oauth) => password.as_deref().or(oauth.as_ref().map(|oauth| oauth.client_secret.trim())),
+    };
+    let credentials = match (wanted.user, secret) {
+        (Some(user), Some(secret)) => {
+            Some(MailCredentials { user, password: encrypt(&call, &SealedPlace::MailServer, secret)? })
         }
         (None, None) => None,
         _ => {
-            return Err(
-                ApiFailure::invalid("user and password go together: give both, or none").field("password")
-            );
+            let reason = "a user and a password or OAuth go together: give both, or none";
+            return Err(ApiFailure::invalid(reason).field("password"));
         }
     };
-    let server = MailServer {
-        host: wanted.host,
-        port: wanted.port,
-        encryption: wanted.encryption,
+    let is_local = wanted.host == "localhost" || wanted.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let warning =
+        (credentials.is_some() && wanted.encryption == MailEncryption::None && !is_local).then(|| {
+            format!("the credentials are sent to {} without encryption: use starttls or tls", wanted.host)
+        });
+    let server = MailSpec {
         credentials,
+        oauth: wanted.oauth.map(|oauth| mail_oauth(&call, oauth)).transpose()?,
         roots: wanted.roots.as_deref().map(roots).transpose()?.unwrap_or_default(),
-        from: wanted.from,
+        ..MailSpec::new(wanted.host, wanted.port, wanted.encryption, wanted.from)
     };
-    let changed = call.replace(&Key::Mail, |_| Ok(Some(MailSpec::from(server.clone()).into()))).await?;
-    Ok(ApiResponse::new(changed.revision, "mail server set", render_mail(Some(&server))))
+    let changed = call.replace(&Key::Mail, |_| Ok(Some(server.clone().into()))).await?;
+    Ok(ApiResponse::new(changed.revision, "mail server set", render_mail(Some(&server)))
+        .with_warnings(warning))
+}
+
+fn mail_oauth(call: &Call, wanted: SetMailOAuth) -> Result<MailOAuth, ApiFailure> {
+    let SetMailOAuth { token_url, client_id, scope, refresh_token, .. } = wanted;
+    let scope = scope.or_else(|| token_url.starts_with(MICROSOFT.0).then(|| MICROSOFT.1.to_owned()));
+    let refresh_token =
+        refresh_token.map(|token| encrypt(call, &SealedPlace::Password(Key::Mail), token.trim()));
+    Ok(MailOAuth { token_url, client_id, scope, refresh_token: refresh_token.transpose()? })
 }
 
 async fn remove_mail_server(call: CallTo<DeleteMailServer>) -> Reply<DeleteMailServer> {
@@ -212,9 +296,9 @@ async fn test_mail(call: CallTo<PostMailTest>) -> Reply<PostMailTest> {
 /// Sends a message through the mail server of the cluster.
 pub(super) async fn send(call: &Call, to: &str, subject: &str, text: String) -> Result<(), ApiFailure> {
     let to = mail_address(to).map_err(|error| ApiFailure::invalid(error.to_string()).field("to"))?;
-    let server = call.state.identity().mail.as_ref().ok_or_else(|| {
-        ApiFailure::new(Code::Conflict, "the cluster has no mail server")
-            .hint("Add one with `pangolinctl mail set`.")
-    })?;
-    call.app.node.identity().send_mail(server, &to, subject, text).await
+    if call.state.identity().mail.is_none() {
+        return Err(ApiFailure::new(Code::Conflict, "the cluster has no mail server")
+            .hint("Add one with `pangolinctl mail set`."));
+    }
+    call.app.node.identity().send_mail(&to, subject, text).await
 }

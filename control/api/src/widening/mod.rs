@@ -155,7 +155,8 @@ impl Change<'_> {
     /// Warns about the accounts that a change of an identity provider has opened.
     pub(crate) fn of_provider(self, id: &Slug) -> Vec<String> {
         let Some(is) = self.after.identity().providers.get(id) else { return Vec::new() };
-        let was = self.before.identity().providers.get(id).filter(|was| was.issuer == is.issuer);
+        let was = self.before.identity().providers.get(id);
+        let was = was.filter(|was| was.issuer.trim_end_matches('/') == is.issuer.trim_end_matches('/'));
         let confirms = |provider: &IdentityProvider, email: &str| {
             email.rsplit_once('@').is_some_and(|(_, domain)| provider.confirms(domain))
         };

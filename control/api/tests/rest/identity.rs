@@ -33,6 +33,16 @@ async fn providers_keep_settings_that_are_not_changed() {
         (set.name.as_str(), set.org_id, set.second_factor, set.roles.len()),
         ("Google", None, true, 1)
     );
+    for issuer in
+        ["https://accounts.google.com/", " https://accounts.google.com/.well-known/openid-configuration"]
+    {
+        let same = json!({ "providerId": "google", "issuer": issuer, "emailsVerified": true });
+        let set: IdentityProviderInfo = client.put("/identity-provider", &same).await.expect("changed");
+        assert!(
+            set.unverified_emails && set.issuer.trim_end_matches('/') == "https://accounts.google.com",
+            "{set:?}"
+        );
+    }
     let stored = server.cluster.state().identity().providers.values().next().expect("a provider").clone();
     assert!(stored.client_secret.is_some(), "the secret stays");
     let moved = json!({ "providerId": "google", "issuer": "https://login.example" });
@@ -48,6 +58,7 @@ async fn providers_keep_settings_that_are_not_changed() {
         (json!({ "providerId": "google", "issuer": "http://a.example" }), "https://"),
         (json!({ "providerId": "google", "domains": ["a b"] }), "a b"),
         (json!({ "providerId": "google", "roots": "x" }), "roots"),
+        (json!({ "providerId": "google", "checkSeconds": 1 }), "seconds"),
     ] {
         server
             .send(Method::PUT, "/identity-provider", body.to_string())
@@ -76,9 +87,19 @@ async fn the_mail_server_is_set_shown_and_deleted() {
     let shown = server.send(Method::GET, "/mail-server", "").await;
     let text = shown.body.to_string();
     assert!(text.contains("smtp.example.com") && !text.contains("s3cret"), "{text}");
-    for (field, value, text) in
-        [("from", json!("Lab"), "invalid address"), ("password", json!(null), "go together")]
-    {
+    let oauth = json!({ "tokenUrl": "https://login.microsoftonline.com/7/token", "clientId": "a", "clientSecret": "s3cret" });
+    let mut other = wanted.clone();
+    (other["oauth"], other["password"], other["encryption"]) = (oauth.clone(), json!(null), json!("none"));
+    let text = server.send(Method::PUT, "/mail-server", other.to_string()).await.body.to_string();
+    assert!(text.contains("outlook.office365.com/.default") && !text.contains("s3cret"), "{text}");
+    assert!(text.contains("without encryption"), "{text}");
+    other["oauth"]["tokenUrl"] = json!("http://login.example");
+    server.send(Method::PUT, "/mail-server", other.to_string()).await.assert_error(Code::Invalid, "https://");
+    for (field, value, text) in [
+        ("from", json!("Lab"), "invalid address"),
+        ("password", json!(null), "go together"),
+        ("oauth", oauth, "either a password or OAuth"),
+    ] {
         let mut wrong = wanted.clone();
         wrong[field] = value;
         server.send(Method::PUT, "/mail-server", wrong.to_string()).await.assert_error(Code::Invalid, text);

@@ -1,13 +1,8 @@
 //! The one-node cluster of these tests contacts no identity provider and no mail server: `tests/cases/providers.rs` does.
 
 use futures_util::future::BoxFuture;
-use pangolin_api::{ApiFailure, IdentityPort};
-use pangolin_core::{
-    Slug,
-    access::identity::{IdentityProvider, MailServer},
-    cluster::keyring::SealedPlace,
-    record::Sealed,
-};
+use pangolin_api::{ApiFailure, IdentityPort, ProviderTest};
+use pangolin_core::{Slug, cluster::keyring::SealedPlace, model::ProviderSpec, record::Sealed};
 use pangolin_wire::Code;
 
 pub(crate) struct UncheckedIdentity;
@@ -20,18 +15,12 @@ impl IdentityPort for UncheckedIdentity {
     fn check_provider<'a>(
         &'a self,
         _: &'a Slug,
-        _: &'a IdentityProvider,
-    ) -> BoxFuture<'a, Result<(), ApiFailure>> {
-        Box::pin(async { Ok(()) })
+        _: &'a ProviderSpec,
+    ) -> BoxFuture<'a, Result<ProviderTest, ApiFailure>> {
+        Box::pin(async { Ok(ProviderTest { can_end_sessions: true, client_error: None }) })
     }
 
-    fn send_mail<'a>(
-        &'a self,
-        _: &'a MailServer,
-        _: &'a str,
-        _: &'a str,
-        _: String,
-    ) -> BoxFuture<'a, Result<(), ApiFailure>> {
+    fn send_mail<'a>(&'a self, _: &'a str, _: &'a str, _: String) -> BoxFuture<'a, Result<(), ApiFailure>> {
         Box::pin(async { Err(ApiFailure::new(Code::Conflict, "there is no mail server in this test")) })
     }
 }

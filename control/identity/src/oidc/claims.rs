@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 /// Maximum length of a user's ID at a provider, in bytes (OpenID Connect Core §2).
 const SUBJECT_MAX: usize = 255;
 /// Google's issuer. Addresses of other domains belong to their users only if the domain uses Google (claim `hd`).
-const GOOGLE: &str = "https://accounts.google.com";
+pub(super) const GOOGLE: &str = "https://accounts.google.com";
 
 /// Verified claims about a user.
 #[derive(Clone, Debug, PartialEq)]
@@ -19,7 +19,45 @@ pub enum ClaimProblem {
     TooManyGroups,
 }
 
+/// Which addresses of a provider count as verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressTrust {
+    /// Those that it calls verified.
+    Verified,
+    /// Also those about which it says nothing.
+    UnlessUnverified,
+    /// Also those that it calls unverified.
+    All,
+}
+
+/// Why the claims contain no usable email address, and the remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressProblem {
+    /// There is none.
+    #[error("the claim email is missing or invalid: let the provider send it, or add its scope with --scope")]
+    Missing,
+    /// The provider does not call it verified.
+    #[error(
+        "the claim email_verified is {0}: if only the provider's administrators can set addresses, use `provider set \
+         --emails-verified true`"
+    )]
+    Unverified(&'static str),
+    /// Entra ID says that the tenant does not own its domain.
+    #[error("the claim xms_edov is false: verify the domain of the address in Entra ID")]
+    UnverifiedDomain,
+    /// A private Google account can keep an address that now belongs to another person.
+    #[error("the claim hd is missing: the address must belong to Gmail or Google Workspace")]
+    NotOfGoogle,
+}
+
 impl Claims {
+    /// Returns claims that only name a user.
+    pub(super) fn only(issuer: &str, subject: &str) -> Result<Self, String> {
+        Self::new(
+            [("iss".to_owned(), issuer.into()), ("sub".to_owned(), subject.into())].into_iter().collect(),
+        )
+    }
+
     pub(super) fn new(claims: Map<String, Value>) -> Result<Self, String> {
         let mut claims = Self(claims);
         claims.clean_names();
@@ -44,7 +82,7 @@ impl Claims {
 
     /// Whether there is a claim with this name.
     #[must_use]
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.find(name).is_some()
     }
 
@@ -74,13 +112,28 @@ impl Claims {
         match (self.text("email"), info.get("email").and_then(Value::as_str)) {
             (Some(own), Some(other)) if own.eq_ignore_ascii_case(other) => {}
             (Some(_), _) => drop(info.remove("email_verified")),
-            (None, _) => self.0.retain(|name, _| name != "email" && name != "email_verified"),
+            (None, _) => self.0.retain(|name, value| match name.as_str() {
+                "email" | "email_verified" => false,
+                "xms_edov" => *value == false,
+                _ => true,
+            }),
         }
         for (name, value) in info {
             self.0.entry(name).or_insert(value);
         }
         self.clean_names();
         Ok(())
+    }
+
+    /// Adds the roles from an access token. By default, Keycloak sends them nowhere else.
+    pub(super) fn add_keycloak_roles(&mut self, mut granted: Map<String, Value>) {
+        if granted.get("sub") == self.0.get("sub") {
+            for (name, roles) in
+                ["realm_access", "resource_access"].iter().filter_map(|name| granted.remove_entry(*name))
+            {
+                self.0.entry(name).or_insert(roles);
+            }
+        }
     }
 
     /// The ID of the user at the provider. It never changes, unlike the email address.
@@ -101,28 +154,48 @@ impl Claims {
         self.text("name").or_else(|| self.text("preferred_username"))
     }
 
-    /// The email address in lower case, if the provider has verified that it belongs to the user. `all_verified`: the
-    /// operator says that this is always the case.
-    #[must_use]
-    pub fn email(&self, all_verified: bool) -> Option<String> {
-        let email = self.text("email")?.to_lowercase();
-        let (_, domain) = email.rsplit_once('@')?;
-        let is_verified = match self.0.get("email_verified") {
-            Some(Value::Bool(verified)) => *verified,
-            // Some providers send text.
-            Some(Value::String(verified)) => verified == "true",
-            _ => all_verified,
-        };
-        let is_own =
-            self.text("iss") != Some(GOOGLE) || domain == "gmail.com" || self.text("hd") == Some(domain);
-        (is_verified && is_own).then_some(email)
+    /// Returns a claim that is true or false. Some providers send text.
+    fn flag(&self, name: &str) -> Option<bool> {
+        match self.0.get(name)? {
+            Value::Null => None,
+            Value::String(text) => Some(text.eq_ignore_ascii_case("true") || text == "1"),
+            value => Some(*value == true || *value == 1),
+        }
     }
 
-    /// Whether the user has proved a second factor to the provider (RFC 8176).
+    /// Returns a text by which operators recognise the user, even if it is not verified.
+    #[must_use]
+    pub fn label(&self) -> &str {
+        self.text("email").or_else(|| self.text("preferred_username")).unwrap_or_else(|| self.subject())
+    }
+
+    /// Returns the email address in lower case.
+    ///
+    /// # Errors
+    /// There is none, or it might belong to another person.
+    pub fn email(&self, trust: AddressTrust) -> Result<String, AddressProblem> {
+        // The Kelvin sign, for example, would become the letter k of another address.
+        let imitates_ascii =
+            |letter: char| !letter.is_ascii() && letter.to_lowercase().any(|lower| lower.is_ascii());
+        let email = self.text("email").filter(|email| email.contains('@') && !email.contains(imitates_ascii));
+        let email = email.ok_or(AddressProblem::Missing)?.to_lowercase();
+        let is_of_google = || email.ends_with("@gmail.com") || self.text("hd").is_some();
+        match (self.flag("xms_edov"), self.flag("email_verified"), trust) {
+            (Some(false), ..) => Err(AddressProblem::UnverifiedDomain),
+            _ if self.text("iss") == Some(GOOGLE) && !is_of_google() => Err(AddressProblem::NotOfGoogle),
+            (_, Some(false), AddressTrust::Verified | AddressTrust::UnlessUnverified) => {
+                Err(AddressProblem::Unverified("false"))
+            }
+            (None, None, AddressTrust::Verified) => Err(AddressProblem::Unverified("missing")),
+            _ => Ok(email),
+        }
+    }
+
+    /// Whether the user has proved a second factor to the provider (RFC 8176). `phr` means a passkey.
     #[must_use]
     pub fn has_second_factor(&self) -> bool {
         let methods = self.0.get("amr").and_then(Value::as_array);
-        methods.is_some_and(|methods| methods.iter().any(|method| method == "mfa"))
+        methods.is_some_and(|methods| methods.iter().any(|method| method == "mfa" || method == "phr"))
     }
 
     /// Returns the values of a claim, such as the names of groups.
@@ -136,6 +209,12 @@ impl Claims {
         Ok(match self.find(name) {
             Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).collect(),
             Some(Value::String(value)) => vec![value],
+            // Zitadel's roles are the keys of an object. Other objects have flags as values.
+            Some(Value::Object(values)) => {
+                let held =
+                    values.iter().filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)));
+                held.map(|(key, _)| key.as_str()).collect()
+            }
             Some(Value::Bool(value)) => vec![if *value { "true" } else { "false" }],
             _ => Vec::new(),
         })
@@ -156,27 +235,37 @@ mod tests {
 
     #[test]
     fn only_verified_addresses_are_used() {
-        for (given, all_verified, expected) in [
-            (json!({ "email": "Ada@Example.com", "email_verified": true }), false, Some("ada@example.com")),
-            (json!({ "email": "ada@example.com", "email_verified": "true" }), false, Some("ada@example.com")),
-            (json!({ "email": "ada@example.com", "email_verified": false }), true, None),
-            (json!({ "email": "ada@example.com" }), false, None),
-            (json!({ "email": "ada@example.com" }), true, Some("ada@example.com")),
-            (json!({ "email": "ada", "email_verified": true }), false, None),
+        use AddressProblem::{Missing, NotOfGoogle, Unverified, UnverifiedDomain};
+        use AddressTrust::{All, UnlessUnverified, Verified};
+        let ada = "ada@example.com";
+        for (given, trust, expected) in [
+            (json!({ "email": "Ada@Example.com", "email_verified": true }), Verified, Ok(ada)),
+            (json!({ "email": ada, "email_verified": "true" }), Verified, Ok(ada)),
+            (json!({ "email": ada, "email_verified": "no" }), UnlessUnverified, Err(Unverified("false"))),
+            (json!({ "email": ada, "email_verified": false }), UnlessUnverified, Err(Unverified("false"))),
+            (json!({ "email": ada, "email_verified": false }), All, Ok(ada)),
+            (json!({ "email": ada }), Verified, Err(Unverified("missing"))),
+            (json!({ "email": ada }), UnlessUnverified, Ok(ada)),
+            (json!({ "email": ada, "xms_edov": true }), Verified, Ok(ada)),
+            (json!({ "email": ada, "xms_edov": "1" }), Verified, Ok(ada)),
+            (json!({ "email": ada, "xms_edov": false, "email_verified": true }), All, Err(UnverifiedDomain)),
+            (json!({ "email": "ada", "email_verified": true }), All, Err(Missing)),
+            (json!({ "email": "\u{212a}ate@example.com", "email_verified": true }), All, Err(Missing)),
+            (json!({ "email": "JÖRG@example.com" }), All, Ok("jörg@example.com")),
             (
                 json!({ "iss": GOOGLE, "email": "a@gmail.com", "email_verified": true }),
-                false,
-                Some("a@gmail.com"),
+                Verified,
+                Ok("a@gmail.com"),
             ),
-            (json!({ "iss": GOOGLE, "email": "a@example.com", "email_verified": true }), false, None),
+            (json!({ "iss": GOOGLE, "email": ada, "email_verified": true }), All, Err(NotOfGoogle)),
             (
-                json!({ "iss": GOOGLE, "email": "a@example.com", "email_verified": true, "hd": "example.com" }),
-                false,
-                Some("a@example.com"),
+                json!({ "iss": GOOGLE, "email": ada, "email_verified": true, "hd": "b.example" }),
+                Verified,
+                Ok(ada),
             ),
-            (json!({}), true, None),
+            (json!({}), All, Err(Missing)),
         ] {
-            assert_eq!(claims(given.clone()).email(all_verified).as_deref(), expected, "{given}");
+            assert_eq!(claims(given.clone()).email(trust), expected.map(str::to_owned), "{given}");
         }
     }
 
@@ -185,12 +274,14 @@ mod tests {
         let given = claims(json!({
             "groups": ["editors", 7, "staff"],
             "role": "admin",
+            "flags": { "on": true, "off": false },
             "realm_access": { "roles": ["lab"] },
             "https://lab.example/roles": ["x"],
         }));
         for (name, expected) in [
             ("groups", &["editors", "staff"][..]),
             ("role", &["admin"]),
+            ("flags", &["on"]),
             ("realm_access.roles", &["lab"]),
             ("https://lab.example/roles", &["x"]),
             ("realm_access.missing", &[]),
@@ -228,7 +319,7 @@ mod tests {
             let mut own = claims(token.clone());
             info["sub"] = json!("7");
             own.add(info.as_object().expect("an object").clone()).expect("the same user");
-            assert_eq!(own.email(false).as_deref(), expected, "{token} {info}");
+            assert_eq!(own.email(AddressTrust::Verified).ok().as_deref(), expected, "{token} {info}");
         }
     }
 

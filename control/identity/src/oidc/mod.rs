@@ -3,62 +3,74 @@
 //! | Module | Content |
 //! |---|---|
 //! | `claims` | what a provider says about a user |
+//! | `discovery` | its configuration and keys |
+//! | `endpoint` | requests for tokens, and which errors are refusals |
+//! | `request` | scopes and parameters of a sign-in |
 //! | `token` | verifies signed tokens |
 
 mod claims;
+#[cfg(test)]
+mod defaults_tests;
+mod discovery;
+pub(crate) mod endpoint;
+mod request;
 mod token;
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use http::{Request, Response, StatusCode, header};
-use jsonwebtoken::jwk::JwkSet;
+pub use claims::{AddressProblem, AddressTrust, ClaimProblem, Claims};
+use discovery::{Discovery, Known};
+use endpoint::{TokenRequests, token_error};
+use http::{Request, header};
+use jsonwebtoken::DecodingKey;
 use oauth2::{
-    AsyncHttpClient, AuthType, AuthUrl, AuthorizationCode, Client, ClientId, ClientSecret, CsrfToken,
-    ExtraTokenFields, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError, Scope,
+    AuthType, AuthUrl, AuthorizationCode, Client, ClientId, ClientSecret, CsrfToken, EndpointNotSet,
+    EndpointSet, ExtraTokenFields, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken, Scope,
     StandardRevocableToken, StandardTokenResponse, TokenResponse as _, TokenUrl,
     basic::{
         BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
     },
 };
 use pangolin_http::{HttpsClient, HttpsError};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::sync::Mutex;
-
-pub use claims::{ClaimProblem, Claims};
+pub use request::Prompt;
+use serde::{Deserialize, Serialize};
 pub use token::Logout;
 
 /// How long the addresses and keys of a provider are used.
 const KNOWN_FOR: Duration = Duration::from_secs(86_400);
-/// Shortest time between two requests for them, if a token is signed with an unknown key.
-const REFRESHED_AFTER: Duration = Duration::from_secs(60);
-/// What every provider returns, with the email address and name of the user.
-const SCOPES: [&str; 3] = ["openid", "email", "profile"];
+/// Shortest time between two requests for them that anyone can cause, with a sign-in or an invalid logout token.
+const READ_AGAIN_AFTER: Duration = Duration::from_secs(30);
 /// Maximum length of an error message of a provider that is repeated in our own.
 const TEXT_MAX: usize = 300;
 
-/// Why a sign-in at a provider has failed.
+/// Why a request to a provider has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OidcError {
     /// The provider can't be reached.
     #[error(transparent)]
     Unreachable(#[from] HttpsError),
-    /// The provider has refused a request, or sent an invalid response.
+    /// The provider has failed, or sent an invalid response.
     #[error("{0}")]
     Response(String),
     /// A token is not valid.
     #[error("invalid token: {0}")]
     Token(String),
+    /// The provider does not accept the cluster.
+    #[error("the client ID or the client secret is not accepted ({0})")]
+    Client(String),
+    /// The provider does not accept the user's code or refresh token.
+    #[error("the request was refused ({0})")]
+    Refused(String),
 }
 
 impl OidcError {
-    fn response(text: impl Into<String>) -> Self {
-        Self::Response(text.into().chars().take(TEXT_MAX).collect())
+    fn response(text: impl AsRef<str>) -> Self {
+        Self::Response(shortened(text.as_ref()))
     }
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().take(TEXT_MAX).collect()
 }
 
 /// The address of a provider, and the cluster's account there.
@@ -72,26 +84,23 @@ pub struct OidcSettings {
     pub client_secret: Option<String>,
     /// Certificates of authorities that are trusted in addition to those of the system, DER.
     pub roots: Vec<Vec<u8>>,
+    /// Scopes to request in addition to the necessary ones.
+    pub scopes: BTreeSet<String>,
+    /// Names of the claims from which users get roles.
+    pub role_claims: BTreeSet<String>,
+    /// Whether sign-ins ask for a refresh token.
+    pub wants_refresh_token: bool,
     /// Name of the program, for the provider's logs.
     pub user_agent: String,
 }
 
-/// Configuration of a provider (OpenID Connect Discovery §3).
-#[derive(Clone, Debug, Deserialize)]
-struct Metadata {
-    issuer: String,
-    authorization_endpoint: String,
-    token_endpoint: String,
-    jwks_uri: String,
-    userinfo_endpoint: Option<String>,
-    #[serde(default)]
-    token_endpoint_auth_methods_supported: Vec<String>,
-}
-
-struct Known {
-    metadata: Metadata,
-    keys: JwkSet,
-    at: Instant,
+impl OidcSettings {
+    /// Whether the user info is necessary in addition to these claims.
+    fn needs_user_info(&self, claims: &Claims) -> bool {
+        let mut needed =
+            ["email", "email_verified"].into_iter().chain(self.role_claims.iter().map(String::as_str));
+        needed.any(|name| !claims.has(name))
+    }
 }
 
 /// A sign-in that has begun. Only the node that finishes it must know these values, and nobody else.
@@ -101,21 +110,32 @@ pub struct Attempt {
     pub verifier: String,
     /// The ID token must contain it.
     pub nonce: String,
+    /// What the provider asks of a user who is already signed in there.
+    #[serde(default)]
+    pub prompt: Prompt,
+    /// How often the provider has refused the scopes.
+    #[serde(default)]
+    pub refused_scopes: usize,
 }
 
 impl Attempt {
     /// Creates random values.
     #[must_use]
-    pub fn new() -> Self {
+    pub fn new(prompt: Prompt, refused_scopes: usize) -> Self {
         let (_, verifier) = PkceCodeChallenge::new_random_sha256();
-        Self { verifier: verifier.into_secret(), nonce: CsrfToken::new_random().into_secret() }
+        let nonce = CsrfToken::new_random().into_secret();
+        Self { verifier: verifier.into_secret(), nonce, prompt, refused_scopes }
     }
 }
 
-impl Default for Attempt {
-    fn default() -> Self {
-        Self::new()
-    }
+/// A provider's confirmation of a user.
+pub struct Answer {
+    /// What it says about the user.
+    pub claims: Claims,
+    /// The token with which the user can be checked later.
+    pub refresh_token: Option<String>,
+    /// Why claims might be missing that the user has.
+    pub gap: Option<String>,
 }
 
 /// The field that OpenID Connect adds to token responses.
@@ -127,19 +147,25 @@ struct IdToken {
 impl ExtraTokenFields for IdToken {}
 
 type OidcTokens = StandardTokenResponse<IdToken, BasicTokenType>;
-type OAuthClient = Client<
+/// A client with the addresses for sign-ins and tokens.
+type OAuthClient<HasUrl = EndpointSet> = Client<
     BasicErrorResponse,
     OidcTokens,
     BasicTokenIntrospectionResponse,
     StandardRevocableToken,
     BasicRevocationErrorResponse,
+    HasUrl,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    HasUrl,
 >;
 
 /// A client of one provider. Remembers its configuration and keys.
 pub struct OidcClient {
     settings: OidcSettings,
     https: HttpsClient,
-    known: Mutex<Option<Arc<Known>>>,
+    discovery: Discovery,
 }
 
 impl OidcClient {
@@ -149,7 +175,7 @@ impl OidcClient {
     /// A root certificate is invalid.
     pub fn new(settings: OidcSettings) -> Result<Self, OidcError> {
         let https = HttpsClient::new(&settings.roots, settings.user_agent.clone())?;
-        Ok(Self { settings, https, known: Mutex::default() })
+        Ok(Self { settings, https, discovery: Discovery::default() })
     }
 
     /// The settings.
@@ -158,15 +184,27 @@ impl OidcClient {
         &self.settings
     }
 
-    /// Reads the provider's configuration and keys.
+    /// Reads the provider's configuration and keys. Returns whether it offers refresh tokens or back-channel logout.
     ///
     /// # Errors
-    /// The provider can't be reached, or is not the configured one.
-    pub async fn check(&self) -> Result<(), OidcError> {
-        self.known(None).await.map(drop)
+    /// The provider can't be reached, is not the configured one, or has no usable key.
+    pub async fn check(&self) -> Result<bool, OidcError> {
+        Ok(self.recent(Duration::ZERO).await?.metadata.can_end_sessions())
+    }
+
+    /// Tests the client ID and secret with an invented refresh token. A code would need a registered redirect address.
+    ///
+    /// # Errors
+    /// The provider does not accept them. Some providers check the token first, so that a wrong secret is not detected.
+    pub async fn check_secret(&self) -> Result<(), OidcError> {
+        match self.refresh("test-of-the-client-secret", "nobody").await {
+            Err(error @ (OidcError::Client(_) | OidcError::Unreachable(_))) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the address at which the user signs in. The provider sends the browser to `redirect`, with `state`.
+    /// Returns `None` if the provider has refused all choices of scopes.
     ///
     /// # Errors
     /// The provider can't be reached.
@@ -175,60 +213,62 @@ impl OidcClient {
         attempt: &Attempt,
         redirect: &str,
         state: String,
-    ) -> Result<String, OidcError> {
-        let known = self.known(None).await?;
-        let client = self
-            .client(redirect)?
-            .set_auth_uri(address(&known.metadata.authorization_endpoint, AuthUrl::new)?);
+    ) -> Result<Option<String>, OidcError> {
+        let known = match self.recent(READ_AGAIN_AFTER).await {
+            // The sign-in could not be finished, and the browser would only show its own error page.
+            Err(error @ OidcError::Unreachable(_)) => return Err(error),
+            result => result.or_else(|error| self.discovery.last().ok_or(error))?,
+        };
+        let choices = request::scope_choices(&known.metadata, &self.settings);
+        let Some(scopes) = choices.into_iter().nth(attempt.refused_scopes) else { return Ok(None) };
+        let client = self.client(&known)?.set_redirect_uri(address(redirect, RedirectUrl::new)?);
         let challenge =
             PkceCodeChallenge::from_code_verifier_sha256(&PkceCodeVerifier::new(attempt.verifier.clone()));
-        let request = client
+        let mut request = client
             .authorize_url(|| CsrfToken::new(state))
-            .add_scopes(SCOPES.map(|scope| Scope::new(scope.to_owned())))
+            .add_scopes(scopes.into_iter().map(Scope::new))
             .add_extra_param("nonce", attempt.nonce.clone())
             .set_pkce_challenge(challenge);
-        Ok(request.url().0.into())
+        for (name, value) in request::parameters(&known.metadata, &self.settings, attempt.prompt) {
+            request = request.add_extra_param(name, value);
+        }
+        Ok(Some(request.url().0.into()))
     }
 
-    /// Exchanges the code that the browser has brought from the provider. `needed` are claims that the caller uses.
+    /// Exchanges the code that the browser has brought from the provider.
     ///
     /// # Errors
     /// The provider refuses the code, or a token is invalid.
-    pub async fn finish(
-        &self,
-        attempt: &Attempt,
-        redirect: &str,
-        code: String,
-        needed: &[&str],
-    ) -> Result<Claims, OidcError> {
-        let known = self.known(None).await?;
-        let metadata = &known.metadata;
-        let methods = &metadata.token_endpoint_auth_methods_supported;
-        // Basic authentication is the default (OpenID Connect Discovery §3).
-        let uses_body = !methods.is_empty() && !methods.iter().any(|method| method == "client_secret_basic");
-        let client = self
-            .client(redirect)?
-            .set_auth_type(if uses_body { AuthType::RequestBody } else { AuthType::BasicAuth })
-            .set_token_uri(address(&metadata.token_endpoint, TokenUrl::new)?);
+    pub async fn finish(&self, attempt: &Attempt, redirect: &str, code: String) -> Result<Answer, OidcError> {
+        let known = self.known().await?;
+        let client = self.client(&known)?.set_redirect_uri(address(redirect, RedirectUrl::new)?);
         let request = client
             .exchange_code(AuthorizationCode::new(code))
             .set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier.clone()));
         let tokens = request.request_async(&TokenRequests(&self.https)).await.map_err(token_error)?;
-        let id_token = tokens.extra_fields().id_token.as_deref();
-        let id_token = id_token.ok_or_else(|| OidcError::response("the provider sent no ID token"))?;
-        let (known, key) = self.key_of(known, id_token).await?;
-        let verified = token::id_token(id_token, &key, (&known.metadata.issuer, &self.settings.client_id));
-        let mut claims = verified.map_err(OidcError::Token)?;
+        let claims = self.id_token(&tokens).await?;
         claims.check_nonce(&attempt.nonce).map_err(OidcError::Token)?;
-        let is_missing = |name: &&str| !claims.has(name);
-        if let Some(userinfo) =
-            known.metadata.userinfo_endpoint.as_ref().filter(|_| needed.iter().any(is_missing))
-        {
-            let bearer = format!("Bearer {}", tokens.access_token().secret());
-            let request = Request::get(userinfo).header(header::AUTHORIZATION, bearer);
-            claims.add(self.json(request).await?).map_err(OidcError::Token)?;
+        Ok(self.complete(&known, &tokens, claims).await)
+    }
+
+    /// Asks whether the session of a user continues. The provider might replace the token, so the answer must be stored.
+    ///
+    /// # Errors
+    /// [`OidcError::Refused`] if the session has ended. Other errors say nothing about the user.
+    pub async fn refresh(&self, refresh_token: &str, subject: &str) -> Result<Answer, OidcError> {
+        let (known, token) = (self.known().await?, RefreshToken::new(refresh_token.to_owned()));
+        let nothing = Claims::only(&known.metadata.issuer, subject).map_err(OidcError::Token)?;
+        let client = self.client(&known)?;
+        let request = client.exchange_refresh_token(&token);
+        let tokens = request.request_async(&TokenRequests(&self.https)).await.map_err(token_error)?;
+        match self.id_token(&tokens).await {
+            Ok(claims) if claims.subject() == subject => Ok(self.complete(&known, &tokens, claims).await),
+            Ok(_) => Err(OidcError::Refused("the answer is about another user".to_owned())),
+            // The ID token is optional here (OpenID Connect Core §12.2).
+            Err(error) => {
+                Ok(Answer { gap: Some(error.to_string()), ..self.complete(&known, &tokens, nothing).await })
+            }
         }
-        Ok(claims)
     }
 
     /// Verifies a logout token, with which the provider ends sessions (OpenID Connect Back-Channel Logout §2.4).
@@ -236,105 +276,78 @@ impl OidcClient {
     /// # Errors
     /// The token is invalid.
     pub async fn logout(&self, logout_token: &str) -> Result<Logout, OidcError> {
-        let known = self.known(None).await?;
-        let (known, key) = self.key_of(known, logout_token).await?;
-        token::logout(logout_token, &key, (&known.metadata.issuer, &self.settings.client_id))
-            .map_err(OidcError::Token)
+        self.verify(logout_token, READ_AGAIN_AFTER, token::logout).await
     }
 
-    fn client(&self, redirect: &str) -> Result<OAuthClient, OidcError> {
-        let client = OAuthClient::new(ClientId::new(self.settings.client_id.clone()))
-            .set_redirect_uri(address(redirect, RedirectUrl::new)?);
+    async fn id_token(&self, tokens: &OidcTokens) -> Result<Claims, OidcError> {
+        let text = tokens.extra_fields().id_token.as_deref();
+        let text = text.ok_or_else(|| OidcError::response("the provider sent no ID token"))?;
+        self.verify(text, Duration::ZERO, token::id_token).await
+    }
+
+    /// Verifies a token. If that fails, the provider might have a new key, even with the old ID. So this tries again with keys
+    /// that are at most `max_age` old.
+    async fn verify<T>(
+        &self,
+        text: &str,
+        max_age: Duration,
+        read: impl Fn(&str, &DecodingKey, (&str, &str)) -> Result<T, String>,
+    ) -> Result<T, OidcError> {
+        let with = |known: Arc<Known>| {
+            read(text, &token::key(text, &known.keys)?, (&known.metadata.issuer, &self.settings.client_id))
+        };
+        if let Ok(verified) = with(self.known().await?) {
+            return Ok(verified);
+        }
+        with(self.recent(max_age).await?).map_err(OidcError::Token)
+    }
+
+    /// Adds the claims that the ID token lacks.
+    async fn complete(&self, known: &Known, tokens: &OidcTokens, mut claims: Claims) -> Answer {
+        let (access_token, mut gap) = (tokens.access_token().secret(), None);
+        let expected = (known.metadata.issuer.as_str(), self.settings.client_id.as_str());
+        if let Some(granted) = token::access_token(access_token, &known.keys, expected) {
+            claims.add_keycloak_roles(granted);
+        }
+        let userinfo = known.metadata.userinfo_endpoint.as_ref();
+        if let Some(userinfo) = userinfo.filter(|_| self.settings.needs_user_info(&claims)) {
+            let request =
+                Request::get(userinfo).header(header::AUTHORIZATION, format!("Bearer {access_token}"));
+            let info = discovery::json(&self.https, request).await.map_err(|error| error.to_string());
+            gap = info.and_then(|info| claims.add(info)).err();
+        }
+        Answer { claims, refresh_token: tokens.refresh_token().map(|token| token.secret().clone()), gap }
+    }
+
+    fn client(&self, known: &Known) -> Result<OAuthClient, OidcError> {
+        let metadata = &known.metadata;
+        let client = OAuthClient::<EndpointNotSet>::new(ClientId::new(self.settings.client_id.clone()))
+            .set_auth_type(if metadata.wants_secret_in_body() {
+                AuthType::RequestBody
+            } else {
+                AuthType::BasicAuth
+            })
+            .set_auth_uri(address(&metadata.authorization_endpoint, AuthUrl::new)?)
+            .set_token_uri(address(&metadata.token_endpoint, TokenUrl::new)?);
         Ok(match &self.settings.client_secret {
             Some(secret) => client.set_client_secret(ClientSecret::new(secret.clone())),
             None => client,
         })
     }
 
-    /// Returns the configuration and keys. Reads them again if they are old, or if they are `outdated`.
-    async fn known(&self, outdated: Option<&Arc<Known>>) -> Result<Arc<Known>, OidcError> {
-        // The lock is held during the requests, so that there is only one at a time.
-        let mut known = self.known.lock().await;
-        if let Some(known) = &*known
-            && known.at.elapsed() < KNOWN_FOR
-            && outdated.is_none_or(|outdated| !Arc::ptr_eq(outdated, known))
-        {
-            return Ok(Arc::clone(known));
-        }
-        let issuer = &self.settings.issuer;
-        let base = issuer.trim_end_matches('/');
-        let metadata: Metadata =
-            self.json(Request::get(format!("{base}/.well-known/openid-configuration"))).await?;
-        if metadata.issuer.trim_end_matches('/') != base {
-            return Err(OidcError::response(format!(
-                "the provider at {issuer} calls itself {}: use this address as the issuer",
-                metadata.issuer
-            )));
-        }
-        let keys = self.json(Request::get(&metadata.jwks_uri)).await?;
-        let read = Arc::new(Known { metadata, keys, at: Instant::now() });
-        *known = Some(Arc::clone(&read));
-        Ok(read)
+    /// Returns the configuration and keys. Old ones stay in use while new ones can't be read.
+    async fn known(&self) -> Result<Arc<Known>, OidcError> {
+        self.recent(KNOWN_FOR).await.or_else(|error| self.discovery.last().ok_or(error))
     }
 
-    /// Returns the key that has signed a token. The provider might have a new one since its keys were read.
-    async fn key_of(
-        &self,
-        known: Arc<Known>,
-        text: &str,
-    ) -> Result<(Arc<Known>, jsonwebtoken::DecodingKey), OidcError> {
-        match token::key(text, &known.keys) {
-            Ok(key) => Ok((known, key)),
-            Err(_) if known.at.elapsed() >= REFRESHED_AFTER => {
-                let known = self.known(Some(&known)).await?;
-                let key = token::key(text, &known.keys).map_err(OidcError::Token)?;
-                Ok((known, key))
-            }
-            Err(error) => Err(OidcError::Token(error)),
-        }
-    }
-
-    async fn json<T: DeserializeOwned>(&self, request: http::request::Builder) -> Result<T, OidcError> {
-        let request = request.header(header::ACCEPT, "application/json").body(Bytes::new());
-        let request = request.map_err(|error| OidcError::response(format!("invalid address: {error}")))?;
-        let uri = request.uri().to_string();
-        let response = self.https.send(request).await?;
-        if response.status() != StatusCode::OK {
-            return Err(OidcError::response(format!("{uri} returned status {}", response.status())));
-        }
-        serde_json::from_slice(response.body())
-            .map_err(|error| OidcError::response(format!("{uri} sent an invalid response: {error}")))
+    async fn recent(&self, max_age: Duration) -> Result<Arc<Known>, OidcError> {
+        self.discovery.recent(&self.https, &self.settings.issuer, max_age).await
     }
 }
 
-/// Sends the requests of the OAuth library.
-struct TokenRequests<'a>(&'a HttpsClient);
-
-impl<'c> AsyncHttpClient<'c> for TokenRequests<'_> {
-    type Error = HttpsError;
-    type Future = BoxFuture<'c, Result<Response<Vec<u8>>, HttpsError>>;
-
-    fn call(&'c self, request: Request<Vec<u8>>) -> Self::Future {
-        Box::pin(async move { Ok(self.0.send(request.map(Bytes::from)).await?.map(|body| body.to_vec())) })
-    }
-}
-
-fn address<T, E: std::fmt::Display>(
+pub(crate) fn address<T, E: std::fmt::Display>(
     text: &str,
     parse: impl FnOnce(String) -> Result<T, E>,
 ) -> Result<T, OidcError> {
     parse(text.to_owned()).map_err(|error| OidcError::response(format!("invalid address {text:?}: {error}")))
-}
-
-fn token_error(error: RequestTokenError<HttpsError, BasicErrorResponse>) -> OidcError {
-    match error {
-        RequestTokenError::Request(error) => error.into(),
-        RequestTokenError::ServerResponse(refusal) => {
-            OidcError::response(format!("the provider refused the sign-in: {refusal}"))
-        }
-        RequestTokenError::Parse(error, _) => {
-            OidcError::response(format!("the provider sent an invalid response: {error}"))
-        }
-        RequestTokenError::Other(error) => OidcError::response(error),
-    }
 }

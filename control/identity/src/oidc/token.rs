@@ -66,6 +66,20 @@ pub(super) fn id_token(token: &str, key: &DecodingKey, expected: (&str, &str)) -
     }
 }
 
+/// Returns the claims of an access token, if the provider has signed it for this client. Most are not meant for clients.
+pub(super) fn access_token(
+    token: &str,
+    keys: &JwkSet,
+    (issuer, client_id): (&str, &str),
+) -> Option<Map<String, Value>> {
+    let key = key(token, keys).ok()?;
+    let mut validation = Validation::new_for_family(key.family());
+    validation.set_issuer(&[issuer]);
+    validation.validate_aud = false;
+    let claims = decode::<Map<String, Value>>(token, &key, &validation).ok()?.claims;
+    (claims.get("azp")? == client_id).then_some(claims)
+}
+
 /// Verifies a logout token.
 pub(super) fn logout(token: &str, key: &DecodingKey, expected: (&str, &str)) -> Result<Logout, String> {
     let claims = verified(token, key, expected, &["iss", "aud"])?;
@@ -199,6 +213,17 @@ mod tests {
         let (unsigned, _) = valid.rsplit_once('.').expect("a signature");
         for invalid in ["", "a.b.c", &format!("{unsigned}."), unsigned] {
             assert!(provider.read(invalid).is_err(), "{invalid:?}");
+        }
+    }
+
+    #[test]
+    fn access_tokens_count_only_if_they_are_signed_for_this_client() {
+        let (provider, other) = (Provider::new("a"), Provider::new("a"));
+        for (signer, party, is_valid) in
+            [(&provider, CLIENT, true), (&provider, "x", false), (&other, CLIENT, false)]
+        {
+            let token = signer.sign(Some("a"), &claims(json!({ "aud": "account", "azp": party })));
+            assert_eq!(access_token(&token, &provider.keys, (ISSUER, CLIENT)).is_some(), is_valid, "{party}");
         }
     }
 

@@ -9,6 +9,7 @@ mod long_path;
 mod overview;
 mod passkey;
 mod provider;
+mod provider_finish;
 mod provider_logout;
 mod request;
 mod reset;
@@ -28,8 +29,6 @@ use pangolin_core::{
 };
 use pangolin_edge::EdgeBody;
 use pangolin_raft::{Cluster, Proposal};
-use provider::Providers;
-pub use provider::settings_of;
 use request::{Login, PageRequest};
 use reset::Mailed;
 use tower::Service as _;
@@ -45,7 +44,9 @@ use crate::{
         response::html,
         visit::{CODES, SignedVisits},
     },
+    health::SignInHealth,
     keys::Keys,
+    providers::Providers,
     templates::visitor::Message,
 };
 
@@ -71,6 +72,7 @@ pub struct AccountPages {
     /// Prove that a password was entered.
     proofs: SignedVisits,
     providers: Providers,
+    health: SignInHealth,
     mailed: Mailed,
     assertions: Arc<Assertions>,
     records: Arc<AccessRecords>,
@@ -102,6 +104,7 @@ impl AccountPages {
             codes,
             proofs,
             providers,
+            health: gate.health.clone(),
             mailed,
             assertions,
             records,

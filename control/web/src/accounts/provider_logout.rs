@@ -8,7 +8,7 @@ use pangolin_core::{
     access::identity::{IdentityChange, ProviderSession},
 };
 
-use super::{AccountPages, message, provider::settings_of, request::PageRequest, unavailable};
+use super::{AccountPages, message, request::PageRequest, unavailable};
 
 /// The provider sends its tokens to this path, followed by its name.
 pub(super) const LOGOUT: &str = "/sign-in/logout/";
@@ -27,8 +27,7 @@ impl AccountPages {
             );
         };
         let logout = async {
-            let settings = settings_of(&self.keys.now(), &id, &provider)?;
-            let client = self.providers.client(&id, settings).map_err(|error| error.to_string())?;
+            let client = self.providers.client(&self.cluster.state(), &self.keys.now(), (&id, &provider))?;
             client.logout(request.form.get("logout_token")).await.map_err(|error| error.to_string())
         };
         let (subject, session) = match logout.await {

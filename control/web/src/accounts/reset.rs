@@ -81,7 +81,7 @@ impl AccountPages {
     async fn mail_link(&self, email: &str) -> Result<(), String> {
         let state = self.cluster.state();
         let found = state.user_with_email(email).zip(state.identity().mail.as_ref());
-        let Some((user, server)) = found.filter(|(user, _)| {
+        let Some((user, _)) = found.filter(|(user, _)| {
             state.allows_reset_by_mail(user.id) && self.mailed.admit(Instant::now(), user.id)
         }) else {
             return Ok(());
@@ -103,7 +103,7 @@ impl AccountPages {
             user.name
         );
         let mail = Mail { to: &user.email, subject: "Your new password", text };
-        mail::send(&state, &self.keys.now(), server, &mail).await
+        mail::send(&state, &self.keys.now(), &self.health, &mail).await
     }
 
     /// Creates a link, and returns its address. No part of the address comes from the request, which anyone can send.

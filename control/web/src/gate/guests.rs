@@ -44,10 +44,10 @@ impl NodeGate {
         (email, path): (&str, &str),
     ) -> Response<String> {
         let state = self.cluster.state();
-        let Some(server) = state.identity().mail.clone() else {
+        if state.identity().mail.is_none() {
             let text = "This cluster can't send mail at the moment. Tell the owner of the service.";
             return message(visitor, StatusCode::SERVICE_UNAVAILABLE, "No code was sent", text);
-        };
+        }
         if let Err(wait) = self.passwords.count_mail(Protected::GuestCodes(visitor.resource), visitor.source)
         {
             return wait_page(visitor, (email, path), wait);
@@ -61,9 +61,10 @@ impl NodeGate {
                  not you, ignore this message.\n"
             );
             let (keyring, to, subject) = (self.keys.now(), email.to_owned(), format!("Your code for {host}"));
+            let health = self.health.clone();
             tokio::spawn(async move {
                 let mail = Mail { to: &to, subject: &subject, text };
-                if let Err(reason) = mail::send(&state, &keyring, &server, &mail).await {
+                if let Err(reason) = mail::send(&state, &keyring, &health, &mail).await {
                     warn!(reason = printable(&reason), "failed to send a code to a guest");
                 }
             });

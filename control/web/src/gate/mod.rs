@@ -55,7 +55,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use visit::{CODES, COOKIES, LIFETIME, Scope, SignedVisits};
 
-use crate::{clock, cookies, form::Form, keys::Keys};
+use crate::{clock, cookies, form::Form, health::SignInHealth, keys::Keys};
 
 /// Returns the location of a client.
 type Locate = Box<dyn Fn(IpAddr, PlaceQuery) -> ClientPlace + Send + Sync>;
@@ -73,6 +73,7 @@ pub struct NodeGate {
     pub(crate) assertions: Arc<Assertions>,
     pub(crate) records: Arc<AccessRecords>,
     pub(crate) activity: Arc<SessionActivity>,
+    pub(crate) health: SignInHealth,
 }
 
 impl NodeGate {
@@ -87,6 +88,7 @@ impl NodeGate {
         contact: PathBuf,
         note: impl Fn(JournalEvent) + Send + Sync + 'static,
         locate: Locate,
+        health: SignInHealth,
     ) -> std::io::Result<Self> {
         let (keys, contact) = (Keys(keyring), Contact::open(cluster.clone(), contact));
         let (passwords, records) = (Arc::new(Passwords::start()?), Arc::new(AccessRecords::new(note)));
@@ -105,6 +107,7 @@ impl NodeGate {
             locate,
             assertions,
             records,
+            health,
         })
     }
 

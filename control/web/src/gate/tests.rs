@@ -75,7 +75,8 @@ impl Lab {
         cluster.bootstrap().await.expect("a group of one");
         let (_, keyring) = watch::channel(Arc::new(Keyring::create().expect("a keyring")));
         let (contact, locate) = (dir.path().join("contact"), Box::new(|_, _| ClientPlace::default()));
-        let gate = NodeGate::new(cluster, keyring, contact, drop, locate).expect("a gate");
+        let gate =
+            NodeGate::new(cluster, keyring, contact, drop, locate, Default::default()).expect("a gate");
         let host = HOST.parse().expect("a host");
         let mut lab = Self { _dir: dir, gate, host, resource: ResourceId(0) };
         lab.change(Body::ClusterCreated(Box::new(created))).await;
