@@ -95,8 +95,14 @@ impl Pangolin {
                 targets.push(created.target_id);
             }
         }
-        let key =
-            CreateApiKey { name: ORG.to_owned(), scope: KeyScope::Cluster, api_key_id: None, secret: None };
+        let key = CreateApiKey {
+            name: ORG.to_owned(),
+            scope: KeyScope::Cluster,
+            read_only: false,
+            user_id: None,
+            api_key_id: None,
+            secret: None,
+        };
         let key: CreatedApiKey = client.put("/api-key", &key).await?;
         let api_key = key.key.context("the response contains no API key")?;
         let authority = cluster.authority().await?;

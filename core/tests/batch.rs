@@ -11,7 +11,7 @@ use facts::{
     host, slug,
 };
 use pangolin_core::{
-    Actor, Body, ClusterState, NodeId, Refusal, ResourceId, Revision, SiteId, TargetId,
+    Body, ClusterState, NodeId, Refusal, ResourceId, Revision, SiteId, TargetId,
     model::{Batch, Fault, Form, Key, Kind, ResourceSpec, Shape, Spec, TargetSpec},
     record::RecordKind,
 };
@@ -215,7 +215,8 @@ fn a_batch_is_refused_if_an_object_has_changed() {
 
 #[test]
 fn organisations_can_only_change_what_belongs_to_them() {
-    let state = full_cluster();
+    let mut state = full_cluster();
+    let actor = facts::full::add_key(&mut state, "KEYOFTHEFULLORG", &json!({ "orgId": "full" }));
     let key = |kind, name| find(&state, kind, name);
     let (open, rack, org) = (key(Kind::Resource, "open"), key(Kind::Site, "rack"), Key::Org(slug("full")));
     let new = Kind::Domain.key(Batch::default().new_id()).expect("a key");
@@ -236,8 +237,7 @@ fn organisations_can_only_change_what_belongs_to_them() {
         (&Key::Resource(ResourceId(4)), Value::Null, Some("only administrators")),
         (&Key::Mail, Value::Null, Some("only administrators")),
     ] {
-        let result = state
-            .preview(&edit(&state, &[(key, change.clone())]), Actor::ApiKey("FULLFULLFULLKEY".to_owned()));
+        let result = state.preview(&edit(&state, &[(key, change.clone())]), actor.clone());
         match (result.map(drop).map_err(|refusal| refusal.to_string()), expected) {
             (Ok(()), None) => {}
             (Err(text), Some(part)) if text.contains(part) => {}

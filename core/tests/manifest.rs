@@ -17,7 +17,7 @@ use pangolin_core::{
         Services, Source, export,
     },
     model::{Batch, Key, Kind, Spec},
-    record::{KeyScope, RecordData, RecordKind},
+    record::{RecordData, RecordKind},
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ const NONE: PlanOptions = PlanOptions { adopt: false, take_over: false, delete_m
 const ALL: PlanOptions = PlanOptions { adopt: true, take_over: true, delete_many: true };
 
 fn operator() -> Principal {
-    Principal::Operator("root".to_owned())
+    Principal::operator("root")
 }
 
 fn plan_as(
@@ -369,11 +369,12 @@ fn a_contradiction_is_an_error_even_if_one_of_its_values_is_stored() {
 #[test]
 fn keys_of_organisations_stay_within_them() {
     let mut state = full_cluster();
-    let (mut batch, id) = (Batch::default(), "FULLFULLFULLKEY".to_owned());
+    let mut batch = Batch::default();
     let stranger = Kind::User.key(batch.new_id()).expect("a key");
     put(&mut batch, &state, &stranger, &json!({ "email": "eve@example.com", "name": "Eve" }));
     commit(&mut state, batch).expect("accepted");
-    let key = Principal::ApiKey { id, scope: KeyScope::Org(slug("full")) };
+    let key = facts::full::add_key(&mut state, "KEYOFTHEFULLORG", &json!({ "orgId": "full" }));
+    let key = Principal::of(&state, key);
     let users = |email: &str| json!({ "resources": { "open": { "access": { "users": [email] } } } });
     let exported = |state: &ClusterState| export(state, &slug("full"), None).expect("a document");
     let foreign = json!({ "records": [{ "name": "x", "type": "A", "values": ["192.0.2.1"] }] });

@@ -188,7 +188,7 @@ impl Scenario {
 
     /// Returns the answer to `why`.
     fn why(&self, name: &str) -> Vec<String> {
-        let principal = Principal::Operator("root".to_owned());
+        let principal = Principal::operator("root");
         let about = About::find(&self.state, &principal, None, name).expect("a known object");
         let text = why(&self.state, &about).expect("an explanation").to_string();
         text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect()

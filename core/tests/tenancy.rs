@@ -1,5 +1,7 @@
-//! Permissions and limits of an organisation's API key.
+//! Permissions and limits of organisations.
 
+#[path = "tenancy/actors.rs"]
+mod actors;
 #[allow(dead_code, reason = "each test file uses only a part of the sample data")]
 mod facts;
 

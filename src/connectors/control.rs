@@ -237,6 +237,9 @@ fn is_running(multi_homed: bool, alive: bool, connected: bool, starting: bool) -
     if multi_homed { alive || connected && starting } else { connected && (alive || starting) }
 }
 
+/// Browsers then use only HTTPS for the control host, for a year. Names below it are not affected.
+const HTTPS_ONLY: http::HeaderValue = http::HeaderValue::from_static("max-age=31536000");
+
 /// The control host: the control channel of connectors, pages for people with an account, and the API.
 pub struct ControlHost {
     /// The control channel.
@@ -259,12 +262,19 @@ impl LocalService for ControlHost {
                 request.extensions_mut().insert(RemoteAddress(peer));
                 return control.handle(request).await.map(EdgeBody::new);
             }
-            if AccountPages::serves(request.uri().path()) {
-                return accounts.handle(request, peer).await;
-            }
-            api.call(request, Caller { credentials: Credentials::Bearer, remote: Some(peer) })
-                .await
-                .map(EdgeBody::new)
+            let mut response = if AccountPages::serves(request.uri().path()) {
+                accounts.handle(request, peer).await
+            } else {
+                let session = match request.headers().contains_key(http::header::AUTHORIZATION) {
+                    true => None,
+                    false => accounts.session_of(request.headers(), peer).await,
+                };
+                let credentials =
+                    session.map_or(Credentials::Bearer, |(user, id)| Credentials::Cookie(user, id));
+                api.call(request, Caller { credentials, remote: Some(peer) }).await.map(EdgeBody::new)
+            };
+            response.headers_mut().insert(http::header::STRICT_TRANSPORT_SECURITY, HTTPS_ONLY);
+            response
         })
     }
 }

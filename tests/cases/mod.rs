@@ -20,6 +20,7 @@ mod provider_sessions;
 mod providers;
 mod publish;
 mod reverts;
+mod rights;
 mod routing;
 mod status;
 mod tenants;

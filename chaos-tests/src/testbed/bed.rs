@@ -164,6 +164,8 @@ impl TestBed {
         let api_key = CreateApiKey {
             name: "chaos".to_owned(),
             scope: KeyScope::Cluster,
+            read_only: false,
+            user_id: None,
             api_key_id: None,
             secret: None,
         };

@@ -179,6 +179,8 @@ pub(crate) enum Command {
     /// Manage certificates and their issuers
     #[command(subcommand)]
     Cert(cert::Verb),
+    /// Show who you are for the API, and what you can do
+    Whoami,
     /// Manage API keys
     #[command(subcommand)]
     Key(key::Verb),

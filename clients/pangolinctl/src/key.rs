@@ -12,7 +12,7 @@ use crate::{
     confirm::Confirmation,
     failure::Failure,
     names,
-    print::{self, cell},
+    print::{self, cell, or_dash, yes},
     session::{Session, json},
 };
 
@@ -25,6 +25,12 @@ pub(crate) enum Verb {
         /// Give the key access to the whole cluster
         #[arg(long)]
         cluster: bool,
+        /// Allow only reading
+        #[arg(long)]
+        read_only: bool,
+        /// Create the key for a user: id or email address. It has at most their rights, and ends when they leave
+        #[arg(long, value_name = "USER")]
+        user: Option<String>,
     },
     /// List the keys, without their secrets
     List,
@@ -44,7 +50,7 @@ pub(crate) enum Verb {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { name, cluster } => {
+        Verb::Create { name, cluster, read_only, user } => {
             let scope = match (cluster, &session.org) {
                 (true, _) => KeyScope::Cluster,
                 (false, Some(org)) => KeyScope::Org(org.clone()),
@@ -54,9 +60,13 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ));
                 }
             };
+            let user_id = match user {
+                Some(user) => Some(names::user(session, &user).await?),
+                None => None,
+            };
             // The credentials are created here, so that they are not lost if the response is lost.
             let (api_key_id, secret) = (Some(random_id()), Some(random_secret()));
-            let request = CreateApiKey { name, scope, api_key_id, secret };
+            let request = CreateApiKey { name, scope, read_only, user_id, api_key_id, secret };
             let answer = session.send(PutApiKey, &request).await?;
             if session.is_json() {
                 return session.done(&answer);
@@ -74,15 +84,19 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     cell(&key.name),
                     cell(scope_text(&key.scope)),
                     cell(print::moment(key.created_at)),
+                    cell(yes(key.read_only)),
+                    cell(or_dash(key.email.as_ref())),
                 ]
             });
-            print::table(["KEY", "NAME", "SCOPE", "CREATED"], rows)
+            print::table(["KEY", "NAME", "SCOPE", "CREATED", "READ-ONLY", "USER"], rows)
         }),
         Verb::Show { id } => session.show(&find(session, &id).await?, |key: ApiKey| {
             print::pairs([
                 ("key", key.api_key_id),
                 ("name", key.name),
                 ("scope", scope_text(&key.scope)),
+                ("read-only", yes(key.read_only).to_owned()),
+                ("user", or_dash(key.email)),
                 ("created", print::moment(key.created_at)),
             ])
         }),

@@ -43,6 +43,7 @@ mod target;
 mod token;
 mod upgrade;
 mod user;
+mod whoami;
 mod why;
 
 use std::process::ExitCode;
@@ -132,6 +133,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Port(verb) => port::run(session, verb).await,
         Command::Proxy(verb) => proxy::run(session, verb).await,
         Command::Cert(verb) => cert::run(session, verb).await,
+        Command::Whoami => whoami::run(session).await,
         Command::Key(verb) => key::run(session, verb).await,
         Command::ProvisioningKey(verb) => provisioning_key::run(session, verb).await,
         Command::Keyring(verb) => keyring::run(session, verb).await,

@@ -154,9 +154,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                         cell(&resource.name),
                         cell(yes(resource.enabled)),
                         cell(resource.target_ids.len()),
+                        cell(print::word(resource.access)),
                     ]
                 });
-                print::table(["ID", "HOST", "RESOURCE", "NAME", "ENABLED", "TARGETS"], rows)
+                print::table(["ID", "HOST", "RESOURCE", "NAME", "ENABLED", "TARGETS", "ACCESS"], rows)
             })
         }
         Verb::Show { resource } => {

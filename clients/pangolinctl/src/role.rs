@@ -2,8 +2,8 @@
 
 use clap::Subcommand;
 use pangolin_wire::{
-    CreateRole, Role, RoleList,
-    endpoints::{DeleteRole, GetRole, GetRoles, PutRole},
+    CreateRole, RoleDetails, RoleList, UpdateRole,
+    endpoints::{DeleteRole, GetRole, GetRoles, PostRole, PutRole},
 };
 
 use crate::{
@@ -20,10 +20,21 @@ pub(crate) enum Verb {
     Create {
         /// Name
         name: String,
+        /// Let its users read the objects of the organisation through the API
+        #[arg(long)]
+        viewers: bool,
+    },
+    /// Change a role
+    Update {
+        /// Id or name
+        role: String,
+        /// Whether its users can read the objects of the organisation through the API
+        #[arg(long, value_name = "true|false", action = clap::ArgAction::Set, required = true)]
+        viewers: bool,
     },
     /// List the roles
     List,
-    /// Show a role
+    /// Show a role, with its users and applications
     Show {
         /// Id or name
         role: String,
@@ -39,27 +50,35 @@ pub(crate) enum Verb {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { name } => {
+        Verb::Create { name, viewers } => {
             let org = names::the_org(session).await?;
-            session.done(&session.send(PutRole(org), &CreateRole { name }).await?)
+            session.done(&session.send(PutRole(org), &CreateRole { name, viewers }).await?)
+        }
+        Verb::Update { role, viewers } => {
+            let id = names::role(session, &role).await?;
+            session.done(&session.send(PostRole(id), &UpdateRole { viewers }).await?)
         }
         Verb::List => {
             let org = names::the_org(session).await?;
             session.show(&session.call(GetRoles(org)).await?, |roles: RoleList| {
-                let rows = roles
-                    .roles
-                    .iter()
-                    .map(|role| [cell(role.role_id), cell(&role.name), cell(yes(role.is_admin))]);
-                print::table(["ID", "ROLE", "ADMINISTRATORS"], rows)
+                let rows = roles.roles.iter().map(|role| {
+                    [cell(role.role_id), cell(&role.name), cell(yes(role.is_admin)), cell(yes(role.viewers))]
+                });
+                print::table(["ID", "ROLE", "ADMINISTRATORS", "VIEWERS"], rows)
             })
         }
         Verb::Show { role } => {
             let id = names::role(session, &role).await?;
-            session.show(&session.call(GetRole(id)).await?, |role: Role| {
+            session.show(&session.call(GetRole(id)).await?, |details: RoleDetails| {
+                let RoleDetails { role, users, suspended_users, resources } = details;
                 print::pairs([
                     ("role", format!("{} (id {})", role.name, role.role_id)),
                     ("org", role.org_id.to_string()),
                     ("administrators", yes(role.is_admin).to_owned()),
+                    ("viewers", yes(role.viewers).to_owned()),
+                    ("users", users.to_string()),
+                    ("suspended", suspended_users.to_string()),
+                    ("applications", resources.to_string()),
                 ])
             })
         }

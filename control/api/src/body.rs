@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, header};
-use pangolin_core::{ClusterState, access::principal};
+use http::{HeaderMap, header};
+use pangolin_core::ClusterState;
 use pangolin_wire::{JsonObject, REQUEST_BODY_MAX};
 use serde::de::DeserializeOwned;
 use serde_json::error::Category;
 
-use crate::{
-    caller::{Caller, Credentials},
-    failure::ApiFailure,
-};
+use crate::{caller::Caller, failure::ApiFailure};
 
 /// Limits for the body of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,19 +21,13 @@ const DEFAULT_LIMITS: BodyLimits = BodyLimits { bytes: REQUEST_BODY_MAX, time: D
 /// Time to receive the body for an endpoint that declares a larger limit.
 const LARGE_BODY_TIME: Duration = Duration::from_secs(60);
 
-/// The limits for a request to an endpoint that accepts `bytes`. Only authenticated callers can send large bodies.
+/// The limits for a request to an endpoint that accepts `bytes`. Only callers who administer something can send large bodies.
 pub(crate) fn limits(bytes: usize, state: &ClusterState, headers: &HeaderMap, caller: &Caller) -> BodyLimits {
     if bytes <= REQUEST_BODY_MAX {
         return BodyLimits { bytes, ..DEFAULT_LIMITS };
     }
-    let known = match &caller.credentials {
-        Credentials::LocalOperator(_) => true,
-        Credentials::Bearer => {
-            let value = headers.get(header::AUTHORIZATION).map(HeaderValue::to_str);
-            let key = value.and_then(Result::ok).and_then(|text| text.split_once(' '));
-            key.is_some_and(|(_, key)| principal::principal_of_key(state, key.trim()).is_some())
-        }
-    };
+    let principal = caller.credentials.verify(headers.get(header::AUTHORIZATION), state);
+    let known = principal.is_ok_and(|principal| !principal.rights.for_changes().is_empty());
     if known { BodyLimits { bytes, time: LARGE_BODY_TIME } } else { DEFAULT_LIMITS }
 }
 
@@ -91,7 +82,10 @@ fn invalid_json(error: serde_path_to_error::Error<serde_json::Error>) -> ApiFail
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
+
     use super::*;
+    use crate::caller::Credentials;
 
     #[test]
     fn only_known_callers_can_send_a_large_body() {

@@ -6,18 +6,15 @@ use bytes::Bytes;
 use http::{HeaderValue, Method};
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Fence, Object, Refusal, RequestId, Revision,
-    access::{
-        principal::{self, Principal},
-        tenancy,
-    },
-    record::{Digest, KeyScope},
+    access::{principal::Principal, tenancy},
+    record::Digest,
 };
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_wire::{ApiWrite, Code};
 use uuid::Uuid;
 
 use crate::{
-    caller::{Caller, Credentials},
+    caller::{self, Caller, Credentials},
     failure::ApiFailure,
     node_port::NodePort,
     settings::Turns,
@@ -73,6 +70,7 @@ pub(crate) struct App {
 /// An authenticated request with a state that is new enough.
 pub(crate) struct Call {
     pub(crate) app: Arc<App>,
+    /// The caller, with the rights that count for this request: for a change, only those to administer.
     pub(crate) principal: Principal,
     pub(crate) state: Arc<ClusterState>,
     pub(crate) request: Arc<ApiRequest>,
@@ -97,16 +95,24 @@ impl Call {
         path: &'static str,
         parameters: Vec<(&'static str, String)>,
     ) -> Result<Self, ApiFailure> {
-        // Requests without a key must not wait.
-        let caller = UnverifiedCaller::of(&request)?;
+        let (credentials, authorization) = (&request.caller.credentials, request.authorization.as_ref());
+        match credentials {
+            // Requests without a key must not wait.
+            Credentials::Bearer => drop(caller::bearer_token(authorization)?),
+            Credentials::Session(..) | Credentials::Cookie(..) => caller::check_contact(&app.cluster)?,
+            Credentials::LocalOperator(_) => {}
+        }
         if let Err(stale) = catch_up(&app.cluster, request.freshness).await {
-            caller.verify(&app.cluster.state())?;
+            credentials.verify(authorization, &app.cluster.state())?;
             return Err(stale);
         }
-        let state = app.cluster.state();
-        let principal = match caller.verify(&state) {
-            // Another node might have created the key a moment ago.
-            Err(_) if app.cluster.catch_up(state.revision()).await => caller.verify(&app.cluster.state())?,
+        let mut state = app.cluster.state();
+        let principal = match credentials.verify(authorization, &state) {
+            // Another node might have created the key or the session a moment ago.
+            Err(_) if app.cluster.catch_up(state.revision()).await => {
+                state = app.cluster.state();
+                credentials.verify(authorization, &state)?
+            }
             checked => checked?,
         };
         // A host must be able to leave its cluster without another node.
@@ -118,7 +124,6 @@ impl Call {
             )
             .hint("Use a data node: run pangolinctl there, or add --endpoint https://HOST."));
         }
-        let state = app.cluster.state();
         let object = tags::object(path, &parameters);
         if object.is_none() && !request.method.is_safe() && !tags::is_manifest(path) {
             tags::condition(request.if_match.as_ref(), None, &state)?;
@@ -141,13 +146,34 @@ impl Call {
         Change { before: &self.state, after: &changed.state }
     }
 
-    /// Rejects callers without access to the whole cluster.
+    /// Rejects callers without rights for the whole cluster.
+    pub(crate) fn require_cluster(&self) -> Result<(), ApiFailure> {
+        self.principal.can_read_cluster().then_some(()).ok_or_else(needs_cluster)
+    }
+
+    /// Rejects callers who can't change the whole cluster, even if this request only reads.
     pub(crate) fn require_administrator(&self) -> Result<(), ApiFailure> {
-        if self.principal.is_administrator() {
-            return Ok(());
+        self.principal.is_administrator().then_some(()).ok_or_else(needs_cluster)
+    }
+
+    /// Rejects a caller whose key, session or rights have ended while the request has waited for this state.
+    pub(crate) fn check_again(&self, state: &ClusterState) -> Result<(), ApiFailure> {
+        let credentials = &self.request.caller.credentials;
+        let mut rights = credentials.verify(self.request.authorization.as_ref(), state)?.rights;
+        if let Some((_, session)) = credentials.session(state) {
+            rights = rights.for_session(state, session, crate::routes::now());
         }
-        Err(ApiFailure::new(Code::Forbidden, "this request needs access to the whole cluster")
-            .hint("Use an API key with the scope cluster, or the local socket of a node."))
+        match rights.includes(&self.principal.rights) {
+            true => Ok(()),
+            false => {
+                Err(ApiFailure::new(Code::Forbidden, "your rights have changed").hint("Repeat the request."))
+            }
+        }
+    }
+
+    /// The email address of the user, or of the owner of the API key.
+    pub(crate) fn email(&self) -> Option<&str> {
+        Some(&self.state.users().get(&self.state.person_of(&self.principal.actor)?)?.email)
     }
 
     /// The decoded names and values in the query.
@@ -163,22 +189,19 @@ impl Call {
     /// Who sent the request, and what it is.
     pub(crate) fn cause(&self) -> Cause {
         let ApiRequest { method, path, caller, .. } = &*self.request;
-        // The text contains the name of the key, because the key can be deleted later. The actor contains the name of
-        // an operator.
-        let key = match &self.principal {
-            Principal::ApiKey { id, .. } => self.state.api_keys().get(id),
-            Principal::Operator(_) => None,
+        // The text contains the name and the owner of the key, because the key can be deleted later.
+        let key = match &self.principal.actor {
+            Actor::ApiKey(id) => self.state.api_keys().get(id),
+            _ => None,
         };
-        let key = key.map(|key| format!(" with the API key {:?}", key.name)).unwrap_or_default();
+        let owner = self.email().map(|email| format!(" of {email}")).unwrap_or_default();
+        let key = key.map(|key| format!(" with the API key {:?}{owner}", key.name)).unwrap_or_default();
         let from = caller.remote.map(|remote| format!(" from {}", remote.ip())).unwrap_or_default();
         Cause::new(self.actor(), format!("{method} {path}{key}{from}"))
     }
 
     pub(crate) fn actor(&self) -> Actor {
-        match &self.principal {
-            Principal::Operator(name) => Actor::Operator(name.clone()),
-            Principal::ApiKey { id, .. } => Actor::ApiKey(id.clone()),
-        }
+        self.principal.actor.clone()
     }
 
     /// What the node records when the request has a response; none for reads.
@@ -188,7 +211,11 @@ impl Call {
             return None;
         }
         let write = ApiWrite {
-            who: self.actor().to_string(),
+            who: match (&self.principal.actor, self.email()) {
+                (Actor::User(_), Some(email)) => format!("user {email}"),
+                (actor, Some(email)) => format!("{actor} of {email}"),
+                (actor, None) => actor.to_string(),
+            },
             remote: self.request.caller.remote.map(|remote| remote.ip()),
             verb: method.to_string(),
             path: path.chars().take(PATH_MAX).collect(),
@@ -245,11 +272,14 @@ impl Call {
                 if self.state.cluster().is_none() {
                     return Err(Refusal::NoCluster.into());
                 }
-                if let Principal::ApiKey { scope: KeyScope::Org(org), .. } = &self.principal {
+                if let [org] = self.principal.rights.orgs.keys().collect::<Vec<_>>()[..] {
                     tenancy::check_claims(&self.state, org, &body)?;
                 }
-                let cause = self.cause();
-                let proposal = Proposal { request: Some(request), cause, fence: Fence::None, body };
+                // The session must not end before the change is applied.
+                let session = self.request.caller.credentials.session_key();
+                let fence = session
+                    .map_or(Fence::None, |(user, _)| self.state.account_fence(user, self.state.revision()));
+                let proposal = Proposal { request: Some(request), cause: self.cause(), fence, body };
                 let committed = self.app.cluster.propose(proposal).await?;
                 (committed.revision, committed.outcome)
             }
@@ -319,39 +349,7 @@ pub(crate) async fn catch_up(cluster: &Cluster, freshness: Freshness) -> Result<
     Err(ApiFailure::new(Code::Behind, stale).hint("Repeat the request, or use another node."))
 }
 
-/// Credentials of a caller that are not verified yet.
-enum UnverifiedCaller<'a> {
-    Operator(&'a str),
-    Key(&'a str),
-}
-
-impl<'a> UnverifiedCaller<'a> {
-    fn of(request: &'a ApiRequest) -> Result<Self, ApiFailure> {
-        match &request.caller.credentials {
-            Credentials::LocalOperator(name) => Ok(Self::Operator(name)),
-            Credentials::Bearer => {
-                let header = request.authorization.as_ref().ok_or_else(|| unauthorized("missing API key"))?;
-                let (scheme, key) =
-                    header.to_str().ok().and_then(|text| text.split_once(' ')).unwrap_or_default();
-                if !scheme.eq_ignore_ascii_case("bearer") {
-                    return Err(unauthorized("the Authorization header contains no bearer token"));
-                }
-                Ok(Self::Key(key.trim()))
-            }
-        }
-    }
-
-    fn verify(&self, state: &ClusterState) -> Result<Principal, ApiFailure> {
-        match self {
-            Self::Operator(name) => Ok(Principal::Operator((*name).to_owned())),
-            Self::Key(key) => principal::principal_of_key(state, key)
-                .ok_or_else(|| unauthorized("invalid or deleted API key")),
-        }
-    }
-}
-
-fn unauthorized(message: &str) -> ApiFailure {
-    ApiFailure::new(Code::Unauthorized, message).hint(
-        "Send the header `Authorization: Bearer ID.SECRET`. To create a key, run `pangolinctl key create`.",
-    )
+fn needs_cluster() -> ApiFailure {
+    ApiFailure::new(Code::Forbidden, "this request needs access to the whole cluster")
+        .hint("Use an API key with the scope cluster, or the local socket of a node.")
 }

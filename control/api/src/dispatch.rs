@@ -53,12 +53,15 @@ async fn call_handler(
     audit: &mut Option<Audit>,
 ) -> Encoded {
     let declaration = &route.declaration;
-    let call = Call::authenticate(app.clone(), request.clone(), declaration.path, parameters.clone()).await?;
+    let mut call =
+        Call::authenticate(app.clone(), request.clone(), declaration.path, parameters.clone()).await?;
     if audit.is_none() {
         *audit = call.audit();
     }
-    permission::check(&call, declaration)?;
-    let shown = call.object.as_ref().filter(|_| request.method.is_safe());
+    permission::check(&mut call, declaration)?;
+    // The tag is a digest of all settings, with which a viewer could guess confidential ones.
+    let shown =
+        call.object.as_ref().filter(|object| request.method.is_safe() && call.view().can_change(object));
     let tag = shown.and_then(|object| call.state.tag(object));
     let is_dry_run = call.query_pairs().iter().any(|(name, value)| name == "dryRun" && value == "true");
     let response = handler(call).await?;

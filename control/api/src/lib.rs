@@ -1,7 +1,7 @@
 //! The REST API, based on warp.
 //!
-//! The edge calls it for requests to the control host, which need an API key. The node also calls it for requests on
-//! its local socket: anyone who can open the socket is an operator. Reads use the state of this node. Writes are
+//! The edge calls it for requests to the control host, which need an API key or the login cookie. The node also calls it
+//! for requests on its local socket: anyone who can open the socket is an operator. Reads use the state of this node. Writes are
 //! proposed to the leader, and get a response when this node has applied them.
 //!
 //! Path of a request: the route table finds the route. [`Api::call`] reads the body, with a size limit and a timeout.

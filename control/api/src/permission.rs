@@ -1,25 +1,76 @@
 //! Enforces the permission that an endpoint declares. Handlers only check objects that a body or a query names.
 
+use std::mem::take;
+
 use http::Method;
-use pangolin_core::access::principal::Principal;
+use pangolin_core::{Actor, access::credential_list::RECENT_SIGN_IN, feature};
+use pangolin_raft::ProposeError;
 use pangolin_wire::{
     Code,
     endpoints::{Declaration, Parameter, Permission},
 };
 
-use crate::{call::Call, failure::ApiFailure};
+use crate::{call::Call, failure::ApiFailure, routes::now};
 
-/// Rejects a caller who must not call the endpoint.
-pub(crate) fn check(call: &Call, declaration: &Declaration) -> Result<(), ApiFailure> {
+/// Rejects a caller who must not call the endpoint, and leaves the others only the rights that count for it. The rights are
+/// reduced in steps, so that an error names what is missing.
+pub(crate) fn check(call: &mut Call, declaration: &Declaration) -> Result<(), ApiFailure> {
+    check_rights(call, declaration)?;
+    let (state, is_change) = (call.state.clone(), !declaration.method.is_safe());
+    let has_session = call.request.caller.credentials.session_key().is_some();
+    let session = call.request.caller.credentials.session(&state);
+    if has_session {
+        let (_, session) = session.ok_or_else(|| sign_in_again("the session has ended".to_owned()))?;
+        call.principal.rights = take(&mut call.principal.rights).for_session(&state, session, now());
+        check_rights(call, declaration).map_err(|_| match session.factors {
+            2.. => sign_in_again("the session is older than the limit of the organisation".to_owned()),
+            _ => forbidden("needs_second_factor", "this request needs a session with a second factor")
+                .hint("Add a passkey or an authenticator app on your account page, and sign in with it."),
+        })?;
+    }
+    if is_change || declaration.options.confidential_response {
+        call.principal.rights = take(&mut call.principal.rights).for_changes();
+        check_rights(call, declaration).map_err(|_| {
+            forbidden("read_only", "this request needs the right to administer, but you can only read")
+                .hint("To see your rights, run `pangolinctl whoami`.")
+        })?;
+    }
+    let Some((user, session)) = session else { return Ok(()) };
+    // Nodes of earlier versions would apply the change without the limits of the organisation.
+    let (needed, committed) = (feature::THIRD, state.feature_level());
+    if is_change && committed < needed {
+        return Err(ProposeError::Level { what: "a change with a session", needed, committed }.into());
+    }
+    if declaration.options.recent_sign_in && state.missing_proof(user, session, now()).is_some() {
+        let minutes = RECENT_SIGN_IN.as_secs() / 60;
+        return Err(sign_in_again(format!("this request needs a sign-in within the last {minutes} minutes")));
+    }
+    Ok(())
+}
+
+fn forbidden(reason: &'static str, message: impl Into<String>) -> ApiFailure {
+    ApiFailure { reason: Some(reason), ..ApiFailure::new(Code::Forbidden, message) }
+}
+
+fn sign_in_again(message: String) -> ApiFailure {
+    forbidden("needs_sign_in", message).hint("Sign in again.")
+}
+
+fn check_rights(call: &Call, declaration: &Declaration) -> Result<(), ApiFailure> {
     match declaration.permission {
-        Permission::Public | Permission::AnyKey => Ok(()),
+        Permission::Public | Permission::Authenticated => Ok(()),
+        Permission::AnyKey if call.principal.rights.is_empty() => {
+            Err(ApiFailure::new(Code::Forbidden, "you have no rights for the cluster or an organisation")
+                .hint("Ask an administrator. An API key has at most the rights of its owner."))
+        }
+        Permission::AnyKey => Ok(()),
         Permission::Owner if declaration.method == Method::DELETE => {
             call.check_removal(|_| check_owner(call))
         }
         Permission::Owner => check_owner(call),
-        Permission::Administrator => call.require_administrator(),
-        Permission::AdministratorAfterLookup => check_owner(call).and_then(|()| call.require_administrator()),
-        Permission::Operator if matches!(call.principal, Principal::Operator(_)) => Ok(()),
+        Permission::Administrator => call.require_cluster(),
+        Permission::AdministratorAfterLookup => check_owner(call).and_then(|()| call.require_cluster()),
+        Permission::Operator if matches!(call.principal.actor, Actor::Operator(_)) => Ok(()),
         Permission::Operator => {
             Err(ApiFailure::new(Code::Forbidden, "only operators of a host can publish its services")
                 .hint("Run `pangolinctl publish --here` as root on that host."))

@@ -9,7 +9,7 @@ use pangolin_core::{RequestId, id::ClientId};
 use pangolin_raft::Cluster;
 use pangolin_wire::{
     Code, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,
-    endpoints::{Declaration, Options},
+    endpoints::{Declaration, Options, Permission},
 };
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::{
     body::{self, BodyLimits},
     call::{ApiRequest, Freshness},
-    caller::Caller,
+    caller::{self, Caller, Credentials},
     dispatch::dispatch,
     failure::ApiFailure,
     node_port::NodePort,
@@ -83,13 +83,20 @@ impl Api {
             let limits = body::limits(options.body_max, &self.cluster.state(), &head.headers, &caller);
             let body = receive_body(body, limits).await?;
             let Some(matched) = matched else { return Err(self.route_table.no_route(&head.uri).await) };
+            if matches!(caller.credentials, Credentials::Cookie(..))
+                && matched.route.declaration.permission != Permission::Public
+            {
+                caller::check_browser(&head, !body.is_empty())?;
+            }
+            let id =
+                log_request_id(request_id, &head, &caller, if options.secret_body { &[] } else { &body });
             let request = ApiRequest {
                 caller,
                 authorization: head.headers.get(header::AUTHORIZATION).cloned(),
                 if_match: head.headers.get(header::IF_MATCH).cloned(),
                 freshness,
                 uuid: request_id,
-                id: log_request_id(request_id, &head, if options.secret_body { &[] } else { &body }),
+                id,
                 method: head.method.clone(),
                 path: head.uri.path().to_owned(),
                 query: head.uri.query().unwrap_or_default().to_owned(),
@@ -123,9 +130,11 @@ impl Api {
 ///
 /// The state stores this digest, so `body` must not contain a PIN or password, which could be guessed much faster from
 /// it than from their real hash.
-fn log_request_id(id: Uuid, head: &http::request::Parts, body: &[u8]) -> RequestId {
+fn log_request_id(id: Uuid, head: &http::request::Parts, caller: &Caller, body: &[u8]) -> RequestId {
     let mut content = Sha256::new();
     let key = head.headers.get(header::AUTHORIZATION).map_or(&[][..], HeaderValue::as_bytes);
+    let session = caller.credentials.session_key().map(|(user, id)| format!("session {user} {id}"));
+    let key = session.as_ref().map_or(key, String::as_bytes);
     for part in [id.as_bytes(), head.method.as_str().as_bytes(), head.uri.path().as_bytes(), key, body] {
         content.update((part.len() as u64).to_le_bytes());
         content.update(part);

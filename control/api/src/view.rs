@@ -3,8 +3,9 @@
 
 use pangolin_core::{
     ClusterState, DomainId, Object, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
-    access::{AccessKey, principal::Principal},
+    access::{AccessKey, principal::Principal, rights::Right},
     cluster::tunnels::ProvisioningKey,
+    model::Key,
     record::{ApiKey, Domain, KeyScope, Org, Resource, Role, Site, Target, User},
 };
 use pangolin_wire::Code;
@@ -21,13 +22,20 @@ pub(crate) struct View<'a> {
 impl<'a> View<'a> {
     /// Whether the caller has access to objects of this organisation.
     pub(crate) fn can_access(&self, org: &Slug) -> bool {
-        self.principal.may_administer(org)
+        self.principal.can_read(org)
+    }
+
+    /// Whether the caller can change an object. Only then it can read the confidential settings of the object.
+    pub(crate) fn can_change(&self, object: &Object) -> bool {
+        let key = Key::of(object);
+        self.principal.rights.within(key.as_ref().and_then(|key| self.state.owner(key)))
+            == Some(Right::Administer)
     }
 
     /// Whether the caller has access to keys with this scope. Nobody can create keys with more rights than their own.
     pub(crate) fn can_access_scope(&self, scope: &KeyScope) -> bool {
         match scope {
-            KeyScope::Cluster => self.principal.is_administrator(),
+            KeyScope::Cluster => self.principal.can_read_cluster(),
             KeyScope::Org(org) => self.can_access(org),
         }
     }
@@ -67,9 +75,9 @@ impl<'a> View<'a> {
         seen.ok_or_else(|| ApiFailure::not_found(&Object::Target(id)))
     }
 
-    /// Users belong to the cluster, so only its administrators have access.
+    /// Users belong to the cluster, so they need rights for it.
     pub(crate) fn user(&self, id: UserId) -> Result<&'a User, ApiFailure> {
-        let user = self.state.users().get(&id).filter(|_| self.principal.is_administrator());
+        let user = self.state.users().get(&id).filter(|_| self.principal.can_read_cluster());
         user.ok_or_else(|| ApiFailure::not_found(&Object::User(id)))
     }
 

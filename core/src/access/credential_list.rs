@@ -5,7 +5,10 @@ use std::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::account::{Credentials, Session};
+use super::{
+    account::{Credentials, Session},
+    rights::Rights,
+};
 use crate::{
     command::{Actor, Fence},
     feature,
@@ -158,6 +161,11 @@ impl ClusterState {
     #[must_use]
     pub fn allows_reset_by_mail(&self, user: UserId) -> bool {
         let Some(spec) = self.user_spec(user).filter(|spec| !spec.suspended) else { return false };
+        // Anyone who reads the mail could set up the first second factor, and would then have the user's rights in the API.
+        let has_second_factor = self.has_authenticator(user) || self.has_passkey(user);
+        if !has_second_factor && !Rights::of(self, &Actor::User(user)).is_empty() {
+            return false;
+        }
         let is_confirmed =
             || self.identity.providers.values().any(|known| known.confirms_address(&spec.email));
         self.has_password(user)

@@ -2,6 +2,7 @@
 //! resource and the properties of the request. There is no default access: missing or invalid data means no access.
 
 pub mod account;
+mod actors;
 mod claims;
 pub mod credential_list;
 mod credentials;
@@ -13,6 +14,7 @@ pub mod people;
 pub mod principal;
 mod readings;
 mod review;
+pub mod rights;
 mod rule;
 mod rules;
 mod stored;

@@ -3,10 +3,12 @@
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 
+use super::rights::{Right, Rights};
 use crate::{
     cluster::{invitation::InvitationText, tunnels::ProvisioningKey},
+    command::Actor,
     name::Slug,
-    record::{Digest, KeyScope, Site},
+    record::{Digest, Site},
     state::ClusterState,
 };
 
@@ -23,31 +25,42 @@ fn matches(secret: &str, expected: Digest) -> bool {
 
 /// An authenticated user or program.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Principal {
-    /// A user or program with access to the local socket of a node. It has all permissions.
-    Operator(String),
-    /// The holder of an API key.
-    ApiKey {
-        /// Public half.
-        id: String,
-        /// Scope of its permissions.
-        scope: KeyScope,
-    },
+pub struct Principal {
+    /// An operator on the local socket of a node, an API key, or a user.
+    pub actor: Actor,
+    /// What it can do.
+    pub rights: Rights,
 }
 
 impl Principal {
-    /// Returns whether it can read and change objects of the cluster: nodes, join tokens, organisations, users and
-    /// settings.
+    /// Returns an actor with its current rights.
     #[must_use]
-    pub fn is_administrator(&self) -> bool {
-        matches!(self, Self::Operator(_) | Self::ApiKey { scope: KeyScope::Cluster, .. })
+    pub fn of(state: &ClusterState, actor: Actor) -> Self {
+        Self { rights: Rights::of(state, &actor), actor }
     }
 
-    /// Returns whether it can read and change the objects of an organisation.
+    /// Returns a user or program with access to the local socket of a node. It has all rights.
     #[must_use]
-    pub fn may_administer(&self, org: &Slug) -> bool {
-        self.is_administrator()
-            || matches!(self, Self::ApiKey { scope: KeyScope::Org(own), .. } if own == org)
+    pub fn operator(name: &str) -> Self {
+        Self { actor: Actor::Operator(name.to_owned()), rights: Rights::ALL }
+    }
+
+    /// Returns whether it can change objects of the cluster: nodes, join tokens, organisations, users and settings.
+    #[must_use]
+    pub fn is_administrator(&self) -> bool {
+        self.rights.cluster == Some(Right::Administer)
+    }
+
+    /// Returns whether it can read the objects of the cluster, and of all organisations.
+    #[must_use]
+    pub fn can_read_cluster(&self) -> bool {
+        self.rights.cluster.is_some()
+    }
+
+    /// Returns whether it can read the objects of an organisation.
+    #[must_use]
+    pub fn can_read(&self, org: &Slug) -> bool {
+        self.rights.within(Some(org)).is_some()
     }
 }
 
@@ -56,8 +69,7 @@ impl Principal {
 pub fn principal_of_key(state: &ClusterState, key: &str) -> Option<Principal> {
     let (id, secret) = key.split_once('.')?;
     let known = state.api_keys().get(id)?;
-    matches(secret, known.secret)
-        .then(|| Principal::ApiKey { id: known.id.clone(), scope: known.scope.clone() })
+    matches(secret, known.secret).then(|| Principal::of(state, Actor::ApiKey(known.id.clone())))
 }
 
 /// Returns the provisioning key `ID.SECRET`, even if it is expired or used up.

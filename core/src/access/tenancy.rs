@@ -86,13 +86,17 @@ pub type Tenancy = OrdMap<Slug, Limits>;
 /// Checks a command. `before` and `after` are the states before and after it.
 ///
 /// # Errors
-/// [`Refusal::Forbidden`] or [`Refusal::Limit`] if an organisation has no permission, or exceeds a limit.
+/// [`Refusal::Forbidden`] or [`Refusal::Limit`] if the actor has no permission, or an organisation exceeds a limit.
 pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Command) -> Result<(), Refusal> {
     // Nodes with an earlier version apply the same log, and do not have these rules.
     if before.feature_level() < feature::SECOND {
         return Ok(());
     }
-    let Some(org) = tenant(before, command)? else { return Ok(()) };
+    let of_actor = match before.feature_level() >= feature::THIRD {
+        true => super::actors::check((before, after), command)?,
+        false => org_of_key(before, command)?,
+    };
+    let Some(org) = org_of_newcomer(before, command).or(of_actor) else { return Ok(()) };
     check_claims(before, &org, &command.body)?;
     if let Body::Batch(batch) = &command.body {
         let keys = batch.changes().map(|operation| &operation.key);
@@ -216,19 +220,24 @@ pub fn is_first_sign_in(state: &ClusterState, body: &Body) -> bool {
     key.is_some_and(|key| !state.identity().subjects.contains_key(&key))
 }
 
-/// Returns the organisation for which a command was proposed. `None` for the cluster and its administrators.
-fn tenant(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refusal> {
+/// Returns the organisation that gets a site from a provisioning key, or an account from an identity provider.
+fn org_of_newcomer(state: &ClusterState, command: &Command) -> Option<Slug> {
     if let Body::Tunnels(change) = &command.body
         && let TunnelsChange::SiteProvisioned { key, .. } = &**change
     {
-        return Ok(state.tunnels().provisioning_keys.get(key).map(|key| key.org.clone()));
+        return state.tunnels().provisioning_keys.get(key).map(|key| key.org.clone());
     }
-    if state.feature_level() >= feature::THIRD
-        && is_first_sign_in(state, &command.body)
-        && let Some(confirmation) = command.body.confirmation()
+    let is_new = state.feature_level() >= feature::THIRD && is_first_sign_in(state, &command.body);
+    let confirmation = command.body.confirmation().filter(|_| is_new)?;
+    state.identity().providers.get(&confirmation.provider)?.org.clone()
+}
+
+/// Returns the organisation for which a command of feature level 2 was proposed. `None` for the cluster and its
+/// administrators.
+fn org_of_key(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refusal> {
+    if matches!(&command.body, Body::Tunnels(change) if matches!(**change, TunnelsChange::SiteProvisioned { .. }))
     {
-        let provider = state.identity().providers.get(&confirmation.provider);
-        return Ok(provider.and_then(|provider| provider.org.clone()));
+        return Ok(None);
     }
     let Actor::ApiKey(id) = &command.cause.actor else { return Ok(None) };
     match state.api_keys().get(id).map(|key| &key.scope) {
@@ -379,14 +388,25 @@ fn check_port(state: &ClusterState, org: &Slug, kind: PortKind) -> Result<(), Re
 }
 
 /// Names that the cluster itself needs: its zone, its control host and its nodes.
-pub(super) struct OwnNames(Vec<HostName>);
+pub(super) struct OwnNames {
+    names: Vec<HostName>,
+    /// From feature level 3 on, the control host with the domains at or below it. Other names below it are reserved, because
+    /// people would mistake them for the pages of the cluster.
+    control: Option<(HostName, Vec<HostName>)>,
+}
 
 impl OwnNames {
     pub(super) fn of(state: &ClusterState) -> Self {
-        let Some(settings) = state.settings() else { return Self(Vec::new()) };
+        let Some(settings) = state.settings() else { return Self { names: Vec::new(), control: None } };
+        let host = &settings.control_host;
         let nodes =
             state.nodes().values().filter_map(|node| settings.zone.child(node.spec.name.as_str()).ok());
-        Self([settings.zone.clone(), settings.control_host.clone()].into_iter().chain(nodes).collect())
+        let domains = state.domains().values().map(|domain| &domain.name).filter(|name| name.is_within(host));
+        Self {
+            names: [settings.zone.clone(), host.clone()].into_iter().chain(nodes).collect(),
+            control: (state.feature_level() >= feature::THIRD)
+                .then(|| (host.clone(), domains.cloned().collect())),
+        }
     }
 
     fn check(&self, name: &HostName, kind: Option<RecordKind>) -> Result<(), Refusal> {
@@ -402,13 +422,16 @@ impl OwnNames {
         let proof = proof.or_else(|| text.strip_prefix("*.").filter(|_| proves));
         // The owner of a parent domain can delegate all names below it.
         let claimed = |own: &&HostName| own.is_within(name) || proof == Some(own.as_str());
-        self.0.iter().find(claimed)
+        self.names.iter().find(claimed).or_else(|| {
+            let (host, domains) = self.control.as_ref()?;
+            (name.is_within(host) && !domains.iter().any(|domain| name.is_within(domain))).then_some(host)
+        })
     }
 
     /// Refuses certificates that clients of the cluster itself could receive.
     fn check_certificate(&self, names: &[HostName]) -> Result<(), Refusal> {
         let covered =
-            |name: &HostName| self.0.iter().find(|own| name.covers(own)).map(|own| (name.clone(), own));
+            |name: &HostName| self.names.iter().find(|own| name.covers(own)).map(|own| (name.clone(), own));
         match names.iter().find_map(covered) {
             Some((name, own)) => Err(forbidden(&name, own)),
             None => Ok(()),

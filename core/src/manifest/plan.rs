@@ -16,7 +16,6 @@ use super::{
 };
 use crate::{
     access::principal::Principal,
-    command::Actor,
     id::{DomainId, ResourceId, SiteId, TargetId},
     model::{Batch, Key, Kind, OfKind, OrgSpec, ResourceSpec, SiteSpec, Spec, TargetSpec},
     name::Slug,
@@ -124,10 +123,7 @@ fn finish(
 ) -> Result<ManifestPlan> {
     let included: BTreeSet<Key> = batch.operations.iter().map(|operation| operation.key.clone()).collect();
     involved.difference(&included).for_each(|key| batch.keep(state, key.clone()));
-    let actor = match principal {
-        Principal::Operator(name) => Actor::Operator(name.clone()),
-        Principal::ApiKey { id, .. } => Actor::ApiKey(id.clone()),
-    };
+    let actor = principal.actor.clone();
     let after = match batch.changes().next() {
         Some(_) => state.preview(&batch, actor).map_err(|refusal| refused(state, org, paths, refusal))?,
         None => state.clone(),

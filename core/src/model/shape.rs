@@ -124,6 +124,11 @@ impl Shape {
         self.hide(value, &|form| *form == Form::Secret);
     }
 
+    /// Replaces confidential values with [`STORED`].
+    pub fn hide_confidential(&self, value: &mut Value) {
+        self.hide(value, &|form| *form == Form::Confidential);
+    }
+
     /// Replaces the values of some forms with [`STORED`].
     pub(crate) fn hide(&self, value: &mut Value, is_hidden: &dyn Fn(&Form) -> bool) {
         if is_hidden(&self.form) && !value.is_null() {

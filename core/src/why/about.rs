@@ -111,10 +111,10 @@ impl Search<'_> {
     fn host(&self) -> Result<HostName, FindError> {
         let name: HostName = self.name.parse().map_err(|error| FindError::Invalid(format!("{error}")))?;
         let state = self.history.state;
-        if self.principal.is_administrator() {
+        if self.principal.can_read_cluster() {
             return Ok(name);
         }
-        let owner = state.owner_of(&name).filter(|org| self.principal.may_administer(org));
+        let owner = state.owner_of(&name).filter(|org| self.principal.can_read(org));
         owner.map(|_| name).ok_or_else(|| self.unknown("host"))
     }
 
@@ -132,12 +132,12 @@ impl Search<'_> {
 
     fn may_see(&self, name: &HostName) -> bool {
         let owner = self.history.state.owner_of(name);
-        self.principal.is_administrator() || owner.is_some_and(|org| self.principal.may_administer(org))
+        self.principal.can_read_cluster() || owner.is_some_and(|org| self.principal.can_read(org))
     }
 
-    /// Only administrators of the cluster can read nodes.
+    /// Nodes belong to the cluster.
     fn nodes(&self) -> Vec<(String, About)> {
-        if !self.principal.is_administrator() {
+        if !self.principal.can_read_cluster() {
             return Vec::new();
         }
         let fits = |id: NodeId, name: &str| name == self.name || id.to_string() == self.name;
@@ -161,7 +161,7 @@ impl Search<'_> {
             let short = full.split_once('/').map_or(full, |(_, short)| short);
             full == self.name || short == self.name || id.to_string() == self.name
         };
-        let mine = |org: &Slug| self.principal.may_administer(org);
+        let mine = |org: &Slug| self.principal.can_read(org);
         let state = self.history.state;
         let sites = state.sites().values().filter(|site| mine(&site.org));
         let named = sites.map(|site| (site.id, format!("{}/{}", site.org, site.nice_id)));

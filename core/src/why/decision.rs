@@ -237,11 +237,11 @@ impl Decision {
     /// Returns the decision with only those changes that `principal` can read, or `None` if there are none.
     #[must_use]
     pub fn seen_by(self: &Arc<Self>, principal: &Principal) -> Option<Arc<Self>> {
-        if principal.is_administrator() {
+        if principal.can_read_cluster() {
             return Some(self.clone());
         }
         let theirs =
-            |change: &&Change| change.subject.org.as_ref().is_some_and(|org| principal.may_administer(org));
+            |change: &&Change| change.subject.org.as_ref().is_some_and(|org| principal.can_read(org));
         let changes: Vec<Change> = self.changes.iter().filter(theirs).cloned().collect();
         (!changes.is_empty()).then(|| Arc::new(Self { changes, more: 0, ..Self::clone(self) }))
     }

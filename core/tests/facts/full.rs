@@ -1,7 +1,7 @@
 //! A cluster with objects of every kind, in which every setting differs from its default.
 
 use pangolin_core::{
-    Body, ClusterState, NodeId, Object, Refusal, feature,
+    Actor, Body, ClusterState, NodeId, Object, Refusal, feature,
     model::{Batch, Form, Key, Kind, Shape, Spec, dns::DnsChange},
     record::RecordKind,
 };
@@ -188,4 +188,13 @@ pub(crate) fn full_cluster() -> ClusterState {
 pub(crate) fn find(state: &ClusterState, kind: Kind, name: &str) -> Key {
     let has_name = |key: &&Key| key.kind() == kind && state.name_of(key).as_deref() == Some(name);
     state.specs().keys().rev().find(has_name).unwrap_or_else(|| panic!("no {kind:?} {name}")).clone()
+}
+
+/// Creates an API key with these settings.
+pub(crate) fn add_key(state: &mut ClusterState, id: &str, settings: &Value) -> Actor {
+    let (mut batch, mut json) = (Batch::default(), settings.clone());
+    (json["name"], json["secret"]) = (id.into(), vec![1; 32].into());
+    put(&mut batch, state, &Key::ApiKey(id.to_owned()), &json);
+    commit(state, batch).expect("a key");
+    Actor::ApiKey(id.to_owned())
 }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Moment, Pagination,
+    Moment, NameList, Pagination,
     catalog::nullable,
     shape::{nullable_object, request, response},
 };
@@ -89,6 +89,13 @@ response! {
         users: Vec<String>,
         /// Roles whose users have access.
         role_ids: Vec<RoleId>,
+        /// Names of these roles.
+        #[serde(default)]
+        roles: Vec<String>,
+        /// Email addresses of all users who have access. Administrators of the cluster who are not members of the
+        /// organisation are listed only for callers with rights for the cluster.
+        #[serde(default)]
+        people: NameList,
         /// A second factor is required.
         second_factor: bool,
     }

@@ -126,6 +126,9 @@ response! {
         name: String,
         /// Whether it is the role of the organisation's administrators, which can't be deleted.
         is_admin: bool,
+        /// Whether its users can read the objects of the organisation through the API.
+        #[serde(default)]
+        viewers: bool,
     }
 
     /// Response to `GET /org/{orgId}/roles`.
@@ -144,6 +147,15 @@ response! {
         name: String,
         /// What it gives access to: `"cluster"` or `{"org": ORG}`.
         scope: KeyScope,
+        /// Whether it can only read.
+        #[serde(default)]
+        read_only: bool,
+        /// The user to whom it belongs. It has at most the rights of this user.
+        #[serde(default)]
+        user_id: Option<UserId>,
+        /// Email address of this user.
+        #[serde(default)]
+        email: Option<String>,
         /// When it was created.
         created_at: Moment,
     }
@@ -427,6 +439,9 @@ request! {
     CreateRole {
         /// Name.
         name: String,
+        /// Whether its users can read the objects of the organisation through the API.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        viewers: bool,
     }
 
     /// Request body of `PUT /api-key`.
@@ -435,6 +450,12 @@ request! {
         name: String,
         /// What it gives access to: `"cluster"` or `{"org": ORG}`.
         scope: KeyScope,
+        /// Whether it can only read.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        read_only: bool,
+        /// The user to whom it belongs. Only operators and keys of the cluster without an owner can choose one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        user_id: Option<UserId>,
         /// Public half, if the client creates its own credentials. After an unknown outcome, it can then repeat the
         /// request with the same ones. Requires `secret`.
         #[serde(default, skip_serializing_if = "Option::is_none")]

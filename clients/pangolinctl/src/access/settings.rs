@@ -39,7 +39,7 @@ Conditions are net, country, asn, method, path and time, joined with `and`. `not
 pub(crate) struct Set {
     /// Resource: id, host or short name
     resource: String,
-    /// Give everyone access, unless a rule denies it
+    /// Give everyone access, unless a rule denies it. This removes all users, roles and guests
     #[arg(long, conflicts_with_all = ["pin", "pin_file", "password", "password_file", "basic", "sign_in", "user", "role", "guest"])]
     public: bool,
     /// Require PIN, password, Basic credentials, a share link or a token again
@@ -259,6 +259,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("host", access.full_domain.to_string()),
             ("access", print::word(access.access)),
             ("users", access.sign_in.as_ref().map_or_else(|| "-".to_owned(), users)),
+            ("people", or_dash(access.sign_in.as_ref().map(|sign_in| &sign_in.people))),
             ("guests", list(&access.guests)),
             ("PIN", yes(access.pin).to_owned()),
             ("password", yes(access.password).to_owned()),
@@ -276,8 +277,11 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
 
 /// The users with access, as a text.
 fn users(sign_in: &SignInAccess) -> String {
-    let SignInAccess { members, users, role_ids, second_factor } = sign_in;
-    let roles = role_ids.iter().map(|role| format!("role {role}"));
+    let SignInAccess { members, users, role_ids, roles, second_factor, .. } = sign_in;
+    // A node of version 0.2 sends no names.
+    let names =
+        role_ids.iter().enumerate().map(|(at, id)| roles.get(at).cloned().unwrap_or_else(|| id.to_string()));
+    let roles = names.map(|role| format!("role {role}"));
     let members = members.then(|| "all members of the organisation".to_owned());
     let mut listed: Vec<String> = members.into_iter().chain(roles).chain(users.iter().cloned()).collect();
     if listed.is_empty() {

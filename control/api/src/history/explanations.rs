@@ -2,8 +2,6 @@
 
 use pangolin_core::{
     ClusterState, Decision, HostName, Object, Revision,
-    access::principal::Principal,
-    record::KeyScope,
     why::{About, DecisionInfo, Explanation, FindError, Kind, why},
 };
 use pangolin_storage::postgres::{EventFilter, EventSelection};
@@ -32,9 +30,7 @@ impl History<'_> {
             // It might have been deleted long ago.
             Err(FindError::Unknown { .. }) if !name.contains(char::is_control) => {
                 let mut names = vec![name.to_owned()];
-                if let Principal::ApiKey { scope: KeyScope::Org(org), .. } = principal {
-                    names.push(format!("{org}/{name}"));
-                }
+                names.extend(principal.rights.orgs.keys().map(|org| format!("{org}/{name}")));
                 self.add(&mut older, EventSelection::Objects(&names)).await;
                 About::find(&state.with_decisions(&older), principal, kind, name)?
             }

@@ -5,8 +5,11 @@ mod pages;
 
 use std::time::Duration;
 
-use pangolin_core::{ClusterState, Revision, Timestamp, access::principal::Principal, record::KeyScope};
-use pangolin_storage::postgres::{EventFilter, EventSelection, FoundEvents, Head, Postgres};
+use pangolin_core::{ClusterState, Revision, access::principal::Principal};
+use pangolin_storage::{
+    StorageError,
+    postgres::{EventFilter, EventSelection, FoundEvents, Head, Postgres},
+};
 use pangolin_wire::HistoryRange;
 use tokio::{
     sync::Semaphore,
@@ -51,13 +54,18 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Limits a filter to the caller's organisation. An earlier organisation with the same name is another one.
-    fn restricted(&self, filter: &EventFilter) -> EventFilter {
-        let Principal::ApiKey { scope: KeyScope::Org(org), .. } = self.principal else {
-            return filter.clone();
-        };
-        let created_at = self.state.orgs().get(org).map_or(Timestamp(u64::MAX), |org| org.created_at);
-        EventFilter { org: Some(org.clone()), from: filter.from.max(Some(created_at)), ..filter.clone() }
+    /// Returns a filter for each organisation of the caller. An earlier organisation with the same name is another one.
+    fn restricted(&self, filter: &EventFilter) -> Vec<EventFilter> {
+        if self.principal.can_read_cluster() {
+            return vec![filter.clone()];
+        }
+        let orgs = self.principal.rights.orgs.keys().filter_map(|org| self.state.orgs().get(org));
+        orgs.map(|org| EventFilter {
+            org: Some(org.id.clone()),
+            from: filter.from.max(Some(org.created_at)),
+            ..filter.clone()
+        })
+        .collect()
     }
 
     /// Searches Postgres. Finds nothing if it is not connected or not available.
@@ -65,10 +73,17 @@ impl<'a> History<'a> {
         let (Some(postgres), Some(own)) = (&self.postgres, Head::of(self.state)) else {
             return FoundEvents::default();
         };
-        let filter = self.restricted(filter);
+        let filters = self.restricted(filter);
         let search = async {
             let _permit = SEARCHES.acquire().await;
-            postgres.search_events(&own, &filter, selection).await
+            let mut all = FoundEvents::default();
+            for filter in &filters {
+                let mut found = postgres.search_events(&own, filter, selection).await?;
+                found.decisions.append(&mut all.decisions);
+                all = found;
+            }
+            all.decisions.sort_by_key(|(decision, _)| decision.revision);
+            Ok::<_, StorageError>(all)
         };
         let problem = match timeout_at(self.deadline, Box::pin(search)).await {
             Ok(Ok(found)) => {
@@ -83,7 +98,7 @@ impl<'a> History<'a> {
                 return found;
             }
             // The message contains the address of the database.
-            Ok(Err(_)) if !self.principal.is_administrator() => "the database is not available".to_owned(),
+            Ok(Err(_)) if !self.principal.can_read_cluster() => "the database is not available".to_owned(),
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no response within {} s", SEARCH_TIMEOUT.as_secs()),
         };

@@ -18,7 +18,7 @@ const ERRORS: [(u16, &str); 11] = [
         "`invalid`: the request is invalid. `field` names the parameter, header or field, if there is one.",
     ),
     (401, "`unauthorized`: the API key is missing or invalid."),
-    (403, "`forbidden`: the API key does not allow this."),
+    (403, "`forbidden`: the caller does not have the right. See `reason`."),
     (404, "`not_found`: the object does not exist, or belongs to another organisation."),
     (408, "`request_timeout`: the body did not arrive in time."),
     (409, "`conflict`: the state does not allow this, for example because a name is taken. See `reason`."),

@@ -64,6 +64,12 @@ fn operation(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) ->
     if options.body_max != REQUEST_BODY_MAX {
         description.push(format!("The body can have up to {} KiB.", options.body_max / 1024));
     }
+    if options.confidential_response {
+        description.push("The right to read is not enough.".to_owned());
+    }
+    if options.recent_sign_in {
+        description.push("With the login cookie, this needs a recent sign-in.".to_owned());
+    }
     description.retain(|text| !text.is_empty());
     let mut operation = json!({
         "operationId": name,
@@ -92,6 +98,7 @@ fn paragraph(doc: &str) -> String {
 fn permission_text(permission: Permission) -> &'static str {
     match permission {
         Permission::Public => "Needs no API key.",
+        Permission::Authenticated => "Accepts every API key.",
         Permission::AnyKey => "Accepts every API key, and is limited to its scope.",
         Permission::Owner => "Needs an API key of the organisation that owns the object, or of the cluster.",
         Permission::Administrator | Permission::AdministratorAfterLookup => {

@@ -9,11 +9,11 @@ use pangolin_core::{
 };
 use pangolin_identity::password::{self, Caller, HashError};
 use pangolin_wire::{
-    AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess,
+    AccessMode, ResourceAccess, SetAccess, SetSignIn,
     endpoints::{DeleteAccess, GetAccess, PostAccess, PutAccess},
 };
 
-use super::access_rules;
+use super::{access_people, access_rules};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -21,6 +21,7 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
     settings::assign,
+    view::View,
     widening::{blocked_by_second_factor, unprotected_ports},
 };
 
@@ -39,7 +40,7 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn show(call: CallTo<GetAccess>) -> Reply<GetAccess> {
     let GetAccess(id) = call.path();
     let resource = call.view().resource(id)?;
-    let mut access = render(&call.state, resource);
+    let mut access = render(call.view(), resource);
     access.warnings.extend(call.app.node.location_warnings(&call.state, resource));
     Ok(ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), access))
 }
@@ -78,8 +79,12 @@ fn respond(
     named: &SetAccess,
 ) -> Result<ApiResponse<ResourceAccess>, ApiFailure> {
     let resource = call.view_of(changed).resource(id)?;
-    let mut access = render(&changed.state, resource);
-    let opened = call.compare(changed).of_access(resource, named);
+    let mut access = render(call.view_of(changed), resource);
+    let mut opened = call.compare(changed).of_access(resource, named);
+    // The other methods replace all settings.
+    if call.request.method == http::Method::POST {
+        opened.extend(access_people::dropped(call.compare(changed), resource));
+    }
     // Earlier clients show only the warnings in the data.
     access.warnings.extend(opened.iter().cloned());
     access.warnings.extend(call.app.node.location_warnings(&changed.state, resource));
@@ -230,7 +235,8 @@ pub(super) fn mode(state: &ClusterState, resource: ResourceId) -> AccessMode {
     if state.access_of(resource).public { AccessMode::Public } else { AccessMode::Protected }
 }
 
-fn render(state: &ClusterState, resource: &record::Resource) -> ResourceAccess {
+fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
+    let state = view.state;
     let settings = state.access_of(resource.id);
     ResourceAccess {
         resource_id: resource.id,
@@ -239,7 +245,7 @@ fn render(state: &ClusterState, resource: &record::Resource) -> ResourceAccess {
         pin: settings.pin.is_some(),
         password: settings.password.is_some(),
         basic: settings.basic.keys().cloned().collect(),
-        sign_in: settings.sign_in.as_ref().map(|sign_in| render_sign_in(state, sign_in)),
+        sign_in: settings.sign_in.as_ref().map(|sign_in| access_people::render(view, resource, sign_in)),
         guests: settings.guests.iter().cloned().collect(),
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
         warnings: warnings(state, resource),
@@ -247,16 +253,6 @@ fn render(state: &ClusterState, resource: &record::Resource) -> ResourceAccess {
         isolated_grace_seconds: settings.isolated_grace_seconds,
         requests_per_minute: settings.requests_per_minute,
         cluster_requests_per_minute: settings.cluster_requests_per_minute,
-    }
-}
-
-fn render_sign_in(state: &ClusterState, sign_in: &UsersSpec) -> SignInAccess {
-    let users = sign_in.users.iter().filter_map(|id| state.users().get(id));
-    SignInAccess {
-        members: sign_in.members,
-        users: users.map(|user| user.email.clone()).collect(),
-        role_ids: sign_in.roles.iter().copied().collect(),
-        second_factor: sign_in.second_factor,
     }
 }
 
@@ -308,7 +304,7 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
 }
 
 /// The time of this node, because the log time can be hours old.
-pub(super) fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     Timestamp::default() + since
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    ResourceId,
+    ClusterState, ResourceId,
     access::{
         Access, AccessKeyKind, AccessPolicy, Basic, Location, Pass, Reason, RequestFacts, RequestKind, Rule,
         Session,
@@ -11,6 +11,7 @@ use pangolin_core::{
         check_access,
     },
     model::traffic::PortKind,
+    record::{Resource, User},
 };
 use pangolin_wire::{
     AccessDecision, AccessExplanation,
@@ -77,7 +78,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
             None,
         ),
         // The user has just signed in, with all factors.
-        session: user.map(|user| Session::Open {
+        session: user.filter(|user| !call.state.is_suspended(user.id)).map(|user| Session::Open {
             user: &user.email,
             roles: &roles,
             factors: 2,
@@ -97,11 +98,28 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         failures: 0,
         isolated: Duration::ZERO,
     };
-    let explanation = explanation(&policy, &request);
+    let mut explanation = explanation(&policy, &request);
+    if let Some(user) = user {
+        name_user(&call.state, resource, user, &mut explanation);
+    }
     let response =
         ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), explanation);
     Ok(response
         .with_warnings(widening::unprotected_ports(&call.state, resource, |kind| kind == PortKind::Tls)))
+}
+
+/// Adds the user to an explanation, and what the account lacks.
+fn name_user(state: &ClusterState, resource: &Resource, user: &User, explanation: &mut AccessExplanation) {
+    let missing = super::access_people::missing(state, resource, user);
+    let has_to_sign_in = matches!(explanation.result, AccessDecision::Login | AccessDecision::Challenge);
+    // A suspended user is asked to sign in like anyone without a session, but can't.
+    if has_to_sign_in && state.is_suspended(user.id) {
+        (explanation.result, explanation.reason) = (AccessDecision::Deny, missing.unwrap_or_default());
+        explanation.text = format!("{} has no access: {}", user.email, explanation.reason);
+        return;
+    }
+    let missing = missing.map(|missing| format!("; {missing}")).unwrap_or_default();
+    explanation.text = format!("{} from {}{missing}", user.email, explanation.text);
 }
 
 fn kind(text: &str) -> Result<RequestKind, ApiFailure> {

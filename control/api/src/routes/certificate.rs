@@ -42,7 +42,7 @@ pub(super) fn routes(routes: &mut Routes) {
 
 /// Whether the caller has access to certificates for these names.
 fn can_access(call: &Call, names: &[HostName]) -> bool {
-    call.principal.is_administrator()
+    call.principal.can_read_cluster()
         || names.iter().all(|name| owner(&call.state, name).is_some_and(|org| call.view().can_access(org)))
 }
 

@@ -55,7 +55,7 @@ impl Call {
         let domains = self.state.domains().values().filter(|domain| name.is_within(&domain.name));
         match domains.max_by_key(|domain| domain.name.as_str().len()) {
             Some(domain) if self.view().can_access(&domain.org) => Ok(()),
-            _ => self.require_administrator(),
+            _ => self.require_cluster(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! API keys.
 
 use pangolin_core::{
-    Object,
+    Actor, ClusterState, Object, UserId,
+    access::rights::Rights,
     model::{ApiKeySpec, Key},
     record::{self, KeyScope},
 };
@@ -12,6 +13,7 @@ use pangolin_wire::{
 
 use super::credentials::{self, Credential};
 use crate::{
+    call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
@@ -26,13 +28,17 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn create(call: CallTo<PutApiKey>) -> Reply<PutApiKey> {
-    let CreateApiKey { name, scope, api_key_id, secret } = call.body()?;
+    let CreateApiKey { name, scope, read_only, user_id, api_key_id, secret } = call.body()?;
     if !call.view().can_access_scope(&scope) {
-        return Err(ApiFailure::new(Code::Forbidden, "a key can't create a key with a wider scope"));
+        return Err(ApiFailure::new(
+            Code::Forbidden,
+            "you can't create a key with a wider scope than your own",
+        ));
     }
     let Credential { id, secret } = Credential::given_or_new(api_key_id, secret, "apiKeyId")?;
     let org = if let KeyScope::Org(org) = scope { Some(org) } else { None };
-    let spec = ApiKeySpec::new(name, org, secret.digest());
+    let user_id = owner(&call, user_id)?;
+    let spec = ApiKeySpec { read_only, user_id, ..ApiKeySpec::new(name, org, secret.digest()) };
     let changed = call.create_object(|_| Key::ApiKey(id.clone()), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::ApiKey(id) => Some(id.clone()),
@@ -41,19 +47,42 @@ async fn create(call: CallTo<PutApiKey>) -> Reply<PutApiKey> {
     let stored = call.view_of(&changed).api_key(&id)?;
     let key = secret.if_stored_as(stored.secret).map(|secret| format!("{id}.{secret}"));
     let message = credentials::message(&format!("API key {id} created"), key.as_ref());
-    Ok(ApiResponse::new(changed.revision, message, CreatedApiKey { api_key: render(stored), key }))
+    let api_key = render(&changed.state, stored);
+    let is_useless = Rights::of(&changed.state, &Actor::ApiKey(id)).is_empty();
+    let warning = api_key
+        .email
+        .as_ref()
+        .filter(|_| is_useless)
+        .map(|email| format!("the key can do nothing yet, because {email} has no rights in its scope"));
+    Ok(ApiResponse::new(changed.revision, message, CreatedApiKey { api_key, key }).with_warnings(warning))
+}
+
+/// Returns the owner of a new key. A person's key must end when this person leaves, so they can't choose another owner.
+fn owner(call: &Call, wanted: Option<UserId>) -> Result<Option<UserId>, ApiFailure> {
+    match (call.state.person_of(&call.principal.actor), wanted) {
+        (creator, None) => Ok(creator),
+        (creator, wanted) if creator == wanted => Ok(creator),
+        (None, Some(wanted)) if call.principal.is_administrator() => Ok(Some(call.view().user(wanted)?.id)),
+        _ => Err(ApiFailure::new(Code::Forbidden, "you can't create a key for another user")
+            .field("userId")
+            .hint("Use the local socket of a node, or a key of the cluster that belongs to no user.")),
+    }
 }
 
 async fn list(call: CallTo<GetApiKeys>) -> Reply<GetApiKeys> {
     let view = call.view();
     let keys = view.state.api_keys().values().filter(|key| view.can_access_scope(&key.scope));
-    let (api_keys, pagination) = call.list(keys, |key| key.id.clone(), render)?;
+    let (api_keys, pagination) = call.list(keys, |key| key.id.clone(), |key| render(view.state, key))?;
     Ok(ApiResponse::new(call.state.revision(), "API keys", ApiKeyList { api_keys, pagination }))
 }
 
 async fn show(call: CallTo<GetApiKey>) -> Reply<GetApiKey> {
     let GetApiKey(id) = call.path();
-    Ok(ApiResponse::new(call.state.revision(), format!("API key {id}"), render(call.view().api_key(&id)?)))
+    Ok(ApiResponse::new(
+        call.state.revision(),
+        format!("API key {id}"),
+        render(&call.state, call.view().api_key(&id)?),
+    ))
 }
 
 async fn remove(call: CallTo<DeleteApiKey>) -> Reply<DeleteApiKey> {
@@ -62,11 +91,16 @@ async fn remove(call: CallTo<DeleteApiKey>) -> Reply<DeleteApiKey> {
     Ok(ApiResponse::without_data(changed.revision, format!("API key {id} deleted")))
 }
 
-fn render(key: &record::ApiKey) -> ApiKey {
+fn render(state: &ClusterState, key: &record::ApiKey) -> ApiKey {
+    let spec = state.get::<ApiKeySpec>(&Key::ApiKey(key.id.clone()));
+    let owner = spec.and_then(|spec| state.users().get(&spec.user_id?));
     ApiKey {
         api_key_id: key.id.clone(),
         name: key.name.clone(),
         scope: key.scope.clone(),
+        read_only: spec.is_some_and(|spec| spec.read_only),
+        user_id: owner.map(|user| user.id),
+        email: owner.map(|user| user.email.clone()),
         created_at: key.created_at.into(),
     }
 }

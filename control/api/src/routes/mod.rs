@@ -3,6 +3,7 @@
 mod access;
 mod access_explain;
 mod access_key;
+mod access_people;
 mod access_rules;
 mod account;
 mod backup;
@@ -30,12 +31,14 @@ mod token;
 mod traffic;
 mod tunnels;
 mod user;
+mod whoami;
 mod why;
 
 use std::sync::Arc;
 
 use pangolin_raft::Cluster;
 
+pub(crate) use self::access::now;
 use crate::{
     call::App,
     node_port::NodePort,
@@ -62,6 +65,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         target::routes,
         dns::routes,
         signing::routes,
+        whoami::routes,
         why::routes,
         certificate::routes,
         traffic::routes,

@@ -2,7 +2,7 @@
 
 use pangolin_core::{
     ClusterState, DomainId, HostName, Object, ResourceId, Slug,
-    model::{AccessSpec, Key, ResourceSpec},
+    model::{AccessSpec, Key, ResourceSpec, STORED},
     record,
 };
 use pangolin_wire::{
@@ -103,7 +103,7 @@ fn domain_and_host(
 async fn list(call: CallTo<GetResources>) -> Reply<GetResources> {
     let GetResources(org) = call.path();
     let resources = call.state.resources().values().filter(|resource| resource.org == org);
-    let render = |resource| render(&call.state, resource);
+    let render = |resource| render_for(call.view(), resource);
     let (resources, pagination) = call.list(resources, |resource| resource.id, render)?;
     let message = format!("resources of org {org}");
     Ok(ApiResponse::new(call.state.revision(), message, ResourceList { resources, pagination }))
@@ -111,7 +111,7 @@ async fn list(call: CallTo<GetResources>) -> Reply<GetResources> {
 
 async fn show(call: CallTo<GetResource>) -> Reply<GetResource> {
     let GetResource(id) = call.path();
-    let resource = render(&call.state, call.view().resource(id)?);
+    let resource = render_for(call.view(), call.view().resource(id)?);
     Ok(ApiResponse::new(call.state.revision(), format!("resource {id}"), resource))
 }
 
@@ -136,6 +136,16 @@ async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
     let changed = call.delete(Key::Resource(id)).await?;
     let warning = call.state.resources().get(&id).and_then(|old| call.compare(&changed).of_name(&old.host));
     Ok(ApiResponse::without_data(changed.revision, format!("resource {id} deleted")).with_warnings(warning))
+}
+
+/// Viewers don't get the values of header fields, which often are credentials for the target.
+fn render_for(view: View<'_>, resource: &record::Resource) -> Resource {
+    let mut shown = render(view.state, resource);
+    if !view.can_change(&Object::Resource(resource.id)) {
+        let fields = shown.request_headers.iter_mut().chain(&mut shown.response_headers);
+        fields.for_each(|field| field.value = STORED.to_owned());
+    }
+    shown
 }
 
 pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resource {

@@ -1,13 +1,13 @@
 //! Roles of organisations.
 
 use pangolin_core::{
-    Object, RoleId,
-    model::{Key, RoleSpec},
+    ClusterState, Object, RoleId,
+    model::{Key, RoleSpec, UsersSpec},
     record,
 };
 use pangolin_wire::{
-    CreateRole, Role, RoleList,
-    endpoints::{DeleteRole, GetRole, GetRoles, PutRole},
+    CreateRole, Role, RoleDetails, RoleList, UpdateRole,
+    endpoints::{DeleteRole, GetRole, GetRoles, PostRole, PutRole},
 };
 
 use crate::{
@@ -21,36 +21,65 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(create);
     routes.add(list);
     routes.add(show);
+    routes.add(update);
     routes.add(remove);
 }
 
 async fn create(call: CallTo<PutRole>) -> Reply<PutRole> {
     let PutRole(org) = call.path();
-    let CreateRole { name } = call.body()?;
+    let CreateRole { name, viewers } = call.body()?;
     if name.contains(',') {
         return Err(ApiFailure::invalid("invalid name of a role: it must not contain a comma")
             .field("name")
             .hint("Applications get the roles of a user as a list with commas, in Remote-Role."));
     }
-    let changed = call.create_object(|id| Key::Role(RoleId(id)), RoleSpec::new(org, name).into()).await?;
+    let spec = RoleSpec { viewers, ..RoleSpec::new(org, name) };
+    let changed = call.create_object(|id| Key::Role(RoleId(id)), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::Role(id) => Some(*id),
         _ => None,
     })?;
-    let role = render(call.view_of(&changed).role(id)?);
+    let role = render(&changed.state, call.view_of(&changed).role(id)?);
     Ok(ApiResponse::new(changed.revision, format!("role {} created with id {id}", role.name), role))
 }
 
 async fn list(call: CallTo<GetRoles>) -> Reply<GetRoles> {
     let GetRoles(org) = call.path();
     let roles = call.state.roles().values().filter(|role| role.org == org);
-    let (roles, pagination) = call.list(roles, |role| role.id, render)?;
+    let (roles, pagination) = call.list(roles, |role| role.id, |role| render(&call.state, role))?;
     Ok(ApiResponse::new(call.state.revision(), format!("roles of org {org}"), RoleList { roles, pagination }))
 }
 
 async fn show(call: CallTo<GetRole>) -> Reply<GetRole> {
     let GetRole(id) = call.path();
-    Ok(ApiResponse::new(call.state.revision(), format!("role {id}"), render(call.view().role(id)?)))
+    let (state, role) = (&call.state, call.view().role(id)?);
+    let users = |suspended: bool| {
+        let has_role =
+            |user: &&record::User| user.memberships.get(&role.org).is_some_and(|own| own.contains(&id));
+        let users = state.users().values().filter(has_role);
+        users.filter(|user| state.is_suspended(user.id) == suspended).map(|user| &user.email).collect()
+    };
+    let admits = |users: &UsersSpec| role.administrators || users.roles.contains(&id);
+    let resources = state.resource_specs().map(|(_, spec)| spec);
+    let resources =
+        resources.filter(|spec| spec.org_id == role.org && spec.access.sign_in.as_ref().is_some_and(admits));
+    let details = RoleDetails {
+        role: render(state, role),
+        users: users(false),
+        suspended_users: users(true),
+        resources: resources.map(|spec| &spec.full_domain).collect(),
+    };
+    Ok(ApiResponse::new(state.revision(), format!("role {id}"), details))
+}
+
+async fn update(call: CallTo<PostRole>) -> Reply<PostRole> {
+    let PostRole(id) = call.path();
+    let UpdateRole { viewers } = call.body()?;
+    let changed = call.set(Key::Role(id), |role: &mut RoleSpec| role.viewers = viewers).await?;
+    let role = render(&changed.state, call.view_of(&changed).role(id)?);
+    let can = if viewers { "now gives" } else { "no longer gives" };
+    let message = format!("role {} {can} the right to read org {}", role.name, role.org_id);
+    Ok(ApiResponse::new(changed.revision, message, role))
 }
 
 async fn remove(call: CallTo<DeleteRole>) -> Reply<DeleteRole> {
@@ -59,11 +88,12 @@ async fn remove(call: CallTo<DeleteRole>) -> Reply<DeleteRole> {
     Ok(ApiResponse::without_data(changed.revision, format!("role {id} deleted")))
 }
 
-fn render(role: &record::Role) -> Role {
+fn render(state: &ClusterState, role: &record::Role) -> Role {
     Role {
         role_id: role.id,
         org_id: role.org.clone(),
         name: role.name.clone(),
         is_admin: role.administrators,
+        viewers: state.get::<RoleSpec>(&Key::Role(role.id)).is_some_and(|spec| spec.viewers),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    ClusterState, ResourceId,
+    ResourceId,
     model::{Key, OfKind, ResourceSpec, Spec},
 };
 use pangolin_wire::{
@@ -21,6 +21,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    view::View,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -33,36 +34,42 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn show_site(call: CallTo<GetSiteSettings>) -> Reply<GetSiteSettings> {
-    show(&call.state, &Key::Site(call.path().0))
+    show(call.view(), &Key::Site(call.path().0))
 }
 
 async fn show_resource(call: CallTo<GetResourceSettings>) -> Reply<GetResourceSettings> {
-    show(&call.state, &Key::Resource(call.path().0))
+    show(call.view(), &Key::Resource(call.path().0))
 }
 
 async fn show_target(call: CallTo<GetTargetSettings>) -> Reply<GetTargetSettings> {
-    show(&call.state, &Key::Target(call.path().0))
+    show(call.view(), &Key::Target(call.path().0))
 }
 
 async fn change_site(call: CallTo<PostSiteSettings>) -> Reply<PostSiteSettings> {
     let key = Key::Site(call.path().0);
-    show(&change(&call, &key, &call.body()?).await?.state, &key)
+    show(call.view_of(&change(&call, &key, &call.body()?).await?), &key)
 }
 
 async fn change_target(call: CallTo<PostTargetSettings>) -> Reply<PostTargetSettings> {
     let key = Key::Target(call.path().0);
-    show(&change(&call, &key, &call.body()?).await?.state, &key)
+    show(call.view_of(&change(&call, &key, &call.body()?).await?), &key)
 }
 
 async fn change_resource(call: CallTo<PostResourceSettings>) -> Reply<PostResourceSettings> {
     let PostResourceSettings(id) = call.path();
     let changed = change(&call, &Key::Resource(id), &call.body()?).await?;
-    Ok(show(&changed.state, &Key::Resource(id))?.with_warnings(warnings(&call, &changed, id)))
+    Ok(show(call.view_of(&changed), &Key::Resource(id))?.with_warnings(warnings(&call, &changed, id)))
 }
 
-fn show<T: OfKind>(state: &ClusterState, key: &Key) -> Result<ApiResponse<SettingsOf<T>>, ApiFailure> {
-    let spec = state.spec(key).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
-    Ok(ApiResponse::new(state.revision(), format!("settings of {key}"), SettingsOf::new(spec)))
+fn show<T: OfKind>(view: View<'_>, key: &Key) -> Result<ApiResponse<SettingsOf<T>>, ApiFailure> {
+    let spec = view.state.spec(key).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
+    let mut settings = SettingsOf::new(spec);
+    if !view.can_change(&key.object()) {
+        for (name, value) in &mut settings.fields {
+            key.kind().shape().field(name).into_iter().for_each(|shape| shape.hide_confidential(value));
+        }
+    }
+    Ok(ApiResponse::new(view.state.revision(), format!("settings of {key}"), settings))
 }
 
 async fn change<T>(call: &Call, key: &Key, wanted: &SettingsChange<T>) -> Result<AppliedChange, ApiFailure> {

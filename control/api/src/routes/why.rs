@@ -137,7 +137,7 @@ async fn events(call: CallTo<GetEvents>) -> Reply<GetEvents> {
     let observers = node.map(|node| observers(&call, &node)).transpose()?;
     let after = after.map(|after| positions(&after)).transpose()?;
     let request = EventRequest::new(&query, since, limit)?;
-    let (state, mut page) = wait_for_events(&call, request, Duration::from_secs(wait)).await;
+    let (state, mut page) = wait_for_events(&call, request, Duration::from_secs(wait)).await?;
     if let Some(observers) = observers {
         let page = &mut page;
         add_observations(&call, page, observers, after.unwrap_or_default(), limit, since.is_some()).await;
@@ -147,7 +147,7 @@ async fn events(call: CallTo<GetEvents>) -> Reply<GetEvents> {
 
 /// The nodes for `node=ID` or `node=all`, with their names.
 fn observers(call: &Call, text: &str) -> Result<Vec<(NodeId, String)>, ApiFailure> {
-    call.require_administrator()?;
+    call.require_cluster()?;
     let nodes: Vec<_> = match text {
         "all" => call.state.nodes().values().collect(),
         id => {
@@ -224,24 +224,25 @@ async fn wait_for_events(
     call: &Call,
     mut request: EventRequest,
     wait: Duration,
-) -> (Arc<ClusterState>, EventPage) {
+) -> Result<(Arc<ClusterState>, EventPage), ApiFailure> {
     let end = Instant::now() + wait;
     let mut states = call.app.cluster.watch();
     let stopping = call.app.node.stopping();
     tokio::pin!(stopping);
     loop {
         let state = states.borrow_and_update().clone();
+        call.check_again(&state)?;
         let page = History::new(call, &state).page(&request).await;
         if !page.events.is_empty() || page.missing_up_to.is_some() || Instant::now() >= end {
-            return (state, page);
+            return Ok((state, page));
         }
         request.skip_to(page.next);
         tokio::select! {
             changed = timeout_at(end, states.changed()) => if !matches!(changed, Ok(Ok(()))) {
-                return (state, page);
+                return Ok((state, page));
             },
             // Clients that follow the events continue on another node.
-            () = &mut stopping => return (state, page),
+            () = &mut stopping => return Ok((state, page)),
         }
     }
 }

@@ -112,8 +112,10 @@ async fn a_user_gets_roles_in_an_org_and_loses_them() {
         .await
         .expect("a user");
     assert_eq!(user.email, "ada@example.com");
-    let role: Role =
-        client.put("/org/lab/role", &CreateRole { name: "Readers".into() }).await.expect("a role");
+    let role: Role = client
+        .put("/org/lab/role", &CreateRole { name: "Readers".into(), viewers: false })
+        .await
+        .expect("a role");
     let path = format!("/org/lab/user/{}", user.user_id);
     let member: User =
         client.post(&path, &SetMembership { role_ids: vec![role.role_id] }).await.expect("a member");

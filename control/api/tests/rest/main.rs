@@ -1,6 +1,7 @@
 //! The REST API over real sockets, on a real one-node cluster.
 
 mod access;
+mod callers;
 mod catalog;
 mod certificates;
 mod cluster;
@@ -16,6 +17,7 @@ mod one_node;
 mod openapi;
 mod permissions;
 mod protocol;
+mod rights;
 mod routing;
 mod server;
 mod settings;

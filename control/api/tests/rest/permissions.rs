@@ -1,96 +1,231 @@
-//! The permission case of every route: the response to the key of an organisation that owns nothing in the path.
+//! Calls every route with every role, as a user and with API keys.
 
-use http::{Method, StatusCode};
-use pangolin_wire::endpoints::Declaration;
+use std::collections::BTreeMap;
+
+use pangolin_wire::{endpoints::Declaration, random_id};
 use serde_json::{Value, json};
 
-use crate::{Server, catalog::create_objects};
+use crate::{Server, callers::TestCaller, catalog::create_objects};
 
-/// Their paths name an object of another organisation, which is hidden.
-const NOT_FOUND: &str = "
-    GetOrg GetOrgLimits PutSite GetSites GetSiteByName GetSite PostSite DeleteSite PostSiteSecret PostSiteRegion
-    PostSiteLocal PutInvitation PutProvisioningKey GetProvisioningKeys GetProvisioningKey DeleteProvisioningKey
-    PutDomain GetDomains GetDomain DeleteDomain PutResource GetResources GetResource PostResource DeleteResource
-    PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PutTarget GetTargets GetTarget PostTarget
-    DeleteTarget PostTargetShare GetPorts PutPort PostPort PostPortClose GetOrgUsers GetOrgSignIn PostOrgSignIn
-    GetExport GetManifest PutManifest DeleteManifest
-    PutRole GetRoles GetRole DeleteRole GetApiKey DeleteApiKey GetAccess PutAccess PostAccess DeleteAccess
-    GetAccessExplanation PutAccessKey GetAccessKeys GetAccessKey DeleteAccessKey GetCertificate DeleteCertificate
-    PostCertificateRenew PostCertificateRevoke GetSiteSettings PostSiteSettings GetResourceSettings
-    PostResourceSettings GetTargetSettings PostTargetSettings";
-/// They need more rights, or name a zone of another organisation.
-const FORBIDDEN: &str = "
-    GetStatus GetSettings GetAutopilot PostAutopilot PostLeave PostDisband PostLeaderTransfer PostUpgrade PutToken
-    GetTokens DeleteToken GetProxies PostProxy PostProxyRemove GetNodes GetNode PostNode DeleteNode PostNodePromote
-    PutNodeReplacement PostNodeCapacity GetJournal PutNodeService GetBackups PutBackup PostBackupsVerify PostRestore
-    PostRestorePreview PostUndo PostUndoPreview
-    PostRecoveryKey GetKeyring PostKeyringRotate PostKeyringRetire PostKeyringEscrow PostReplaceAuthority PutOrg
-    PostOrg DeleteOrg PostOrgLimits PutUser GetUsers GetUser PostUser DeleteUser PutUserLink PutAdministratorLink
-    GetUserSessions DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser GetIdentityProviders
-    PutIdentityProvider DeleteIdentityProvider GetMailServer PutMailServer DeleteMailServer PostMailTest GetRecords
-    GetZoneFile GetZoneCheck PostZoneImport PostSecondary PutSigning DeleteSigning PutRollover PostRollover
-    GetRegions PostRegion GetTransferKeys PutTransferKey DeleteTransferKey GetIssuers PutIssuer DeleteIssuer
-    PostIssuerAccountKey GetPostgres PutPostgres DeletePostgres GetValkey PutValkey DeleteValkey
-    PostUserSuspend PostUserResume DeleteUserCredential PutUserToken GetAccountLinks DeleteAccountLink";
-/// Every key can call them. Their own tests check that they are limited to its scope.
-const ALLOWED: &str = "
-    GetHealth GetOpenApi GetInternalIssuer GetWhy GetEvents GetOrgs PutApiKey GetApiKeys PutRecord PostRecordRemove
-    GetZones GetDnsAnswer GetCertificates PutCertificate";
+/// The caller gets the same status as an operator.
+const OK: u16 = 0;
 
-/// Creates an organisation with objects, and returns the values for the parameters of paths.
-async fn other_org(server: &Server) -> Value {
-    let objects = create_objects(server, "other").await;
-    let operator = server.operator();
-    let create = async |path: &str, body: Value| operator.put::<_, Value>(path, &body).await.expect(path);
-    let access = format!("/resource/{}/access", objects.resource.resource_id);
-    create(&access, json!({"pin": "123456"})).await;
-    let link = create(&format!("{access}-key"), json!({"kind": "link"})).await;
-    let key = create("/api-key", json!({"name": "key", "scope": {"org": "other"}})).await;
-    json!({
-        "orgId": objects.org,
-        "niceId": objects.site.site.nice_id,
-        "siteId": objects.site.site.site_id,
-        "domainId": objects.domain.domain_id,
-        "zone": objects.domain.base_domain,
-        "resourceId": objects.resource.resource_id,
-        "targetId": objects.target.target_id,
-        "accessKeyId": link["accessKeyId"],
-        "apiKeyId": key["apiKeyId"],
-        "roleId": create("/org/other/role", json!({"name": "staff"})).await["roleId"],
-        "provisioningKeyId": create("/org/other/provisioning-key", json!({"name": "key"})).await["provisioningKeyId"],
-    })
+/// The statuses for each role, and the routes that have them. All paths name objects of the organisation `lab`. The roles are:
+/// administrator and viewer of the cluster, of `lab`, and of another organisation; a plain member of `lab`; and a suspended
+/// administrator of the cluster.
+const CASES: &[([u16; 8], &str)] = &[
+    ([OK, OK, OK, OK, OK, OK, OK, OK], "GetHealth GetOpenApi"),
+    ([OK, OK, OK, OK, OK, OK, OK, 401], "GetCaller"),
+    // Their own tests check that they are limited to the rights of the caller.
+    (
+        [OK, OK, OK, OK, OK, OK, 403, 401],
+        "GetInternalIssuer GetWhy GetEvents GetOrgs GetApiKeys GetZones GetDnsAnswer GetCertificates",
+    ),
+    ([OK, 403, OK, 403, OK, 403, 403, 401], "PutApiKey PutRecord PostRecordRemove PutCertificate"),
+    // Objects of other organisations are hidden.
+    (
+        [OK, OK, OK, OK, 404, 404, 404, 401],
+        "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
+        GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
+        GetAccessExplanation GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
+        GetTargetSettings",
+    ),
+    (
+        [OK, 403, OK, 403, 404, 404, 404, 401],
+        "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
+        PutDomain DeleteDomain PutResource PostResource DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
+        PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
+        GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
+        PutAccessKey DeleteAccessKey DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
+        PostResourceSettings PostTargetSettings",
+    ),
+    ([OK, 403, OK, 403, 404, 403, 403, 401], "PutManifest"),
+    ([OK, 403, 403, 403, 404, 404, 404, 401], "PostSiteLocal"),
+    // Zones are public, so they are not hidden.
+    ([OK, OK, OK, OK, 403, 403, 403, 401], "GetRecords GetZoneFile GetZoneCheck"),
+    ([OK, 403, OK, 403, 403, 403, 403, 401], "PostZoneImport PutSigning DeleteSigning PutRollover PostRollover"),
+    // Objects of the cluster.
+    (
+        [OK, OK, 403, 403, 403, 403, 403, 401],
+        "GetStatus GetSettings GetAutopilot GetTokens GetProxies GetNodes GetNode GetJournal GetBackups GetKeyring GetUsers
+        GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
+        GetValkey GetAccountLinks",
+    ),
+    (
+        [OK, 403, 403, 403, 403, 403, 403, 401],
+        "PostAutopilot PostLeave PostDisband PostLeaderTransfer PostUpgrade PutToken DeleteToken PostProxy PostProxyRemove
+        PostNode DeleteNode PostNodePromote PutNodeReplacement PostNodeCapacity PutBackup PostBackupsVerify PostRestore
+        PostRestorePreview PostUndo PostUndoPreview PostRecoveryKey PostKeyringRotate PostKeyringRetire PostKeyringEscrow
+        PostReplaceAuthority PutOrg PostOrg DeleteOrg PostOrgLimits PutUser PostUser DeleteUser PutUserLink
+        PutAdministratorLink DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser PutIdentityProvider
+        DeleteIdentityProvider PutMailServer DeleteMailServer PostMailTest PostSecondary PostRegion PutTransferKey
+        DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
+        PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink",
+    ),
+    ([403, 403, 403, 403, 403, 403, 403, 401], "PutNodeService"),
+];
+
+/// The routes that can create credentials or grant access, so that a user must have signed in recently.
+const RECENT_SIGN_IN: &str = "
+    PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
+    PutIdentityProvider PutMailServer PutToken PutNodeReplacement PostRestore PostUndo PostRecoveryKey PostKeyringEscrow
+    PutPostgres PutValkey PutSite PostSiteSecret PutInvitation PutProvisioningKey PutAccessKey PutAccess PostAccess
+    DeleteAccess PostResourceSettings PutManifest PutTransferKey PostSecondary PostProxy PostUserResume PutUserToken
+    DeleteUserCredential";
+
+fn is_in(list: &str, route: &Declaration) -> bool {
+    list.split_whitespace().any(|name| name == route.name)
+}
+
+fn statuses(route: &Declaration) -> [u16; 8] {
+    match CASES.iter().filter(|(_, names)| is_in(names, route)).collect::<Vec<_>>()[..] {
+        [(statuses, _)] => *statuses,
+        _ => panic!("{} has no permission case: add it to exactly one list in this file", route.name),
+    }
+}
+
+/// A cluster with two organisations, and the values for the parameters of paths.
+struct Lab {
+    server: Server,
+    values: BTreeMap<&'static str, Value>,
+    /// A site and a resource that no request deletes.
+    site: Value,
+    resource: String,
+}
+
+impl Lab {
+    async fn start() -> Self {
+        let server = Server::start().await;
+        let objects = create_objects(&server, "lab").await;
+        server.ok("PUT /org", json!({ "orgId": "other" })).await;
+        let resource = format!("/resource/{}", objects.resource.resource_id);
+        server.ok(&format!("PUT {resource}/access"), json!({ "signIn": { "members": true } })).await;
+        Self { server, values: BTreeMap::new(), site: json!(objects.site.site.site_id), resource }
+    }
+
+    /// Creates an object for a parameter.
+    async fn create(&self, parameter: &str) -> Value {
+        let name = format!("a{}", random_id().to_lowercase());
+        let (host, resource) = (format!("{name}.lab.example.org"), &self.resource);
+        let (path, body) = match parameter {
+            "orgId" => return "lab".into(),
+            "niceId" => return "home".into(),
+            "zone" => return "lab.example.org".into(),
+            "siteId" => ("/org/lab/site".to_owned(), json!({ "name": name })),
+            "domainId" => ("/org/lab/domain".to_owned(), json!({ "baseDomain": host })),
+            "resourceId" => ("/org/lab/resource".to_owned(), json!({ "fullDomain": host })),
+            "targetId" => {
+                let port = 100 + self.server.cluster.state().revision().index;
+                (format!("{resource}/target"), json!({ "siteId": self.site, "ip": "10.0.0.5", "port": port }))
+            }
+            "accessKeyId" => (format!("{resource}/access-key"), json!({ "kind": "link" })),
+            "apiKeyId" => ("/api-key".to_owned(), json!({ "name": name, "scope": { "org": "lab" } })),
+            "roleId" => ("/org/lab/role".to_owned(), json!({ "name": name })),
+            "provisioningKeyId" => ("/org/lab/provisioning-key".to_owned(), json!({ "name": name })),
+            "certificateId" => ("/certificate".to_owned(), json!({ "chain": host, "key": "" })),
+            "userId" => ("/user".to_owned(), json!({ "email": format!("{name}@example.com"), "name": name })),
+            _ => return "999999".into(),
+        };
+        self.server.ok(&format!("PUT {path}"), body).await.get(parameter).expect("an ID").clone()
+    }
+
+    /// Calls a route without a body. Returns the response, and whether the request has reached the log.
+    async fn call(&mut self, caller: &TestCaller, route: &Declaration) -> (u16, Value, bool) {
+        let mut line = format!("{} {}", route.method, route.path);
+        for name in route.parameter_names() {
+            if !self.values.contains_key(name) {
+                self.values.insert(name, self.create(name).await);
+            }
+            line = line.replace(&format!("{{{name}}}"), self.values[name].to_string().trim_matches('"'));
+        }
+        let before = self.server.cluster.state().revision();
+        let response = caller.call(&self.server, &line, Value::Null).await;
+        let has_proposed = self.server.cluster.state().revision() != before;
+        if has_proposed && response.status.is_success() {
+            // The next caller must find the same situation.
+            self.values.retain(|name, _| route.parameter_names().all(|own| own != *name));
+        }
+        (response.status.as_u16(), response.body, has_proposed)
+    }
+
+    /// Returns callers with the index of their role in [`CASES`].
+    async fn callers(&self) -> Vec<(usize, String, TestCaller)> {
+        let server = &self.server;
+        let mut roles = vec![json!({ "administrator": true }), json!({ "viewer": true })];
+        let mut scopes = vec![json!("cluster")];
+        for org in ["lab", "other"] {
+            let viewers =
+                server.ok(&format!("PUT /org/{org}/role"), json!({ "name": "v", "viewers": true })).await;
+            for role in [server.administrators_of(org).await, viewers["roleId"].clone()] {
+                roles.push(json!({ "memberships": { org: [role] } }));
+            }
+            scopes.push(json!({ "org": org }));
+        }
+        let staff = server.ok("PUT /org/lab/role", json!({ "name": "staff" })).await;
+        roles.extend([
+            json!({ "memberships": { "lab": [staff["roleId"]] } }),
+            json!({ "administrator": true }),
+        ]);
+        let mut callers = Vec::new();
+        for (role, settings) in roles.into_iter().enumerate() {
+            let user = server.user(&format!("user{role}"), settings.clone()).await;
+            callers.push((role, format!("user {role} {settings}"), server.sign_in(user, 2, 0).await));
+            let key = server.key(json!({ "scope": "cluster", "userId": user })).await;
+            callers.push((role, format!("key of user {role} {settings}"), key));
+            if role == 7 {
+                server.change_user(user, json!({ "suspended": true })).await;
+            }
+        }
+        let keys = scopes
+            .iter()
+            .flat_map(|scope| [false, true].map(|only| json!({ "scope": scope, "readOnly": only })));
+        for (role, settings) in keys.enumerate() {
+            callers.push((role, format!("key {settings}"), server.key(settings).await));
+        }
+        callers
+    }
 }
 
 #[tokio::test]
-async fn every_route_rejects_the_key_of_another_org_as_listed() {
-    let server = Server::start().await;
-    create_objects(&server, "lab").await;
-    let values = other_org(&server).await;
-    let key = json!({"name": "key", "scope": {"org": "lab"}});
-    let key: Value = server.operator().put("/api-key", &key).await.expect("a key");
-    let bearer = format!("Bearer {}", key["key"].as_str().expect("the key"));
-    let before = server.cluster.state().revision();
-    for route @ Declaration { name, method, .. } in server.api.routes() {
-        let path = route.parameter_names().fold(route.path.to_owned(), |path, name| {
-            let value = values.get(name).map_or_else(|| "1".to_owned(), Value::to_string);
-            path.replace(&format!("{{{name}}}"), value.trim_matches('"'))
-        });
-        let is_in = |list: &str| list.split_whitespace().any(|listed| listed == *name);
-        let expected = match [NOT_FOUND, FORBIDDEN, ALLOWED].map(is_in) {
-            [true, false, false] => &[StatusCode::NOT_FOUND][..],
-            [false, true, false] => &[StatusCode::FORBIDDEN],
-            [false, false, true] => &[StatusCode::OK, StatusCode::BAD_REQUEST],
-            _ => panic!("{name} has no permission case: add it to exactly one list in this file"),
-        };
-        let response = server.send_as_client(&[("authorization", &bearer)], method.clone(), &path, "").await;
-        assert!(expected.contains(&response.status), "{method} {path}: {}", response.body);
-        // The object exists, so the permission is the cause of the 404.
-        if is_in(NOT_FOUND)
-            && method == Method::GET
-            && route.parameter_names().all(|name| values.get(name).is_some())
-        {
-            assert_ne!(server.send(Method::GET, &path, "").await.status, StatusCode::NOT_FOUND, "{path}");
+async fn every_route_answers_every_role_as_listed() {
+    let mut lab = Lab::start().await;
+    let (callers, api) = (lab.callers().await, lab.server.api.clone());
+    for route in api.routes() {
+        let (statuses, name) = (statuses(route), route.name);
+        let (allowed, body, _) = lab.call(&TestCaller::operator(), route).await;
+        let is_hidden =
+            |body: &Value| body["message"].as_str().is_some_and(|text| text.starts_with("there is no "));
+        assert!(![401, 403].contains(&allowed), "{name}: {body}");
+        assert!(!(statuses.contains(&404) && is_hidden(&body)), "the object of {name} must exist: {body}");
+        for (role, who, caller) in &callers {
+            let (status, body, has_proposed) = lab.call(caller, route).await;
+            let expected = statuses[*role];
+            assert_eq!(status, if expected == OK { allowed } else { expected }, "{name}, {who}: {body}");
+            assert!(expected != 404 || is_hidden(&body), "{name}, {who}: {body}");
+            assert!(!has_proposed || (expected == OK && !route.method.is_safe()), "{name}, {who}: a change");
         }
     }
-    assert_eq!(server.cluster.state().revision(), before, "nothing was proposed");
+}
+
+#[tokio::test]
+async fn every_route_needs_two_factors_and_some_need_a_recent_sign_in() {
+    let mut lab = Lab::start().await;
+    let (server, mut sessions) = (&lab.server, Vec::new());
+    for (name, factors, minutes) in [("ada", 1, 0), ("bob", 2, 16)] {
+        let user = server.user(name, json!({ "administrator": true })).await;
+        sessions.push(server.sign_in(user, factors, minutes).await);
+    }
+    let api = server.api.clone();
+    for route in api.routes().filter(|route| statuses(route)[0] == OK) {
+        let needs_rights = statuses(route)[6] != OK;
+        let expected = [
+            needs_rights.then_some("needs_second_factor"),
+            is_in(RECENT_SIGN_IN, route).then_some("needs_sign_in"),
+        ];
+        for (session, reason) in sessions.iter().zip(expected) {
+            let (status, body, _) = lab.call(session, route).await;
+            let refusal = (status == 403).then(|| body["reason"].as_str().unwrap_or_default());
+            assert_eq!(refusal, reason, "{}: {body}", route.name);
+        }
+    }
 }

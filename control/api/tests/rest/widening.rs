@@ -128,11 +128,13 @@ async fn credentials_that_work_again_are_named() {
         .await;
     let key = send(&server, ("PUT", &format!("{access}-key")), json!({ "kind": "token" }), &[]).await;
     let key = format!("access key {}", key["accessKeyId"].as_str().expect("an id"));
+    let mut dropped: &[&str] = &[];
     for (body, named) in [
         (json!({ "signIn": { "members": true } }), format!("again: the PIN, Basic user ci, {key}.")),
         (json!({ "pin": "654321" }), format!("again: Basic user ci, {key}.")),
     ] {
-        send(&server, ("POST", &access), json!({ "access": "public" }), &[]).await;
+        send(&server, ("POST", &access), json!({ "access": "public" }), dropped).await;
+        dropped = &["were removed: all members."];
         let set = send(&server, ("POST", &access), body, &[&named]).await;
         assert!(set["warnings"].to_string().contains(&named), "earlier clients show these: {set}");
     }

@@ -125,6 +125,22 @@ impl AccountPages {
             || path == KEYS_PATH
     }
 
+    /// Returns the session of a valid login cookie, for a request to the API. This counts as a use of the session.
+    pub async fn session_of(
+        &self,
+        headers: &http::HeaderMap,
+        peer: SocketAddr,
+    ) -> Option<(UserId, pangolin_core::id::SessionId)> {
+        let login = request::login(&self.cluster, headers).await?;
+        let session = (login.user.id, login.id);
+        self.activity.record(
+            session,
+            peer.ip().to_canonical(),
+            &self.cluster.state().settings()?.control_host,
+        );
+        Some(session)
+    }
+
     /// Responds to a request.
     pub async fn handle(
         self: &Arc<Self>,

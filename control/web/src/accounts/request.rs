@@ -122,7 +122,7 @@ pub(super) fn login_cookie(visit: &UserVisit, secret: &str) -> String {
 }
 
 /// Finds the session of a login cookie. If it is so new that this node does not know it yet, this waits for it.
-async fn login(cluster: &Cluster, headers: &HeaderMap) -> Option<Login> {
+pub(super) async fn login(cluster: &Cluster, headers: &HeaderMap) -> Option<Login> {
     let value = cookies::read(headers, LOGIN)?;
     let mut parts = value.splitn(4, '-');
     let (user, id, revision) =

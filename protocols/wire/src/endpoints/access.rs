@@ -13,20 +13,20 @@ endpoints! {
         { permission: Owner, response: 200 ResourceAccess }
     /// Replace all access settings of a resource.
     PutAccess(resource: ResourceId) = PUT "/resource/{resourceId}/access"
-        { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true }
+        { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true, recent_sign_in: true }
     /// Change only the given access settings of a resource.
     /// `signIn` without `secondFactor` keeps that requirement.
     PostAccess(resource: ResourceId) = POST "/resource/{resourceId}/access"
-        { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true }
+        { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true, recent_sign_in: true }
     /// Delete the access settings of a resource, which becomes public.
     DeleteAccess(resource: ResourceId) = DELETE "/resource/{resourceId}/access"
-        { permission: Owner, response: 200 ResourceAccess }
+        { permission: Owner, response: 200 ResourceAccess, recent_sign_in: true }
     /// Explain what happens to a visitor's request.
     GetAccessExplanation(resource: ResourceId) = GET "/resource/{resourceId}/access/explain"
         { permission: Owner, query: ExplainQuery, response: 200 AccessExplanation }
     /// Create a share link or an access token.
     PutAccessKey(resource: ResourceId) = PUT "/resource/{resourceId}/access-key"
-        { permission: Owner, body: CreateAccessKey, response: 201 CreatedAccessKey }
+        { permission: Owner, body: CreateAccessKey, response: 201 CreatedAccessKey, recent_sign_in: true }
     /// List the share links and access tokens of a resource.
     GetAccessKeys(resource: ResourceId) = GET "/resource/{resourceId}/access-keys"
         { permission: Owner, query: PageQuery, response: 200 AccessKeyList }

@@ -29,7 +29,8 @@ endpoints! {
     PostOrgLimits(org: Slug) = POST "/org/{orgId}/limits"
         { permission: Administrator, body: SetOrgLimits, response: 200 OrgLimits }
     /// Create a site.
-    PutSite(org: Slug) = PUT "/org/{orgId}/site" { permission: Owner, body: CreateSite, response: 201 CreatedSite }
+    PutSite(org: Slug) = PUT "/org/{orgId}/site"
+        { permission: Owner, body: CreateSite, response: 201 CreatedSite, recent_sign_in: true }
     /// List the sites of an organisation.
     GetSites(org: Slug) = GET "/org/{orgId}/sites" { permission: Owner, query: PageQuery, response: 200 SiteList }
     /// Get a site by its short name.
@@ -41,8 +42,10 @@ endpoints! {
     /// Delete a site.
     DeleteSite(site: SiteId) = DELETE "/site/{siteId}" { permission: Owner, response: 200 () }
     /// Replace the secret of a site's connector.
-    PostSiteSecret(site: SiteId) = POST "/site/{siteId}/secret"
-        { permission: Owner, query: SiteSecretQuery, body: ChangeSiteSecret, response: 200 CreatedSite }
+    PostSiteSecret(site: SiteId) = POST "/site/{siteId}/secret" {
+        permission: Owner, query: SiteSecretQuery, body: ChangeSiteSecret, response: 200 CreatedSite,
+        recent_sign_in: true
+    }
     /// Set or remove the region of a site.
     PostSiteRegion(site: SiteId) = POST "/site/{siteId}/region"
         { permission: Owner, body: SetSiteRegion, response: 200 Site }
@@ -51,11 +54,13 @@ endpoints! {
         { permission: AdministratorAfterLookup, body: SetLocal, response: 200 Site }
     /// Create an invitation with which a connector connects a site.
     /// Each request creates another invitation. The eight newest of a site are valid.
-    PutInvitation(site: SiteId) = PUT "/site/{siteId}/invitation"
-        { permission: Owner, body: CreateInvitation, response: 201 CreatedInvitation, optional_body: true }
+    PutInvitation(site: SiteId) = PUT "/site/{siteId}/invitation" {
+        permission: Owner, body: CreateInvitation, response: 201 CreatedInvitation, optional_body: true,
+        recent_sign_in: true
+    }
     /// Create a key with which connectors create their own sites.
     PutProvisioningKey(org: Slug) = PUT "/org/{orgId}/provisioning-key"
-        { permission: Owner, body: CreateProvisioningKey, response: 201 CreatedProvisioningKey }
+        { permission: Owner, body: CreateProvisioningKey, response: 201 CreatedProvisioningKey, recent_sign_in: true }
     /// List the provisioning keys of an organisation.
     GetProvisioningKeys(org: Slug) = GET "/org/{orgId}/provisioning-keys"
         { permission: Owner, query: PageQuery, response: 200 ProvisioningKeyList }

@@ -44,7 +44,7 @@ endpoints! {
     /// Create a join token.
     PutToken = PUT "/cluster/token" {
         permission: Administrator, body: CreateToken, response: 201 CreatedToken, optional_body: true,
-        waits_for_postgres: false
+        waits_for_postgres: false, recent_sign_in: true
     }
     /// List the join tokens, newest first.
     GetTokens = GET "/cluster/tokens" { permission: Administrator, query: PageQuery, response: 200 TokenList }
@@ -54,7 +54,8 @@ endpoints! {
     /// List the networks of trusted proxies.
     GetProxies = GET "/cluster/proxies" { permission: Administrator, response: 200 ProxyList }
     /// Trust the proxies in a network to send the address of the client.
-    PostProxy = POST "/cluster/proxy" { permission: Administrator, body: TrustProxy, response: 200 ProxyList }
+    PostProxy = POST "/cluster/proxy"
+        { permission: Administrator, body: TrustProxy, response: 200 ProxyList, recent_sign_in: true }
     /// Stop trusting the proxies in a network.
     PostProxyRemove = POST "/cluster/proxy/remove"
         { permission: Administrator, body: RemoveProxy, response: 200 ProxyList }
@@ -75,7 +76,7 @@ endpoints! {
     /// The node leaves when the new one votes.
     PutNodeReplacement(node: NodeId) = PUT "/node/{nodeId}/replacement" {
         permission: Administrator, body: ReplaceNode, response: 201 CreatedToken, optional_body: true,
-        waits_for_postgres: false
+        waits_for_postgres: false, recent_sign_in: true
     }
     /// Change the weight or the capacity of a node.
     PostNodeCapacity(node: NodeId) = POST "/node/{nodeId}/capacity"
@@ -95,19 +96,20 @@ endpoints! {
         { permission: Administrator, response: 200 VerifiedBackups, waits_for_postgres: false }
     /// Restore the catalog from a backup.
     PostRestore = POST "/cluster/restore"
-        { permission: Administrator, body: RestoreCatalog, response: 200 RestoredCatalog }
+        { permission: Administrator, body: RestoreCatalog, response: 200 RestoredCatalog, recent_sign_in: true }
     /// List what a restore would change.
     PostRestorePreview = POST "/cluster/restore/preview"
         { permission: Administrator, body: RestoreCatalog, response: 200 RevertedChanges, waits_for_postgres: false }
     /// Undo one change of settings, and keep the later ones.
-    PostUndo = POST "/cluster/undo" { permission: Administrator, body: UndoChange, response: 200 RevertedChanges }
+    PostUndo = POST "/cluster/undo"
+        { permission: Administrator, body: UndoChange, response: 200 RevertedChanges, recent_sign_in: true }
     /// List what an undo would change.
     PostUndoPreview = POST "/cluster/undo/preview"
         { permission: Administrator, body: UndoChange, response: 200 RevertedChanges, waits_for_postgres: false }
     /// Create or activate a recovery key.
     PostRecoveryKey = POST "/cluster/recovery-key" {
         permission: Administrator, body: ChangeRecoveryKey, response: 200 ChangedRecoveryKey,
-        waits_for_postgres: false
+        waits_for_postgres: false, recent_sign_in: true
     }
     /// Get the status of the encryption keys.
     GetKeyring = GET "/cluster/keyring" { permission: Administrator, response: 200 KeyringStatus }
@@ -117,7 +119,7 @@ endpoints! {
     PostKeyringRetire = POST "/cluster/keyring/retire" { permission: Administrator, response: 200 KeyringStatus }
     /// Get a copy of the keyring that is encrypted with the recovery key.
     PostKeyringEscrow = POST "/cluster/keyring/escrow"
-        { permission: Administrator, response: 200 KeyringEscrow, waits_for_postgres: false }
+        { permission: Administrator, response: 200 KeyringEscrow, waits_for_postgres: false, recent_sign_in: true }
     /// Replace the certificate authority for connections between nodes.
     PostReplaceAuthority = POST "/cluster/keyring/replace-authority"
         { permission: Administrator, response: 200 KeyringStatus }

@@ -10,17 +10,20 @@ use crate::REQUEST_BODY_MAX;
 /// Characters that are not encoded in a query, because nodes of version 0.1 don't decode all parameters.
 const KEPT_IN_QUERY: &[u8] = b"/:,[]";
 
-/// Who can call an endpoint. The server checks this before it calls the handler.
+/// Who can call an endpoint. The server checks this before it calls the handler. `GET` needs the right to read, and the other
+/// methods need the right to administer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
     /// Anyone, without credentials.
     Public,
-    /// Every API key. The handler limits what it shows and changes to the scope of the key.
+    /// Every API key and session, even without rights.
+    Authenticated,
+    /// Every caller with rights. The handler limits what it shows and changes to these rights.
     AnyKey,
-    /// Administrators, and the organisation that owns the object in the first parameter of the path. Others get 404, as
-    /// if the object did not exist. Zones are public, so others get 403 for them.
+    /// Callers with rights for the cluster, or in the organisation that owns the object in the first parameter of the path.
+    /// Others get 404, as if the object did not exist. Zones are public, so others get 403 for them.
     Owner,
-    /// Keys with the scope of the cluster, and operators. Others get 403.
+    /// Callers with rights for the cluster. Others get 403.
     Administrator,
     /// Like [`Self::Administrator`], but objects of other organisations return 404.
     AdministratorAfterLookup,
@@ -43,6 +46,10 @@ pub struct Options {
     /// With a synchronous connection, a write succeeds only when Postgres has stored it. False for requests that change
     /// nothing, and for those that operators need during an outage.
     pub waits_for_postgres: bool,
+    /// The request can create credentials or grant access, so a user must have signed in recently.
+    pub recent_sign_in: bool,
+    /// The response can contain confidential values, so the right to read is not enough.
+    pub confidential_response: bool,
 }
 
 impl Options {
@@ -53,6 +60,8 @@ impl Options {
         secret_body: false,
         bare_response: false,
         waits_for_postgres: true,
+        recent_sign_in: false,
+        confidential_response: false,
     };
 }
 

@@ -32,7 +32,7 @@ endpoints! {
         { permission: Owner, body: ImportRecords, response: 200 ImportedRecords, body_max: IMPORT_BODY_MAX }
     /// Allow a secondary server to transfer a zone, or stop allowing it.
     PostSecondary(zone: HostName) = POST "/dns/zone/{zone}/secondary"
-        { permission: Administrator, body: SetSecondary, response: 200 () }
+        { permission: Administrator, body: SetSecondary, response: 200 (), recent_sign_in: true }
     /// Start signing a zone with DNSSEC.
     PutSigning(zone: HostName) = PUT "/dns/zone/{zone}/signing" { permission: Owner, response: 201 Option<Zone> }
     /// Stop signing a zone, if its parent has no DS record for it.
@@ -54,7 +54,7 @@ endpoints! {
         { permission: Administrator, query: OffsetQuery, response: 200 TransferKeyList }
     /// Create a key for zone transfers.
     PutTransferKey = PUT "/dns/transfer-key"
-        { permission: Administrator, body: CreateTransferKey, response: 201 NewTransferKey }
+        { permission: Administrator, body: CreateTransferKey, response: 201 NewTransferKey, recent_sign_in: true }
     /// Delete a key for zone transfers.
     DeleteTransferKey(name: HostName) = DELETE "/dns/transfer-key/{name}"
         { permission: Administrator, response: 200 () }

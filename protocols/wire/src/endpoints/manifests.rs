@@ -31,16 +31,17 @@ query! {
 
 endpoints! {
     /// Export all domains, records, sites and resources of an organisation as one manifest.
-    GetExport(org: Slug) = GET "/org/{orgId}/export" { permission: Owner, response: 200 ManifestDocument }
+    GetExport(org: Slug) = GET "/org/{orgId}/export"
+        { permission: Owner, response: 200 ManifestDocument, confidential_response: true }
     /// Export the objects of a manifest.
     GetManifest(org: Slug, manifest: Slug) = GET "/org/{orgId}/manifest/{manifest}"
-        { permission: Owner, response: 200 ManifestDocument }
+        { permission: Owner, response: 200 ManifestDocument, confidential_response: true }
     /// Apply a manifest: make all of its changes, or none.
     ///
     /// For administrators of the cluster, this also creates the organisation.
     PutManifest(org: Slug, manifest: Slug) = PUT "/org/{orgId}/manifest/{manifest}" {
         permission: AnyKey, query: ApplyQuery, body: ManifestDocument, response: 200 AppliedManifest,
-        body_max: MANIFEST_MAX, secret_body: true
+        body_max: MANIFEST_MAX, secret_body: true, recent_sign_in: true
     }
     /// Delete a manifest with its objects.
     DeleteManifest(org: Slug, manifest: Slug) = DELETE "/org/{orgId}/manifest/{manifest}"

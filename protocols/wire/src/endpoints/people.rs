@@ -12,14 +12,17 @@ endpoints! {
     PostUserSuspend(user: UserId) = POST "/user/{userId}/suspend"
         { permission: Administrator, response: 200 User, waits_for_postgres: false }
     /// Let a suspended user sign in again.
-    PostUserResume(user: UserId) = POST "/user/{userId}/resume" { permission: Administrator, response: 200 User }
+    PostUserResume(user: UserId) = POST "/user/{userId}/resume"
+        { permission: Administrator, response: 200 User, recent_sign_in: true }
     /// Remove a credential of a user.
     /// If people can sign in with it, all sessions of the user end.
     DeleteUserCredential(user: UserId, credential: String) = DELETE "/user/{userId}/credential/{credentialId}"
-        { permission: Administrator, response: 200 (), waits_for_postgres: false }
+        { permission: Administrator, response: 200 (), waits_for_postgres: false, recent_sign_in: true }
     /// Create a personal token, with which programs act as the user at applications.
-    PutUserToken(user: UserId) = PUT "/user/{userId}/token"
-        { permission: Administrator, body: CreatePersonalToken, response: 201 CreatedPersonalToken }
+    PutUserToken(user: UserId) = PUT "/user/{userId}/token" {
+        permission: Administrator, body: CreatePersonalToken, response: 201 CreatedPersonalToken,
+        recent_sign_in: true
+    }
     /// List the unused one-time links.
     GetAccountLinks = GET "/account-links" { permission: Administrator, response: 200 AccountLinkList }
     /// Delete a one-time link.

@@ -8,8 +8,10 @@ endpoints! {
     GetPostgres = GET "/postgres" { permission: Administrator, response: 200 ServiceList }
     /// Connect the cluster to Postgres, or replace the connection.
     /// Every running node tests the connection before it is stored.
-    PutPostgres = PUT "/postgres"
-        { permission: Administrator, body: ConnectService, response: 200 (), secret_body: true, waits_for_postgres: false }
+    PutPostgres = PUT "/postgres" {
+        permission: Administrator, body: ConnectService, response: 200 (), secret_body: true,
+        waits_for_postgres: false, recent_sign_in: true
+    }
     /// Disconnect the cluster from Postgres.
     /// The data remains in the database.
     DeletePostgres = DELETE "/postgres"
@@ -18,8 +20,10 @@ endpoints! {
     GetValkey = GET "/valkey" { permission: Administrator, response: 200 ServiceList }
     /// Connect the cluster to Valkey, or replace the connection.
     /// Every running node tests the connection before it is stored.
-    PutValkey = PUT "/valkey"
-        { permission: Administrator, body: ConnectService, response: 200 (), secret_body: true, waits_for_postgres: false }
+    PutValkey = PUT "/valkey" {
+        permission: Administrator, body: ConnectService, response: 200 (), secret_body: true,
+        waits_for_postgres: false, recent_sign_in: true
+    }
     /// Disconnect the cluster from Valkey.
     DeleteValkey = DELETE "/valkey"
         { permission: Administrator, response: 200 (), waits_for_postgres: false }

@@ -19,8 +19,10 @@ endpoints! {
     GetResourceSettings(resource: ResourceId) = GET "/resource/{resourceId}/settings"
         { permission: Owner, response: 200 SettingsOf<ResourceSpec> }
     /// Change the given settings of a resource.
-    PostResourceSettings(resource: ResourceId) = POST "/resource/{resourceId}/settings"
-        { permission: Owner, body: SettingsChange<ResourceSpec>, response: 200 SettingsOf<ResourceSpec> }
+    PostResourceSettings(resource: ResourceId) = POST "/resource/{resourceId}/settings" {
+        permission: Owner, body: SettingsChange<ResourceSpec>, response: 200 SettingsOf<ResourceSpec>,
+        recent_sign_in: true
+    }
     /// Get all settings of a target.
     GetTargetSettings(target: TargetId) = GET "/target/{targetId}/settings"
         { permission: Owner, response: 200 SettingsOf<TargetSpec> }

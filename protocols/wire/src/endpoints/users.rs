@@ -12,20 +12,25 @@ use crate::{
 
 endpoints! {
     /// Create a user.
-    PutUser = PUT "/user" { permission: Administrator, body: CreateUser, response: 201 User }
+    PutUser = PUT "/user"
+        { permission: Administrator, body: CreateUser, response: 201 User, recent_sign_in: true }
     /// List the users of the cluster.
     GetUsers = GET "/users" { permission: Administrator, query: PageQuery, response: 200 UserList }
     /// Get a user.
     GetUser(user: UserId) = GET "/user/{userId}" { permission: Administrator, response: 200 User }
     /// Change a user.
-    PostUser(user: UserId) = POST "/user/{userId}" { permission: Administrator, body: UpdateUser, response: 200 User }
+    PostUser(user: UserId) = POST "/user/{userId}"
+        { permission: Administrator, body: UpdateUser, response: 200 User, recent_sign_in: true }
     /// Delete a user.
     DeleteUser(user: UserId) = DELETE "/user/{userId}" { permission: Administrator, response: 200 () }
     /// Create a one-time link with which a user chooses a password.
-    PutUserLink(user: UserId) = PUT "/user/{userId}/link"
-        { permission: Administrator, body: CreateAccountLink, response: 201 CreatedAccountLink, optional_body: true }
+    PutUserLink(user: UserId) = PUT "/user/{userId}/link" {
+        permission: Administrator, body: CreateAccountLink, response: 201 CreatedAccountLink, optional_body: true,
+        recent_sign_in: true
+    }
     /// Create a one-time link that creates an administrator.
-    PutAdministratorLink = PUT "/administrator-link" { permission: Administrator, response: 201 CreatedAccountLink }
+    PutAdministratorLink = PUT "/administrator-link"
+        { permission: Administrator, response: 201 CreatedAccountLink, recent_sign_in: true }
     /// List the sessions of a user.
     GetUserSessions(user: UserId) = GET "/user/{userId}/sessions"
         { permission: Administrator, response: 200 UserSessionList }
@@ -34,12 +39,12 @@ endpoints! {
         { permission: Administrator, response: 200 () }
     /// Remove the authenticator app and the passkeys of a user.
     DeleteSecondFactor(user: UserId) = DELETE "/user/{userId}/second-factor"
-        { permission: Administrator, response: 200 () }
+        { permission: Administrator, response: 200 (), recent_sign_in: true }
     /// List the members of an organisation.
     GetOrgUsers(org: Slug) = GET "/org/{orgId}/users" { permission: Owner, query: PageQuery, response: 200 UserList }
     /// Add a user to an organisation, or replace the user's roles there.
     PostOrgUser(org: Slug, user: UserId) = POST "/org/{orgId}/user/{userId}"
-        { permission: Administrator, body: SetMembership, response: 200 User }
+        { permission: Administrator, body: SetMembership, response: 200 User, recent_sign_in: true }
     /// Remove a user from an organisation.
     DeleteOrgUser(org: Slug, user: UserId) = DELETE "/org/{orgId}/user/{userId}"
         { permission: Administrator, response: 200 () }
@@ -47,18 +52,25 @@ endpoints! {
     GetOrgSignIn(org: Slug) = GET "/org/{orgId}/sign-in" { permission: Owner, response: 200 OrgSignIn }
     /// Change sign-in requirements of an organisation.
     PostOrgSignIn(org: Slug) = POST "/org/{orgId}/sign-in"
-        { permission: Owner, body: SetOrgSignIn, response: 200 OrgSignIn }
+        { permission: Owner, body: SetOrgSignIn, response: 200 OrgSignIn, recent_sign_in: true }
     /// Create a role.
-    PutRole(org: Slug) = PUT "/org/{orgId}/role" { permission: Owner, body: CreateRole, response: 201 Role }
+    PutRole(org: Slug) = PUT "/org/{orgId}/role"
+        { permission: Owner, body: CreateRole, response: 201 Role, recent_sign_in: true }
     /// List the roles of an organisation.
     GetRoles(org: Slug) = GET "/org/{orgId}/roles" { permission: Owner, query: PageQuery, response: 200 RoleList }
-    /// Get a role.
-    GetRole(role: RoleId) = GET "/role/{roleId}" { permission: Owner, response: 200 Role }
+    /// Get a role, with its users and applications.
+    GetRole(role: RoleId) = GET "/role/{roleId}" { permission: Owner, response: 200 crate::RoleDetails }
+    /// Change a role.
+    PostRole(role: RoleId) = POST "/role/{roleId}"
+        { permission: Owner, body: crate::UpdateRole, response: 200 Role, recent_sign_in: true }
     /// Delete a role.
     DeleteRole(role: RoleId) = DELETE "/role/{roleId}" { permission: Owner, response: 200 () }
     /// Create an API key.
-    /// Its scope must not be wider than that of the caller.
-    PutApiKey = PUT "/api-key" { permission: AnyKey, body: CreateApiKey, response: 201 CreatedApiKey }
+    /// Its scope must not be wider than that of the caller. If a user or a user's key creates it, it belongs to this user.
+    PutApiKey = PUT "/api-key"
+        { permission: AnyKey, body: CreateApiKey, response: 201 CreatedApiKey, recent_sign_in: true }
+    /// Get the identity and the rights of the caller.
+    GetCaller = GET "/whoami" { permission: Authenticated, response: 200 crate::CallerInfo }
     /// List the API keys.
     GetApiKeys = GET "/api-keys" { permission: AnyKey, query: PageQuery, response: 200 ApiKeyList }
     /// Get an API key, without its secret.
@@ -69,16 +81,20 @@ endpoints! {
     GetIdentityProviders = GET "/identity-providers" { permission: Administrator, response: 200 IdentityProviderList }
     /// Add an identity provider, or change the given settings of an existing one.
     /// The node contacts the provider to check the settings.
-    PutIdentityProvider = PUT "/identity-provider"
-        { permission: Administrator, body: SetIdentityProvider, response: 201 IdentityProviderInfo }
+    PutIdentityProvider = PUT "/identity-provider" {
+        permission: Administrator, body: SetIdentityProvider, response: 201 IdentityProviderInfo,
+        recent_sign_in: true
+    }
     /// Delete an identity provider.
     DeleteIdentityProvider(provider: Slug) = DELETE "/identity-provider/{providerId}"
         { permission: Administrator, response: 200 () }
     /// Get the settings of the mail server.
     GetMailServer = GET "/mail-server" { permission: Administrator, response: 200 MailServerInfo }
     /// Set the mail server.
-    PutMailServer = PUT "/mail-server"
-        { permission: Administrator, body: SetMailServer, response: 200 MailServerInfo, secret_body: true }
+    PutMailServer = PUT "/mail-server" {
+        permission: Administrator, body: SetMailServer, response: 200 MailServerInfo, secret_body: true,
+        recent_sign_in: true
+    }
     /// Remove the mail server.
     DeleteMailServer = DELETE "/mail-server" { permission: Administrator, response: 200 () }
     /// Send a test mail.

@@ -1,0 +1,124 @@
+//! Users with sessions, API keys, and their requests in this process.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Request;
+use http_body_util::{BodyExt as _, Full};
+use pangolin_api::{Caller, Credentials};
+use pangolin_core::{
+    Body, UserId,
+    access::account::{AccountChange, Session, Totp},
+    id::SessionId,
+    model::{Batch, Key},
+    record::Digest,
+    samples,
+};
+use serde_json::{Value, json};
+
+use crate::{
+    Server,
+    server::{TestResponse, proposal},
+};
+
+/// How a caller authenticates, and the header fields that it sends.
+#[derive(Clone, Debug)]
+pub(crate) struct TestCaller {
+    pub(crate) credentials: Credentials,
+    pub(crate) fields: Vec<(&'static str, String)>,
+}
+
+impl TestCaller {
+    pub(crate) fn operator() -> Self {
+        Self { credentials: Credentials::LocalOperator("tester".to_owned()), fields: Vec::new() }
+    }
+
+    pub(crate) fn with_key(created: &Value) -> Self {
+        let bearer = format!("Bearer {}", created["key"].as_str().expect("a key"));
+        Self { credentials: Credentials::Bearer, fields: vec![("authorization", bearer)] }
+    }
+
+    /// Sends a request such as `GET /orgs`. Null is an empty body.
+    pub(crate) async fn call(&self, server: &Server, line: &str, body: Value) -> TestResponse {
+        let (method, path) = line.split_once(' ').expect("a method and a path");
+        let request = Request::builder().method(method).uri(format!("/api/v1{path}"));
+        let request = self.fields.iter().fold(request, |request, (name, value)| request.header(*name, value));
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let request = request.body(Full::new(Bytes::from(body))).expect("a request");
+        let caller = Caller { credentials: self.credentials.clone(), remote: None };
+        let (head, body) = server.api.call(request, caller).await.into_parts();
+        let body = body.collect().await.expect("a body").to_bytes();
+        // The OpenAPI document is long, and has its own test.
+        let body = if path == "/openapi.json" { Ok(Value::Null) } else { serde_json::from_slice(&body) };
+        TestResponse { status: head.status, headers: head.headers, body: body.expect("JSON") }
+    }
+
+    /// Sends a request that succeeds, and returns its data.
+    pub(crate) async fn ok(&self, server: &Server, line: &str, body: Value) -> Value {
+        let mut response = self.call(server, line, body).await;
+        assert!(response.status.is_success(), "{line}: {}", response.body);
+        response.body["data"].take()
+    }
+}
+
+impl Server {
+    /// Sends a request of an operator that succeeds, and returns its data.
+    pub(crate) async fn ok(&self, line: &str, body: Value) -> Value {
+        TestCaller::operator().ok(self, line, body).await
+    }
+
+    pub(crate) async fn commit(&self, body: Body) {
+        let committed = self.cluster.propose(proposal(body)).await.expect("a leader");
+        committed.outcome.into_result().expect("accepted");
+        self.cluster.wait_applied(committed.revision, Duration::from_secs(10)).await.expect("applied");
+    }
+
+    /// Creates a user with these settings.
+    pub(crate) async fn user(&self, name: &str, settings: Value) -> UserId {
+        let user =
+            self.ok("PUT /user", json!({ "email": format!("{name}@example.com"), "name": name })).await;
+        let user = UserId(user["userId"].as_u64().expect("an ID"));
+        if settings != json!({}) {
+            self.change_user(user, settings).await;
+        }
+        user
+    }
+
+    pub(crate) async fn change_user(&self, user: UserId, settings: Value) {
+        let (state, key, mut batch) = (self.cluster.state(), Key::User(user), Batch::default());
+        batch.put(&state, key.clone(), &state.spec(&key).expect("a user").merged(&settings).expect("valid"));
+        self.commit(Body::Batch(Box::new(batch))).await;
+    }
+
+    /// Returns the ID of the role for the administrators of an organisation.
+    pub(crate) async fn administrators_of(&self, org: &str) -> Value {
+        self.ok(&format!("GET /org/{org}/roles"), Value::Null).await["roles"][0]["roleId"].take()
+    }
+
+    /// Opens a session with this number of factors, which began some minutes ago. Other sessions of the user end.
+    pub(crate) async fn sign_in(&self, user: UserId, factors: u8, minutes: u64) -> TestCaller {
+        let (now, id) = (self.cluster.state().time(), SessionId(pangolin_wire::random_bytes()));
+        let session = Session {
+            secret: Digest([1; 32]),
+            created: pangolin_core::Timestamp(now.0 - minutes * 60_000),
+            until: now + Duration::from_secs(3600),
+            factors,
+            device: String::new(),
+        };
+        let factor =
+            (factors > 1).then(|| (Totp { secret: samples::sealed(), last_step: 0 }, Default::default()));
+        for change in [
+            AccountChange::PasswordSet { user, password: "$argon2id$hash".to_owned(), keep: None },
+            AccountChange::SecondFactorSet { user, factor, session: Some((id, session)) },
+        ] {
+            self.commit(Body::Account(Box::new(change))).await;
+        }
+        TestCaller { credentials: Credentials::Session(user, id), fields: Vec::new() }
+    }
+
+    /// Creates an API key with these settings.
+    pub(crate) async fn key(&self, mut settings: Value) -> TestCaller {
+        settings["name"] = "key".into();
+        TestCaller::with_key(&self.ok("PUT /api-key", settings).await)
+    }
+}
