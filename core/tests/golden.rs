@@ -19,6 +19,7 @@ use pangolin_core::{
         AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret,
         account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
         credential_list::CredentialId,
+        device::{Device, DeviceChange, RevokedCertificate},
         identity::{Confirmation, IdentityChange, IdentityProvider, MailEncryption, MailServer, Passkey},
         people::{PeopleChange, PersonalToken, Profile, ProviderAnswer, SessionCheck},
         tenancy::Limits,
@@ -153,7 +154,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 136;
+const VARIANTS: usize = 139;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -217,7 +218,20 @@ fn all_commands() -> Vec<Command> {
     list.extend(
         people().into_iter().map(|change| Command { fence, ..command(at, Body::People(Box::new(change))) }),
     );
+    list.extend(devices().map(|change| command(at, Body::Devices(Box::new(change)))));
     list
+}
+
+/// Only their bytes matter here: `tests/devices.rs` has their effects.
+fn devices() -> [DeviceChange; 3] {
+    let (key, name, until) = (Digest([1; 32]), "phone".to_owned(), Timestamp(6));
+    let device = Device { user: UserId(300), name: name.clone(), created: Timestamp(5), until };
+    let certificate = RevokedCertificate { name, until };
+    [
+        DeviceChange::Added { key, device },
+        DeviceChange::Revoked(key),
+        DeviceChange::CertificateRevoked { org: slug("acme"), key, certificate },
+    ]
 }
 
 /// Only their bytes matter here: `tests/people.rs` has their effects.

@@ -28,6 +28,8 @@ fn rules_are_printed_as_they_are_understood() {
         ("10 deny", "deny", SECOND),
         ("10 deny net not 192.0.2.0/24", "deny net not 192.0.2.0/24", THIRD),
         ("10 deny net ::ffff:192.0.2.7", "deny net 192.0.2.7/32", THIRD),
+        ("10 allow Device", "allow device", THIRD),
+        ("10 deny device NOT and method PUT", "deny device not and method PUT", THIRD),
         ("10 deny method not GET", "deny method not GET", THIRD),
         ("10 deny path not /public/*", "deny path not /public/*", THIRD),
         ("10 deny path /a/*, /b/* /c/*", "deny path /a/*,/b/*,/c/*", THIRD),
@@ -47,6 +49,9 @@ fn words_that_would_be_ignored_are_rejected() {
     let many = format!("10 deny path {}", ["/a"; 21].join(","));
     for (rule, remedy) in [
         ("10 deny path /admin/* or path /api/*", "unexpected word \"or\""),
+        ("10 deny not device", "unexpected word \"not\""),
+        ("10 deny method PUT device", "unexpected word \"device\""),
+        ("10 allow device phone", "without a value"),
         ("10 deny path /admin/* method POST", "unexpected word \"method\""),
         ("10 deny net 10.0.0.0/8 path /a", "join conditions with `and`"),
         ("10 deny not net 10.0.0.0/8", "write `not` after the kind"),

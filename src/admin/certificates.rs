@@ -1,14 +1,19 @@
 //! Certificates and issuers that operators provide: checks them, and encrypts their keys.
 
+use std::time::Duration;
+
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use pangolin_acme::AccountKey;
-use pangolin_api::{ApiFailure, CertificatePort};
+use pangolin_api::{ApiFailure, CertificatePort, NewDevice};
 use pangolin_core::{
+    access::device::ClientCertificate,
     certificates::{ExternalAccount, Issuer, Rates, pem},
     command::CertificateIssued,
     record::Sealed,
 };
-use pangolin_peer::keys::{Bundle, IdentityError, check_chain, read_bundle};
+use pangolin_peer::keys::{
+    Bundle, IdentityError, IssuedDevice, check_chain, read_bundle, read_client_certificate,
+};
 use pangolin_wire::{ImportCertificate, IssuerRates, SetIssuer};
 use zeroize::Zeroizing;
 
@@ -41,6 +46,17 @@ impl CertificatePort for ApiBackend {
         let key = self.seal_key(&key, &seal::certificate(&read.names))?;
         let (not_before, not_after) = (read.not_before, read.not_after);
         Ok((CertificateIssued { names: read.names, chain, key, not_before, not_after }, warnings))
+    }
+
+    fn issue_device(&self, name: &str, cluster: &str, lifetime: Duration) -> Result<NewDevice, ApiFailure> {
+        let internal = |error: IdentityError| ApiFailure::internal(error.to_string());
+        let issued = IssuedDevice::new(name, cluster, lifetime).map_err(internal)?;
+        let (pkcs12, password) = issued.to_pkcs12().map_err(internal)?;
+        Ok(NewDevice { certificate: issued.certificate, pkcs12, password })
+    }
+
+    fn read_client_certificate(&self, der: &[u8]) -> Result<(ClientCertificate, bool), ApiFailure> {
+        read_client_certificate(der).map_err(|error| ApiFailure::invalid(error.to_string()))
     }
 
     fn account_key(&self, directory: &str) -> Result<Sealed, ApiFailure> {

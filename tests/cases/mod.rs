@@ -5,6 +5,7 @@ pub(crate) mod accounts;
 mod attempts;
 mod connectors;
 mod destinations;
+mod devices;
 mod edge;
 mod edits;
 mod events;

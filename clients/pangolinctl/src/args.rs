@@ -9,9 +9,9 @@ use clap::{
 use pangolin_core::{Slug, typed::short_name};
 
 use crate::{
-    access, autopilot, backup, cert, dns, domain, events, failure::Failure, journal, key, keyring, leader,
-    mail, manifest, node, org, port, provider, provisioning_key, proxy, publish, resource, revert, role,
-    service, site, status, target, token, upgrade, user, why,
+    access, autopilot, backup, cert, device, dns, domain, events, failure::Failure, journal, key, keyring,
+    leader, mail, manifest, node, org, port, provider, provisioning_key, proxy, publish, resource, revert,
+    role, service, site, status, target, token, upgrade, user, why,
 };
 
 #[derive(Debug, Parser)]
@@ -134,6 +134,9 @@ pub(crate) enum Command {
     /// Manage users and their roles
     #[command(subcommand)]
     User(user::Verb),
+    /// Manage the devices of people, which applications can require
+    #[command(subcommand)]
+    Device(device::Verb),
     /// Manage identity providers, with which people sign in
     #[command(subcommand)]
     Provider(provider::Verb),

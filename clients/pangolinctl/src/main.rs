@@ -9,6 +9,7 @@ mod autopilot;
 mod backup;
 mod cert;
 mod confirm;
+mod device;
 mod dns;
 mod domain;
 mod escape;
@@ -119,6 +120,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Upgrade(verb) => upgrade::run(session, verb).await,
         Command::Org(verb) => org::run(session, verb).await,
         Command::User(verb) => user::run(session, verb).await,
+        Command::Device(verb) => device::run(session, verb).await,
         Command::Provider(verb) => provider::run(session, verb).await,
         Command::Mail(verb) => mail::run(session, verb).await,
         Command::Postgres(verb) => service::postgres(session, verb).await,

@@ -1,11 +1,25 @@
 //! What the API needs from the node for certificates. Only nodes can encrypt and decrypt keys.
 
-use pangolin_core::{certificates::Issuer, command::CertificateIssued, record::Sealed};
+use std::time::Duration;
+
+use pangolin_core::{
+    access::device::ClientCertificate, certificates::Issuer, command::CertificateIssued, record::Sealed,
+};
 use pangolin_wire::{ImportCertificate, SetIssuer};
 
 use crate::failure::ApiFailure;
 
-/// Keys and certificates from operators.
+/// A new client certificate.
+pub struct NewDevice {
+    /// The certificate, DER.
+    pub certificate: Vec<u8>,
+    /// A PKCS #12 file with the certificate and its key.
+    pub pkcs12: Vec<u8>,
+    /// The password of the file.
+    pub password: String,
+}
+
+/// Keys and certificates from operators, and of devices.
 pub trait CertificatePort: Send + Sync {
     /// Checks an imported certificate, and encrypts its key. Also returns warnings for a certificate that can be
     /// served.
@@ -27,4 +41,16 @@ pub trait CertificatePort: Send + Sync {
     /// # Errors
     /// This node can't encrypt keys.
     fn account_key(&self, directory: &str) -> Result<Sealed, ApiFailure>;
+
+    /// Issues a client certificate with a new key. Browsers show `name` and `cluster`.
+    ///
+    /// # Errors
+    /// There are no random bytes.
+    fn issue_device(&self, name: &str, cluster: &str, lifetime: Duration) -> Result<NewDevice, ApiFailure>;
+
+    /// Reads a certificate without verifying it. Also returns whether it belongs to an authority.
+    ///
+    /// # Errors
+    /// It can't be read.
+    fn read_client_certificate(&self, der: &[u8]) -> Result<(ClientCertificate, bool), ApiFailure>;
 }

@@ -42,7 +42,7 @@ mod zones;
 
 pub use backups::{BackupPort, PreparedReversal};
 pub use caller::{Caller, Credentials};
-pub use certificates::CertificatePort;
+pub use certificates::{CertificatePort, NewDevice};
 pub use failure::ApiFailure;
 pub use identity::{IdentityPort, ProviderTest};
 pub use keyring::KeyringPort;

@@ -219,12 +219,15 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         (false, true) => "access: nobody, because no access method is set".to_owned(),
         (false, false) => format!("access: visitors with {}", methods.join(" or ")),
     };
+    if settings.device {
+        text.push_str(", only from a known device");
+    }
     if !settings.rules.is_empty() {
         let rules = settings.rules.iter().filter_map(|rule| crate::access::print_rule(rule));
         let rules: Vec<String> = rules.map(|(number, rule)| format!("{number} {rule}")).collect();
         text.push_str(&format!(", with these rules before: {}", rules.join("; ")));
     }
-    let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "rules"];
+    let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];
     history.fact(text, [history.edit(&Object::Resource(resource.id), &fields)])
 }
 

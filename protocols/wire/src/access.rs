@@ -66,6 +66,9 @@ response! {
         /// People who have access with a code that is sent to them: email addresses, or `*@DOMAIN`.
         #[serde(default)]
         guests: Vec<String>,
+        /// Visitors also need a known device, unless a rule allows the request.
+        #[serde(default)]
+        device: bool,
         /// The rules by their number, for example `deny country not DE`. The lowest number is checked first.
         rules: BTreeMap<u32, String>,
         /// Origins of other sites whose scripts can use the resource.
@@ -173,6 +176,9 @@ request! {
         /// All people who have access with a code that is sent to them: email addresses, or `*@DOMAIN`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         guests: Option<BTreeSet<String>>,
+        /// Whether visitors also need a known device. It does not change whether they need permission.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        device: Option<bool>,
         /// Rules by their number; a null removes the rule. Others stay.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         rules: BTreeMap<u32, Option<String>>,

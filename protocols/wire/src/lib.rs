@@ -14,6 +14,7 @@ mod certificate;
 pub mod client;
 mod cluster;
 mod credential;
+mod device;
 mod dns;
 pub mod endpoints;
 mod envelope;
@@ -43,6 +44,7 @@ pub use cluster::*;
 pub use credential::{
     CREDENTIAL_ID_LEN, SECRET_LEN, SECRET_MAX, check_secret, random_bytes, random_id, random_secret,
 };
+pub use device::*;
 pub use dns::*;
 pub use envelope::{Code, Envelope, Failure, PAGE_MAX, Pagination};
 pub use identity::*;

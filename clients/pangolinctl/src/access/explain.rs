@@ -54,6 +54,9 @@ pub(crate) struct Explain {
     /// The visitor has entered a code that was sent to this email address
     #[arg(long, value_name = "EMAIL")]
     guest: Option<String>,
+    /// The visitor has the device with this id, or without an id, any known device
+    #[arg(long, value_name = "ID", num_args = 0..=1, default_missing_value = "known")]
+    device: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -86,6 +89,7 @@ pub(super) async fn run(session: &Session, args: &Explain) -> Result<(), Failure
         password: args.password.then_some(true),
         basic: args.basic.then_some(true),
         guest: args.guest.clone(),
+        device: args.device.clone(),
     };
     let answer = session.query(GetAccessExplanation(id), &query).await?;
     if session.is_json() {

@@ -35,7 +35,7 @@ use crate::{
 
 A rule consists of a number, an action and conditions. The rule with the lowest number is checked first. `deny` refuses the \
 request, `allow` gives access without signing in, `pass` continues with the access methods, and `off` does nothing. \
-Conditions are net, country, asn, method, path and time, joined with `and`. `not` after the kind negates a condition.")]
+Conditions are net, country, asn, method, path, time and device, joined with `and`. `not` after the kind negates a condition.")]
 pub(crate) struct Set {
     /// Resource: id, host or short name
     resource: String,
@@ -70,6 +70,12 @@ pub(crate) struct Set {
     /// Remove the access of all guests
     #[arg(long, conflicts_with = "guest")]
     no_guest: bool,
+    /// Require a known device, in addition to the other settings
+    #[arg(long)]
+    device: bool,
+    /// Stop requiring a known device
+    #[arg(long, conflicts_with = "device")]
+    no_device: bool,
     #[command(flatten)]
     pin: Pin,
     /// Remove the PIN
@@ -171,6 +177,7 @@ impl Set {
             basic,
             sign_in: change(sign_in, self.no_sign_in),
             guests: (self.no_guest || !self.guest.is_empty()).then(|| self.guest.iter().cloned().collect()),
+            device: (self.device || self.no_device).then_some(self.device),
             rules: rules.collect(),
             origins: (self.no_origin || !self.origin.is_empty()).then(|| self.origin.clone()),
             isolated_grace_seconds: self.grace.map(|Limit(seconds)| seconds),
@@ -264,6 +271,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("PIN", yes(access.pin).to_owned()),
             ("password", yes(access.password).to_owned()),
             ("Basic users", list(&access.basic)),
+            ("known device", if access.device { "required" } else { "-" }.to_owned()),
             ("rules", if rules.is_empty() { "-".to_owned() } else { rules.join(&format!("\n{:14}", "")) }),
             ("origins", list(&access.origins)),
             ("isolated for", grace),

@@ -89,6 +89,12 @@ fn respond(
     access.warnings.extend(opened.iter().cloned());
     access.warnings.extend(call.app.node.location_warnings(&changed.state, resource));
     let message = match access.access {
+        AccessMode::Public if access.device => {
+            format!("{} needs a known device, and nothing else", resource.host)
+        }
+        AccessMode::Protected if access.device => {
+            format!("{} is protected, and needs a known device", resource.host)
+        }
         AccessMode::Public => format!("{} is public", resource.host),
         AccessMode::Protected => format!("{} is protected", resource.host),
     };
@@ -217,6 +223,7 @@ fn apply_changes(wanted: &SetAccess, users: &Option<Option<UsersSpec>>, before: 
     assign(&mut after.sign_in, users);
     after.sign_in.iter_mut().for_each(|users| users.second_factor |= keeps_factor);
     assign(&mut after.guests, &wanted.guests);
+    assign(&mut after.device, &wanted.device);
     // A public resource needs neither users nor guests.
     if after.public {
         after.sign_in = None;
@@ -247,6 +254,7 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         basic: settings.basic.keys().cloned().collect(),
         sign_in: settings.sign_in.as_ref().map(|sign_in| access_people::render(view, resource, sign_in)),
         guests: settings.guests.iter().cloned().collect(),
+        device: settings.device,
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
         warnings: warnings(state, resource),
         origins: settings.origins.clone(),
@@ -262,6 +270,18 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
     let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
     warnings.extend(unprotected_ports(state, resource, |_| true));
     let rules = || settings.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
+    if settings.device {
+        let allowed = rules().filter(|rule| rule.action == Some(Action::Allow));
+        warnings.extend(
+            allowed.map(|rule| format!("rule {} gives access without a known device", rule.priority)),
+        );
+        let has_authority =
+            state.org_spec(&resource.org).is_some_and(|org| !org.device_authorities.is_empty());
+        if !has_authority && state.devices().issued.is_empty() {
+            warnings
+                .push("nobody has a device yet: run `pangolinctl device add EMAIL --name NAME`".to_owned());
+        }
+    }
     if settings.public {
         warnings.extend(rules().filter(|rule| rule.action == Some(Action::Pass)).map(|rule| {
             format!(

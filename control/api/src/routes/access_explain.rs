@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    ClusterState, ResourceId,
+    ClusterState, ResourceId, Timestamp,
     access::{
         Access, AccessKeyKind, AccessPolicy, Basic, Location, Pass, Reason, RequestFacts, RequestKind, Rule,
         Session,
         account::{PlannedSignIn, needs_second_factor, roles_in},
         check_access,
+        device::{ClientCertificate, ClientDevice},
     },
     model::traffic::PortKind,
     record::{Resource, User},
@@ -48,6 +49,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         password,
         basic,
         guest,
+        device,
     } = call.query()?;
     let [pin, password, basic] = [pin, password, basic].map(Option::unwrap_or_default);
     let settings = call.state.edge_settings_of(resource.id);
@@ -56,6 +58,8 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     let policy = settings.policy(sign_in.as_ref()).map_err(ApiFailure::internal)?;
     let policy =
         AccessPolicy { mail: guests, second_factor: needs_second_factor(&call.state, resource), ..policy };
+    let policy = AccessPolicy { device: call.state.access_of(resource.id).device, ..policy };
+    let device = device.map(|id| used_device(&call, resource.id, &id)).transpose()?;
     let user = user.map(|email| user_of(&call, &resource.org, &email)).transpose()?;
     let roles = user.map(|user| roles_in(&call.state, user, &resource.org)).unwrap_or_default();
     let now = at.map_or_else(now, |at| at.0);
@@ -93,7 +97,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         token: pass(true),
         personal_token: None,
         token_in_basic: false,
-        device: None,
+        device: device.as_ref(),
         basic: basic.then_some(Basic::Correct),
         failures: 0,
         isolated: Duration::ZERO,
@@ -136,6 +140,18 @@ fn kind(text: &str) -> Result<RequestKind, ApiFailure> {
             .field("client"));
         }
     })
+}
+
+/// Looks up a device like the edge.
+fn used_device(call: &Call, resource: ResourceId, id: &str) -> Result<ClientDevice, ApiFailure> {
+    if id == "known" {
+        return Ok(ClientDevice::Known { person: None, until: Timestamp(u64::MAX) });
+    }
+    let (key, device) =
+        call.state.device_with_id(id).ok_or_else(|| super::device::missing(id).field("device"))?;
+    let certificate =
+        ClientCertificate { key: *key, subject: String::new(), emails: Vec::new(), until: device.until };
+    Ok(call.state.client_device(resource, &certificate, false))
 }
 
 /// Looks up a share link or access token like the edge. Those that the caller can't see are treated as unknown.

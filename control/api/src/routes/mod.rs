@@ -10,6 +10,7 @@ mod backup;
 mod certificate;
 mod cluster;
 mod credentials;
+mod device;
 mod dns;
 mod domain;
 mod identity;
@@ -75,6 +76,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         access_explain::routes,
         access_key::routes,
         account::routes,
+        device::routes,
         identity::routes,
         manifest::routes,
         services::routes,

@@ -52,6 +52,9 @@ impl Change<'_> {
         warnings.extend(
             lost_rules(was, is, named).map(|rule| format!("{host} no longer has the rule \"{rule}\"")),
         );
+        if was.device && !is.device && named.device.is_none() {
+            warnings.push(format!("{host} no longer needs a known device"));
+        }
         warnings.extend(removes_nothing(was, named));
         if named.requests_per_minute.is_none()
             && let Some(rate) = raised(was.requests_per_minute, is.requests_per_minute)

@@ -9,14 +9,17 @@ use pangolin_core::{
 
 use super::{Change, enabled_rules, is_protected, listed};
 
-/// Warns about the open ports of a resource that is protected or has deny rules. `is_meant` selects the ports.
+/// Warns about the open ports of a resource that is protected, needs a device or has deny rules. `is_meant` selects the ports.
 pub(crate) fn unprotected_ports(
     state: &ClusterState,
     resource: &Resource,
     is_meant: impl Fn(PortKind) -> bool,
 ) -> Vec<String> {
     let settings = state.access_of(resource.id);
-    if settings.public && !enabled_rules(settings).any(|rule| rule.action == Some(Action::Deny)) {
+    if settings.public
+        && !settings.device
+        && !enabled_rules(settings).any(|rule| rule.action == Some(Action::Deny))
+    {
         return Vec::new();
     }
     let ports = state.ports_of(resource.id).filter(|kind| is_meant(*kind));

@@ -28,7 +28,7 @@ const CASES: &[([u16; 8], &str)] = &[
         "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
         GetAccessExplanation GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
-        GetTargetSettings",
+        GetTargetSettings GetDeviceAuthorities",
     ),
     (
         [OK, 403, OK, 403, 404, 404, 404, 401],
@@ -37,7 +37,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
-        PostResourceSettings PostTargetSettings",
+        PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice",
     ),
     ([OK, 403, OK, 403, 404, 403, 403, 401], "PutManifest"),
     ([OK, 403, 403, 403, 404, 404, 404, 401], "PostSiteLocal"),
@@ -49,7 +49,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, OK, 403, 403, 403, 403, 403, 401],
         "GetStatus GetSettings GetAutopilot GetTokens GetProxies GetNodes GetNode GetJournal GetBackups GetKeyring GetUsers
         GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
-        GetValkey GetAccountLinks",
+        GetValkey GetAccountLinks GetDevices GetUserDevices",
     ),
     (
         [OK, 403, 403, 403, 403, 403, 403, 401],
@@ -60,7 +60,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PutAdministratorLink DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser PutIdentityProvider
         DeleteIdentityProvider PutMailServer DeleteMailServer PostMailTest PostSecondary PostRegion PutTransferKey
         DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
-        PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink",
+        PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice",
     ),
     ([403, 403, 403, 403, 403, 403, 403, 401], "PutNodeService"),
 ];
@@ -71,7 +71,7 @@ const RECENT_SIGN_IN: &str = "
     PutIdentityProvider PutMailServer PutToken PutNodeReplacement PostRestore PostUndo PostRecoveryKey PostKeyringEscrow
     PutPostgres PutValkey PutSite PostSiteSecret PutInvitation PutProvisioningKey PutAccessKey PutAccess PostAccess
     DeleteAccess PostResourceSettings PutManifest PutTransferKey PostSecondary PostProxy PostUserResume PutUserToken
-    DeleteUserCredential";
+    DeleteUserCredential PutDevice PutDeviceAuthorities";
 
 fn is_in(list: &str, route: &Declaration) -> bool {
     list.split_whitespace().any(|name| name == route.name)

@@ -1,13 +1,17 @@
 //! The node in these tests has no encryption keys, and accepts certificates without checks. `tests/issuance` tests real
 //! nodes.
 
-use pangolin_api::{ApiFailure, CertificatePort};
+use std::time::Duration;
+
+use pangolin_api::{ApiFailure, CertificatePort, NewDevice};
 use pangolin_core::{
     Timestamp,
+    access::device::ClientCertificate,
     certificates::{Issuer, Rates},
     command::CertificateIssued,
     record::Sealed,
 };
+use pangolin_peer::keys::{IdentityError, IssuedDevice, read_client_certificate};
 use pangolin_wire::{ImportCertificate, SetIssuer};
 
 pub(crate) struct UncheckedCertificates;
@@ -27,6 +31,17 @@ impl CertificatePort for UncheckedCertificates {
             not_after: Timestamp(u64::MAX / 2),
         };
         Ok((issued, vec![]))
+    }
+
+    fn issue_device(&self, name: &str, cluster: &str, lifetime: Duration) -> Result<NewDevice, ApiFailure> {
+        let internal = |error: IdentityError| ApiFailure::internal(error.to_string());
+        let issued = IssuedDevice::new(name, cluster, lifetime).map_err(internal)?;
+        let (pkcs12, password) = issued.to_pkcs12().map_err(internal)?;
+        Ok(NewDevice { certificate: issued.certificate, pkcs12, password })
+    }
+
+    fn read_client_certificate(&self, der: &[u8]) -> Result<(ClientCertificate, bool), ApiFailure> {
+        read_client_certificate(der).map_err(|error| ApiFailure::invalid(error.to_string()))
     }
 
     fn account_key(&self, _: &str) -> Result<Sealed, ApiFailure> {

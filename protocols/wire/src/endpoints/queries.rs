@@ -129,5 +129,7 @@ query! {
         "basic" basic: Option<bool>,
         /// Email address of the guest who has entered a code.
         "guest" guest: Option<String>,
+        /// ID of the visitor's device, or `known` for any device that counts.
+        "device" device: Option<String>,
     }
 }

@@ -1,0 +1,36 @@
+//! Devices, and the authorities that organisations trust.
+
+use pangolin_core::{Slug, UserId};
+
+use super::{PageQuery, declaration::endpoints};
+use crate::{
+    CreateDevice, CreatedDevice, DeviceAuthorities, DeviceCertificate, DeviceList, RevokeDeviceCertificate,
+    SetDeviceAuthorities,
+};
+
+endpoints! {
+    /// Issue a client certificate for a device of a user.
+    /// A repeated request gets 409, because the cluster does not store the key.
+    PutDevice(user: UserId) = PUT "/user/{userId}/device"
+        { permission: Administrator, body: CreateDevice, response: 201 CreatedDevice, recent_sign_in: true }
+    /// List the devices of all users.
+    GetDevices = GET "/devices" { permission: Administrator, query: PageQuery, response: 200 DeviceList }
+    /// List the devices of a user.
+    GetUserDevices(user: UserId) = GET "/user/{userId}/devices"
+        { permission: Administrator, query: PageQuery, response: 200 DeviceList }
+    /// Revoke a device.
+    DeleteDevice(device: String) = DELETE "/device/{deviceId}"
+        { permission: Administrator, response: 200 (), waits_for_postgres: false }
+    /// List the authorities of devices that an organisation trusts, and their revoked certificates.
+    GetDeviceAuthorities(org: Slug) = GET "/org/{orgId}/device-authorities"
+        { permission: Owner, response: 200 DeviceAuthorities }
+    /// Replace the authorities of devices that an organisation trusts.
+    PutDeviceAuthorities(org: Slug) = PUT "/org/{orgId}/device-authorities"
+        { permission: Owner, body: SetDeviceAuthorities, response: 200 DeviceAuthorities, recent_sign_in: true }
+    /// Stop trusting all authorities of devices.
+    DeleteDeviceAuthorities(org: Slug) = DELETE "/org/{orgId}/device-authorities"
+        { permission: Owner, response: 200 DeviceAuthorities, waits_for_postgres: false }
+    /// Revoke a certificate from one of these authorities, and all others with the same key.
+    PutRevokedDevice(org: Slug) = PUT "/org/{orgId}/revoked-device"
+        { permission: Owner, body: RevokeDeviceCertificate, response: 200 DeviceCertificate, waits_for_postgres: false }
+}
