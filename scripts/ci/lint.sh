@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/ci/api-test.sh scripts/ci/kernel-test.sh scripts/ci/kernel-test/guest.sh)
+SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/ci/api-test.sh scripts/ci/sign-in-test.sh scripts/ci/kernel-test.sh scripts/ci/kernel-test/guest.sh)
 PYTHON_SCRIPTS=(scripts/ci/release-data/people.py)
 BROWSER_SCRIPTS=(control/web/src/templates/fragment.js)
 PYTHON_TOOLS=(ruff==0.14.0 mypy==1.18.2)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests signing in with real parts: Keycloak, Chromium with a virtual authenticator for passkeys, and mailpit as the mail server.
+# Tests signing in with real parts: Keycloak, oidc-provider, Chromium with a virtual authenticator for passkeys, and mailpit.
 # Starts the demo for this. Installs missing programs, which takes some minutes.
 #
 #     sign-in-test.sh [PROGRAMS]     the directory with the programs of the cluster (default: target/debug)
@@ -10,6 +10,7 @@ cd "$(dirname "$0")/../.."
 
 KEYCLOAK_VERSION=26.4.7
 PLAYWRIGHT_VERSION=1.64.1
+OIDC_PROVIDER_VERSION=8.8.1
 MAILPIT_VERSION=v1.27.11
 cache="${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}/sign-in"
 programs="$(cd "${1:-${CARGO_TARGET_DIR:-target}/debug}" && pwd)"
@@ -31,7 +32,9 @@ if [[ ! -d $cache/keycloak-$KEYCLOAK_VERSION ]]; then
         -Dartifact="org.keycloak:keycloak-quarkus-dist:$KEYCLOAK_VERSION:zip"
     unzip -q -o "$cache/keycloak-quarkus-dist-$KEYCLOAK_VERSION.zip" -d "$cache"
 fi
-[[ -d $cache/node_modules ]] || npm install --silent --prefix "$cache" "playwright-core@$PLAYWRIGHT_VERSION" > /dev/null
+[[ -d $cache/node_modules/oidc-provider ]] || npm install --silent --prefix "$cache" \
+    "playwright-core@$PLAYWRIGHT_VERSION" "oidc-provider@$OIDC_PROVIDER_VERSION" > /dev/null
+export NODE_PATH="$cache/node_modules"
 [[ -x $cache/mailpit ]] || CGO_ENABLED=0 GOBIN="$cache" go install "github.com/axllent/mailpit@$MAILPIT_VERSION"
 
 work="$(mktemp -d)"
@@ -53,7 +56,7 @@ start() {
 
 # wait_for NAME TEXT: until its output contains the text.
 wait_for() {
-    for _ in $(seq 600); do
+    for _ in $(seq 1500); do
         ! grep -q "$2" "$work/$1.log" || return 0
         sleep 0.2
     done
@@ -68,7 +71,7 @@ sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(int(sys.argv[1]
 print(*(s.getsockname()[1] for s in sockets))' "$1"
 }
 
-echo "--- starting a cluster, a mail server and Keycloak"
+echo "--- starting a cluster, a mail server and two identity providers"
 start demo "$programs/pangolin-chaos" demo
 wait_for demo "Ctrl-C"
 socket="$(grep -o '/tmp/[^ ]*/n1/run/pangolin.sock' "$work/demo.log" | head -n 1)"
@@ -76,49 +79,50 @@ authority="$(grep -o '/tmp/[^ ]*/ca.pem' "$work/demo.log" | head -n 1)"
 application="$(grep -o 'https://hello.demo.test:[0-9]*' "$work/demo.log" | head -n 1)"
 node="$(grep -o "${application#https://}:[0-9.]*" "$work/demo.log" | head -n 1)"
 node="${node##*:}" control="control.demo.test:${application##*:}"
-ctl() { "$programs/pangolinctl" --socket "$socket" --org demo "$@"; }
+pangolinctl=("$programs/pangolinctl" --socket "$socket" --org demo)
+ctl() { "${pangolinctl[@]}" "$@"; }
 
-read -r smtp mailbox https http < <(free_ports 4)
-start mailpit "$cache/mailpit" --smtp "127.0.0.1:$smtp" --listen "127.0.0.1:$mailbox"
+read -r smtp mailbox https http strict < <(free_ports 5)
+certificate="$work/localhost.pem" key="$work/localhost.key"
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost \
+    -addext subjectAltName=DNS:localhost -keyout "$key" -out "$certificate" 2> /dev/null
+start mailpit "$cache/mailpit" --smtp "127.0.0.1:$smtp" --listen "127.0.0.1:$mailbox" --disable-version-check \
+    --smtp-tls-cert "$certificate" --smtp-tls-key "$key" --smtp-require-starttls --smtp-auth-accept-any
+start strict node "$files/provider.js" "$strict" "https://$control/sign-in/from/strict" "$certificate" "$key" "$work/users.json"
 keycloak="$work/keycloak"
 cp -a "$cache/keycloak-$KEYCLOAK_VERSION" "$keycloak"
 mkdir -p "$keycloak/data/import"
 sed "s#LOGOUT_URL#https://$control/sign-in/logout/keycloak#" "$files/realm.json" > "$keycloak/data/import/lab.json"
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost \
-    -addext subjectAltName=DNS:localhost -keyout "$work/keycloak.key" -out "$work/keycloak.pem" 2> /dev/null
 printf '127.0.0.1 localhost\n%s control.demo.test\n' "$node" > "$work/hosts"
 KC_BOOTSTRAP_ADMIN_USERNAME=admin KC_BOOTSTRAP_ADMIN_PASSWORD=admin \
     JAVA_OPTS_APPEND="-Xmx700m -Djdk.net.hosts.file=$work/hosts" \
-    start keycloak "$keycloak/bin/kc.sh" start-dev --import-realm --http-port="$http" --https-port="$https" \
-    --hostname="https://localhost:$https" --https-certificate-file="$work/keycloak.pem" \
-    --https-certificate-key-file="$work/keycloak.key" --truststore-paths="$authority"
+    start keycloak "$keycloak/bin/kc.sh" start-dev --import-realm --http-host=127.0.0.1 --http-port="$http" --https-port="$https" \
+    --hostname="https://localhost:$https" --https-certificate-file="$certificate" \
+    --https-certificate-key-file="$key" --truststore-paths="$authority"
 wait_for keycloak "Listening on"
+wait_for strict "Listening on"
 wait_for mailpit "accessible via"
 
 echo "--- configuring the cluster"
 ctl role create editors
 ctl access set hello.demo.test --role editors
-echo s3cret-of-the-lab | ctl provider set keycloak --display-name Keycloak --issuer "https://localhost:$https/realms/lab" \
-    --client-id pangolin --client-secret-file - --roots "$work/keycloak.pem" --domain example.com --create-accounts demo \
-    --role groups=editors:editors
-ctl mail set "127.0.0.1:$smtp" --encryption none --from "Lab <lab@example.com>"
+# add_provider NAME ISSUER OPTIONS...: adds it, after a wrong secret was refused.
+add_provider() {
+    local set=(provider set "$1" --issuer "$2" --client-id pangolin --client-secret-file - --roots "$certificate"
+        --domain example.com --create-accounts demo --role groups=editors:editors --check-interval 5s "${@:3}")
+    local refusal
+    refusal="$(ctl "${set[@]}" <<< wrong 2>&1)" || true
+    [[ $refusal == *"secret is not accepted"* ]] || { echo "error: a wrong secret for $1: $refusal" >&2; exit 1; }
+    ctl "${set[@]}" <<< s3cret-of-the-lab
+}
+# Keycloak's first response can take longer than the cluster waits.
+curl -sSf --cacert "$certificate" -o /dev/null "https://localhost:$https/realms/lab/.well-known/openid-configuration"
+add_provider keycloak "https://localhost:$https/realms/lab" --display-name Keycloak --role realm_access.roles=writers:editors
+add_provider strict "https://localhost:$strict" --scope offline_access
+ctl mail set "localhost:$smtp" --roots "$certificate" --user lab --password-file - --from "Lab, Inc. <lab@example.com>" <<< s3cret
 ctl user invite bob@example.com --mail
 
 echo "--- signing in with Chromium"
-NODE_PATH="$cache/node_modules" node "$files/browser.js" "$application" "$control" "$node" "http://127.0.0.1:$mailbox"
-
-echo "--- signing out at Keycloak"
-api() { curl -sSf --cacert "$work/keycloak.pem" "$@"; }
-token="$(api -d client_id=admin-cli -d username=admin -d password=admin -d grant_type=password \
-    "https://localhost:$https/realms/master/protocol/openid-connect/token" | jq -r .access_token)"
-users="https://localhost:$https/admin/realms/lab/users"
-user="$(api -H "Authorization: Bearer $token" "$users?username=ada" | jq -r '.[0].id')"
-api -H "Authorization: Bearer $token" -X POST "$users/$user/logout"
-for _ in $(seq 20); do
-    sessions="$(ctl -o json user sessions ada@example.com | jq '.sessions | length')"
-    # The session with the passkey stays.
-    [[ $sessions -ne 1 ]] || break
-    sleep 0.2
-done
-[[ $sessions -eq 1 ]] || { echo "error: $sessions sessions are open after the logout" >&2; exit 1; }
+node "$files/browser.js" "$application" "$control" "$node" "http://127.0.0.1:$mailbox" "https://localhost:$https" \
+    "$work/users.json" "${pangolinctl[@]}"
 echo "sign-in: passed"
