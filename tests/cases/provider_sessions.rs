@@ -74,8 +74,9 @@ async fn sessions_follow_their_provider_across_a_leader_change_and_outlast_its_f
     assert_eq!((changed.email.as_str(), changed.memberships[0].role_ids.len()), ("lovelace@example.com", 0));
 
     corp.state().users.clear();
-    let disabled = Instant::now();
-    while lab.browser.request("GET", &service, "").await.0.status == 200 {
+    // A request to the application would be cut off when the session ends.
+    let (disabled, account) = (Instant::now(), format!("{}/account", origin(&page.url)));
+    while lab.browser.request("GET", &account, "").await.0.status == 200 {
         assert!(disabled.elapsed() < TIMEOUT, "the session continues");
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     }
