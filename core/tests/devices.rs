@@ -9,7 +9,7 @@ use facts::{
     slug,
 };
 use pangolin_core::{
-    Body, ClusterState, Refusal, ResourceId, Timestamp, UserId,
+    Actor, Body, ClusterState, Refusal, ResourceId, Timestamp, UserId,
     access::device::{
         ClientCertificate, ClientDevice, Device, DeviceChange, DeviceProblem, RevokedCertificate,
         USER_DEVICES_MAX, device_id,
@@ -148,4 +148,23 @@ fn devices_have_distinct_names_and_ids_and_a_limit() {
         lab.add(key, &format!("device {key}")).expect("a device");
     }
     assert!(matches!(lab.add(99, "another"), Err(Refusal::Limit { .. })));
+}
+
+#[test]
+fn administrators_of_an_organisation_revoke_only_its_certificates() {
+    let mut lab = Lab::new();
+    lab.set(&Key::Org(slug("other")), json!({ "name": "Other" }));
+    let role = lab.0.roles().values().find(|role| role.administrators && role.org == slug("acme"));
+    let memberships = json!({ "memberships": { "acme": [role.expect("a role").id] } });
+    lab.set(&Key::User(ADA), memberships);
+    let key = Digest([1; 32]);
+    let revoke = |org| {
+        let certificate = RevokedCertificate { name: "CN=tablet".to_owned(), until: UNTIL };
+        DeviceChange::CertificateRevoked { org: slug(org), key, certificate }
+    };
+    let is_accepted = |change| lab.0.after(Body::Devices(Box::new(change)), Actor::User(ADA)).is_ok();
+    assert_eq!(
+        [revoke("acme"), revoke("other"), DeviceChange::Revoked(key)].map(is_accepted),
+        [true, false, false]
+    );
 }

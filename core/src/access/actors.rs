@@ -4,6 +4,7 @@
 use super::{
     AccessChange,
     account::AccountChange,
+    device::DeviceChange,
     identity::IdentityChange,
     people::{AccountRefusal, PeopleChange},
     rights::Rights,
@@ -138,6 +139,10 @@ fn owners<'a>(state: &'a ClusterState, body: &'a Body) -> Option<Vec<&'a Slug>> 
             }
             TunnelsChange::ConnectorInvited { site, .. } => state.sites().get(site).map(|site| &site.org),
             _ => None,
+        },
+        Body::Devices(change) => match &**change {
+            DeviceChange::CertificateRevoked { org, .. } => Some(org),
+            DeviceChange::Added { .. } | DeviceChange::Revoked(_) => None,
         },
         Body::Access(change) => match &**change {
             AccessChange::KeyCreated { key, .. } => of_resource(&key.resource),
