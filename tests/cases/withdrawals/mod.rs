@@ -2,6 +2,7 @@
 //! and for WebSockets and streams that are already open.
 
 mod model;
+mod person;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -54,12 +55,39 @@ async fn serve(listener: TcpListener) {
     }
 }
 
+/// The target that never ends its streams, and the objects that the trials need.
+struct Target {
+    /// ID of the role `editors`.
+    role: Value,
+    /// ID of the resource [`MARKER`].
+    marker: Value,
+    _server: AbortOnDropHandle<()>,
+}
+
+impl Target {
+    /// Replaces the target of the lab's resource.
+    async fn replace(lab: &Lab) -> Self {
+        let (client, resource) = (&lab.client, format!("/resource/{}", lab.resource.resource_id));
+        let targets: Value = client.get(&format!("{resource}/targets")).await.expect("targets");
+        let target = &targets["targets"][0];
+        let listener =
+            TcpListener::bind((target["ip"].as_str().expect("an address"), 0)).await.expect("bound");
+        let own = json!({ "siteId": target["siteId"], "ip": target["ip"], "port": listener.local_addr().expect("bound").port() });
+        let _: Value = client.put(&format!("{resource}/target"), &own).await.expect("a target");
+        client.delete(&format!("/target/{}", target["targetId"])).await.expect("deleted");
+        let role: Value = client.put("/org/demo/role", &json!({ "name": "editors" })).await.expect("a role");
+        let marker: Value =
+            client.put("/org/demo/resource", &json!({ "fullDomain": MARKER })).await.expect("a resource");
+        let server = AbortOnDropHandle::new(tokio::spawn(serve(listener)));
+        Self { role: role["roleId"].clone(), marker: marker["resourceId"].clone(), _server: server }
+    }
+}
+
 struct Trial {
     lab: Lab,
     https: Https,
     node: SocketAddr,
-    role: Value,
-    marker: Value,
+    target: Target,
     model: Model,
     /// The line of a request for all credentials that were granted.
     lines: BTreeMap<Credentials, String>,
@@ -98,7 +126,7 @@ impl Trial {
     /// Changes another resource, and waits until the edge has this change and so all earlier ones.
     async fn wait_for_edge(&self, mark: &str) {
         let rule = json!({ "rules": { "1": format!("deny path /{mark}") } });
-        self.post(&format!("/resource/{}/access", self.marker), rule).await;
+        self.post(&format!("/resource/{}/access", self.target.marker), rule).await;
         wait_for("the edge has the change", || async {
             self.send(MARKER, &format!("GET /{mark}"), "", "")
                 .await
@@ -146,7 +174,7 @@ impl Trial {
                 format!("authorization: Basic {}\r\n", BASE64_STANDARD.encode(format!("ci:password-{step}")))
             }
             Kind::Session => {
-                self.set_access(json!({ "signIn": { "roleIds": [self.role] } })).await;
+                self.set_access(json!({ "signIn": { "roleIds": [self.target.role] } })).await;
                 self.model.is_role_listed = true;
                 self.set_role(true).await;
                 self.sign_in(step).await
@@ -170,7 +198,7 @@ impl Trial {
     }
 
     async fn set_role(&mut self, has_role: bool) {
-        let roles: Vec<&Value> = has_role.then_some(&self.role).into_iter().collect();
+        let roles: Vec<&Value> = has_role.then_some(&self.target.role).into_iter().collect();
         self.post(&format!("/org/demo/user/{}", self.lab.user.user_id), json!({ "roleIds": roles })).await;
         self.model.user_has_role = has_role;
     }
@@ -254,29 +282,16 @@ async fn the_edge_admits_what_the_model_admits() {
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut lab = Lab::new(&cluster, "model").await;
     lab.set_password(PASSWORD).await;
-    let targets: Value =
-        lab.client.get(&format!("/resource/{}/targets", lab.resource.resource_id)).await.expect("targets");
-    let target = &targets["targets"][0];
-    let listener = TcpListener::bind((target["ip"].as_str().expect("an address"), 0)).await.expect("bound");
-    let port = listener.local_addr().expect("an address").port();
-    let _backend = AbortOnDropHandle::new(tokio::spawn(serve(listener)));
-    let role: Value = lab.client.put("/org/demo/role", &json!({ "name": "editors" })).await.expect("a role");
-    let marker: Value =
-        lab.client.put("/org/demo/resource", &json!({ "fullDomain": MARKER })).await.expect("a resource");
+    let target = Target::replace(&lab).await;
     let mut trial = Trial {
         lab,
         https: cluster.https_client().await.expect("the authority"),
         node: cluster.nodes[0].https(),
-        role: role["roleId"].clone(),
-        marker: marker["resourceId"].clone(),
+        target,
         model: Model::default(),
         lines: BTreeMap::from([((Kind::Nothing, 0), String::new())]),
         keys: Vec::new(),
     };
-    let own = json!({ "siteId": target["siteId"], "ip": target["ip"], "port": port });
-    let path = format!("/resource/{}/target", trial.lab.resource.resource_id);
-    let _: Value = trial.lab.client.put(&path, &own).await.expect("a target");
-    trial.delete(&format!("/target/{}", target["targetId"])).await;
     // With this rule, the resource always has access settings, and so the pages for signing in.
     trial.set_access(json!({ "access": "public", "rules": { "9": "off" } })).await;
     let host = trial.lab.resource.full_domain.clone();

@@ -7,6 +7,7 @@ use pangolin_core::{
     access::{
         account::{applications_of, sessions_of},
         credential_list::CredentialId,
+        device::{DeviceChange, device_id},
         people::{PeopleChange, PersonalToken},
         read_access_key,
     },
@@ -155,7 +156,12 @@ fn credentials(state: &ClusterState, user: UserId) -> Vec<(UserCredential, Remov
         let listed = entry("link", format!("link-{id}"), "sets a new password", (None, Some(link.until)));
         (listed, Removal::Command(people(PeopleChange::LinkRevoked(id.clone()))))
     });
-    own.chain(keys).chain(links).collect()
+    let devices = state.devices_of(user).map(|(key, device)| {
+        let times = (Some(device.created), Some(device.until));
+        let listed = entry("device", format!("device-{}", device_id(key)), &device.name, times);
+        (listed, Removal::Command(Body::Devices(Box::new(DeviceChange::Revoked(*key)))))
+    });
+    own.chain(keys).chain(devices).chain(links).collect()
 }
 
 fn session_count(state: &ClusterState, user: UserId) -> usize {
