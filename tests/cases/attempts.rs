@@ -81,7 +81,7 @@ async fn requests_in_the_name_of_a_provider_fill_no_log() {
     let (provider, user) = add_provider(&lab).await;
     let at_provider = lab.browser.follow(&format!("{control}/sign-in/with/example"), &provider.issuer).await;
     let back = provider.sign_in(&at_provider, &user);
-    assert!(lab.browser.open(&back).await.text.contains("Sessions"));
+    assert!(lab.browser.open(&back).await.text.contains("Your applications"));
 
     let (logout, before) = (format!("{control}/sign-in/logout/example"), log_index(&lab).await);
     for _ in 0..20 {

@@ -79,5 +79,5 @@ pub(super) async fn check(node: &Node, release: &Path) {
     let totp = totp_rs::Builder::new().with_secret(totp).build().expect("a secret");
     let code = totp.generate(SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs());
     let page = browser.submit(&page, "control", "/sign-in/code", &format!("code={code}"));
-    assert!(page.status == 200 && page.text.contains("Sessions"), "{page:?}");
+    assert!(page.status == 200 && page.text.contains("Your applications"), "{page:?}");
 }

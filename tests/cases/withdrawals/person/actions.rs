@@ -197,7 +197,10 @@ impl Trial {
                     "passkey" => person.has_passkey = false,
                     "provider" => person.is_linked = false,
                     _ => {
-                        return (person.proofs.remove(&removed.name.parse().expect("a step")).is_some(), true);
+                        return (
+                            person.proofs.remove(&removed.name.parse().expect("a step")).is_some(),
+                            true,
+                        );
                     }
                 }
                 person.end_sessions();

@@ -121,7 +121,7 @@ impl Trial {
             Request { host: MARKER.to_owned(), path: format!("/{step}"), field: String::new(), device: None };
         for node in self.running() {
             wait_for("the edge has the change", || async {
-                self.send(node, &request).await.filter(|sent| sent.0 == 403)
+                self.send(node, &request).await.filter(|sent| sent.0 == 403).map(drop)
             })
             .await;
         }
