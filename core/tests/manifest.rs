@@ -371,7 +371,7 @@ fn keys_of_organisations_stay_within_them() {
     let mut state = full_cluster();
     let mut batch = Batch::default();
     let stranger = Kind::User.key(batch.new_id()).expect("a key");
-    put(&mut batch, &state, &stranger, &json!({ "email": "eve@example.com", "name": "Eve" }));
+    put(&mut batch, &state, &stranger, &json!({ "email": "joe@example.com", "name": "Joe" }));
     commit(&mut state, batch).expect("accepted");
     let key = facts::full::add_key(&mut state, "KEYOFTHEFULLORG", &json!({ "orgId": "full" }));
     let key = Principal::of(&state, key);
@@ -380,7 +380,7 @@ fn keys_of_organisations_stay_within_them() {
     let foreign = json!({ "records": [{ "name": "x", "type": "A", "values": ["192.0.2.1"] }] });
     for (change, expected) in [
         (users("ada@example.com"), None),
-        (users("eve@example.com"), Some("org full has no user")),
+        (users("joe@example.com"), Some("org full has no user")),
         (users("nobody@example.com"), Some("org full has no user")),
         (json!({ "sites": { "new": { "local": ["n1"] } } }), Some("only administrators of the cluster")),
         (json!({ "domains": { "other.example": {} } }), Some("an administrator of the cluster can add it")),
@@ -393,7 +393,7 @@ fn keys_of_organisations_stay_within_them() {
             (error, _) => panic!("{change}: {error:?}"),
         }
     }
-    let named = merged(&exported(&state), &users("eve@example.com"));
+    let named = merged(&exported(&state), &users("joe@example.com"));
     apply(&mut state, &named, NONE);
     assert_eq!(plan_as(&state, &named, &key, NONE).expect("a plan").changes, []);
 }

@@ -165,8 +165,9 @@ impl Call {
         }
         match rights.includes(&self.principal.rights) {
             true => Ok(()),
+            // Clients repeat the request, and the remaining rights decide about it.
             false => {
-                Err(ApiFailure::new(Code::Forbidden, "your rights have changed").hint("Repeat the request."))
+                Err(ApiFailure::new(Code::Behind, "your rights have changed").hint("Repeat the request."))
             }
         }
     }

@@ -92,7 +92,7 @@ fn a_change_is_refused_if_the_right_has_ended_in_the_meantime() {
 fn only_current_administrators_of_the_cluster_change_it() {
     let (mut state, ada) = cluster();
     let key = add_key(&mut state, "KEYOFADAABCDEFG", &json!({ "userId": ada }));
-    let drain = Body::NodeAdmin { node: NodeId(2), admin: AdminState::Drained };
+    let drain = Body::NodeAdmin { node: NodeId(1), admin: AdminState::Drained };
     for (settings, is_allowed) in [
         (json!({ "viewer": true }), false),
         (json!({ "administrator": true }), true),
@@ -131,7 +131,7 @@ fn administrators_of_organisations_have_their_limits() {
         (role("other"), Some("only administrators")),
         (Body::Batch(Box::new(promotion)), Some("only administrators")),
         (resource("new.demo.test"), None),
-        (resource("n1.demo.test"), Some("only administrators")),
+        (resource("_acme-challenge.demo.test"), Some("only administrators")),
         (resource("login.control.demo.test"), Some("the cluster needs control.demo.test")),
         (signing("demo.test"), Some("only administrators")),
         (certificate(&["*.demo.test"]), Some("only administrators")),

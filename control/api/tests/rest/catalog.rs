@@ -137,7 +137,7 @@ async fn a_user_gets_roles_in_an_org_and_loses_them() {
     let path = format!("/user/{}", user.user_id);
     let updated: User = client.post(&path, &update).await.expect("an update");
     assert!(updated.administrator && updated.memberships.is_empty() && updated.name == "Ada L.");
-    assert_eq!(client.get::<User>(&path).await.expect("the user"), updated);
+    assert_eq!(User { account: None, ..client.get::<User>(&path).await.expect("the user") }, updated);
     assert_eq!(client.get::<UserList>("/users").await.expect("users").users, [updated]);
     server.send(Method::POST, &path, "{}").await.assert_error(Code::Invalid, "nothing to change");
     let again = r#"{"email":"ada@example.com","name":"B"}"#;

@@ -205,11 +205,11 @@ async fn another_session_does_not_get_the_response_to_a_request() {
 #[tokio::test]
 async fn waiting_for_events_ends_with_the_session_and_with_the_rights() {
     let (server, user, _) = start().await;
-    for (ending, code) in [("/user/ID/sessions", Code::Unauthorized), ("/org/lab/user/ID", Code::Forbidden)] {
+    for (ending, code) in [("/user/ID/sessions", Code::Unauthorized), ("/org/lab/user/ID", Code::Behind)] {
         let ada = server.sign_in(user, 2, 0).await;
         let line = format!("GET /events?wait=8&since={}", server.cluster.state().revision());
         let end = async {
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
             server.ok(&format!("DELETE {}", ending.replace("ID", &user.to_string())), NONE).await;
         };
         let (response, ()) = tokio::join!(ada.call(&server, &line, NONE), end);

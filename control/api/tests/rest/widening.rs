@@ -46,6 +46,8 @@ async fn a_request_without_a_body_replaces_nothing() {
         "/node/{nodeId}/replacement",
         "/site/{siteId}/invitation",
         "/user/{userId}/link",
+        "/user/{userId}/resume",
+        "/user/{userId}/suspend",
     ];
     let fill = |segment: &str| match segment {
         "{orgId}" => "lab".to_owned(),
@@ -265,7 +267,10 @@ async fn roles_give_no_access_through_their_name_or_their_deletion() {
     let shown = send(&server, ("GET", &access), Value::Null, &[]).await;
     assert_eq!(
         shown["signIn"],
-        json!({ "members": false, "users": [], "roleIds": [], "secondFactor": true })
+        json!({
+            "members": false, "users": [], "roleIds": [], "roles": [], "people": { "names": [], "more": 0 },
+            "secondFactor": true,
+        })
     );
 }
 
