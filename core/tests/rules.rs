@@ -49,7 +49,7 @@ fn words_that_would_be_ignored_are_rejected() {
     let many = format!("10 deny path {}", ["/a"; 21].join(","));
     for (rule, remedy) in [
         ("10 deny path /admin/* or path /api/*", "unexpected word \"or\""),
-        ("10 deny not device", "unexpected word \"not\""),
+        ("10 deny not device", "write `not` after the kind"),
         ("10 deny method PUT device", "unexpected word \"device\""),
         ("10 allow device phone", "without a value"),
         ("10 deny path /admin/* method POST", "unexpected word \"method\""),
