@@ -37,9 +37,9 @@ const arrive = async (what, page) => {
 };
 
 // Uses the session, and returns the page to which this leads.
-const use = async page => {
-  await page.goto(`${application}/a?b=1`);
-  return page.innerText('body');
+const use = async (page, address = `${application}/a?b=1`) => {
+  // The cluster cuts off an open request when its session ends.
+  return page.goto(address).then(() => page.innerText('body'), String);
 };
 
 const signInAtKeycloak = async (browser, name) => {
@@ -69,7 +69,7 @@ const usePasskeyAndSignOut = async browser => {
   await devices.send('WebAuthn.enable');
   const passkeys = { protocol: 'ctap2', transport: 'internal', hasResidentKey: true, hasUserVerification: true, isUserVerified: true };
   await devices.send('WebAuthn.addVirtualAuthenticator', { options: { ...passkeys, automaticPresenceSimulation: true } });
-  await check('passkeys allowed', () => page.goto(`https://${control}/account`).then(() => page.innerText('body')), 'Add a passkey');
+  await check('passkeys allowed', () => use(page, `https://${control}/account`), 'Add a passkey');
   await page.click('text=Add a passkey');
   await page.waitForSelector('text=The passkey was added.');
   await page.context().clearCookies();
@@ -96,7 +96,8 @@ const leaveKeycloak = async browser => {
   await administer('DELETE', 'dan', '/groups/5b1f6d0e-7c55-4a43-9d52-0d3a1f0e9a01');
   await check('a role ends with the last group', () => use(dan), "don't have access");
   await administer('DELETE', 'dan', '');
-  await check('a deleted user is signed out', () => use(dan), 'Continue with Keycloak');
+  // Refused requests don't count as use.
+  await check('a deleted user is signed out', () => use(dan, `https://${control}/account`), 'Continue with Keycloak');
 };
 
 const leaveStrictProvider = async browser => {
@@ -125,7 +126,7 @@ const acceptInvitation = async browser => {
   const { messages } = await (await fetch(`${mailbox}/api/v1/messages`)).json();
   const mail = await (await fetch(`${mailbox}/api/v1/message/${messages[0].ID}`)).json();
   await check('sender of the invitation', () => `${mail.From.Name} ${mail.From.Address}`, 'Lab, Inc. lab@example.com');
-  await page.goto(mail.Text.match(/https:\S+/)[0]);
+  await page.goto(mail.Text.match(/https:\S+\/set-password\/\S+/)[0]);
   await page.fill('#password', 'battery-staple');
   await page.click('text=Save');
   await check('invited by mail', () => page.waitForSelector('text=Sign out').then(() => page.innerText('body')), 'bob@example.com');
