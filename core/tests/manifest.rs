@@ -375,7 +375,8 @@ fn keys_of_organisations_stay_within_them() {
     commit(&mut state, batch).expect("accepted");
     let key = facts::full::add_key(&mut state, "KEYOFTHEFULLORG", &json!({ "orgId": "full" }));
     let key = Principal::of(&state, key);
-    let users = |email: &str| json!({ "resources": { "open": { "access": { "users": [email] } } } });
+    let users =
+        |email: &str| json!({ "resources": { "open": { "access": { "public": false, "users": [email] } } } });
     let exported = |state: &ClusterState| export(state, &slug("full"), None).expect("a document");
     let foreign = json!({ "records": [{ "name": "x", "type": "A", "values": ["192.0.2.1"] }] });
     for (change, expected) in [
