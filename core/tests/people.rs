@@ -232,6 +232,10 @@ fn a_suspended_user_has_no_way_back() {
             lab.apply_as(actor.clone(), body);
         }
     }
+    let (name, secret, created) = ("for Ada".to_owned(), Digest([1; 32]), Timestamp(NOW));
+    let token = PersonalToken { user: ADA, name, secret, created, until: None, resource: None, factors: 2, by_administrator: true };
+    let for_other = people(PeopleChange::TokenCreated { id: lab.id(), token });
+    lab.apply_as(Actor::User(eve), for_other);
     let invitation = lab.link(Some(eve));
     lab.apply(invitation).and(lab.sign_in(eve)).expect("accepted");
     let before = lab.clone();

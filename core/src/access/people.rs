@@ -128,6 +128,8 @@ pub enum Grant {
     ProvisioningKey(String),
     /// A join token.
     JoinToken(TokenId),
+    /// A personal token for another user. Its creator has seen the secret.
+    PersonalToken(String),
 }
 
 /// The creator of a grant.

@@ -144,6 +144,7 @@ impl ClusterState {
                     self.accounts.links.remove(&id);
                 }
                 Grant::JoinToken(id) if is_in(gone) || is_in(demoted) => drop(self.tokens.remove(&id)),
+                Grant::PersonalToken(id) if is_in(gone) => drop(self.people.tokens.remove(&id)),
                 Grant::AccessKey(id) if is_in(gone) => drop(self.accesses.keys.remove(&id)),
                 Grant::ProvisioningKey(id) if is_in(gone) => drop(self.tunnels.provisioning_keys.remove(&id)),
                 _ => {}
@@ -234,6 +235,7 @@ impl ClusterState {
             grants((&before.accounts.links, &self.accounts.links), Grant::AccountLink),
             grants((&before.accesses.keys, &self.accesses.keys), Grant::AccessKey),
             grants(provisioning_keys, Grant::ProvisioningKey),
+            grants((&before.people.tokens, &self.people.tokens), Grant::PersonalToken),
             grants((&before.tokens, &self.tokens), Grant::JoinToken),
         ];
         let actor = &command.cause.actor;
@@ -245,7 +247,11 @@ impl ClusterState {
             let origin = Origin { user: before.person_of(actor), api_key };
             // A batch adds only the grants that a restore brings back, and those belong to the cluster.
             let is_own = is_added && !matches!(command.body, Body::Batch(_));
-            match is_own && (origin.user.is_some() || origin.api_key.is_some()) {
+            let holder = match &grant {
+                Grant::PersonalToken(id) => self.people.tokens.get(id).map(|token| token.user),
+                _ => None,
+            };
+            match is_own && (origin.user.is_some_and(|user| Some(user) != holder) || origin.api_key.is_some()) {
                 true => drop(self.people.origins.insert(grant, origin)),
                 false => drop(self.people.origins.remove(&grant)),
             }

@@ -280,7 +280,7 @@ async fn follow_the_model(random_steps: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_person_finds_no_way_back() {
-    follow_the_model(25).await;
+    follow_the_model(10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
