@@ -9,14 +9,16 @@ use facts::{
     sealed, slug,
 };
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, Command, Fence, Refusal, ResourceId, RoleId, Timestamp, UserId,
+    Actor, Body, Cause, ClusterState, Command, Fence, Refusal, ResourceId, RoleId, SiteId, Timestamp, UserId,
     access::{
         AccessChange, AccessKey, AccessKeyKind,
         account::{AccountChange, AccountLink, SecondFactor, Session, sessions_of},
         credential_list::{CredentialId, MissingProof, RECENT_SIGN_IN},
-        identity::{Confirmation, IdentityChange, Passkey},
+        identity::{Confirmation, IdentityChange, IdentityProvider, Passkey},
         people::{AccountRefusal, PeopleChange, PersonalToken, Profile, ProviderAnswer, SessionCheck},
     },
+    cluster::tunnels::TunnelsChange,
+    feature,
     id::SessionId,
     model::{Batch, Key},
     record::Digest,
@@ -147,7 +149,7 @@ impl Lab {
     }
 
     fn add_token(&mut self, user: UserId, by_administrator: bool) -> Result<(), Refusal> {
-        let (name, secret, created) = ("git".to_owned(), Digest([1; 32]), Timestamp(NOW));
+        let (name, secret, created) = (self.id(), Digest([1; 32]), Timestamp(NOW));
         let token = PersonalToken {
             user,
             name,
@@ -232,8 +234,20 @@ fn a_suspended_user_has_no_way_back() {
             lab.apply_as(actor.clone(), body);
         }
     }
+    let invited =
+        TunnelsChange::ConnectorInvited { site: SiteId(2), secret: Digest([2; 32]), lifetime_s: 60 };
+    lab.apply_as(Actor::User(eve), Body::Tunnels(Box::new(invited)));
     let (name, secret, created) = ("for Ada".to_owned(), Digest([1; 32]), Timestamp(NOW));
-    let token = PersonalToken { user: ADA, name, secret, created, until: None, resource: None, factors: 2, by_administrator: true };
+    let token = PersonalToken {
+        user: ADA,
+        name,
+        secret,
+        created,
+        until: None,
+        resource: None,
+        factors: 2,
+        by_administrator: true,
+    };
     let for_other = people(PeopleChange::TokenCreated { id: lab.id(), token });
     lab.apply_as(Actor::User(eve), for_other);
     let invitation = lab.link(Some(eve));
@@ -250,6 +264,7 @@ fn a_suspended_user_has_no_way_back() {
         // Only what belongs to the other key is left.
         let left = [state.api_keys().len(), state.accesses().keys.len(), state.accounts().links.len()];
         assert_eq!((left, lab.sessions(eve), state.people().tokens.len()), ([1, 1, 1], 0, 0));
+        assert!(state.invitations().is_empty() && state.people().origins.len() == 1);
         assert!(!state.allows_reset_by_mail(eve) && state.people().refresh_tokens.is_empty());
         let passkey = lab.opening(eve, Some(SecondFactor::Passkey { id: vec![eve.0 as u8], signatures: 0 }));
         let link = lab.link(Some(eve));
@@ -359,7 +374,16 @@ fn accounts_of_a_provider_get_local_credentials_only_with_permission() {
     for attempt in [lab.add_passkey(eve), lab.add_token(eve, false), lab.set_password(eve, HASH)] {
         assert_eq!(attempt, refused(AccountRefusal::NoLocalCredentials));
     }
+    lab.set(&Key::User(eve), json!({ "administrator": true }));
+    let mut own_key = Batch::default();
+    let key = json!({ "name": "key", "secret": Digest([1; 32]), "userId": eve });
+    put(&mut own_key, &lab.state, &Key::ApiKey("a".repeat(15)), &key);
+    assert_eq!(
+        lab.state.preview(&own_key, Actor::User(eve)).map(drop),
+        refused(AccountRefusal::NoLocalCredentials)
+    );
     lab.set(&Key::User(eve), json!({ "localCredentials": true }));
+    assert!(lab.state.preview(&own_key, Actor::User(eve)).is_ok());
     lab.add_passkey(eve).and(lab.add_token(eve, false)).and(lab.add_token(eve, true)).expect("allowed");
     let allowed = lab.clone();
     lab.set(&Key::User(eve), json!({ "localCredentials": false }));
@@ -484,4 +508,49 @@ fn links_end_with_the_key_or_the_rights_of_their_creator() {
     assert_eq!(lab.state.accounts().links.len(), 2);
     lab.set(&Key::User(ADA), json!({ "administrator": false }));
     assert!(lab.state.accounts().links.len() == 1 && lab.state.people().origins.is_empty());
+}
+
+#[test]
+fn a_restore_keeps_the_users_of_a_provider_with_their_links() {
+    let mut lab = Lab::new();
+    let earlier = lab.clone();
+    let eve = lab.at_provider("1", "eve@corp.test", &[EDITORS]).expect("a new user");
+    let later = lab.clone();
+    lab.restore(&earlier);
+    lab.restore(&later);
+    assert_eq!(
+        lab.at_provider("2", "eve@corp.test", &[]),
+        refused(AccountRefusal::OtherSubject("Corp".to_owned()))
+    );
+    assert_eq!(lab.at_provider("1", "eve@corp.test", &[]), Ok(eve));
+    assert_eq!(lab.memberships(eve), json!({ "acme": [] }));
+}
+
+#[test]
+fn accounts_of_a_provider_from_level_2_get_the_same_rules() {
+    let mut lab = Lab { state: facts::applied(&facts::beginning()), count: 0 };
+    facts::upgrade(&mut lab.state, feature::SECOND);
+    let provider = Lab::new().state.identity().providers[&slug("corp")].clone();
+    let provider = Box::new(IdentityProvider { roles: Vec::new(), ..provider });
+    let (email, id) = (Some("eve@corp.test".to_owned()), SessionId([99; 16]));
+    let (subject, name, roles) = ("1".to_owned(), String::new(), [].into());
+    let confirmation =
+        Confirmation { provider: slug("corp"), subject, email, name, roles, id, session: None };
+    for change in
+        [IdentityChange::ProviderSet { id: slug("corp"), provider }, IdentityChange::Confirmed(confirmation)]
+    {
+        lab.apply(Body::Identity(Box::new(change))).expect("accepted");
+    }
+    let eve = lab.state.user_with_email("eve@corp.test").expect("a user").id;
+    lab.apply(opening(eve, id, None)).and(lab.add_passkey(eve)).expect("version 0.2 allows this");
+    assert_eq!(*lab.state.people(), Default::default(), "nodes of version 0.2 have the same state");
+
+    facts::upgrade(&mut lab.state, feature::THIRD);
+    assert_eq!(lab.state.accounts().sessions[&(eve, id)].until, Timestamp(NOW + DAY / 2));
+    let passkey = lab.opening(eve, Some(SecondFactor::Passkey { id: vec![eve.0 as u8], signatures: 0 }));
+    assert_eq!(lab.apply(passkey), refused(AccountRefusal::NoLocalCredentials));
+    assert_eq!(
+        lab.at_provider("2", "eve@corp.test", &[]),
+        refused(AccountRefusal::OtherSubject("Corp".to_owned()))
+    );
 }

@@ -99,7 +99,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             session.done(&session.send(PutRevokedDevice(org), &request).await?)
         }
         Verb::Revoke { id, confirmation, .. } => {
-            let id = id.unwrap_or_default();
+            // `user show` prints IDs with this prefix.
+            let id = id.unwrap_or_default().trim_start_matches("device-").to_owned();
             if id.is_empty() || !id.bytes().all(|b| b.is_ascii_hexdigit()) {
                 return Err(Failure::usage(format!("invalid id {id:?}: see `pangolinctl device list`")));
             }

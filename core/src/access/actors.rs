@@ -41,7 +41,10 @@ pub(super) fn check(
     };
     let no_right = || Refusal::Forbidden(format!("{actor} does not have the right to make this change"));
     let rights = Rights::of(before, actor).for_changes();
-    check_new_keys((before, after), before.person_of(actor), &rights)?;
+    // A restore creates no keys, but can bring back those that an earlier one has removed.
+    if !(rights.cluster.is_some() && matches!(body, Body::Batch(batch) if batch.restores.is_some())) {
+        check_new_keys((before, after), before.person_of(actor), &rights)?;
+    }
     if rights.cluster.is_some() {
         return Ok(None);
     }
@@ -74,11 +77,19 @@ fn check_new_keys(
     if creator.is_none() && rights.cluster.is_some() {
         return Ok(());
     }
-    let mut created = before.spec_changes(after).filter(|change| change.before.is_none());
-    match created.any(|change| matches!(change.after, Some(Spec::ApiKey(key)) if key.user_id != creator)) {
-        true => Err(Refusal::Forbidden("a new API key must have the same owner as its creator".to_owned())),
-        false => Ok(()),
+    for change in before.spec_changes(after).filter(|change| change.before.is_none()) {
+        let Some(Spec::ApiKey(key)) = change.after else { continue };
+        if key.user_id != creator {
+            return Err(Refusal::Forbidden(
+                "a new API key must have the same owner as its creator".to_owned(),
+            ));
+        }
+        // It would outlast the person's account at an identity provider.
+        if creator.is_some_and(|user| !before.allows_local_credentials(user)) {
+            return Err(AccountRefusal::NoLocalCredentials.into());
+        }
     }
+    Ok(())
 }
 
 /// Returns the user whose account a command changes, if users can make this change themselves.

@@ -111,7 +111,10 @@ impl ClusterState {
             });
         let tokens = self.people.tokens.iter().filter(|(_, token)| token.user == user).map(|(id, token)| {
             let id = CredentialId::Token(id.clone());
-            Credential { until: token.until, ..entry(id, &token.name, Some(token.created)) }
+            let only_at = token.resource.and_then(|id| self.resources.get(&id));
+            let name = only_at
+                .map_or_else(|| token.name.clone(), |only| format!("{} (only {})", token.name, only.host));
+            Credential { until: token.until, ..entry(id, &name, Some(token.created)) }
         });
         password.into_iter().chain(authenticator).chain(passkeys).chain(links).chain(tokens).collect()
     }

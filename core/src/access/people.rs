@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{credential_list::CredentialId, identity::Confirmation};
 use crate::{
-    id::{ResourceId, Revision, RoleId, SessionId, TokenId, UserId},
+    id::{ResourceId, Revision, RoleId, SessionId, SiteId, TokenId, UserId},
     name::Slug,
     record::{Digest, Sealed},
     time::Timestamp,
 };
 
+/// The beginning of each personal token. With it, a node removes a token from a request even if it does not know the token.
+pub const PERSONAL_TOKEN_PREFIX: &str = "pgtok";
 /// Maximum number of personal tokens of a user.
 pub const USER_TOKENS_MAX: usize = 20;
 /// Maximum number of personal tokens of the cluster. Every node keeps all of them in memory.
@@ -130,6 +132,8 @@ pub enum Grant {
     JoinToken(TokenId),
     /// A personal token for another user. Its creator has seen the secret.
     PersonalToken(String),
+    /// The invitation with this secret for the connector of a site.
+    Invitation(SiteId, Digest),
 }
 
 /// The creator of a grant.
@@ -262,9 +266,12 @@ pub enum AccountRefusal {
     /// The account at the provider with this display name is linked to another user.
     #[error("this account at {0} is linked to another user")]
     OtherUser(String),
-    /// The address belongs to an administrator who has other credentials.
+    /// The address belongs to an administrator or viewer who has other credentials.
     #[error(
-        "administrators are not linked by their address: sign in as before, then link {0} on your account page"
+        "administrators and viewers are not linked by their address: sign in as before, then link {0} on your account page"
     )]
     Administrator(String),
+    /// The user has a personal token with this name.
+    #[error("a token with the name {0:?} exists already: remove it, or choose another name")]
+    TokenExists(String),
 }

@@ -1,11 +1,13 @@
 //! Restores the settings of all objects, without the access that was withdrawn since.
 
+use std::collections::BTreeSet;
+
 use super::{
     Reseal, Reversal, RevertError, UNLIMITED, Wanted, credentials::Filter, narrow::narrow, prepare, report,
     sealed,
 };
 use crate::{
-    Body, Cause, ClusterState, Command, Fence, Revision, feature,
+    Body, Cause, ClusterState, Command, Fence, Revision, UserId, feature,
     legacy::Catalog,
     model::{Key, Spec},
     state::STAGED_PART_MAX,
@@ -33,17 +35,19 @@ pub fn restore(
         .map(|change| (change.key.clone(), change.after.map(|spec| sealed::as_in(now, spec))))
         .collect();
     let is_undone = |key: &Key| undone.is_some_and(|undone| undone.spec(key) == now.spec(key));
+    // An identity provider would create these users again: without the suspension, or for anyone who has the address by then.
+    let linked: BTreeSet<UserId> = now.identity().subjects.values().map(|subject| subject.user).collect();
+    let stays = |user: UserId| now.is_suspended(user) || linked.contains(&user);
     let keeps_address = |email: &str| {
         let holder = now.user_with_email(email);
-        holder.is_some_and(|user| now.is_suspended(user.id) || then.users().contains_key(&user.id))
+        holder.is_some_and(|user| stays(user.id) || then.users().contains_key(&user.id))
     };
     let mut wanted = Wanted::new();
     for (key, spec) in &earlier {
         let spec = match (key, spec, current(now, key, spec.as_ref())) {
             // A deletion would end the links between accounts and the provider, which no restore could undo.
             (Key::Provider(_), None, _) | (Key::Provider(_), _, None) => continue,
-            // An identity provider would create the user again, without the suspension.
-            (Key::User(id), None, _) if now.is_suspended(*id) => continue,
+            (Key::User(id), None, _) if stays(*id) => continue,
             (Key::User(_), Some(Spec::User(user)), None) if keeps_address(&user.email) => continue,
             (_, Some(spec), Some((own, current)))
                 if !is_undone(&own) || matches!(own, Key::User(id) if now.is_suspended(id)) =>

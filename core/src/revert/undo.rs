@@ -135,8 +135,11 @@ fn first_difference(one: Option<&Spec>, other: Option<&Spec>) -> String {
 
 /// An undo can withdraw the rights of a user, but not grant any.
 fn remove_withdrawn_rights(wanted: Option<&mut Spec>, now: Option<&Spec>) {
-    let (Some(Spec::User(user)), Some(Spec::User(now))) = (wanted, now) else { return };
-    let user = Arc::make_mut(user);
+    let (user, now) = match (wanted, now) {
+        (Some(Spec::User(user)), Some(Spec::User(now))) => (Arc::make_mut(user), now),
+        (Some(Spec::Role(role)), Some(Spec::Role(now))) => return Arc::make_mut(role).viewers &= now.viewers,
+        _ => return,
+    };
     user.administrator &= now.administrator;
     user.viewer &= now.viewer;
     user.local_credentials &= now.local_credentials;

@@ -1,6 +1,6 @@
 //! Commands that change accounts: credentials, sessions and one-time links.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use imbl::OrdMap;
 
@@ -16,7 +16,6 @@ use crate::{
     feature,
     id::{ResourceId, SessionId, UserId},
     legacy::apply::credential_id,
-    model::{Key, ProviderSpec},
     name::Slug,
     outcome::{Object, Refusal},
     record::Digest,
@@ -247,10 +246,9 @@ impl ClusterState {
         let mut session = session.clone();
         if let SignInMethod::Provider(id) = &method
             && !self.people.refresh_tokens.contains_key(&key)
-            && let Some(provider) = self.get::<ProviderSpec>(&Key::Provider(id.clone()))
+            && let Some(end) = self.end_without_checks(id)
         {
-            session.until =
-                session.until.min(self.time + Duration::from_secs(provider.session_seconds.into()));
+            session.until = session.until.min(end);
         }
         self.account_record(user).last_sign_in = Some((self.time, method));
         Ok(session)

@@ -25,6 +25,7 @@ use crate::{
     model::{Key, Spec, UserSpec},
     name::Slug,
     outcome::Refusal,
+    record::Digest,
 };
 
 /// Returns the secrets in credentials. Their use and a new encryption key don't change them.
@@ -50,6 +51,7 @@ impl ClusterState {
         }
         if before.feature_level < feature::THIRD {
             self.record_links(&OrdMap::new());
+            self.shorten_provider_sessions();
         }
         let matters = |key: &Key, after: Option<&Spec>| match key {
             Key::User(_) | Key::ApiKey(_) | Key::Provider(_) => true,
@@ -145,6 +147,11 @@ impl ClusterState {
                 }
                 Grant::JoinToken(id) if is_in(gone) || is_in(demoted) => drop(self.tokens.remove(&id)),
                 Grant::PersonalToken(id) if is_in(gone) => drop(self.people.tokens.remove(&id)),
+                Grant::Invitation(site, secret) if is_in(gone) => {
+                    let mut left = self.invitations.remove(&site).unwrap_or_default();
+                    left.retain(|invitation| invitation.secret != secret);
+                    self.invitations.extend(Some((site, left)).filter(|(_, left)| !left.is_empty()));
+                }
                 Grant::AccessKey(id) if is_in(gone) => drop(self.accesses.keys.remove(&id)),
                 Grant::ProvisioningKey(id) if is_in(gone) => drop(self.tunnels.provisioning_keys.remove(&id)),
                 _ => {}
@@ -231,7 +238,14 @@ impl ClusterState {
             added_or_removed(before, after).map(|(id, _, is_added)| (grant(id.clone()), is_added)).collect()
         }
         let provisioning_keys = (&before.tunnels.provisioning_keys, &self.tunnels.provisioning_keys);
+        let invitations = differences(&before.invitations, &self.invitations).flat_map(|change| {
+            let [old, new]: [BTreeSet<_>; 2] = [change.old, change.new]
+                .map(|list| list.into_iter().flatten().map(|one| one.secret).collect());
+            let grant = |secret: &Digest| (Grant::Invitation(*change.key, *secret), new.contains(secret));
+            old.symmetric_difference(&new).map(grant).collect::<Vec<_>>()
+        });
         let all = [
+            invitations.collect(),
             grants((&before.accounts.links, &self.accounts.links), Grant::AccountLink),
             grants((&before.accesses.keys, &self.accesses.keys), Grant::AccessKey),
             grants(provisioning_keys, Grant::ProvisioningKey),
@@ -251,7 +265,8 @@ impl ClusterState {
                 Grant::PersonalToken(id) => self.people.tokens.get(id).map(|token| token.user),
                 _ => None,
             };
-            match is_own && (origin.user.is_some_and(|user| Some(user) != holder) || origin.api_key.is_some()) {
+            match is_own && (origin.user.is_some_and(|user| Some(user) != holder) || origin.api_key.is_some())
+            {
                 true => drop(self.people.origins.insert(grant, origin)),
                 false => drop(self.people.origins.remove(&grant)),
             }

@@ -66,10 +66,14 @@ impl ClusterState {
         if tokens.contains_key(id) {
             return Err(Refusal::Invalid(format!("the id {id} is already in use")));
         }
+        let name = token.name.trim().to_owned();
+        // A browser sends its form again when the page with the new token is reloaded.
+        if tokens.values().any(|known| known.user == token.user && known.name == name) {
+            return Err(AccountRefusal::TokenExists(name).into());
+        }
         let own = tokens.values().filter(|known| known.user == token.user).count();
         limited("personal tokens of the user", own + 1, USER_TOKENS_MAX)?;
         limited("personal tokens", tokens.len() + 1, PERSONAL_TOKENS_MAX)?;
-        let name = token.name.trim().to_owned();
         tokens.insert(id.to_owned(), PersonalToken { name, created: now, ..token.clone() });
         Ok(None)
     }

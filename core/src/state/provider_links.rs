@@ -1,20 +1,21 @@
 //! Links between users and their accounts at identity providers, from feature level 3 on.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{Applied, ClusterState, access::limited};
 use crate::{
     access::{
-        ADMINISTRATORS,
-        account::{roles_in, sessions_of},
+        account::sessions_of,
         identity::{Confirmation, IdentityProvider, Subject},
         people::{
             AccountRefusal, CHECKED_SESSIONS_MAX, Profile, ProviderAnswer, ProviderLink, REFRESH_TOKEN_MAX,
             REFRESH_TOKENS_MAX, RefreshToken, SessionCheck,
         },
+        rights::Rights,
     },
+    command::Actor,
     id::{RoleId, UserId},
-    model::ProviderSpec,
+    model::{Key, ProviderSpec},
     name::{Slug, TITLE_MAX, check_title},
     outcome::{Object, Refusal},
     record::{Sealed, User},
@@ -127,8 +128,9 @@ impl ClusterState {
         check_domain(provider, email)?;
         if let Some(user) = self.user_with_email(email) {
             self.check_first_link(user.id, id, provider)?;
-            // Anyone who can set this address at the provider would control the cluster or an organisation.
-            if self.administers_anything(user) && !self.credentials_of(user.id).is_empty() {
+            // Anyone who can set this address at the provider would have the user's rights in the API.
+            if !Rights::of(self, &Actor::User(user.id)).is_empty() && !self.credentials_of(user.id).is_empty()
+            {
                 return Err(AccountRefusal::Administrator(provider.name.clone()).into());
             }
             return Ok((user.id, None));
@@ -140,11 +142,6 @@ impl ClusterState {
         };
         self.edit_user(user, |user| drop(user.memberships.insert(org.clone(), imbl::OrdSet::new())));
         Ok((user, Some(org)))
-    }
-
-    fn administers_anything(&self, user: &User) -> bool {
-        let administers = |org| roles_in(self, user, org).iter().any(|role| role == ADMINISTRATORS);
-        user.administrator || user.memberships.keys().any(administers)
     }
 
     fn edit_user(&mut self, id: UserId, edit: impl FnOnce(&mut User)) {
@@ -244,6 +241,23 @@ impl ClusterState {
                 self.unlink(key);
             } else if !subject.roles.is_disjoint(&removed) {
                 self.set_provider_roles(key, &(&subject.roles - &removed));
+            }
+        }
+    }
+
+    /// Returns the latest end of a session that can't be checked with its provider.
+    pub(super) fn end_without_checks(&self, provider: &Slug) -> Option<Timestamp> {
+        let provider = self.get::<ProviderSpec>(&Key::Provider(provider.clone()))?;
+        Some(self.time + Duration::from_secs(provider.session_seconds.into()))
+    }
+
+    /// Limits the sessions from earlier feature levels, which have no refresh token.
+    pub(super) fn shorten_provider_sessions(&mut self) {
+        for (key, at) in self.identity.sessions.clone() {
+            if let Some((end, session)) =
+                self.end_without_checks(&at.provider).zip(self.accounts.sessions.get_mut(&key))
+            {
+                session.until = session.until.min(end);
             }
         }
     }

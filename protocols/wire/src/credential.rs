@@ -34,6 +34,13 @@ pub fn random_secret() -> String {
     random_text(SECRET_LEN)
 }
 
+/// A new personal token, `ID.SECRET`.
+#[must_use]
+pub fn random_personal_token() -> String {
+    let prefix = pangolin_core::access::people::PERSONAL_TOKEN_PREFIX;
+    format!("{prefix}{}.{}", random_text(CREDENTIAL_ID_LEN - prefix.len()), random_secret())
+}
+
 /// Random bytes for a secret.
 #[expect(clippy::expect_used, reason = "without randomness nothing secret may be made")]
 #[must_use]

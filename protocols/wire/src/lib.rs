@@ -42,7 +42,8 @@ pub use certificate::*;
 pub use client::{Client, ClientError, ClientResponse};
 pub use cluster::*;
 pub use credential::{
-    CREDENTIAL_ID_LEN, SECRET_LEN, SECRET_MAX, check_secret, random_bytes, random_id, random_secret,
+    CREDENTIAL_ID_LEN, SECRET_LEN, SECRET_MAX, check_secret, random_bytes, random_id, random_personal_token,
+    random_secret,
 };
 pub use device::*;
 pub use dns::*;

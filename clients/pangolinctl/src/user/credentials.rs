@@ -96,11 +96,17 @@ pub(super) async fn token(session: &Session, verb: Token) -> Result<(), Failure>
         lifetime_seconds: Some(lifetime.0.map_or(0, |seconds| seconds.max(1))),
     };
     let answer = session.send(PutUserToken(id), &request).await?;
-    // The token alone goes to stdout, so that it can be piped.
-    session.show(&answer, |created: CreatedPersonalToken| created.token)?;
-    if !session.is_json() {
-        print::remark("Programs send this token as the password, with any user name. It is shown only once.");
+    if session.is_json() {
+        return session.done(&answer);
     }
+    // The token alone goes to stdout, so that it can be piped.
+    let created: CreatedPersonalToken = session.parse(&answer)?;
+    print::line(&created.token)?;
+    let until =
+        created.expires_at.map_or_else(String::new, |at| format!(" It works until {}.", print::moment(at)));
+    print::remark(&format!(
+        "Programs send this token as the password, with any user name. It is shown only once.{until}"
+    ));
     Ok(())
 }
 

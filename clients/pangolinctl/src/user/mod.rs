@@ -259,7 +259,13 @@ async fn invite(
         role_ids.push(names::role(session, role).await?);
     }
     let (user, is_new): (User, bool) = match known {
-        Some(user) => (user, false),
+        Some(user) => {
+            let ignored = name.filter(|name| *name != user.name);
+            session.warn(&ignored.map(|_| {
+                format!("{} exists already, and keeps the name: change it with `user update`", user.email)
+            }));
+            (user, false)
+        }
         None => {
             let name = name.unwrap_or_else(|| email.clone());
             let request = CreateUser { email, name, administrator: false };
@@ -280,7 +286,9 @@ async fn invite(
         }
     }
     let request = CreateAccountLink { mail };
-    let answer = session.send(PutUserLink(user.user_id), &request).await?;
+    let answer = session.send(PutUserLink(user.user_id), &request).await.inspect_err(|_| {
+        session.warn(&is_new.then(|| format!("{} was created, but has not received a link", user.email)));
+    })?;
     if mail || session.is_json() {
         return session.done(&answer);
     }

@@ -8,6 +8,7 @@ use pangolin_core::{
         account::{AccountChange, AccountLink, sessions_of},
         read_access_key,
     },
+    feature,
     id::ClientId,
     model::{Key, OrgSpec},
 };
@@ -71,7 +72,7 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
     let sender = state.person_of(&call.actor()).and_then(|id| state.users().get(&id));
     let until = link.expires_at.to_string().replace('T', " ");
     let text = format!(
-        "Hello {},\n\n{} has invited you to the applications at {}.\nTo choose a password, open this link by {} UTC:\n\n{}\n",
+        "Hello {},\n\n{} has invited you to the applications at {}\nTo choose a password, open this link by {} UTC:\n\n{}\n",
         user.name,
         sender.map_or("an administrator", |sender| &sender.name),
         site::endpoint(state),
@@ -133,9 +134,16 @@ async fn remove_second_factor(call: CallTo<DeleteSecondFactor>) -> Reply<DeleteS
     let passkeys = before.iter().filter(|own| own.id.kind() == "passkey" && !after.contains(own)).count();
     let passkeys = if passkeys == 0 { String::new() } else { format!(", with the passkeys ({passkeys})") };
     let message = format!("second factor of {email} removed{passkeys}");
-    let has_tokens = after.iter().any(|own| own.id.kind() == "token");
-    let warning = has_tokens
-        .then(|| format!("personal tokens still work. To list them, run `pangolinctl user show {email}`"));
+    let left =
+        super::person::account(&changed.state, call.view_of(&changed).user(user)?).credentials.into_iter();
+    let left = left.filter(|own| ["passkey", "token", "key", "device"].contains(&own.kind.as_str()));
+    let left: Vec<String> = left.map(|own| format!("{} ({})", own.credential_id, own.name)).collect();
+    let remedy = match changed.state.feature_level() >= feature::THIRD {
+        true => format!("run `pangolinctl user credential remove {email} ID`"),
+        false => "run `pangolinctl upgrade finish`, and repeat this command".to_owned(),
+    };
+    let warning =
+        (!left.is_empty()).then(|| format!("these still work: {}. To remove one, {remedy}", left.join(", ")));
     Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
 }
 

@@ -54,7 +54,13 @@ async fn create(call: CallTo<PutApiKey>) -> Reply<PutApiKey> {
         .as_ref()
         .filter(|_| is_useless)
         .map(|email| format!("the key can do nothing yet, because {email} has no rights in its scope"));
-    Ok(ApiResponse::new(changed.revision, message, CreatedApiKey { api_key, key }).with_warnings(warning))
+    let of_provider = api_key
+        .email
+        .as_ref()
+        .filter(|_| user_id.is_some_and(|id| !changed.state.allows_local_credentials(id)));
+    let warnings =
+        warning.into_iter().chain(of_provider.map(|email| super::person::outlasts_provider("key", email)));
+    Ok(ApiResponse::new(changed.revision, message, CreatedApiKey { api_key, key }).with_warnings(warnings))
 }
 
 /// Returns the owner of a new key. A person's key must end when this person leaves, so they can't choose another owner.

@@ -22,7 +22,7 @@ use pangolin_wire::{
         DeleteAccountLink, DeleteUserCredential, GetAccountLinks, PostUserResume, PostUserSuspend,
         PutUserToken,
     },
-    random_bytes, random_id, random_secret,
+    random_bytes, random_personal_token,
 };
 
 use super::{access::now, user};
@@ -128,15 +128,7 @@ fn credentials(state: &ClusterState, user: UserId) -> Vec<(UserCredential, Remov
             }
         };
     let own = state.credentials_of(user).into_iter().map(|own| {
-        let only_at = match &own.id {
-            CredentialId::Token(id) => state.people().tokens.get(id).and_then(|token| token.resource),
-            _ => None,
-        };
-        let name = match only_at.and_then(|id| state.resources().get(&id)) {
-            Some(resource) => format!("{} (only {})", own.name, resource.host),
-            None => own.name,
-        };
-        let listed = entry(own.id.kind(), own.id.to_string(), &name, (own.created, own.until));
+        let listed = entry(own.id.kind(), own.id.to_string(), &own.name, (own.created, own.until));
         (
             listed,
             Removal::Command(people(PeopleChange::CredentialRemoved {
@@ -204,7 +196,7 @@ async fn remove_credential(call: CallTo<DeleteUserCredential>) -> Reply<DeleteUs
             return Ok(ApiResponse::without_data(revision, message));
         }
         (None, None) => {
-            let failure = ApiFailure::new(Code::NotFound, format!("{email} has no credential {id:?}"));
+            let failure = ApiFailure::new(Code::NotFound, format!("{email} has no credential with this ID"));
             return Err(failure.hint(format!("To list them, run `pangolinctl user show {email}`.")));
         }
     };
@@ -247,7 +239,7 @@ async fn create_token(call: CallTo<PutUserToken>) -> Reply<PutUserToken> {
     let PutUserToken(user) = call.path();
     let CreatePersonalToken { name, resource_id, lifetime_seconds } = call.body()?;
     let known = call.view().user(user)?;
-    let text = format!("{}.{}", random_id(), random_secret());
+    let text = random_personal_token();
     let (id, secret) = read_access_key(&text).ok_or_else(|| ApiFailure::internal("invalid secret"))?;
     let created = now();
     let lifetime = Some(lifetime_seconds.unwrap_or(TOKEN_LIFETIME)).filter(|seconds| *seconds > 0);

@@ -98,7 +98,10 @@ async fn update(call: CallTo<PostUser>) -> Reply<PostUser> {
         )),
         _ => person::lost_local_credentials(&call.state, state, id),
     };
-    Ok(respond(&call, &changed, id, "updated")?.with_warnings(local))
+    let earlier = &call.view().user(id)?.email;
+    let freed = (state.is_suspended(id) && earlier != email)
+        .then(|| format!("the suspension no longer covers {earlier}: anyone who reads its mail can be a guest of applications that accept it"));
+    Ok(respond(&call, &changed, id, "updated")?.with_warnings(local.into_iter().chain(freed)))
 }
 
 async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
@@ -122,7 +125,14 @@ async fn set_roles(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {
     let change =
         |user: &mut UserSpec| drop(user.memberships.insert(org.clone(), role_ids.iter().copied().collect()));
     let changed = call.set(Key::User(user), change).await?;
-    respond(&call, &changed, user, "updated")
+    let known = call.state.users().get(&user);
+    let earlier = known.and_then(|known| known.memberships.get(&org)).into_iter().flatten();
+    let lost = earlier.filter(|id| !role_ids.contains(id)).filter_map(|id| call.state.roles().get(id));
+    let lost: Vec<&str> = lost.map(|role| role.name.as_str()).collect();
+    let warning = known
+        .filter(|_| !lost.is_empty())
+        .map(|known| format!("{} no longer has these roles: {}", known.email, lost.join(", ")));
+    Ok(respond(&call, &changed, user, "updated")?.with_warnings(warning))
 }
 
 async fn remove_member(call: CallTo<DeleteOrgUser>) -> Reply<DeleteOrgUser> {

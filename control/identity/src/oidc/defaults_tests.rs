@@ -77,7 +77,7 @@ fn providers() -> [Value; 9] {
         }),
         json!({
             "name": "Authelia",
-            "config": { "scopes_supported": usual }, "refusesScope": "offline_access",
+            "config": { "scopes_supported": usual, "authorization_endpoint": "https://login.example/api/oidc/authorization" },
             "token": { "amr": ["pwd", "otp", "mfa"] }, "info": verified, "role": "groups",
             "ended": [[400, invalid_grant]], "wrongSecret": [401, invalid_client],
             "scopes": "email groups openid profile", "secondFactor": true,
@@ -97,13 +97,17 @@ fn providers() -> [Value; 9] {
         }),
         json!({
             "name": "Dex",
-            "config": { "scopes_supported": usual }, "token": verified, "role": "groups",
+            "config": {
+                "scopes_supported": usual, "authorization_endpoint": "https://login.example/auth",
+                "jwks_uri": "https://login.example/keys",
+            },
+            "token": verified, "role": "groups",
             "ended": [[
                 400,
                 described("invalid_request", "Refresh token is invalid or has already been claimed by another client."),
             ]],
             "wrongSecret": [401, invalid_client],
-            "scopes": "email groups offline_access openid profile",
+            "scopes": "email groups openid profile",
         }),
         json!({
             "name": "Zitadel",
@@ -155,10 +159,8 @@ fn query(metadata: &Metadata, settings: &OidcSettings, prompt: Prompt) -> String
 fn each_provider_gets_the_scopes_and_parameters_that_it_needs() {
     for provider in providers() {
         let ((metadata, settings), name) = (configured(&provider), &provider["name"]);
-        let refused = provider["refusesScope"].as_str().unwrap_or_default();
-        let accepted =
-            scope_choices(&metadata, &settings).into_iter().find(|scopes| !scopes.contains(refused));
-        assert_eq!(provider["scopes"], Vec::from_iter(accepted.expect("a choice")).join(" "), "{name}");
+        let best = scope_choices(&metadata, &settings).remove(0);
+        assert_eq!(provider["scopes"], Vec::from_iter(best).join(" "), "{name}");
         let expected = provider["parameters"].as_str().unwrap_or_default();
         assert_eq!(query(&metadata, &settings, Prompt::None), expected, "{name}");
         assert!(metadata.can_end_sessions(), "{name}");

@@ -30,7 +30,7 @@ pub(super) struct Metadata {
     pub(super) issuer: String,
     pub(super) authorization_endpoint: String,
     pub(super) token_endpoint: String,
-    jwks_uri: String,
+    pub(super) jwks_uri: String,
     pub(super) userinfo_endpoint: Option<String>,
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
     scopes_supported: Option<Vec<String>>,
@@ -174,7 +174,10 @@ pub(super) async fn json<T: DeserializeOwned>(
     let uri = request.uri().to_string();
     let response = https.send(request).await?;
     if response.status() != StatusCode::OK {
-        return Err(OidcError::response(format!("{uri} returned status {}", response.status())));
+        let (status, text) =
+            (response.status(), super::shortened(&format!("{uri} returned status {}", response.status())));
+        let is_temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        return Err(if is_temporary { OidcError::Busy(text) } else { OidcError::Response(text) });
     }
     serde_json::from_slice(response.body())
         .map_err(|error| OidcError::response(format!("{uri} sent an invalid response: {error}")))

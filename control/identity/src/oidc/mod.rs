@@ -52,6 +52,9 @@ pub enum OidcError {
     /// The provider has failed, or sent an invalid response.
     #[error("{0}")]
     Response(String),
+    /// The provider can't answer at the moment.
+    #[error("{0}")]
+    Busy(String),
     /// A token is not valid.
     #[error("invalid token: {0}")]
     Token(String),
@@ -248,7 +251,15 @@ impl OidcClient {
         let tokens = request.request_async(&TokenRequests(&self.https)).await.map_err(token_error)?;
         let claims = self.id_token(&tokens).await?;
         claims.check_nonce(&attempt.nonce).map_err(OidcError::Token)?;
-        Ok(self.complete(&known, &tokens, claims).await)
+        match self.complete(&tokens, claims).await? {
+            // Otherwise the user would lose the roles, also in other sessions.
+            (answer, Some(error @ (OidcError::Unreachable(_) | OidcError::Busy(_))))
+                if self.settings.role_claims.iter().any(|claim| !answer.claims.has(claim)) =>
+            {
+                Err(error)
+            }
+            (answer, _) => Ok(answer),
+        }
     }
 
     /// Asks whether the session of a user continues. The provider might replace the token, so the answer must be stored.
@@ -262,11 +273,11 @@ impl OidcClient {
         let request = client.exchange_refresh_token(&token);
         let tokens = request.request_async(&TokenRequests(&self.https)).await.map_err(token_error)?;
         match self.id_token(&tokens).await {
-            Ok(claims) if claims.subject() == subject => Ok(self.complete(&known, &tokens, claims).await),
+            Ok(claims) if claims.subject() == subject => Ok(self.complete(&tokens, claims).await?.0),
             Ok(_) => Err(OidcError::Refused("the answer is about another user".to_owned())),
             // The ID token is optional here (OpenID Connect Core §12.2).
             Err(error) => {
-                Ok(Answer { gap: Some(error.to_string()), ..self.complete(&known, &tokens, nothing).await })
+                Ok(Answer { gap: Some(error.to_string()), ..self.complete(&tokens, nothing).await?.0 })
             }
         }
     }
@@ -302,9 +313,15 @@ impl OidcClient {
         with(self.recent(max_age).await?).map_err(OidcError::Token)
     }
 
-    /// Adds the claims that the ID token lacks.
-    async fn complete(&self, known: &Known, tokens: &OidcTokens, mut claims: Claims) -> Answer {
-        let (access_token, mut gap) = (tokens.access_token().secret(), None);
+    /// Adds the claims that the ID token lacks. Also returns the error of the request for the user info.
+    async fn complete(
+        &self,
+        tokens: &OidcTokens,
+        mut claims: Claims,
+    ) -> Result<(Answer, Option<OidcError>), OidcError> {
+        // The ID token might have caused new keys to be read.
+        let known = self.known().await?;
+        let (access_token, mut failure) = (tokens.access_token().secret(), None);
         let expected = (known.metadata.issuer.as_str(), self.settings.client_id.as_str());
         if let Some(granted) = token::access_token(access_token, &known.keys, expected) {
             claims.add_keycloak_roles(granted);
@@ -313,10 +330,11 @@ impl OidcClient {
         if let Some(userinfo) = userinfo.filter(|_| self.settings.needs_user_info(&claims)) {
             let request =
                 Request::get(userinfo).header(header::AUTHORIZATION, format!("Bearer {access_token}"));
-            let info = discovery::json(&self.https, request).await.map_err(|error| error.to_string());
-            gap = info.and_then(|info| claims.add(info)).err();
+            let info = discovery::json(&self.https, request).await;
+            failure = info.and_then(|info| claims.add(info).map_err(OidcError::Response)).err();
         }
-        Answer { claims, refresh_token: tokens.refresh_token().map(|token| token.secret().clone()), gap }
+        let refresh_token = tokens.refresh_token().map(|token| token.secret().clone());
+        Ok((Answer { claims, refresh_token, gap: failure.as_ref().map(ToString::to_string) }, failure))
     }
 
     fn client(&self, known: &Known) -> Result<OAuthClient, OidcError> {

@@ -25,6 +25,20 @@ pub enum Prompt {
     Choose,
 }
 
+/// Returns whether the scope for a refresh token would do harm at this provider, which its addresses identify.
+fn avoids_offline(Metadata { issuer, authorization_endpoint: address, jwks_uri, .. }: &Metadata) -> bool {
+    // Keycloak always sends a refresh token. With this scope, the token would outlast a sign-out there.
+    let is_keycloak = address.ends_with("/protocol/openid-connect/auth");
+    // Authelia also accepts the token of a removed user, whose session would then last longer than one without a token.
+    let is_authelia = address.ends_with("/api/oidc/authorization");
+    // Dex reports a removed user as its own failure. It also keeps only one token per user, so a second device ends the session
+    // of the first.
+    let is_dex = [(address, "/auth"), (jwks_uri, "/keys")]
+        .iter()
+        .all(|(address, path)| address.strip_prefix(issuer.trim_end_matches('/')) == Some(path));
+    is_keycloak || is_authelia || is_dex
+}
+
 /// Returns the scopes to request, the best choice first. A provider can list a scope and still refuse it for this client.
 pub(super) fn scope_choices(metadata: &Metadata, settings: &OidcSettings) -> Vec<BTreeSet<String>> {
     let for_roles =
@@ -32,9 +46,7 @@ pub(super) fn scope_choices(metadata: &Metadata, settings: &OidcSettings) -> Vec
             true => Some(ZITADEL_ROLES.1),
             false => metadata.has_scope(claim).then_some(claim.as_str()),
         });
-    // Keycloak always sends a refresh token. With this scope, the token would outlast a sign-out there.
-    let is_keycloak = metadata.authorization_endpoint.ends_with("/protocol/openid-connect/auth");
-    let is_needed = settings.wants_refresh_token && metadata.has_scope(OFFLINE) && !is_keycloak;
+    let is_needed = settings.wants_refresh_token && metadata.has_scope(OFFLINE) && !avoids_offline(metadata);
     let mut choices = Vec::new();
     for (with_roles, with_offline) in [(true, true), (true, false), (false, true), (false, false)] {
         let scopes = SCOPES.into_iter().chain(for_roles.clone().filter(|_| with_roles));

@@ -24,8 +24,10 @@ use std::{net::SocketAddr, sync::Arc};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use pangolin_core::{
-    Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId, access::account::AccountChange,
-    command::Actor, id::ClientId,
+    Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId,
+    access::{account::AccountChange, people::AccountRefusal},
+    command::Actor,
+    id::ClientId,
 };
 use pangolin_edge::EdgeBody;
 use pangolin_raft::{Cluster, Proposal};
@@ -233,7 +235,13 @@ fn new_request() -> RequestId {
 fn sentence(refusal: &Refusal) -> String {
     let text = refusal.to_string();
     let mut letters = text.chars();
-    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
+    let end = match refusal {
+        Refusal::Account(AccountRefusal::Suspended | AccountRefusal::NoAccount(_)) => {
+            ". Ask an administrator."
+        }
+        _ => ".",
+    };
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(end.chars()).collect()
 }
 
 /// Public keys, which anyone can read.

@@ -6,6 +6,7 @@ use pangolin_core::{
     access::{
         account::{applications_of, sessions_of},
         credential_list::{CredentialId, MissingProof},
+        device::device_id,
     },
     feature,
 };
@@ -92,6 +93,12 @@ impl AccountPages {
             others.into_iter().filter(|(_, known)| is_current && known.confirms_address(&login.user.email));
         let others = others
             .map(|(id, known)| Provider { name: known.name.clone(), address: format!("{START}{id}?link=1") });
+        let devices = state.devices_of(user).map(|(key, device)| Credential {
+            id: device_id(key),
+            name: device.name.clone(),
+            since: Some(minute(device.created)),
+            until: Some(minute(device.until)),
+        });
         let again = format!("{SIGN_IN}?fresh=1");
         let authenticator = state.accounts().credentials.get(&user).filter(|known| known.totp.is_some());
         let page = Account {
@@ -108,6 +115,7 @@ impl AccountPages {
             passkeys: &of_kind("passkey"),
             new_passkey: self.new_passkey(login),
             tokens: is_current.then(|| of_kind("token")),
+            devices: &devices.collect::<Vec<_>>(),
             linked: &linked.into_iter().map(|(_, known)| known.name.clone()).collect::<Vec<_>>(),
             providers: &others.collect::<Vec<_>>(),
             has_password: state.has_password(user),

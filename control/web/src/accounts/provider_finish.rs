@@ -2,11 +2,11 @@
 
 use http::{Response, StatusCode};
 use pangolin_core::{
-    Body, Object, Revision, Slug, UserId,
+    Body, Object, Refusal, Revision, Slug, UserId,
     access::{
         account::SecondFactor,
         identity::{Confirmation, IdentityChange},
-        people::PeopleChange,
+        people::{AccountRefusal, PeopleChange},
     },
     cluster::observation::SignInService,
     feature,
@@ -45,6 +45,22 @@ fn confirmation(id: &Slug, provider: &ProviderSpec, answer: &Answer) -> Result<C
         id: new_id(),
         session: claims.session().map(str::to_owned),
     })
+}
+
+/// Returns what an administrator can do about a refused sign-in, for the events.
+fn remedy(refusal: &Refusal) -> &'static str {
+    match refusal {
+        Refusal::Account(AccountRefusal::NoAccount(_)) => {
+            "; run `user create`, or `provider set --create-accounts`"
+        }
+        Refusal::Account(AccountRefusal::OtherDomain { .. }) => {
+            "; add the domain with `provider set --domain`"
+        }
+        Refusal::Account(AccountRefusal::OtherSubject(_)) => {
+            "; see `user update --email` and `user credential remove`"
+        }
+        _ => "",
+    }
 }
 
 impl AccountPages {
@@ -123,7 +139,7 @@ impl AccountPages {
             Err(Problem::Refused(refusal)) => {
                 let problem =
                     providers::address(provider, claims).err().map(|problem| format!("; {problem}"));
-                let reason = format!("{refusal}{}{gap}", problem.unwrap_or_default());
+                let reason = format!("{refusal}{}{}{gap}", remedy(&refusal), problem.unwrap_or_default());
                 return refuse_user(&reason, &sentence(&refusal));
             }
             Err(Problem::Unavailable) => return unavailable(),

@@ -224,7 +224,10 @@ impl AccountPages {
     ) -> Response<String> {
         let (state, user) = (self.cluster.state(), login.user.id);
         let removed = async {
-            self.second_factor(&state, user, request).map_err(Failure::Text)?;
+            // After the loss of the phone, a passkey or a recovery code has opened the session.
+            if request.form.find("code").is_some() || self.need_proof(login).is_err() {
+                self.second_factor(&state, user, request).map_err(Failure::Text)?;
+            }
             let current = state.accounts().sessions.get(&(user, login.id)).ok_or(Failure::Unavailable)?;
             self.replace_authenticator(request, (login, current), None).await
         };

@@ -111,6 +111,7 @@ impl AccountPages {
             providers: &providers,
             passkey: passkey.as_ref(),
             reset: state.identity().mail.is_some().then_some(RESET),
+            has_signed_out: fresh == Some("choose"),
             error,
         };
         let status = if error.is_some() { StatusCode::UNAUTHORIZED } else { StatusCode::OK };

@@ -10,7 +10,7 @@ use pangolin_core::{
         read_access_key,
     },
 };
-use pangolin_wire::{random_id, random_secret};
+use pangolin_wire::random_personal_token;
 
 use super::{
     ACCOUNT, AccountPages,
@@ -40,7 +40,7 @@ impl AccountPages {
             "" => None,
             id => Some(id.parse().map_err(|_| Failure::text("Choose an application."))?),
         };
-        let text = format!("{}.{}", random_id(), random_secret());
+        let text = random_personal_token();
         let (id, secret) = read_access_key(&text).ok_or(Failure::Unavailable)?;
         let created = clock::now();
         let token = PersonalToken {

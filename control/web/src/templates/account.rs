@@ -33,6 +33,8 @@ pub struct SignIn<'a> {
     pub passkey: Option<&'a PasskeyForm>,
     /// The page for a forgotten password. `None`: only administrators can send a link.
     pub reset: Option<&'a str>,
+    /// Whether the visitor has just signed out.
+    pub has_signed_out: bool,
     /// What was wrong with the last attempt.
     pub error: Option<&'a str>,
 }
@@ -88,6 +90,8 @@ impl SignIn<'_> {
         let title = self.host.map_or_else(|| "Sign in".to_owned(), |host| format!("Sign in to {host}"));
         let content = html! {
             h1 { (title) }
+            @if self.has_signed_out { p role="status" { "You have signed out." } }
+            (error(self.error))
             @for provider in self.providers {
                 p { a .button href=(provider.address) data-fragment="store" { "Continue with " (provider.name) } }
             }
@@ -101,7 +105,6 @@ impl SignIn<'_> {
                 label for="password" { "Password" }
                 input #password name="password" type="password" autocomplete="current-password" maxlength="256"
                     required autofocus[!self.email.is_empty()];
-                (error(self.error))
                 button .secondary[!self.providers.is_empty()] type="submit" { "Sign in" }
             }
             @match self.reset {
@@ -153,7 +156,7 @@ impl SecondFactor<'_> {
     pub fn page(&self) -> String {
         let content = html! {
             h1 { "Enter your code" }
-            p { "Open your authenticator app, and enter the code that it shows for this cluster." }
+            p { "Open your authenticator app, and enter the code that it shows for this account." }
             form method="post" action=(self.action) {
                 (hidden(self.hidden))
                 (code_field(true))
@@ -259,6 +262,7 @@ impl NewSecondFactor<'_> {
                 (error(self.error))
                 button type="submit" { "Turn on" }
             }
+            small { a href="/account" { "Back to your account" } }
         };
         page("Set up an authenticator app", &content)
     }
@@ -325,7 +329,7 @@ pub fn no_access(host: &str, email: &str, sign_out: &str, fields: Hidden<'_>) ->
     let title = format!("You don't have access to {host}");
     let content = html! {
         h1 { (title) }
-        p { "You are signed in as " (email) ". Ask the owner of the service for access, or use another account." }
+        p { "You are signed in as " (email) ". Ask an administrator for access, or use another account." }
         form method="post" action=(sign_out) { (hidden(fields)) button type="submit" { "Sign out" } }
     };
     page(&title, &content)
@@ -338,6 +342,7 @@ pub fn sign_out(email: &str, action: &str, fields: Hidden<'_>) -> String {
         h1 { "Sign out" }
         p { "You are signed in as " (email) ". This signs you out of all applications in this browser." }
         form method="post" action=(action) { (hidden(fields)) button type="submit" autofocus { "Sign out" } }
+        small { a href="/" { "Back to your applications" } }
     };
     page("Sign out", &content)
 }
@@ -368,6 +373,7 @@ mod tests {
             providers,
             passkey: Some(&passkey),
             reset: Some(evil),
+            has_signed_out: true,
             error,
         };
         for page in [

@@ -78,7 +78,7 @@ pub struct Session {
     pub current: bool,
 }
 
-/// A passkey or a personal token.
+/// A passkey, a personal token or a device.
 #[derive(Clone, Debug)]
 pub struct Credential {
     /// ID, for removing it.
@@ -116,6 +116,8 @@ pub struct Account<'a> {
     pub new_passkey: Option<PasskeyForm>,
     /// The personal tokens. `None` during an upgrade from a version without them.
     pub tokens: Option<Vec<Credential>>,
+    /// The devices.
+    pub devices: &'a [Credential],
     /// The names of the identity providers to which the account is linked.
     pub linked: &'a [String],
     /// The identity providers that the user can link.
@@ -151,6 +153,11 @@ impl Account<'_> {
             @if self.allows_local { (self.passkeys()) }
             @if let Some(tokens) = self.tokens.as_ref().filter(|own| self.allows_local || !own.is_empty()) {
                 (self.tokens(tokens))
+            }
+            @if !self.devices.is_empty() {
+                h2 { "Devices" }
+                p { "If one is lost, ask an administrator to revoke it." }
+                (self.credential_list(self.devices, false))
             }
             @if self.can_add() { (self.password()) }
         };
@@ -205,7 +212,7 @@ impl Account<'_> {
                 Some(left) => {
                     p { "Signing in needs a code of your authenticator app. " (left) " recovery codes are left." }
                     form method="post" action=(self.action("remove-second-factor")) {
-                        (code_field(false))
+                        @if self.missing_proof.is_some() { (code_field(false)) }
                         button .secondary type="submit" { "Remove the authenticator app" }
                     }
                 }
@@ -321,6 +328,7 @@ mod tests {
             recovery_codes: Some(3),
             passkeys: std::slice::from_ref(&credential),
             new_passkey: None,
+            devices: std::slice::from_ref(&credential),
             tokens: Some(vec![credential.clone()]),
             linked: &[text()],
             providers: &[Provider { name: text(), address: text() }],

@@ -28,12 +28,6 @@ pub(crate) struct AccessControl {
 #[derive(Debug)]
 pub(super) struct Token(Option<String>);
 
-impl Token {
-    pub(super) fn is_known(&self) -> bool {
-        self.0.is_some()
-    }
-}
-
 impl AccessControl {
     /// Returns `former` if the settings are the same.
     pub(crate) fn build(
@@ -82,7 +76,7 @@ impl AccessControl {
     pub(super) fn token_in(&self, basic: &BasicCredentials) -> Option<Token> {
         let BasicCredentials { user, password } = basic;
         let texts = [password.clone(), format!("{user}.{password}")];
-        texts.iter().filter(|_| self.has_tokens).map(|text| self.token(text)).find(Token::is_known)
+        texts.iter().filter(|_| self.has_tokens).map(|text| self.token(text)).find(|token| token.0.is_some())
     }
 
     /// Returns the state of a token that was checked with these or earlier settings.

@@ -91,19 +91,15 @@ pub(crate) async fn admit(
     }
     let Some(control) = control else {
         let mut claims = Claims::of(&head, info);
-        let gate = &*context.gate;
-        if let Some(text) = client::token(&head.headers)
-            && let Some(token) = PersonalToken::find(gate, info.resource, &text).await
-        {
+        let in_field = client::token(&head.headers).and_then(|text| PersonalToken::read(&text));
+        if in_field.is_some() {
             client::take_token(&mut head.headers);
-            claims.personal_token = Some(token);
         }
-        if let Some(basic) = client::basic(&head.headers)
-            && let Some(token) =
-                PersonalToken::take_basic(gate, info.resource, &basic, &mut head.headers).await
-        {
-            (claims.personal_token, claims.token_in_basic) = (Some(token), true);
-        }
+        let basic = client::basic(&head.headers);
+        let in_authorization = PersonalToken::take(&mut head.headers, basic.as_ref());
+        // The request stays open if the resource becomes protected, and the token gives access.
+        claims.token_in_basic = basic.is_some() && in_authorization.is_some();
+        claims.personal_token = in_authorization.or(in_field);
         return AccessOutcome::Forward(Request::from_parts(head, body), claims, None);
     };
     let Ok(host) = info.host.name.parse::<HostName>() else {
@@ -189,16 +185,11 @@ async fn read_claims(
     }
     let mut basic = basic.filter(|_| in_basic.is_none());
     let mut claims = Claims::of(head, info);
-    if let Some(credentials) = &basic {
-        claims.personal_token =
-            PersonalToken::take_basic(gate, info.resource, credentials, &mut head.headers).await;
-    }
-    claims.token_in_basic = in_basic.is_some() || claims.personal_token.is_some();
-    if claims.personal_token.is_some() {
-        basic = None;
-    } else if let Some(text) = field.filter(|_| !in_field.as_ref().is_some_and(control::Token::is_known)) {
-        claims.personal_token = PersonalToken::find(gate, info.resource, &text).await;
-    }
+    let in_authorization = PersonalToken::take(&mut head.headers, basic.as_ref());
+    claims.token_in_basic = in_basic.is_some() || (basic.is_some() && in_authorization.is_some());
+    basic.take_if(|_| in_authorization.is_some());
+    let personal = in_authorization.or_else(|| PersonalToken::read(field.as_ref()?));
+    claims.personal_token = PersonalToken::known(personal, gate, info.resource).await;
     claims.token = in_basic.or(in_field).or(in_address);
     (claims, basic)
 }

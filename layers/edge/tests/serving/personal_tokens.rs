@@ -10,8 +10,8 @@ use crate::{
     open_requests::{Echo, access},
 };
 
-const ANN: &str = "annannannannann.0123456789abcdef0123456789abcdef";
-const BOB: &str = "bobbobbobbobbob.0123456789abcdef0123456789abcdef";
+const ANN: &str = "pgtokannannanna.0123456789abcdef0123456789abcdef";
+const BOB: &str = "pgtokbobbobbobb.0123456789abcdef0123456789abcdef";
 const FIELD: &str = "pangolin-access-token";
 
 /// Gives Ann access. This node does not know the tokens yet.
@@ -33,6 +33,7 @@ async fn a_personal_token_acts_as_its_person() {
     for (fields, keeps_authorization) in [
         (&[("authorization", &*as_password)][..], false),
         (&[("authorization", &as_both)], false),
+        (&[("authorization", &format!("Bearer {ANN}"))], false),
         (&[(FIELD, ANN), ("cookie", "__Host-pangolin_visit=user.2")], false),
         (&[(FIELD, ANN), ("authorization", &own)], true),
     ] {
@@ -68,7 +69,9 @@ async fn a_public_service_gets_its_own_credentials_but_no_personal_token() {
             ["authorization", FIELD, "remote-"].iter().all(|field| !response.text().contains(field)),
             "{response:?}"
         );
-        let own = basic(&format!("git:{}", ANN.replace("ann", "own")));
+        let unknown = format!("Bearer {}", ANN.replace("ann", "new"));
+        assert!(!ask(&mut client, "GET", "/", &[("authorization", &unknown)]).await.text().contains("pgtok"));
+        let own = basic(&format!("git:{}", ANN.replace("pgtok", "other")));
         assert!(ask(&mut client, "GET", "/", &[("authorization", &own)]).await.text().contains(&own));
     }
 }

@@ -39,7 +39,8 @@ pub(super) enum Action {
 }
 
 /// Every way in, and every way to a new credential.
-pub(super) const ATTEMPTS: [Action; 10] = [
+pub(super) const ATTEMPTS: [Action; 11] = [
+    SignIn(Method::Provider),
     Invite,
     SignIn(Method::Provider),
     SignIn(Method::Password),

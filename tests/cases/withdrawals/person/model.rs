@@ -50,7 +50,10 @@ impl Person {
             && match method {
                 Method::Password => self.has_password,
                 Method::Passkey => self.has_passkey,
-                Method::Provider => true,
+                // The person is a viewer, and so is linked by address only without other credentials.
+                Method::Provider => {
+                    self.is_linked || self.listed().iter().all(|kind| ["key", "device"].contains(kind))
+                }
             }
     }
 
