@@ -34,5 +34,5 @@ fi
 shellcheck "${SHELL_SCRIPTS[@]}"
 "$tools/python/bin/ruff" check --no-cache "${PYTHON_SCRIPTS[@]}"
 PYTHONPATH="$tools/python" python3 -m mypy --strict --cache-dir /dev/null "${PYTHON_SCRIPTS[@]}"
-"$tools/node_modules/.bin/oxlint" --deny-warnings "${BROWSER_SCRIPTS[@]}"
+"$tools/node_modules/.bin/oxlint" --deny-warnings "${BROWSER_SCRIPTS[@]}" scripts/ci/sign-in-test/provider.js
 "$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 "${BROWSER_SCRIPTS[@]}"
