@@ -28,6 +28,7 @@ pub(crate) struct Browser {
 
 #[derive(Debug)]
 pub(crate) struct Page {
+    /// Zero if the node has closed the connection without a response, as it does when the access is withdrawn.
     pub(crate) status: u16,
     pub(crate) url: String,
     pub(crate) text: String,
@@ -139,7 +140,7 @@ impl Browser {
                 value => jar.insert(name.to_owned(), value.to_owned()),
             };
         }
-        let status = text.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+        let status = text.split(' ').nth(1).map_or(0, |status| status.parse().expect("a status"));
         let location = field("location: ").pop();
         (Page { status, url: url.to_owned(), text }, location)
     }

@@ -124,13 +124,13 @@ impl AccountPages {
         if let (false, Err(Problem::Refused(refusal))) = (is_open, &result) {
             self.records.sign_in_refused(user, email, request.peer, &refusal.to_string());
         }
-        let revision = if is_open { state.revision() } else { result? };
+        let mut revision = if is_open { state.revision() } else { result? };
         self.records.signed_in(email, request.peer, &format!("with {with}, {}", request.device));
         let mut next = Destination::keep(destination, SIGN_IN);
         // Applications still have cookies for the replaced session, and signing out would no longer end it.
         if let Some(Login { user: earlier, id, .. }) = &request.login {
             let change = AccountChange::SessionsEnded { user: earlier.id, id: Some(*id) };
-            let _ = self.change(Some(earlier.id), "signed in again", change).await;
+            revision = self.change(Some(earlier.id), "signed in again", change).await.unwrap_or(revision);
             if destination.is_none() {
                 next = ACCOUNT.to_owned();
             }
