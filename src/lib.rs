@@ -8,6 +8,7 @@ pub mod clock;
 pub mod config;
 pub mod connectors;
 pub mod context;
+mod control_host;
 pub mod durable;
 pub mod export;
 #[cfg(any(test, fuzzing))]

@@ -21,7 +21,7 @@ use pangolin_api::Api;
 use pangolin_core::{ClusterState, error_text::error_text, plan::plan, record::NodeRole};
 use pangolin_dns::{DnsServer, GeoFiles};
 use pangolin_edge::{BoundEdge, ClientPlace, PlaceQuery};
-use pangolin_pages::{accounts::AccountPages, gate::NodeGate};
+use pangolin_pages::gate::NodeGate;
 use pangolin_peer::{BoundPeers, Service};
 use pangolin_raft::{Cluster, RaftConfig, Timing};
 use pangolin_tunnel::{TunnelLayer, control::ControlService};
@@ -50,12 +50,9 @@ use crate::{
     bus::{Bus, BusHandler},
     clock,
     config::{Config, TimingChoice},
-    connectors::{
-        control::{ConnectorBackend, ControlHost},
-        endpoints::EndpointsFile,
-        moves::TunnelMoves,
-    },
+    connectors::{control::ConnectorBackend, endpoints::EndpointsFile, moves::TunnelMoves},
     context::NodeContext,
+    control_host::ControlHost,
     durable::DurableData,
     export::{self, Connections},
     health::{
@@ -424,7 +421,7 @@ async fn start_layers(
     let (cluster, health) = (core.ctx.cluster.clone(), core.ctx.sign_in_health.clone());
     let gate = Arc::new(NodeGate::new(cluster, keyring.watch(), contact, note, locate, health)?);
     tasks.spawn("gate", gate.clone().run(shutdown.clone()));
-    let host = ControlHost { control: control.clone(), accounts: Arc::new(AccountPages::new(&gate)), api };
+    let host = ControlHost::new(control.clone(), &gate, api, &core.ctx, shutdown.clone());
     certify_addresses(&mut edge, core, &keyring.now(), first);
     let (edge, edge_task) = edge.start(Arc::new(dialer), Arc::new(host), gate.clone());
     edge.keep_foreign_ports_in(core.config.state_dir.join("foreign-ports.json"));

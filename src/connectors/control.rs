@@ -1,12 +1,8 @@
-//! Handles the requests of connectors on the control channel: credentials, registration, and the state of tunnels. Also
-//! serves the control host, which has the control channel and the API.
+//! Handles the requests of connectors on the control channel: credentials, registration, and the state of tunnels.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
-use hyper::body::Incoming;
-use pangolin_api::{Api, Caller, Credentials};
 use pangolin_core::{
     Body, Cause, Fence, InvitationText, NodeId, Object, Refusal, SiteId,
     access::principal,
@@ -15,12 +11,8 @@ use pangolin_core::{
     plan::TunnelPlan,
     record::{Digest, TunnelKey},
 };
-use pangolin_edge::{EdgeBody, LocalService};
-use pangolin_pages::accounts::AccountPages;
 use pangolin_raft::Proposal;
-use pangolin_tunnel::control::{
-    ControlService, ProvisionError, Provisioned, RegisterError, RemoteAddress, SiteControl,
-};
+use pangolin_tunnel::control::{ProvisionError, Provisioned, RegisterError, SiteControl};
 use pangolin_wire::{Issuer, check_secret, random_id, random_secret};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
@@ -235,48 +227,6 @@ impl SiteControl for ConnectorBackend {
 /// after a Newt has ended, its tunnel still looks alive. A restarted Newt must not be rejected because of this.
 fn is_running(multi_homed: bool, alive: bool, connected: bool, starting: bool) -> bool {
     if multi_homed { alive || connected && starting } else { connected && (alive || starting) }
-}
-
-/// Browsers then use only HTTPS for the control host, for a year. Names below it are not affected.
-const HTTPS_ONLY: http::HeaderValue = http::HeaderValue::from_static("max-age=31536000");
-
-/// The control host: the control channel of connectors, pages for people with an account, and the API.
-pub struct ControlHost {
-    /// The control channel.
-    pub control: Arc<ControlService>,
-    /// Pages for people with an account.
-    pub accounts: Arc<AccountPages>,
-    /// The API.
-    pub api: Api,
-}
-
-impl LocalService for ControlHost {
-    fn call(
-        &self,
-        mut request: Request<Incoming>,
-        peer: SocketAddr,
-    ) -> BoxFuture<'static, Response<EdgeBody>> {
-        let (control, accounts, api) = (self.control.clone(), self.accounts.clone(), self.api.clone());
-        Box::pin(async move {
-            if ControlService::serves(request.uri().path()) {
-                request.extensions_mut().insert(RemoteAddress(peer));
-                return control.handle(request).await.map(EdgeBody::new);
-            }
-            let mut response = if AccountPages::serves(request.uri().path()) {
-                accounts.handle(request, peer).await
-            } else {
-                let session = match request.headers().contains_key(http::header::AUTHORIZATION) {
-                    true => None,
-                    false => accounts.session_of(request.headers(), peer).await,
-                };
-                let credentials =
-                    session.map_or(Credentials::Bearer, |(user, id)| Credentials::Cookie(user, id));
-                api.call(request, Caller { credentials, remote: Some(peer) }).await.map(EdgeBody::new)
-            };
-            response.headers_mut().insert(http::header::STRICT_TRANSPORT_SECURITY, HTTPS_ONLY);
-            response
-        })
-    }
 }
 
 #[cfg(test)]

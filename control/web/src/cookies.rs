@@ -10,6 +10,8 @@ pub(crate) const VISIT: &str = "__Host-pangolin_visit";
 pub(crate) const BROWSER: &str = "__Host-pangolin_browser";
 /// A part of a long path, followed by its number. The next long path in the same browser replaces all parts.
 pub(crate) const PATH: &str = "__Host-pangolin_path";
+/// The result of a form of the dashboard, for the next page.
+pub(crate) const NOTICE: &str = "__Host-pangolin_notice";
 
 /// Returns the value of the first cookie with this name.
 pub(crate) fn read<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

@@ -26,6 +26,11 @@ impl Form {
         self.find(name).unwrap_or_default()
     }
 
+    /// Returns the names and values of all fields.
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
     /// Returns the fields as a query, with one more.
     pub(crate) fn query_with(&self, name: &str, value: &str) -> String {
         form_urlencoded::Serializer::new(String::new())

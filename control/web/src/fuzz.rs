@@ -4,6 +4,7 @@
 pub fn visitor(bytes: &[u8]) {
     crate::gate::fuzz(bytes);
     crate::accounts::fuzz(bytes);
+    crate::dashboard::fuzz(bytes);
 }
 
 #[cfg(test)]

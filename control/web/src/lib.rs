@@ -1,7 +1,9 @@
-//! Every HTML page: the [`gate`] on the hosts of services, and the pages for [`accounts`] on the control host.
+//! Every HTML page: the [`gate`] on the hosts of services, and the [`dashboard`] and the pages for [`accounts`] on the
+//! control host.
 
 pub mod accounts;
 mod cookies;
+pub mod dashboard;
 mod form;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;

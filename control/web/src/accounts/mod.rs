@@ -54,12 +54,14 @@ use crate::{
 
 /// The first page: the applications of the user.
 const HOME: &str = "/";
-const SIGN_IN: &str = "/sign-in";
+/// The same page for users whose first page is the dashboard.
+pub(crate) const APPLICATIONS: &str = "/applications";
+pub(crate) const SIGN_IN: &str = "/sign-in";
 const SIGN_IN_CODE: &str = "/sign-in/code";
 /// Sends a link for a new password by mail.
 const RESET: &str = "/sign-in/reset";
-const SIGN_OUT: &str = "/sign-out";
-const ACCOUNT: &str = "/account";
+pub(crate) const SIGN_OUT: &str = "/sign-out";
+pub(crate) const ACCOUNT: &str = "/account";
 const SECOND_FACTOR: &str = "/account/second-factor";
 /// Followed by the text of a one-time link.
 const SET_PASSWORD: &str = "/set-password/";
@@ -121,7 +123,7 @@ impl AccountPages {
         let is_below =
             |page: &str| path.strip_prefix(page).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         is_below(SIGN_IN)
-            || [HOME, SIGN_OUT].contains(&path)
+            || [HOME, APPLICATIONS, SIGN_OUT].contains(&path)
             || is_below(ACCOUNT)
             || path.starts_with(SET_PASSWORD)
             || path == KEYS_PATH
@@ -253,7 +255,7 @@ fn json(text: String) -> Response<String> {
     response
 }
 
-fn message(status: StatusCode, title: &str, text: &str) -> Response<String> {
+pub(crate) fn message(status: StatusCode, title: &str, text: &str) -> Response<String> {
     html(status, Message { title, text, ..Message::default() }.page())
 }
 

@@ -8,8 +8,8 @@ use warp::{Filter as _, filters::BoxedFilter, path::FullPath};
 
 use self::Handler::{Public, User};
 use super::{
-    ACCOUNT, AccountPages, HOME, RESET, SECOND_FACTOR, SET_PASSWORD, SIGN_IN, SIGN_IN_CODE, SIGN_OUT, json,
-    message,
+    ACCOUNT, APPLICATIONS, AccountPages, HOME, RESET, SECOND_FACTOR, SET_PASSWORD, SIGN_IN, SIGN_IN_CODE,
+    SIGN_OUT, json, message,
     passkey::SIGN_IN_PASSKEY,
     provider::{RETURN, START},
     provider_logout::LOGOUT,
@@ -39,6 +39,7 @@ pub(super) fn all() -> Route {
     let show_account = User(|p, r, login| ready(p.show_account(r, login, Ok(""))).boxed());
     let routes = [
         get(at(HOME), User(|p, r, login| ready(p.show_applications(r, login)).boxed())),
+        get(at(APPLICATIONS), User(|p, r, login| ready(p.show_applications(r, login)).boxed())),
         get(at(SIGN_IN), Public(|p, r| p.show_sign_in(r).boxed())),
         post(at(SIGN_IN), Public(|p, r| p.sign_in(r).boxed())),
         post(at(SIGN_IN_CODE), Public(|p, r| p.check_code(r).boxed())),

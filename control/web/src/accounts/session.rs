@@ -2,10 +2,11 @@
 
 use http::{Response, StatusCode};
 use pangolin_core::{
-    Body, Revision, UserId,
+    Actor, Body, Revision, UserId,
     access::{
         account::{AccountChange, PlannedSignIn, SecondFactor, Session},
         principal,
+        rights::Rights,
     },
     id::SessionId,
 };
@@ -150,6 +151,16 @@ impl AccountPages {
         destination: Option<&Destination>,
     ) -> Response<String> {
         let state = self.cluster.state();
+        if let Some(to) =
+            destination.filter(|to| state.settings().is_some_and(|own| own.control_host == to.host))
+        {
+            let session = state.accounts().sessions.get(&(login.user.id, login.id));
+            let has_rights = !Rights::of(&state, &Actor::User(login.user.id)).is_empty();
+            return match session.is_some_and(|session| session.factors < 2) && has_rights {
+                true => self.ask_second_factor(request, login, destination),
+                false => see_other(&request.address(&to.path), None),
+            };
+        }
         let found = destination.and_then(|to| Some((to, state.resource_for(&to.host)?)));
         let Some((to, resource)) = found else { return see_other(&request.address(HOME), None) };
         let Destination { host, path, browser, again } = to;
@@ -173,11 +184,7 @@ impl AccountPages {
             return html(StatusCode::FORBIDDEN, page);
         }
         if sign_in.second_factor && user.factors < 2 {
-            if state.has_passkey(login.user.id) {
-                return self.ask_again(request, login, destination, None);
-            }
-            // The session would have two factors if the user had an authenticator app.
-            return see_other(&request.address(&Destination::keep(destination, SECOND_FACTOR)), None);
+            return self.ask_second_factor(request, login, destination);
         }
         let scope = Scope { host, resource: resource.id, browser: Some(browser) };
         let code = self.codes.sign(scope, &Visit::User(visit), now + CODE_LIFETIME);
@@ -187,6 +194,19 @@ impl AccountPages {
             query.append_pair("again", "1");
         }
         see_other(&format!("https://{host}{port}{ENTER_PATH}?{}", query.finish()), None)
+    }
+
+    fn ask_second_factor(
+        &self,
+        request: &PageRequest,
+        login: &Login,
+        destination: Option<&Destination>,
+    ) -> Response<String> {
+        if self.cluster.state().has_passkey(login.user.id) {
+            return self.ask_again(request, login, destination, None);
+        }
+        // The session would have two factors if the user had an authenticator app.
+        see_other(&request.address(&Destination::keep(destination, SECOND_FACTOR)), None)
     }
 
     /// Ends the session of the request.

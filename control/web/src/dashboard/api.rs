@@ -1,0 +1,146 @@
+//! Calls the API as the user of a page.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{Method, Request, Response, header};
+use pangolin_core::Revision;
+use pangolin_wire::{
+    BASE_PATH, Code, Envelope, Failure, REQUEST_ID_HEADER, REVISION_HEADER, endpoints::Endpoint,
+};
+use serde::de::DeserializeOwned;
+use uuid::Uuid;
+
+use super::{SessionKey, context::PageContext};
+
+/// Passes a request to the API of this node, for a session and the address of its client.
+pub type CallApi =
+    Box<dyn Fn(Request<Bytes>, SessionKey, SocketAddr) -> BoxFuture<'static, Response<Bytes>> + Send + Sync>;
+
+/// A request to the API.
+pub(super) struct ApiCall {
+    pub(super) method: Method,
+    /// Path and query below [`BASE_PATH`].
+    pub(super) uri: String,
+    pub(super) body: Vec<u8>,
+    pub(super) id: Option<Uuid>,
+    pub(super) if_match: Option<String>,
+}
+
+impl ApiCall {
+    pub(super) fn to<E: Endpoint>(endpoint: &E, query: &E::Query) -> Self {
+        Self {
+            method: E::DECLARATION.method,
+            uri: endpoint.uri(query),
+            body: Vec::new(),
+            id: None,
+            if_match: None,
+        }
+    }
+}
+
+/// A successful response of the API.
+pub(super) struct ApiReply {
+    response: Response<Bytes>,
+}
+
+impl ApiReply {
+    fn header(&self, name: &str) -> Option<&str> {
+        self.response.headers().get(name)?.to_str().ok()
+    }
+
+    pub(super) fn revision(&self) -> Option<Revision> {
+        self.header(REVISION_HEADER)?.parse().ok()
+    }
+
+    fn envelope<T: DeserializeOwned>(&self) -> Result<Envelope<T>, Failure> {
+        serde_json::from_slice(self.response.body()).map_err(unreadable)
+    }
+
+    pub(super) fn data<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        self.envelope()?.data.map_or_else(|| serde_json::from_str("null").map_err(unreadable), Ok)
+    }
+
+    /// Effects on access that the request did not name.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.envelope::<serde::de::IgnoredAny>().map(|envelope| envelope.warnings).unwrap_or_default()
+    }
+}
+
+/// Returns an error in the form of the API's errors.
+pub(super) fn failure(code: Code, message: impl Into<String>) -> Failure {
+    let (status, message) = (code.status(), message.into());
+    Failure { status, code, reason: None, field: None, message, hint: None, request_id: None }
+}
+
+/// Returns an error that a form shows at a field.
+pub(super) fn invalid(field: &str, message: impl Into<String>) -> Failure {
+    Failure { field: Some(field.to_owned()), ..failure(Code::Invalid, message) }
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Failure {
+    failure(Code::Internal, format!("the call of the API failed: {error}"))
+}
+
+impl PageContext {
+    /// Reads an endpoint with the default query.
+    pub(super) async fn get<E: Endpoint<Query: Default>>(&self, endpoint: E) -> Result<E::Response, Failure> {
+        self.call(ApiCall::to(&endpoint, &Default::default())).await?.data()
+    }
+
+    /// Reads an endpoint with a query.
+    pub(super) async fn get_with<E: Endpoint>(
+        &self,
+        endpoint: E,
+        query: E::Query,
+    ) -> Result<E::Response, Failure> {
+        let call = ApiCall::to(&endpoint, &query);
+        self.call(call).await?.data()
+    }
+
+    /// Reads an object with its `ETag`, for [`super::form::ChangeForm::if_match`].
+    pub(super) async fn get_tagged<E: Endpoint<Query = ()>>(
+        &self,
+        endpoint: E,
+    ) -> Result<(E::Response, Option<String>), Failure> {
+        let reply = self.call(ApiCall::to(&endpoint, &())).await?;
+        Ok((reply.data()?, reply.header(header::ETAG.as_str()).map(str::to_owned)))
+    }
+
+    /// Calls an endpoint that has a body, but changes nothing.
+    pub(super) async fn preview<E: Endpoint<Query = ()>>(
+        &self,
+        endpoint: E,
+        body: &E::Body,
+    ) -> Result<E::Response, Failure> {
+        let body = serde_json::to_vec(body).map_err(unreadable)?;
+        self.call(ApiCall { body, ..ApiCall::to(&endpoint, &()) }).await?.data()
+    }
+
+    pub(super) async fn call(&self, call: ApiCall) -> Result<ApiReply, Failure> {
+        send(&self.dashboard.api, self.session, self.peer, call).await
+    }
+}
+
+pub(super) async fn send(
+    api: &CallApi,
+    session: SessionKey,
+    peer: SocketAddr,
+    call: ApiCall,
+) -> Result<ApiReply, Failure> {
+    let mut request = Request::builder().method(call.method).uri(format!("{BASE_PATH}{}", call.uri));
+    if let Some(id) = call.id {
+        request = request.header(REQUEST_ID_HEADER, id.to_string());
+    }
+    if let Some(tag) = call.if_match {
+        request = request.header(header::IF_MATCH, tag);
+    }
+    let request = request.body(call.body.into()).map_err(unreadable)?;
+    let reply = ApiReply { response: api(request, session, peer).await };
+    if reply.response.status().is_success() {
+        return Ok(reply);
+    }
+    let Envelope::<()> { status, code, reason, field, message, hint, request_id, .. } = reply.envelope()?;
+    Err(Failure { status, code: code.unwrap_or(Code::Unknown), reason, field, message, hint, request_id })
+}

@@ -1,0 +1,202 @@
+//! Forms that change something. A [`ChangeForm`] describes the fields and the call of the API. The rest is the same for all forms:
+//! errors at their field, changes by someone else, repeated requests, and the same change as a command or a file.
+
+mod command;
+mod field;
+mod submit;
+mod values;
+mod view;
+
+use std::{future::Future, sync::Arc};
+
+pub(super) use command::CommandLine;
+pub(super) use field::Field;
+use futures_util::future::BoxFuture;
+use maud::{Markup, html};
+use pangolin_core::model::OfKind;
+use pangolin_wire::{
+    Failure,
+    endpoints::{Declaration, Endpoint},
+};
+use serde::Serialize;
+use serde_json::Value;
+pub(super) use submit::{Done, Submission, submit};
+pub(super) use values::Values;
+
+use super::{
+    content::{Content, PageError},
+    context::PageContext,
+};
+
+pub(super) type Prepared = Result<ChangeForm, PageError>;
+
+type Outcome = BoxFuture<'static, Result<Done, Failure>>;
+type Action = Box<dyn Fn(Arc<Submission>) -> Outcome + Send + Sync>;
+type FileText = Box<dyn Fn(PageContext, Value) -> BoxFuture<'static, Result<String, Failure>> + Send + Sync>;
+
+/// A form with its own page. Other pages can embed it.
+pub(super) struct ChangeForm {
+    title: String,
+    button: String,
+    is_dangerous: bool,
+    /// Names and addresses of the pages above it. Cancelling returns to the last one, and so does a change by default.
+    parents: Vec<(String, String)>,
+    introduction: Markup,
+    fields: Vec<Field>,
+    /// Each with whether it is a warning.
+    consequences: Vec<(bool, Markup)>,
+    /// What the user must type to confirm.
+    confirmation: Option<String>,
+    /// The endpoint, or the most restricted one if there are several.
+    declaration: Declaration,
+    uri: String,
+    /// Fields of the request that the user can't change.
+    fixed: Value,
+    tag: Option<String>,
+    notice: String,
+    action: Option<Action>,
+    command: Option<Box<dyn Fn(CommandLine) -> CommandLine + Send + Sync>>,
+    file: Option<FileText>,
+    frame: Box<dyn Fn(Content) -> Content + Send + Sync>,
+}
+
+impl ChangeForm {
+    /// Returns a form that sends its fields to an endpoint. The title is also the text of the button.
+    pub(super) fn new<E: Endpoint<Query: Default>>(title: impl Into<String>, endpoint: &E) -> Self {
+        let title = title.into();
+        Self {
+            button: title.clone(),
+            title,
+            is_dangerous: false,
+            parents: Vec::new(),
+            introduction: html! {},
+            fields: Vec::new(),
+            consequences: Vec::new(),
+            confirmation: None,
+            declaration: E::DECLARATION,
+            uri: endpoint.uri(&Default::default()),
+            fixed: Value::Object(serde_json::Map::new()),
+            tag: None,
+            notice: "Saved".to_owned(),
+            action: None,
+            command: None,
+            file: None,
+            frame: Box::new(|content| content),
+        }
+    }
+
+    /// Sets the text of the button: the action and the object.
+    pub(super) fn button(self, text: impl Into<String>) -> Self {
+        Self { button: text.into(), ..self }
+    }
+
+    /// Marks a form with which something is lost or stopped.
+    pub(super) fn dangerous(self) -> Self {
+        Self { is_dangerous: true, ..self }
+    }
+
+    /// Adds a page above the form, starting at the top.
+    pub(super) fn below(mut self, name: impl Into<String>, address: impl Into<String>) -> Self {
+        self.parents.push((name.into(), address.into()));
+        self
+    }
+
+    /// Sets what is shown between the heading and the fields.
+    pub(super) fn introduction(self, introduction: Markup) -> Self {
+        Self { introduction, ..self }
+    }
+
+    pub(super) fn fields(mut self, fields: impl IntoIterator<Item = Field>) -> Self {
+        self.fields.extend(fields);
+        self
+    }
+
+    /// Fills the fields that were added so far with the values at their paths in an object.
+    pub(super) fn filled_from(mut self, object: &impl Serialize) -> Self {
+        let object = serde_json::to_value(object).unwrap_or_default();
+        self.fields.iter_mut().for_each(|field| field.fill_from(&object));
+        self
+    }
+
+    /// Takes the hints that the fields lack, and their limits, from the type of the settings.
+    pub(super) fn described_by<T: OfKind>(mut self) -> Self {
+        let schema = T::KIND.schema();
+        self.fields.iter_mut().for_each(|field| field.describe_from(&schema));
+        self
+    }
+
+    /// Sets the JSON object to which the fields are added.
+    pub(super) fn fixed(self, fixed: Value) -> Self {
+        Self { fixed, ..self }
+    }
+
+    /// Says above the button what the change causes.
+    pub(super) fn consequence(mut self, text: impl maud::Render) -> Self {
+        self.consequences.push((false, text.render()));
+        self
+    }
+
+    /// Says above the button what can't be undone, or what makes the next failure worse.
+    pub(super) fn warning(mut self, text: impl maud::Render) -> Self {
+        self.consequences.push((true, text.render()));
+        self
+    }
+
+    /// Asks the user to type a name.
+    pub(super) fn confirmed_by(self, name: impl Into<String>) -> Self {
+        Self { confirmation: Some(name.into()), ..self }
+    }
+
+    /// Refuses the change if any part of the object has changed. Without a tag, only the values of the fields are compared.
+    pub(super) fn if_match(self, tag: Option<String>) -> Self {
+        Self { tag, ..self }
+    }
+
+    /// Sets what the next page says, in the past tense.
+    pub(super) fn notice(self, text: impl Into<String>) -> Self {
+        Self { notice: text.into(), ..self }
+    }
+
+    /// Replaces the call of the endpoint, for example to make several calls or to show a secret.
+    pub(super) fn action<F: Future<Output = Result<Done, Failure>> + Send + 'static>(
+        self,
+        action: impl Fn(Arc<Submission>) -> F + Send + Sync + 'static,
+    ) -> Self {
+        Self { action: Some(Box::new(move |submission| Box::pin(action(submission)))), ..self }
+    }
+
+    /// Describes the same change as a command of `pangolinctl`. Without one, the form shows its request to the API.
+    pub(super) fn command(self, write: impl Fn(CommandLine) -> CommandLine + Send + Sync + 'static) -> Self {
+        Self { command: Some(Box::new(write)), ..self }
+    }
+
+    /// Describes the same change as a file for `apply`. The function gets the values of the fields.
+    pub(super) fn file<F: Future<Output = Result<String, Failure>> + Send + 'static>(
+        self,
+        write: impl Fn(PageContext, Value) -> F + Send + Sync + 'static,
+    ) -> Self {
+        Self { file: Some(Box::new(move |ctx, body| Box::pin(write(ctx, body)))), ..self }
+    }
+
+    /// Changes the page of the form, for example to add the steps of the first run.
+    pub(super) fn framed(self, frame: impl Fn(Content) -> Content + Send + Sync + 'static) -> Self {
+        Self { frame: Box::new(frame), ..self }
+    }
+
+    fn back(&self) -> &str {
+        self.parents.last().map_or("/", |(_, address)| address)
+    }
+}
+
+/// See [`crate::fuzz`]: any form can be read, and its values stay single words of a command.
+#[cfg(any(test, fuzzing))]
+pub(super) fn fuzz(bytes: &[u8]) {
+    if let Ok(values) = Values::decode(bytes) {
+        for field in
+            [Field::text("a.b", ""), Field::number("a", ""), Field::lines("a", ""), Field::check("a", "")]
+        {
+            let _ = field.read(&values);
+        }
+    }
+    assert!(!command::quote(&String::from_utf8_lossy(bytes)).contains(char::is_control));
+}

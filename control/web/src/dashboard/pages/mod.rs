@@ -1,0 +1,35 @@
+//! The pages and forms, one file or folder for each subject.
+
+pub(super) mod backups;
+pub(super) mod certificates;
+pub(super) mod dns;
+pub(super) mod events;
+pub(super) mod nodes;
+pub(super) mod overview;
+pub(super) mod people;
+pub(super) mod requests;
+pub(super) mod resources;
+pub(super) mod settings;
+pub(super) mod setup;
+pub(super) mod sites;
+pub(super) mod why;
+
+use super::routes::Routes;
+
+pub(super) fn all() -> Routes {
+    let mut routes = Routes::default();
+    backups::routes(&mut routes);
+    certificates::routes(&mut routes);
+    dns::routes(&mut routes);
+    events::routes(&mut routes);
+    nodes::routes(&mut routes);
+    overview::routes(&mut routes);
+    people::routes(&mut routes);
+    requests::routes(&mut routes);
+    resources::routes(&mut routes);
+    settings::routes(&mut routes);
+    setup::routes(&mut routes);
+    sites::routes(&mut routes);
+    why::routes(&mut routes);
+    routes
+}

@@ -1,0 +1,5 @@
+//! Pages: requests.
+
+use crate::dashboard::routes::Routes;
+
+pub(super) fn routes(_: &mut Routes) {}

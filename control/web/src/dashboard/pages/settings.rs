@@ -1,0 +1,5 @@
+//! Pages: settings.
+
+use crate::dashboard::routes::Routes;
+
+pub(super) fn routes(_: &mut Routes) {}

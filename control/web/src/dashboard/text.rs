@@ -1,0 +1,134 @@
+//! Turns values into text for pages and addresses.
+
+use std::{fmt::Display, time::Duration};
+
+use pangolin_core::Timestamp;
+use pangolin_wire::{Code, Failure};
+
+const MONTHS: [&str; 12] = [
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+];
+
+/// Returns a path with a query. Empty values are omitted.
+pub(super) fn address(path: &str, fields: &[(&str, &str)]) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    query.extend_pairs(fields.iter().filter(|(_, value)| !value.is_empty()));
+    match query.finish() {
+        query if query.is_empty() => path.to_owned(),
+        query => format!("{path}?{query}"),
+    }
+}
+
+/// Encodes any text as one segment of a path.
+pub(super) fn segment(text: impl Display) -> String {
+    form_urlencoded::byte_serialize(text.to_string().as_bytes()).collect::<String>().replace('+', "%20")
+}
+
+/// Returns a message of the API as a sentence. Host names and addresses at its start keep their letters.
+pub(super) fn sentence(text: &str) -> String {
+    let is_word = text
+        .split(' ')
+        .next()
+        .is_some_and(|first| first.chars().all(|c| c.is_alphabetic() || "':,".contains(c)));
+    let mut letters = text.chars();
+    let start: String = if is_word {
+        letters.next().into_iter().flat_map(char::to_uppercase).collect()
+    } else {
+        String::new()
+    };
+    let end = if text.is_empty() || text.ends_with(['.', '!', '?', ':']) { "" } else { "." };
+    format!("{start}{}{end}", letters.as_str())
+}
+
+/// Says what has happened, and what to do.
+pub(super) fn failure(failure: &Failure) -> String {
+    match (failure.code, &failure.hint) {
+        (Code::NotAppended, _) => {
+            "Nothing was changed, because the cluster has no leader. Try again.".to_owned()
+        }
+        (Code::OutcomeUnknown | Code::NotVisibleYet, _) => {
+            "The node didn't confirm this change. Send the form again: the change is made only once."
+                .to_owned()
+        }
+        (_, Some(hint)) => format!("{} {hint}", sentence(&failure.message)),
+        (_, None) => sentence(&failure.message),
+    }
+}
+
+/// Returns a number with commas between the thousands.
+pub(super) fn number(number: impl Display) -> String {
+    let digits = number.to_string();
+    let with_comma = |(position, digit)| {
+        [(position > 0 && (digits.len() - position) % 3 == 0).then_some(','), Some(digit)]
+    };
+    digits.char_indices().flat_map(with_comma).flatten().collect()
+}
+
+/// Returns "1 site" or "2 sites".
+pub(super) fn count(count: impl Display, one: &str, many: &str) -> String {
+    let count = number(count);
+    format!("{count} {}", if count == "1" { one } else { many })
+}
+
+/// Returns a duration in its largest unit: "40 seconds", "9 days".
+pub(super) fn duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ ..120 => count(seconds, "second", "seconds"),
+        seconds @ ..7200 => count(seconds / 60, "minute", "minutes"),
+        seconds @ ..172_800 => count(seconds / 3600, "hour", "hours"),
+        seconds => count(seconds / 86_400, "day", "days"),
+    }
+}
+
+/// Returns "14:03" for today, "21 November" for this year, and the whole date otherwise.
+pub(super) fn time(at: Timestamp, now: Timestamp) -> String {
+    let (at, now) = (at.to_string(), now.to_string());
+    let part = |from, to| at.get(from..to).unwrap_or_default();
+    let month =
+        part(5, 7).parse::<usize>().ok().and_then(|month| MONTHS.get(month.checked_sub(1)?)).unwrap_or(&"");
+    let day = part(8, 10).trim_start_matches('0');
+    match (now.starts_with(part(0, 10)), now.starts_with(part(0, 4))) {
+        (true, _) => part(11, 16).to_owned(),
+        (_, true) => format!("{day} {month}"),
+        _ => format!("{day} {month} {}", part(0, 4)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_become_text() {
+        let at = |text: &str| text.parse::<pangolin_wire::Moment>().expect("a time").0;
+        let now = at("2026-11-21T14:03:00Z");
+        for (text, expected) in [
+            (address("/why", &[("name", "a b&c"), ("kind", "")]), "/why?name=a+b%26c"),
+            (address("/why", &[("kind", "")]), "/why"),
+            (segment("a b/+"), "a%20b%2F%2B"),
+            (sentence("the site is offline"), "The site is offline."),
+            (sentence("wiki.example.com fails"), "wiki.example.com fails."),
+            (sentence("n2 is down."), "n2 is down."),
+            (number(1_234_567), "1,234,567"),
+            (count(1, "site", "sites"), "1 site"),
+            (count(200, "site", "sites"), "200 sites"),
+            (duration(Duration::from_secs(9 * 86_400)), "9 days"),
+            (time(at("2026-11-21T02:14:33Z"), now), "02:14"),
+            (time(at("2026-09-03T02:14:33Z"), now), "3 September"),
+            (time(at("2027-01-21T02:14:33Z"), now), "21 January 2027"),
+        ] {
+            assert_eq!(text, expected);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Serves the control host: the control channel of connectors, the dashboard, the account pages and the API.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use http::{HeaderValue, Request, Response, header};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use pangolin_api::{Api, Caller, Credentials};
+use pangolin_edge::{EdgeBody, LocalService};
+use pangolin_pages::{
+    accounts::AccountPages,
+    dashboard::{CallApi, Dashboard},
+    gate::NodeGate,
+};
+use pangolin_tunnel::control::{ControlService, RemoteAddress};
+use tokio_util::sync::CancellationToken;
+
+use crate::context::NodeContext;
+
+/// Browsers then use only HTTPS for the control host, for a year. Names below it are not affected.
+const HTTPS_ONLY: HeaderValue = HeaderValue::from_static("max-age=31536000");
+
+/// Passes each request to the part that serves its path.
+#[derive(Clone)]
+pub(crate) struct ControlHost {
+    control: Arc<ControlService>,
+    accounts: Arc<AccountPages>,
+    dashboard: Arc<Dashboard>,
+    api: Api,
+}
+
+impl ControlHost {
+    pub(crate) fn new(
+        control: Arc<ControlService>,
+        gate: &NodeGate,
+        api: Api,
+        ctx: &NodeContext,
+        shutdown: CancellationToken,
+    ) -> Self {
+        let dashboard = Arc::new(Dashboard::new(ctx.cluster.clone(), for_pages(api.clone()), shutdown));
+        Self { control, accounts: Arc::new(AccountPages::new(gate)), dashboard, api }
+    }
+
+    async fn respond(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<EdgeBody> {
+        let has_key = request.headers().contains_key(header::AUTHORIZATION);
+        let session = match has_key && request.uri().path().starts_with(pangolin_wire::BASE_PATH) {
+            true => None,
+            false => self.accounts.session_of(request.headers(), peer).await,
+        };
+        if self.dashboard.serves(&request, session) {
+            return self.dashboard.handle(request, session, peer).await;
+        }
+        if AccountPages::serves(request.uri().path()) {
+            return self.accounts.handle(request, peer).await;
+        }
+        let credentials = session.map_or(Credentials::Bearer, |(user, id)| Credentials::Cookie(user, id));
+        self.api.call(request, Caller { credentials, remote: Some(peer) }).await.map(EdgeBody::new)
+    }
+}
+
+/// Returns the function with which pages call the API as their user.
+fn for_pages(api: Api) -> CallApi {
+    Box::new(move |request, (user, id), peer| {
+        let (api, caller) =
+            (api.clone(), Caller { credentials: Credentials::Session(user, id), remote: Some(peer) });
+        Box::pin(async move {
+            let (head, body) = api.call(request.map(Full::new), caller).await.into_parts();
+            Response::from_parts(head, body.collect().await.map(|body| body.to_bytes()).unwrap_or_default())
+        })
+    })
+}
+
+impl LocalService for ControlHost {
+    fn call(
+        &self,
+        mut request: Request<Incoming>,
+        peer: SocketAddr,
+    ) -> BoxFuture<'static, Response<EdgeBody>> {
+        let host = self.clone();
+        Box::pin(async move {
+            if ControlService::serves(request.uri().path()) {
+                request.extensions_mut().insert(RemoteAddress(peer));
+                return host.control.handle(request).await.map(EdgeBody::new);
+            }
+            let mut response = host.respond(request, peer).await;
+            response.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, HTTPS_ONLY);
+            response
+        })
+    }
+}
