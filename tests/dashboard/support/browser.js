@@ -1,0 +1,30 @@
+// Starts Chromium, and checks what it shows.
+const fs = require('node:fs');
+const { chromium } = require('playwright-core');
+
+const LAUNCH = {
+  executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
+  // Pages reach the cluster through a proxy. Chromium itself resolves no name, so nothing leaves this host.
+  args: ['--host-resolver-rules=MAP localhost 127.0.0.1, MAP *.localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*'],
+};
+
+/** Returns the violations that axe-core finds on a page, as lines. */
+async function findViolations(page) {
+  if (!(await page.evaluate(() => 'axe' in globalThis))) await page.evaluate(fs.readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8'));
+  return page.evaluate(async () => {
+    const { violations } = await globalThis.axe.run({ resultTypes: ['violations'], preload: false });
+    return violations.map(({ id, nodes }) => `${id} (${nodes.length}): ${nodes[0].html.slice(0, 200)} ${nodes[0].failureSummary}`);
+  });
+}
+
+/** Returns a line if the page is wider than its window. */
+function findOverflow(page) {
+  return page.evaluate(() => {
+    const { scrollWidth, clientWidth } = document.documentElement;
+    if (scrollWidth <= clientWidth) return [];
+    const wide = [...document.querySelectorAll('body *')].find(element => element.getBoundingClientRect().right > clientWidth);
+    return [`${scrollWidth} px wide in a window of ${clientWidth} px: ${wide?.outerHTML.slice(0, 200)}`];
+  });
+}
+
+module.exports = { LAUNCH, chromium, findOverflow, findViolations };

@@ -1,0 +1,31 @@
+// Finds the pages that no test has opened, and the forms that no test has sent.
+const fs = require('node:fs');
+const path = require('node:path');
+
+const SOURCES = path.join(__dirname, '../../../control/web/src/dashboard');
+
+/** Paths that the tests don't use, each with the reason. */
+const EXCEPTIONS = {};
+
+/** All pages and forms of the dashboard, as `{ kind, pattern }`. Of several that match a path, the first one applies. */
+const ROUTES = fs
+  .readdirSync(SOURCES, { recursive: true })
+  .filter(file => file.endsWith('.rs'))
+  .flatMap(file => [...fs.readFileSync(path.join(SOURCES, file), 'utf8').matchAll(/routes\s*\.(page|form)\(\s*"([^"]+)"/g)])
+  .map(([, kind, pattern]) => ({ kind, pattern, expression: new RegExp(`^${pattern.replace(/\{\w+\}/g, '[^/]+')}$`) }))
+  .sort((a, b) => a.pattern.split('{').length - b.pattern.split('{').length);
+
+const routeOf = pathname => ROUTES.find(route => route.expression.test(pathname));
+
+/** Records that a test has opened a page, or has made a change with a form. */
+function record(run, kind, pathname) {
+  const route = routeOf(pathname);
+  if (route?.kind === kind) fs.appendFileSync(path.join(run, 'covered'), `${route.pattern}\n`);
+}
+
+function uncovered(run) {
+  const covered = fs.readFileSync(path.join(run, 'covered'), { encoding: 'utf8', flag: 'a+' }).split('\n');
+  return ROUTES.filter(({ pattern }) => !covered.includes(pattern) && !(pattern in EXCEPTIONS));
+}
+
+module.exports = { ROUTES, record, routeOf, uncovered };
