@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs a whole cluster on this host: three nodes, a connector and a backend, as an ordinary user or as root.
+# Runs a whole cluster on this host: three nodes, connectors and backends, as an ordinary user or as root.
+# It prints a link that opens the dashboard in a browser on this host.
 # It also starts Postgres and Valkey (or Redis) if they are installed, and connects the cluster to them.
 # `--check` tests it automatically and prints one JSON line at the end. `--help` lists all options.
 # PANGOLIN_PROFILE=release builds optimised programs, which takes longer.

@@ -183,7 +183,7 @@ async fn exchange(stream: TlsStream<TcpStream>, request: Request<Empty<Bytes>>) 
     }
 }
 
-async fn read(response: http::Response<hyper::body::Incoming>) -> Result<Response> {
+pub(crate) async fn read(response: http::Response<hyper::body::Incoming>) -> Result<Response> {
     let (head, body) = response.into_parts();
     let body = Limited::new(body, BODY_MAX).collect().await;
     let body = body.map_err(|error| anyhow::anyhow!("reading the body: {error}"))?.to_bytes();

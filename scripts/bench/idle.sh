@@ -20,7 +20,7 @@ cleanup() {
 }
 trap cleanup EXIT
 
-./scripts/demo.sh --log warn < "$fifo" > "$log" 2>&1 &
+./scripts/demo.sh --no-dashboard --log warn < "$fifo" > "$log" 2>&1 &
 demo=$!
 # Keeps the standard input of the demo open.
 exec 9> "$fifo"

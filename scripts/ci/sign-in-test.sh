@@ -72,7 +72,7 @@ print(*(s.getsockname()[1] for s in sockets))' "$1"
 }
 
 echo "--- starting a cluster, a mail server and two identity providers"
-start demo "$programs/pangolin-chaos" demo
+start demo "$programs/pangolin-chaos" demo --no-dashboard
 wait_for demo "Ctrl-C"
 socket="$(grep -o '/tmp/[^ ]*/n1/run/pangolin.sock' "$work/demo.log" | head -n 1)"
 authority="$(grep -o '/tmp/[^ ]*/ca.pem' "$work/demo.log" | head -n 1)"

@@ -1,4 +1,4 @@
-//! Output of the running demo: the table of nodes, and commands to try.
+//! Output of the running demo: the link to the dashboard, the table of nodes, and commands to try.
 
 use std::process::Command;
 
@@ -19,6 +19,11 @@ pub(super) fn table(cluster: &Cluster) -> Result<()> {
 
 pub(super) fn print(demo: &DemoCluster) -> Result<()> {
     let DemoCluster { cluster, site, servers, .. } = demo;
+    if let Some(dashboard) = &demo.dashboard {
+        say("");
+        say("Open the dashboard in a browser on this machine. The link signs you in as an administrator:");
+        say(&format!("  {}", dashboard.link));
+    }
     say("");
     table(cluster)?;
     let host = &site.host;
@@ -52,6 +57,9 @@ pub(super) fn print(demo: &DemoCluster) -> Result<()> {
     }
     say(&format!("  {}", site.connector_log().display()));
     say("");
+    if let Some(dashboard) = &demo.dashboard {
+        say(&format!("Dashboard: {}", dashboard.link));
+    }
     say("Press Ctrl-C to end the demo and delete its files.");
     Ok(())
 }

@@ -1,12 +1,17 @@
-//! The demo: three nodes and a site with a sample backend. With `--check`, it kills nodes while a prober sends requests, and
-//! prints the figures.
+//! The demo: three nodes, sites with sample backends, and a link to the dashboard. With `--check`, it kills nodes while a prober
+//! sends requests, and prints the figures.
 
+mod addresses;
+mod administrator;
 mod check;
+mod forwarder;
 mod guide;
 mod options;
 mod output;
+mod samples;
 mod setup;
 mod smoke_test;
+mod upstream;
 
 use std::time::Duration;
 

@@ -13,6 +13,9 @@ pub struct DemoOptions {
     /// Use neither Postgres nor Valkey, even if they are installed
     #[arg(long)]
     pub no_services: bool,
+    /// Start only one site: without the link to the dashboard, sample data and sample requests
+    #[arg(long)]
+    pub no_dashboard: bool,
     /// Log filter of the nodes, as for tracing [default: messages for operators]
     #[arg(long)]
     pub log: Option<String>,

@@ -9,8 +9,9 @@ use std::{
 use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
 use pangolin_core::model::ServiceKind;
+use tokio::task::JoinSet;
 
-use super::{options::DemoOptions, output::say};
+use super::{forwarder, options::DemoOptions, output::say, samples, upstream::Upstream};
 use crate::{
     cluster::{Backend, Cluster, Options, START_TIMEOUT, Timing},
     host::Host,
@@ -27,6 +28,7 @@ const TUNNELS: usize = 2;
 
 /// The running cluster of the demo.
 pub(super) struct DemoCluster {
+    pub(super) dashboard: Option<DemoDashboard>,
     pub(super) site: Site,
     pub(super) cluster: Cluster,
     pub(super) https: Https,
@@ -34,12 +36,31 @@ pub(super) struct DemoCluster {
     pub(super) servers: Vec<Server>,
 }
 
+/// The link to the dashboard, and everything that runs for it.
+pub(super) struct DemoDashboard {
+    pub(super) link: String,
+    _tasks: JoinSet<()>,
+    _sites: Vec<Site>,
+}
+
+impl DemoDashboard {
+    async fn start(cluster: &Cluster, https: &Https) -> Result<Self> {
+        let client = cluster.any_node()?.client().with_deadline(START_TIMEOUT);
+        let (upstream, mut tasks) = (Upstream::new(cluster, https), JoinSet::new());
+        let sites = samples::create(cluster, &client).await?;
+        tasks.spawn(samples::send_visits(upstream.clone()));
+        let link = forwarder::start(&client, upstream, &mut tasks).await?;
+        Ok(Self { link, _tasks: tasks, _sites: sites })
+    }
+}
+
 impl DemoCluster {
     pub(super) async fn start(options: &DemoOptions) -> Result<Self> {
         let (addresses, ports) = choose_addresses(options)?;
         let is_used = |kind: &ServiceKind| !options.no_services && Server::program(*kind).is_some();
         let services: Vec<ServiceKind> = ServiceKind::ALL.into_iter().filter(is_used).collect();
-        let mut steps = Steps::new(6 + services.len());
+        let has_dashboard = !options.check && !options.no_dashboard;
+        let mut steps = Steps::new(6 + services.len() + usize::from(has_dashboard));
         let options = Options {
             addresses,
             ports,
@@ -51,6 +72,7 @@ impl DemoCluster {
 
         steps.begin("creating the cluster with the first node");
         let mut cluster = Cluster::prepare(options)?;
+        keep_dns_queries_local(&cluster)?;
         cluster.init().await?;
         for node in 1..cluster.nodes.len() {
             steps.begin(&format!("adding node {} with a join token", cluster.nodes[node].name));
@@ -77,9 +99,24 @@ impl DemoCluster {
         for position in 0..cluster.nodes.len() {
             site.wait_until_served_by(&cluster, &https, position).await?;
         }
+
+        let mut dashboard = None;
+        if has_dashboard {
+            steps.begin("adding sample sites, applications and people, and signing in to the dashboard");
+            dashboard = Some(Box::pin(DemoDashboard::start(&cluster, &https)).await?);
+        }
         steps.end();
-        Ok(Self { site, cluster, https, servers })
+        Ok(Self { dashboard, site, cluster, https, servers })
     }
+}
+
+/// The zone of the demo exists only on this host, so checks of its delegation don't ask the resolvers of the host.
+fn keep_dns_queries_local(cluster: &Cluster) -> Result<()> {
+    for node in &cluster.nodes {
+        let settings = format!("[dns]\nresolvers = [\"{}\"]\nwatch_delegation = false\n", node.dns());
+        std::fs::write(node.config(), std::fs::read_to_string(node.config())?.replace("[dns]\n", &settings))?;
+    }
+    Ok(())
 }
 
 /// Starts a server on a free port, and connects the cluster to it.

@@ -1,0 +1,113 @@
+//! The administrator of the demo, who signs in through the sign-in pages with a password and an authenticator code.
+
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use aws_lc_rs::{hmac, rand};
+use http::{Request, StatusCode, header};
+use http_body_util::Full;
+use pangolin_wire::{BASE_PATH, Client, CreatedAccountLink, User, random_secret};
+use serde_json::json;
+
+use super::upstream::Upstream;
+
+pub(super) const LOGIN_COOKIE: &str = "__Host-pangolin_login";
+const EMAIL: &str = "alex@demo.test";
+/// Lifetime of an authenticator code, in seconds.
+const STEP_SECONDS: u64 = 30;
+
+/// The credentials of the administrator.
+pub(super) struct Administrator {
+    upstream: Upstream,
+    password: String,
+    secret: [u8; 20],
+    /// The time step of the last code. Each code works only once.
+    step: u64,
+}
+
+impl Administrator {
+    /// Creates the account. Also returns the login cookie of its first session.
+    pub(super) async fn create(client: &Client, upstream: Upstream) -> Result<(Self, String)> {
+        let user = json!({ "email": EMAIL, "name": "Alex Morgan", "administrator": true });
+        let user: User = client.put("/user", &user).await?;
+        let link: CreatedAccountLink =
+            client.put(&format!("/user/{}/link", user.user_id), &json!({})).await?;
+        let link: http::Uri = link.url.parse()?;
+        let mut secret = [0; 20];
+        rand::fill(&mut secret).ok().context("can't generate a secret")?;
+        let mut account = Self { upstream, password: random_secret(), secret, step: 0 };
+        let (cookie, _) = account.post(link.path(), "", &[("password", &account.password)]).await?;
+        let (secret, code) = (base32(&secret), account.next_code().await);
+        let fields = [("secret", secret.as_str()), ("code", &code)];
+        let (cookie, _) = account.post("/account/second-factor", &cookie, &fields).await?;
+        Ok((account, cookie))
+    }
+
+    /// Opens a new session, and returns its login cookie. Earlier sessions continue, so that open pages keep their updates.
+    pub(super) async fn sign_in(&mut self) -> Result<String> {
+        let (_, page) = self.post("/sign-in", "", &[("email", EMAIL), ("password", &self.password)]).await?;
+        let proof = page.split_once(r#"name="proof" value=""#).and_then(|(_, rest)| rest.split('"').next());
+        let proof = proof.context("the sign-in page does not ask for a code")?;
+        let code = self.next_code().await;
+        Ok(self.post("/sign-in/code", "", &[("proof", proof), ("code", &code)]).await?.0)
+    }
+
+    /// Returns whether the session of a cookie has ended.
+    pub(super) async fn is_signed_out(&self, cookie: &str) -> Result<bool> {
+        let request = self.request(cookie).uri(format!("{BASE_PATH}/whoami")).body(Full::default())?;
+        Ok(self.upstream.fetch(request).await?.status == StatusCode::UNAUTHORIZED)
+    }
+
+    fn request(&self, cookie: &str) -> http::request::Builder {
+        let host = self.upstream.control_authority();
+        Request::builder()
+            .header(header::ORIGIN, format!("https://{host}"))
+            .header(header::HOST, host)
+            .header(header::COOKIE, cookie)
+    }
+
+    /// Sends a form. Returns the new login cookie, if there is one, and the page.
+    async fn post(&self, path: &str, cookie: &str, fields: &[(&str, &str)]) -> Result<(String, String)> {
+        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        let request = self.request(cookie).method("POST").uri(path);
+        let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let response = self.upstream.fetch(request.body(Full::from(body))?).await?;
+        ensure!(response.status.as_u16() < 400, "a sign-in page returned {}", response.status);
+        let cookies = response.headers.get_all(header::SET_COOKIE).iter();
+        let mut cookies = cookies.filter_map(|cookie| cookie.to_str().ok()?.split(';').next());
+        let cookie = cookies.find(|cookie| cookie.starts_with(LOGIN_COOKIE)).unwrap_or_default();
+        Ok((cookie.to_owned(), response.text()))
+    }
+
+    /// Returns an unused code. The cluster also accepts that of the next time step.
+    async fn next_code(&mut self) -> String {
+        let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / STEP_SECONDS;
+        while self.step > now() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        self.step = now().max(self.step + 1);
+        code(&self.secret, self.step)
+    }
+}
+
+/// Returns the code of an authenticator app (RFC 6238).
+fn code(secret: &[u8], step: u64) -> String {
+    let hash = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret), &step.to_be_bytes());
+    let hash = hash.as_ref();
+    let at = usize::from(hash[19] & 0xf);
+    let number = u32::from_be_bytes([hash[at] & 0x7f, hash[at + 1], hash[at + 2], hash[at + 3]]);
+    format!("{:06}", number % 1_000_000)
+}
+
+fn base32(secret: &[u8; 20]) -> String {
+    let bit = |at: usize| usize::from((secret[at / 8] >> (7 - at % 8)) & 1);
+    let digit = |first: usize| (first..first + 5).fold(0, |digit, at| 2 * digit + bit(at));
+    (0..32).map(|letter| char::from(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"[digit(5 * letter)])).collect()
+}
+
+#[test]
+fn codes_match_the_example_of_the_rfc() {
+    let secret = b"12345678901234567890";
+    assert_eq!(base32(secret), "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ");
+    assert_eq!(code(secret, 59 / STEP_SECONDS), "287082");
+}
