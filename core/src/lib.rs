@@ -24,6 +24,7 @@ pub mod id;
 pub mod legacy;
 pub mod manifest;
 pub mod model;
+pub mod moment;
 pub mod name;
 pub mod outcome;
 pub mod plan;

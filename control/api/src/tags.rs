@@ -13,10 +13,11 @@ type ParseObject = fn(&str) -> Option<Object>;
 
 /// The parser for the last parameter of a path, if this kind of object has an `ETag`.
 fn parser(pattern: &str) -> Option<ParseObject> {
-    // Access settings are part of the `ETag` of their resource.
+    // Access settings and maintenance are part of the `ETag` of their resource.
     let last = pattern
         .strip_suffix("/access")
         .or(pattern.strip_suffix("/settings"))
+        .or(pattern.strip_suffix("/maintenance"))
         .unwrap_or(pattern)
         .rsplit('/')
         .next()?;

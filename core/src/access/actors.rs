@@ -14,7 +14,7 @@ use crate::{
     cluster::tunnels::TunnelsChange,
     command::{Actor, Body, Command},
     id::{CertificateId, ResourceId, UserId},
-    model::{ApiKeySpec, Key, Spec, dns::DnsChange},
+    model::{ApiKeySpec, Key, Spec, UserSpec, dns::DnsChange},
     name::{HostName, Slug},
     outcome::Refusal,
     state::ClusterState,
@@ -29,6 +29,7 @@ pub(super) fn check(
     match actor {
         Actor::User(user) if before.is_suspended(*user) => return Err(AccountRefusal::Suspended.into()),
         Actor::User(user) if account_of(before, body) == Some(*user) => return Ok(None),
+        Actor::User(user) if changes_own_name((before, after), body, *user) => return Ok(None),
         Actor::User(_) | Actor::ApiKey(_) => {}
         _ => return Ok(None),
     }
@@ -90,6 +91,20 @@ fn check_new_keys(
         }
     }
     Ok(())
+}
+
+/// Returns whether a command changes the display name of `user`, and nothing else.
+fn changes_own_name((before, after): (&ClusterState, &ClusterState), body: &Body, user: UserId) -> bool {
+    let key = Key::User(user);
+    let (Body::Batch(batch), Some(old), Some(new)) =
+        (body, before.get::<UserSpec>(&key), after.get::<UserSpec>(&key))
+    else {
+        return false;
+    };
+    batch.restores.is_none()
+        && matches!(&batch.operations[..], [only] if only.key == key)
+        && before.spec_changes(after).all(|change| *change.key == key)
+        && *new == UserSpec { name: new.name.clone(), ..old.clone() }
 }
 
 /// Returns the user whose account a command changes, if users can make this change themselves.

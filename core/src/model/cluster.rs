@@ -7,9 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    InvalidSetting, Key, Settings,
+    InvalidSetting, Key, Logo, Settings,
     dns::REGION_RULES_MAX,
-    invalid::{Checked, at_most, in_range, refused},
+    invalid::{Checked, at_most, in_range, refused, title},
     port::check_network,
     routing::{ClientSource, PROXIES_MAX, check_proxy},
 };
@@ -41,6 +41,13 @@ pub struct ClusterSpec {
     /// Number of requests above which Postgres deletes the oldest ones, so that a flood does not fill its disk.
     #[schemars(range(min = 1), extend("x-level" = 3))]
     pub request_log_rows: u32,
+    /// Name of the operator, on the pages for visitors and accounts.
+    #[schemars(extend("x-level" = 3))]
+    pub operator_name: Option<String>,
+    /// Logo on these pages, as a `data:` URL: PNG, JPEG, WebP or SVG, at most 32 KiB.
+    // It is marked as confidential only to keep it out of the history.
+    #[schemars(extend("x-level" = 3, "x-confidential" = true))]
+    pub logo: Option<String>,
 }
 
 impl Default for ClusterSpec {
@@ -51,6 +58,8 @@ impl Default for ClusterSpec {
             regions: BTreeMap::new(),
             request_log_days: 7,
             request_log_rows: 10_000_000,
+            operator_name: None,
+            logo: None,
         }
     }
 }
@@ -71,6 +80,12 @@ impl Settings for ClusterSpec {
         }
         in_range("requestLogDays", "number of days", self.request_log_days, 1..=REQUEST_DAYS_MAX)?;
         in_range("requestLogRows", "number of requests", self.request_log_rows, 1..=u32::MAX)?;
+        if let Some(name) = &mut self.operator_name {
+            title(name, None).map_err(|error| InvalidSetting::new("operatorName", error))?;
+        }
+        if let Some(logo) = &mut self.logo {
+            *logo = Logo::decode(logo)?.data_url();
+        }
         at_most("proxies", "networks of proxies", self.proxies.len(), PROXIES_MAX)?;
         self.proxies.keys().try_for_each(check_proxy).map_err(refused("proxies"))?;
         at_most("regions", "rules about regions", self.regions.len(), REGION_RULES_MAX)?;

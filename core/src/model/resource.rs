@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessSpec, InvalidSetting, Key, PortName, PortSpec, Settings,
+    AccessSpec, InvalidSetting, Key, MaintenanceSpec, PortName, PortSpec, Settings,
     dns::AnswerPolicy,
     invalid::{Checked, at_most, fixed, in_field, refused, title},
     routing::{HeaderField, PATHS_MAX, PathMatch, PathRule, Redirect, header_fields},
@@ -61,6 +61,10 @@ pub struct ResourceSpec {
     #[serde(default = "super::enabled")]
     #[schemars(extend("x-level" = 3))]
     pub request_log: bool,
+    /// When visitors get a maintenance page.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub maintenance: MaintenanceSpec,
     /// The manifest to which the resource and its targets belong.
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
@@ -135,6 +139,7 @@ impl ResourceSpec {
             response_headers: Vec::new(),
             redirects: Vec::new(),
             request_log: true,
+            maintenance: MaintenanceSpec::default(),
             manifest: None,
         }
     }
@@ -175,6 +180,7 @@ impl Settings for ResourceSpec {
         }
         self.request_headers = header_fields(&self.request_headers).map_err(refused("requestHeaders"))?;
         self.response_headers = header_fields(&self.response_headers).map_err(refused("responseHeaders"))?;
+        self.maintenance.prepare().map_err(|error| error.within("maintenance"))?;
         self.prepare_redirects()
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     },
     id::{CertificateId, NodeId, ResourceId, SiteId, TargetId},
     model::{
-        Key, Spec, TargetSpec,
+        Key, MaintenanceSpec, Operator, Spec, TargetSpec,
         routing::{HeaderFields, PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
@@ -123,6 +123,10 @@ pub struct EdgePlan {
     pub proxies: TrustedProxies,
     /// Resources whose requests are counted, but not logged.
     pub unlogged: BTreeSet<ResourceId>,
+    /// Resources that can show a maintenance page. The edge compares the times with its own clock.
+    pub maintenance: BTreeMap<ResourceId, Arc<MaintenanceSpec>>,
+    /// The name and the logo on the pages of the edge.
+    pub operator: Arc<Operator>,
 }
 
 /// A site whose targets nodes reach directly, without a connector.
@@ -175,6 +179,12 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
         local_sites: local_sites(state),
         own_networks: own_networks(state, node),
         unlogged: state.resource_specs().filter(|(_, spec)| !spec.request_log).map(|(id, _)| id).collect(),
+        maintenance: state
+            .resource_specs()
+            .filter(|(_, spec)| spec.maintenance.is_set())
+            .map(|(id, spec)| (id, Arc::new(spec.maintenance.clone())))
+            .collect(),
+        operator: Arc::new(state.cluster_spec().map(Operator::of).unwrap_or_default()),
         proxies: TrustedProxies(
             state.cluster_spec().into_iter().flat_map(|spec| spec.proxies.clone()).collect(),
         ),

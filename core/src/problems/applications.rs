@@ -1,13 +1,13 @@
 //! Offline sites, and applications whose targets fail.
 //!
-//! An offline site is one problem, with all applications that depend on it.
+//! An offline site is one problem, with all applications that depend on it. A resource in maintenance has no problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterProblem, ProblemKind, Situation};
 use crate::{
     cluster::observation::{TargetFailure, TargetHealth},
-    id::{NodeId, SiteId, TargetId},
+    id::{NodeId, ResourceId, SiteId, TargetId},
     model::{TargetSpec, routing::PathRule},
     record::{Method, NodeRole, Resource, Site, Target},
     state::{ClusterState, changes::Record as _, url},
@@ -31,11 +31,18 @@ pub(super) fn sites_and_applications(situation: &Situation) -> Vec<ClusterProble
     let mut sites = offline_sites(situation);
     let failures = failing_targets(situation);
     let mut problems = Vec::new();
+    let paused: BTreeSet<ResourceId> = state.in_maintenance(situation.clock).collect();
+    // Sites with targets of resources in maintenance.
+    let mut excused = BTreeSet::new();
     for resource in state.resources().values().filter(|resource| resource.enabled) {
         let is_used = |target: &&Target| {
             target.enabled && state.sites().get(&target.site).is_some_and(|site| site.enabled)
         };
         let targets: Vec<&Target> = state.targets_of(resource.id).filter(is_used).collect();
+        if paused.contains(&resource.id) {
+            excused.extend(targets.iter().map(|target| target.site));
+            continue;
+        }
         if targets.is_empty() {
             problems.extend(without_target(state, resource));
             continue;
@@ -69,9 +76,11 @@ pub(super) fn sites_and_applications(situation: &Situation) -> Vec<ClusterProble
         };
         problems.extend(application(state, resource, &effect, &failing, needed.is_some()));
     }
-    // A new site is not a problem before anything depends on it.
+    // A site is not a problem if it is new or in maintenance, and nothing else depends on it.
     let is_in_use = |(id, problem): &(SiteId, ClusterProblem)| {
-        state.connectors().contains_key(id) || !problem.fails.is_empty() || !problem.degrades.is_empty()
+        (state.connectors().contains_key(id) && !excused.contains(id))
+            || !problem.fails.is_empty()
+            || !problem.degrades.is_empty()
     };
     problems.extend(sites.into_iter().filter(is_in_use).map(|(_, problem)| {
         let has_effect = !problem.fails.is_empty();

@@ -1,6 +1,6 @@
 //! The first sentence of `status`, and the state of each application.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +41,8 @@ pub enum ApplicationState {
     Fails,
     /// It works, but a problem affects it.
     Degraded,
+    /// An operator has put it into maintenance.
+    Maintenance,
     /// No problem affects it.
     Works,
     /// An operator has disabled it.
@@ -54,6 +56,7 @@ impl ApplicationState {
         match self {
             Self::Fails => "fails",
             Self::Degraded => "degraded",
+            Self::Maintenance => "maintenance",
             Self::Works => "works",
             Self::Disabled => "disabled",
         }
@@ -66,6 +69,7 @@ pub struct Effects<'a> {
     listed: BTreeMap<ResourceId, Vec<(ApplicationState, &'a ClusterProblem)>>,
     /// Nodes that are in DNS answers, but can't be reached. They affect all resources.
     blocked: Vec<&'a ClusterProblem>,
+    in_maintenance: BTreeSet<ResourceId>,
 }
 
 impl<'a> Effects<'a> {
@@ -84,7 +88,17 @@ impl<'a> Effects<'a> {
         let is_blocked = |problem: &&ClusterProblem| {
             problem.kind == ProblemKind::BlockedPort && problem.severity == Severity::Critical
         };
-        Self { listed, blocked: problems.iter().filter(is_blocked).collect() }
+        Self {
+            listed,
+            blocked: problems.iter().filter(is_blocked).collect(),
+            in_maintenance: BTreeSet::new(),
+        }
+    }
+
+    /// Adds the resources that are in maintenance now.
+    #[must_use]
+    pub fn with_maintenance(self, resources: impl Iterator<Item = ResourceId>) -> Self {
+        Self { in_maintenance: resources.collect(), ..self }
     }
 
     /// Returns the state of a resource, and the problems that affect it, the decisive one first.
@@ -92,6 +106,9 @@ impl<'a> Effects<'a> {
     pub fn on(&self, resource: &Resource) -> (ApplicationState, Vec<&'a ClusterProblem>) {
         if !resource.enabled {
             return (ApplicationState::Disabled, Vec::new());
+        }
+        if self.in_maintenance.contains(&resource.id) {
+            return (ApplicationState::Maintenance, Vec::new());
         }
         let mut found = self.listed.get(&resource.id).cloned().unwrap_or_default();
         found.extend(self.blocked.iter().map(|problem| (ApplicationState::Degraded, *problem)));
@@ -111,8 +128,9 @@ pub fn sentence(
     nodes: Option<&str>,
 ) -> String {
     let critical = problems.iter().filter(|problem| problem.severity == Severity::Critical).count();
-    let enabled = applications.iter().filter(|state| **state != ApplicationState::Disabled).count();
-    let failing = applications.iter().filter(|state| **state == ApplicationState::Fails).count();
+    let count = |wanted| applications.iter().filter(|state| **state == wanted).count();
+    let (failing, paused) = (count(ApplicationState::Fails), count(ApplicationState::Maintenance));
+    let enabled = applications.len() - count(ApplicationState::Disabled) - paused;
     let verdict = match (critical, problems.len() - critical) {
         (0, 0) if failing == 0 => "All is well".to_owned(),
         (0, 0) => "The cluster has a problem".to_owned(),
@@ -124,9 +142,18 @@ pub fn sentence(
     };
     let ending = |count: usize| if count == 1 { "s" } else { "" };
     let applications = match (enabled, failing) {
+        (0, _) if paused > 0 => counted(paused, "application"),
         (0, _) => "no application is published".to_owned(),
         (_, 0) => format!("{} work{}", counted(enabled, "application"), ending(enabled)),
         _ => format!("{failing} of {} fail{}", counted(enabled, "application"), ending(failing)),
     };
-    format!("{verdict}: {applications}{}.", nodes.map(|nodes| format!("; {nodes}")).unwrap_or_default())
+    let maintenance = match (enabled, paused) {
+        (_, 0) => String::new(),
+        (0, _) => " in maintenance".to_owned(),
+        _ => format!(", {paused} in maintenance"),
+    };
+    format!(
+        "{verdict}: {applications}{maintenance}{}.",
+        nodes.map(|nodes| format!("; {nodes}")).unwrap_or_default()
+    )
 }

@@ -55,6 +55,11 @@ impl ClusterState {
         self.get(&Key::Cluster)
     }
 
+    /// Returns the resources that an operator has put into maintenance for this time.
+    pub fn in_maintenance(&self, now: Timestamp) -> impl Iterator<Item = ResourceId> {
+        self.resource_specs().filter(move |(_, spec)| spec.maintenance.is_active(now)).map(|(id, _)| id)
+    }
+
     /// Returns the settings of an organisation.
     #[must_use]
     pub fn org_spec(&self, id: &Slug) -> Option<&OrgSpec> {

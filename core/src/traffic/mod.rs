@@ -3,5 +3,5 @@
 mod request;
 mod usage;
 
-pub use request::{LoggedRequest, Protocol, RequestFilter, RequestOutcome, StatusRange};
+pub use request::{LoggedRequest, MAINTENANCE_REASON, Protocol, RequestFilter, RequestOutcome, StatusRange};
 pub use usage::{Counts, Grouping, LATENCY_BOUNDS_MS, Step, UsageFilter, UsageKey, UsageSums};

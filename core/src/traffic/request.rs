@@ -9,6 +9,9 @@ use crate::{
     time::Timestamp,
 };
 
+/// The reason in the entries of a resource that an operator has put into maintenance.
+pub const MAINTENANCE_REASON: &str = "the resource is in maintenance";
+
 /// How a visitor has used a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Protocol {
@@ -147,6 +150,13 @@ impl LoggedRequest {
     #[must_use]
     pub fn key(&self) -> (Timestamp, EdgeRequestId) {
         (self.at, self.id)
+    }
+
+    /// Returns whether it has failed, or got a server error other than the page of a resource in maintenance.
+    #[must_use]
+    pub fn is_error(&self) -> bool {
+        self.outcome == RequestOutcome::Failed
+            || (self.status >= Some(500) && self.reason.as_deref() != Some(MAINTENANCE_REASON))
     }
 
     /// Returns the length of its texts, in bytes.

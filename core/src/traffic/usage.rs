@@ -38,7 +38,7 @@ impl Counts {
     /// Adds a request.
     pub fn count(&mut self, request: &LoggedRequest) {
         self.requests += 1;
-        self.errors += u64::from(request.outcome == RequestOutcome::Failed || request.status >= Some(500));
+        self.errors += u64::from(request.is_error());
         self.refused += u64::from(request.outcome == RequestOutcome::Refused);
         self.bytes_in = self.bytes_in.saturating_add(request.bytes_in);
         self.bytes_out = self.bytes_out.saturating_add(request.bytes_out);

@@ -176,6 +176,7 @@ fn route(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
     let state = history.state;
     let targets: Vec<&Target> = state.targets_of(resource.id).collect();
     let mut facts = vec![access(history, resource)];
+    facts.extend(maintenance(history, resource));
     facts.extend(targets.iter().map(|target| target_fact(history, target)));
     let redirects = redirects(history, resource);
     if targets.is_empty() && redirects.is_empty() {
@@ -229,6 +230,19 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
     }
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];
     history.fact(text, [history.edit(&Object::Resource(resource.id), &fields)])
+}
+
+/// Explains when visitors get the maintenance page.
+fn maintenance(history: &History<'_>, resource: &Resource) -> Option<Fact> {
+    let spec = &history.state.resource_spec(resource.id)?.maintenance;
+    let when = match (spec.period(), spec.automatic) {
+        (None, false) => return None,
+        (None, true) => "whenever no target works".to_owned(),
+        (Some(period), false) => period,
+        (Some(period), true) => format!("{period}, and whenever no target works"),
+    };
+    let decision = history.edit(&Object::Resource(resource.id), &["maintenance"]);
+    Some(history.fact(format!("visitors get the maintenance page {when}"), [decision]))
 }
 
 /// Lists the redirects.

@@ -49,6 +49,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "autopilot": { "stableMs": 1, "exchangeAfterS": null, "removeAfterS": 600 },
                 "proxies": { "192.0.2.0/24": "proxy-protocol" }, "regions": { "198.51.100.0/24": "eu" },
                 "requestLogDays": 30, "requestLogRows": 1000,
+                "operatorName": "Full Ltd", "logo": "data:image/png;base64,iVBORw0KGgo=",
             }),
         ),
         (Key::Node(NodeId(1)), json!({ "weight": 2, "sites": 9 })),
@@ -106,6 +107,9 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                     "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,
                     "perSource": 2, "idleSeconds": 30,
                 } },
+                "maintenance": {
+                    "start": "2030-01-01T02:00:00Z", "end": "2030-01-01T03:00:00Z", "automatic": true, "text": "Back soon",
+                },
                 "requestHeaders": fields, "responseHeaders": fields,
                 "redirects": [{ "path": "/old", "pathMatchType": "exact", "to": "/new", "status": 308, "keepPath": true }],
             }),
@@ -114,7 +118,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             key(Kind::Resource, open),
             json!({
                 "orgId": "full", "niceId": "open", "name": "Open", "domainId": domain, "fullDomain": "open.full.example",
-                "access": { "public": true }, "manifest": "all",
+                "access": { "public": true }, "maintenance": { "enabled": true }, "manifest": "all",
             }),
         ),
         (

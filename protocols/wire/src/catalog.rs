@@ -305,6 +305,9 @@ response! {
         /// Whether its requests are logged. Missing: the version of the node has no request log.
         #[serde(default)]
         request_log: bool,
+        /// When visitors get the maintenance page.
+        #[serde(default)]
+        maintenance: crate::Maintenance,
     }
 
     /// Response to `GET /org/{orgId}/resources`.

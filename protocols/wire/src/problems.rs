@@ -101,7 +101,7 @@ pub struct ApplicationStatus {
     pub host: HostName,
     /// Its organisation.
     pub org_id: Slug,
-    /// `works`, `degraded`, `fails` or `disabled`.
+    /// `works`, `degraded`, `fails`, `maintenance` or `disabled`.
     pub state: String,
     /// When the decisive problem started.
     pub since: Option<Moment>,

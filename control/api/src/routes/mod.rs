@@ -20,6 +20,7 @@ mod keyring;
 mod manifest;
 mod node;
 mod org;
+mod pages;
 mod person;
 mod problems;
 mod requests;
@@ -68,6 +69,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         site::routes,
         domain::routes,
         resource::routes,
+        pages::routes,
         target::routes,
         dns::routes,
         signing::routes,

@@ -3,6 +3,7 @@
 use pangolin_core::{
     ClusterState, HostName, Object,
     certificates::{CertificateStatus, certificate_status},
+    model::MaintenanceSpec,
     problems::{
         ClusterProblem, ProblemKind, Severity,
         recorded::ProblemRecord,
@@ -46,7 +47,7 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
         })?;
     let (overview, partial) = call.app.node.problems().await;
     let (state, principal) = (&call.state, &call.principal);
-    let effects = Effects::of(&overview.problems);
+    let effects = Effects::of(&overview.problems).with_maintenance(state.in_maintenance(super::now()));
     let resources = state.resources().values().filter(|resource| principal.can_read(&resource.org));
     let mut applications: Vec<_> = resources.map(|resource| (effects.on(resource), resource)).collect();
     applications.sort_by_key(|((state, _), resource)| (*state, resource.host.as_str()));
@@ -142,6 +143,12 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
         }
         _ => None,
     };
+    let maintenance =
+        resource.filter(|resource| resource.enabled).and_then(|resource| state.resource_spec(resource.id));
+    let maintenance = maintenance.map(|spec| &spec.maintenance).filter(|spec| spec.is_active(super::now()));
+    if let Some(period) = maintenance.and_then(MaintenanceSpec::period) {
+        return Verdict { text: format!("is in maintenance {period}"), problems: Vec::new(), partial: None };
+    }
     let have_responded = match resource.filter(|resource| resource.enabled) {
         Some(resource) => call.app.node.try_targets(resource.id).await,
         None => true,

@@ -6,7 +6,7 @@ use pangolin_core::{
     record,
 };
 use pangolin_wire::{
-    AccessMode, CreateResource, Redirect, Resource, ResourceList, UpdateResource,
+    AccessMode, CreateResource, Maintenance, Redirect, Resource, ResourceList, UpdateResource,
     endpoints::{DeleteResource, GetResource, GetResources, PostResource, PutResource},
 };
 
@@ -177,6 +177,7 @@ pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resou
         answers: spec.answers,
         balancing: spec.balancing,
         request_log: spec.request_log,
+        maintenance: Maintenance::new(spec.maintenance, access::now()),
         ports: spec.ports.keys().map(ToString::to_string).collect(),
         request_headers: spec.request_headers,
         response_headers: spec.response_headers,

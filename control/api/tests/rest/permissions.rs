@@ -19,7 +19,7 @@ const CASES: &[([u16; 8], &str)] = &[
     // Their own tests check that they are limited to the rights of the caller.
     (
         [OK, OK, OK, OK, OK, OK, 403, 401],
-        "GetInternalIssuer GetWhy GetProblems GetEvents GetOrgs GetApiKeys GetZones GetDnsAnswer GetCertificates
+        "GetBranding GetInternalIssuer GetWhy GetProblems GetEvents GetOrgs GetApiKeys GetZones GetDnsAnswer GetCertificates
         GetRequests GetUsage",
     ),
     ([OK, 403, OK, 403, OK, 403, 403, 401], "PutApiKey PutRecord PostRecordRemove PutCertificate"),
@@ -36,6 +36,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, 403, OK, 403, 404, 404, 404, 401],
         "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
         PutDomain DeleteDomain PutResource PostResource DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
+        PostMaintenance
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
@@ -63,7 +64,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PutAdministratorLink DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser PutIdentityProvider
         DeleteIdentityProvider PutMailServer DeleteMailServer PostMailTest PostSecondary PostRegion PutTransferKey
         DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
-        PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
+        PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
         PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention",
     ),
     ([403, 403, 403, 403, 403, 403, 403, 401], "PutNodeService"),

@@ -1,11 +1,12 @@
-//! Times in the API: RFC 3339, UTC, with milliseconds.
+//! Times in settings and in the API: RFC 3339, UTC, with milliseconds.
 
 use std::{borrow::Cow, fmt, str::FromStr};
 
-use pangolin_core::Timestamp;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use crate::time::Timestamp;
 
 /// A time, such as `2026-11-21T06:49:05.123Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
