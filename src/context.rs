@@ -7,6 +7,7 @@ use pangolin_raft::Cluster;
 
 use crate::{
     clock,
+    membership::JoinChecks,
     relay::dropped::DropCounts,
     reports::{Reports, findings::Findings},
 };
@@ -28,6 +29,8 @@ pub struct NodeContext {
     pub sign_in_health: SignInHealth,
     /// Results of its checks, for its next report.
     pub findings: Findings,
+    /// The checks of joining hosts that it has handled.
+    pub join_checks: JoinChecks,
 }
 
 impl NodeContext {

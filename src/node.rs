@@ -259,6 +259,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         dropped: Default::default(),
         sign_in_health: Default::default(),
         findings: Default::default(),
+        join_checks: Default::default(),
     };
     let connections =
         Connections::new(&config, cluster.clone(), journal.clone(), keyring.clone(), tasks.traffic().clone());
@@ -291,13 +292,13 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         keyring: keyring.clone(),
         leader_tasks: leader_tasks.clone(),
         journal,
-        backups,
+        backups: backups.clone(),
         durable,
         connections,
         bus: Arc::default(),
         edge: Arc::default(),
         zones: Zones::new(&ctx, keyring.clone(), config.dns_resolvers.clone()),
-        traffic: Traffic::new(ctx.clone(), config.metrics.per_resource),
+        traffic: Traffic::new(ctx.clone(), backups, config.metrics.per_resource),
         problems: ProblemWatch::new(ctx.clone()),
         probes: Arc::default(),
         targets: TargetStates::default(),
@@ -312,6 +313,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         disbanded: Arc::default(),
         stopping: stopping.clone(),
     };
+    tasks.spawn("load", backend.traffic.clone().sample_load(shutdown.clone()));
     peers.check_new_members(Arc::new(NewMembers(ctx.clone())));
     peers.serve(Service::Report, Arc::new(ReportHandler(ctx.clone())));
     peers.serve(Service::Status, Arc::new(AdminHandler(backend.clone())));

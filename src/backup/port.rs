@@ -10,8 +10,8 @@ use pangolin_peer::keys::{RecoveryKey, fingerprint};
 use pangolin_raft::Proposal;
 use pangolin_storage::backup::{Header, Kind};
 use pangolin_wire::{
-    ActiveRecoveryKey, Backup, BackupKind, BackupList, Code, Moment, NewRecoveryKey, Pagination,
-    RestoredCatalog, VerifiedBackups,
+    ActiveRecoveryKey, Backup, BackupKind, BackupList, BackupSummary, Code, Moment, NewRecoveryKey,
+    Pagination, RestoredCatalog, VerifiedBackups,
 };
 use tokio::{sync::oneshot, time::timeout};
 use tracing::{info, warn};
@@ -71,6 +71,30 @@ impl Backups {
         let recovery_key = self.inner.cluster.state().recovery_key().as_ref().map(fingerprint);
         let pagination = Pagination::default();
         Ok(BackupList { backups, problems, recovery_key, pagination })
+    }
+
+    /// Sums up the files. The node that requests the summary adds the name.
+    pub(crate) async fn summary(&self) -> Result<BackupSummary, String> {
+        let BackupList { backups, problems, .. } =
+            self.list_all().await.map_err(|failure| failure.message)?;
+        let states = || backups.iter().filter(|backup| backup.kind == BackupKind::State);
+        let config = &self.inner.config;
+        let copies = [
+            config.second_dir.as_ref().map(|dir| format!("directory {}", dir.display())),
+            config.bucket.as_ref().map(|config| format!("bucket {}", config.bucket)),
+            self.inner.postgres.as_ref().map(|_| "Postgres".to_owned()),
+        ];
+        Ok(BackupSummary {
+            name: String::new(),
+            enabled: config.enabled,
+            states: states().count() as u64,
+            newest: states().map(|backup| backup.made_at).max(),
+            oldest: states().map(|backup| backup.time).min(),
+            archived_until: backups.iter().map(|backup| backup.time).max(),
+            size: backups.iter().map(|backup| backup.size).sum(),
+            unreadable: problems.len() as u64,
+            copies: copies.into_iter().flatten().collect(),
+        })
     }
 
     async fn make(&self) -> Result<Backup, ApiFailure> {

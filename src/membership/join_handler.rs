@@ -17,10 +17,11 @@ use pangolin_peer::{
     keys::AuthorityKey,
 };
 use pangolin_raft::{Proposal, ProposeError};
+use pangolin_wire::JoinCheck;
 use tracing::info;
 use zeroize::Zeroizing;
 
-use super::{JoinRequest, JoinResponse, Welcome, WelcomePeer, check};
+use super::{JoinRequest, JoinResponse, Welcome, WelcomePeer, check, join_checks::checked_ports};
 use crate::{admin::backend::ApiBackend, clock, keys::Keys, seal};
 
 /// How long a committed change can take to reach this node.
@@ -81,8 +82,10 @@ impl JoinService for JoinHandler {
             let answer = match request {
                 JoinRequest::Check { probes, nonce, name, peer_address, key } => {
                     let refusal = self.refusal(token, &name, peer_address, key);
-                    let token = self.backend.ctx.cluster.state().tokens().get(&token).cloned();
-                    self.check(&probes, &nonce, remote, (key, token), refusal).await?
+                    let known = self.backend.ctx.cluster.state().tokens().get(&token).cloned();
+                    let response = self.check(&probes, &nonce, remote, (key, known), refusal).await?;
+                    self.record(token, name, remote, &probes, &response);
+                    response
                 }
                 JoinRequest::Join { csr, spec } => self.admit(token, &csr, *spec).await?,
             };
@@ -147,6 +150,33 @@ impl JoinHandler {
             role,
             connections,
         })
+    }
+
+    /// Keeps the results of a check. A host without a configuration first sends one without ports, to get its address.
+    fn record(
+        &self,
+        token: TokenId,
+        name: Slug,
+        remote: SocketAddr,
+        probes: &[check::Probe],
+        response: &JoinResponse,
+    ) {
+        if let JoinResponse::Checked { now, views, unasked, refusal, role, .. } = response
+            && !probes.is_empty()
+        {
+            let check = JoinCheck {
+                at: (*now).into(),
+                name,
+                address: remote.ip().to_canonical(),
+                refusal: refusal.clone(),
+                ports: checked_ports(probes, views, *role == Some(NodeRole::Witness)),
+                unavailable: unasked
+                    .iter()
+                    .map(|(node, reason)| (node.to_string(), reason.clone()))
+                    .collect(),
+            };
+            self.backend.ctx.join_checks.insert(&self.backend.ctx.cluster.state(), token, check);
+        }
     }
 
     /// The reason why `join` would fail now. Tries it on a copy of the state.

@@ -4,6 +4,7 @@ pub(crate) mod check;
 mod init;
 mod invitation;
 mod join;
+mod join_checks;
 mod join_handler;
 mod leave;
 mod recover;
@@ -29,6 +30,7 @@ pub(crate) use init::node_authority_name;
 pub use init::{InitOptions, init};
 pub use invitation::Invitation;
 pub use join::{JoinOptions, Joined, Newcomer, check, join, newcomer};
+pub use join_checks::JoinChecks;
 pub use join_handler::JoinHandler;
 pub use leave::{LastNode, last_node, leave_alone};
 #[cfg(any(test, fuzzing))]

@@ -1,6 +1,9 @@
 //! Measures what this node uses of its host.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
 use nix::sys::sysinfo::sysinfo;
 use pangolin_core::{Timestamp, model::Key};
@@ -9,11 +12,51 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::context::NodeContext;
 
-/// How long the CPU time is measured. Measuring on request lets an idle node sleep.
-const CPU_WINDOW: Duration = Duration::from_millis(250);
+/// Time between two samples. An idle node rarely wakes up for them.
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+const SAMPLES_PER_MINUTE: usize = 6;
+/// The samples of one hour, with both ends.
+const SAMPLES_MAX: usize = 60 * SAMPLES_PER_MINUTE + 1;
 
-fn cpu_time() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
+#[derive(Clone, Copy)]
+struct Sample {
+    at: Instant,
+    /// CPU time since the start of the process.
+    cpu: Duration,
+    memory: Option<u64>,
+}
+
+impl Sample {
+    fn now() -> Self {
+        let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+        Self { at: Instant::now(), cpu, memory: resident_memory() }
+    }
+
+    /// Returns the CPU time since an earlier sample. 1000 is one processor.
+    fn cpu_permille(&self, before: &Self) -> u64 {
+        let elapsed = self.at.duration_since(before.at).max(Duration::from_millis(1));
+        (self.cpu.saturating_sub(before.cpu).div_duration_f64(elapsed) * 1000.0).round() as u64
+    }
+}
+
+/// The samples of the last hour, newest first.
+pub(super) struct LoadSamples(VecDeque<Sample>);
+
+impl LoadSamples {
+    pub(super) fn start() -> Self {
+        Self([Sample::now()].into())
+    }
+
+    pub(super) fn add(&mut self) {
+        self.0.push_front(Sample::now());
+        self.0.truncate(SAMPLES_MAX);
+    }
+
+    /// Returns the CPU time of each complete minute and the memory at its end, oldest first.
+    fn minutes(&self) -> (Vec<u64>, Vec<u64>) {
+        let ends: Vec<_> = self.0.iter().step_by(SAMPLES_PER_MINUTE).rev().collect();
+        ends.windows(2).map(|pair| (pair[1].cpu_permille(pair[0]), pair[1].memory.unwrap_or(0))).unzip()
+    }
 }
 
 /// Returns the resident memory of this process, in bytes.
@@ -32,24 +75,50 @@ fn clock_offset(ctx: &NodeContext) -> Option<i64> {
     Some(own.saturating_sub(*clocks.get(clocks.len().checked_sub(1)? / 2)?))
 }
 
-pub(super) async fn measure(ctx: &NodeContext, started: Timestamp) -> NodeLoad {
-    let (start, before) = (Instant::now(), cpu_time());
-    tokio::time::sleep(CPU_WINDOW).await;
-    let cpu = cpu_time().saturating_sub(before).div_duration_f64(start.elapsed());
+pub(super) fn measure(ctx: &NodeContext, started: Timestamp, samples: &LoadSamples) -> NodeLoad {
+    let (now, state) = (Sample::now(), ctx.cluster.state());
+    // The newest sample can be only a moment old.
+    let cpu = samples.0.iter().take(2).next_back().map_or(0, |before| now.cpu_permille(before));
+    let (cpu_permille_series, memory_bytes_series) = samples.minutes();
+    let others = state.nodes().values().filter(|node| node.id != ctx.node && !ctx.peers.is_suspect(node.id));
+    let round_trips = others
+        .filter_map(|node| Some((node.spec.name.to_string(), ctx.peers.rtt(node.id)?.as_micros() as u64)));
     // The service can't read `/proc/meminfo` and `/proc/loadavg`.
     let (host, disk) = (sysinfo().ok(), ctx.cluster.disk_space());
     NodeLoad {
         node_id: ctx.node,
-        name: ctx.cluster.state().name_of(&Key::Node(ctx.node)).unwrap_or_default(),
+        name: state.name_of(&Key::Node(ctx.node)).unwrap_or_default(),
         version: crate::VERSION.to_owned(),
         started_at: started.into(),
         processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
-        cpu_percent: (cpu * 100.0).round() as u64,
+        cpu_percent: (cpu + 5) / 10,
         load_percent: host.map(|host| (host.load_average().0 * 100.0).round() as u64),
-        memory_bytes: resident_memory(),
+        memory_bytes: now.memory,
         memory_total_bytes: host.map(|host| host.ram_total()),
         disk_available_bytes: disk.map(|disk| disk.available),
         disk_total_bytes: disk.map(|disk| disk.total),
         clock_offset_ms: clock_offset(ctx),
+        cpu_permille_series,
+        memory_bytes_series,
+        round_trips_us: round_trips.collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn samples_become_minutes() {
+        let start = Instant::now();
+        // The process uses half a processor from the second minute on.
+        let sample = |step: u32| Sample {
+            at: start + SAMPLE_INTERVAL * step,
+            cpu: SAMPLE_INTERVAL / 2 * step.saturating_sub(6),
+            memory: Some(step.into()),
+        };
+        let minutes = |last: u32| LoadSamples((0..=last).rev().map(sample).collect()).minutes();
+        assert_eq!(minutes(5), (vec![], vec![]));
+        assert_eq!(minutes(12), (vec![0, 500], vec![6, 12]));
     }
 }

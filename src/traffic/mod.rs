@@ -18,6 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use load::LoadSamples;
 use log::RequestLog;
 use pangolin_api::{FoundRequests, FoundTunnel, FoundUsage, TrafficQuery, TrafficReply};
 use pangolin_core::{
@@ -40,7 +41,7 @@ use tracing::warn;
 use usage::{UsageTable, add_request};
 use writer::Writer;
 
-use crate::{clock, context::NodeContext};
+use crate::{backup::Backups, clock, context::NodeContext};
 
 /// Pause after the queue of the edge was emptied. During it, requests wake no task.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(50);
@@ -55,6 +56,8 @@ pub struct Traffic(Arc<Shared>);
 
 struct Shared {
     ctx: NodeContext,
+    backups: Backups,
+    load: Mutex<LoadSamples>,
     /// Wall-clock time of the start.
     started: Timestamp,
     /// Set when the layers start. A witness has none.
@@ -87,10 +90,12 @@ pub struct TrafficCounters {
 impl Traffic {
     /// Creates an empty log. `has_totals`: there are metrics per resource.
     #[must_use]
-    pub fn new(ctx: NodeContext, has_totals: bool) -> Self {
+    pub fn new(ctx: NodeContext, backups: Backups, has_totals: bool) -> Self {
         let started = clock::now();
         Self(Arc::new(Shared {
             ctx,
+            backups,
+            load: Mutex::new(LoadSamples::start()),
             started,
             layers: OnceLock::new(),
             log: RequestLog::new(started).into(),
@@ -153,6 +158,17 @@ impl Traffic {
             if !matches!(timeout(SHUTDOWN_TIMEOUT, Box::pin(writer.finish())).await, Ok(Ok(()))) {
                 warn!("failed to store the last requests in Postgres; they are lost");
             }
+        }
+        Ok(())
+    }
+
+    /// Takes samples of the CPU time and the memory until shutdown, so that queries don't have to wait for a measurement.
+    ///
+    /// # Errors
+    /// None.
+    pub async fn sample_load(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        while shutdown.run_until_cancelled(sleep(load::SAMPLE_INTERVAL)).await.is_some() {
+            self.0.load.lock().add();
         }
         Ok(())
     }
@@ -244,7 +260,11 @@ impl Traffic {
             TrafficQuery::Tunnel(site) => {
                 self.search(move |this| TrafficReply::Tunnel(this.tunnel(site))).await
             }
-            TrafficQuery::Load => Ok(TrafficReply::Load(load::measure(&self.0.ctx, self.0.started).await)),
+            TrafficQuery::Load => {
+                Ok(TrafficReply::Load(load::measure(&self.0.ctx, self.0.started, &self.0.load.lock())))
+            }
+            TrafficQuery::Backups => self.0.backups.summary().await.map(TrafficReply::Backups),
+            TrafficQuery::JoinCheck(token) => Ok(TrafficReply::JoinCheck(self.0.ctx.join_checks.get(token))),
         }
     }
 

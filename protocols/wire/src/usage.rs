@@ -76,7 +76,7 @@ response! {
         started_at: Moment,
         /// Number of processors that it can use.
         processors: u64,
-        /// Its CPU time during a quarter of a second. 100 is one processor.
+        /// Its CPU time during the last 10 to 20 seconds. 100 is one processor.
         cpu_percent: u64,
         /// Load average of the host for the last minute, times 100.
         load_percent: Option<u64>,
@@ -90,6 +90,15 @@ response! {
         disk_total_bytes: Option<u64>,
         /// Milliseconds that its clock is ahead of the median of all nodes.
         clock_offset_ms: Option<i64>,
+        /// Its CPU time in each minute of the last hour, oldest first. 1000 is one processor.
+        #[serde(default)]
+        cpu_permille_series: Vec<u64>,
+        /// Its resident memory at the end of these minutes, in bytes.
+        #[serde(default)]
+        memory_bytes_series: Vec<u64>,
+        /// Round-trip times to the other nodes that it reaches, by name, in microseconds.
+        #[serde(default)]
+        round_trips_us: BTreeMap<String, u64>,
     }
 
     /// Response to `GET /usage/nodes`.

@@ -1,12 +1,13 @@
-//! Backups of this node, restore and undo, and the recovery key.
+//! Backups, restore and undo, and the recovery key.
 
 use pangolin_core::{Cause, Revision, feature};
 use pangolin_raft::ProposeError;
 use pangolin_wire::{
-    BackupList, ChangeRecoveryKey, ChangedRecoveryKey, Code, RestoreCatalog, RevertedChanges, UndoChange,
+    BackupList, BackupSummary, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, Code,
+    RestoreCatalog, RevertedChanges, UndoChange,
     endpoints::{
-        GetBackups, PostBackupsVerify, PostRecoveryKey, PostRestore, PostRestorePreview, PostUndo,
-        PostUndoPreview, PutBackup,
+        GetBackupSummaries, GetBackups, PostBackupsVerify, PostRecoveryKey, PostRestore, PostRestorePreview,
+        PostUndo, PostUndoPreview, PutBackup,
     },
 };
 
@@ -18,11 +19,16 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    traffic::{
+        has_edge,
+        messages::{TrafficQuery, TrafficReply},
+    },
     widening::{Change, shortened},
 };
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(list);
+    routes.add(summaries);
     routes.add(create);
     routes.add(verify);
     routes.add(restore);
@@ -37,6 +43,16 @@ async fn list(call: CallTo<GetBackups>) -> Reply<GetBackups> {
     let (backups, pagination) = call.page(found.backups.into_iter())?;
     let list = BackupList { backups, pagination, ..found };
     Ok(ApiResponse::new(call.state.revision(), "backups of this node", list))
+}
+
+async fn summaries(call: CallTo<GetBackupSummaries>) -> Reply<GetBackupSummaries> {
+    let found = |reply| if let TrafficReply::Backups(summary) = reply { Some(summary) } else { None };
+    let (replies, unavailable) =
+        call.ask_nodes(|node| has_edge(node).then_some(TrafficQuery::Backups), found).await;
+    let nodes =
+        replies.into_iter().map(|(node, summary)| BackupSummary { name: call.node_name(node), ..summary });
+    let list = BackupSummaryList { nodes: nodes.collect(), unavailable };
+    Ok(ApiResponse::new(call.state.revision(), "backups of the nodes", list))
 }
 
 async fn create(call: CallTo<PutBackup>) -> Reply<PutBackup> {

@@ -87,8 +87,15 @@ async fn set_autopilot(call: CallTo<PostAutopilot>) -> Reply<PostAutopilot> {
         assign(&mut autopilot.exchange_after_s, &update.exchange_after_seconds);
         assign(&mut autopilot.remove_after_s, &update.remove_after_seconds);
     };
-    let changed =
-        call.set(Key::Cluster, change).await.map_err(|failure| ApiFailure { field: None, ..failure })?;
+    let changed = call.set(Key::Cluster, change).await.map_err(|failure| {
+        let field = match failure.field.as_deref() {
+            Some("autopilot.stableMs") => Some("stableMilliseconds"),
+            Some("autopilot.exchangeAfterS") => Some("exchangeAfterSeconds"),
+            Some("autopilot.removeAfterS") => Some("removeAfterSeconds"),
+            _ => None,
+        };
+        ApiFailure { field: field.map(Into::into), ..failure }
+    })?;
     let message = "autopilot settings updated";
     Ok(ApiResponse::new(changed.revision, message, Autopilot::from(changed.state.autopilot())))
 }

@@ -19,6 +19,7 @@ mod key;
 mod keyring;
 mod manifest;
 mod node;
+mod node_conditions;
 mod org;
 mod pages;
 mod person;
@@ -60,6 +61,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         token::routes,
         backup::routes,
         node::routes,
+        node_conditions::routes,
         org::routes,
         user::routes,
         person::routes,

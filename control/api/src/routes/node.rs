@@ -6,7 +6,7 @@ use pangolin_core::{Body, ClusterState, NodeId, Object, record, record::AdminSta
 use pangolin_wire::{
     Node, NodeList, PublishService, PublishedService, ReplaceNode, UpdateNode,
     endpoints::{
-        DeleteNode, GetJournal, GetNode, GetNodes, JournalQuery, PostNode, PostNodePromote,
+        DeleteNode, GetJournal, GetNode, GetNodeJournal, GetNodes, JournalQuery, PostNode, PostNodePromote,
         PutNodeReplacement, PutNodeService,
     },
 };
@@ -24,6 +24,7 @@ use crate::{
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(list);
     routes.add(journal);
+    routes.add(journal_of);
     routes.add(publish_service);
     routes.add(show);
     routes.add(update);
@@ -52,6 +53,14 @@ async fn journal(call: CallTo<GetJournal>) -> Reply<GetJournal> {
     let JournalQuery { limit, after } = call.query()?;
     let page = call.app.node.journal(None, after, page_size(limit)?).await?;
     Ok(ApiResponse::new(call.state.revision(), format!("journal of node {}", page.node_id), page))
+}
+
+async fn journal_of(call: CallTo<GetNodeJournal>) -> Reply<GetNodeJournal> {
+    let GetNodeJournal(node) = call.path();
+    let JournalQuery { limit, after } = call.query()?;
+    find(&call.state, node)?;
+    let page = call.app.node.journal(Some(node), after, page_size(limit)?).await?;
+    Ok(ApiResponse::new(call.state.revision(), format!("journal of node {node}"), page))
 }
 
 /// Only operators on the host can publish addresses that only the host can reach.

@@ -2,10 +2,10 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use pangolin_core::{Body, record, record::NodeRole};
+use pangolin_core::{Body, Object, record, record::NodeRole};
 use pangolin_wire::{
-    CreateToken, CreatedToken, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token, TokenList,
-    endpoints::{DeleteToken, GetTokens, PutToken},
+    CreateToken, CreatedToken, LastJoinCheck, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token, TokenList,
+    endpoints::{DeleteToken, GetJoinCheck, GetTokens, PutToken},
 };
 
 use crate::{
@@ -15,6 +15,10 @@ use crate::{
     node_port::NewToken,
     response::ApiResponse,
     route_table::Routes,
+    traffic::{
+        has_edge,
+        messages::{TrafficQuery, TrafficReply},
+    },
 };
 
 /// Shortest lifetime of a join token, in seconds. Shorter ones would expire before operators can use them.
@@ -23,6 +27,7 @@ const TOKEN_LIFETIME_MIN: u64 = 10;
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(create);
     routes.add(list);
+    routes.add(last_check);
     routes.add(revoke);
 }
 
@@ -60,6 +65,23 @@ async fn list(call: CallTo<GetTokens>) -> Reply<GetTokens> {
     tokens.sort_by_key(newest_first);
     let (tokens, pagination) = call.list(tokens.into_iter(), newest_first, render)?;
     Ok(ApiResponse::new(call.state.revision(), "join tokens", TokenList { tokens, pagination }))
+}
+
+/// Any data node can have handled a check.
+async fn last_check(call: CallTo<GetJoinCheck>) -> Reply<GetJoinCheck> {
+    let GetJoinCheck(id) = call.path();
+    if !call.state.tokens().contains_key(&id) {
+        return Err(ApiFailure::not_found(&Object::Token(id)));
+    }
+    let found = |reply| if let TrafficReply::JoinCheck(check) = reply { Some(check) } else { None };
+    let (replies, _) =
+        call.ask_nodes(|node| has_edge(node).then_some(TrafficQuery::JoinCheck(id)), found).await;
+    let check = replies.into_iter().filter_map(|(_, check)| check).max_by_key(|check| check.at);
+    Ok(ApiResponse::new(
+        call.state.revision(),
+        format!("last check with join token {id}"),
+        LastJoinCheck { check },
+    ))
 }
 
 async fn revoke(call: CallTo<DeleteToken>) -> Reply<DeleteToken> {

@@ -1,10 +1,11 @@
-//! What the API asks each node about its traffic. Names of variants and fields are part of the protocol between nodes.
+//! What the API asks each node about its traffic, its load, and other data that only this node has.
+//! Names of variants and fields are part of the protocol between nodes.
 
 use pangolin_core::{
-    SiteId, Timestamp,
+    SiteId, Timestamp, TokenId,
     traffic::{LoggedRequest, RequestFilter, UsageFilter, UsageSums},
 };
-use pangolin_wire::NodeLoad;
+use pangolin_wire::{BackupSummary, JoinCheck, NodeLoad};
 use serde::{Deserialize, Serialize};
 
 /// A request to one node.
@@ -25,6 +26,10 @@ pub enum TrafficQuery {
     Load,
     /// Describe its tunnel to a site.
     Tunnel(SiteId),
+    /// Sum up its backups.
+    Backups,
+    /// Return the last check that it has handled for a join token.
+    JoinCheck(TokenId),
 }
 
 /// The response to the [`TrafficQuery`] with the same name.
@@ -38,6 +43,10 @@ pub enum TrafficReply {
     Load(NodeLoad),
     /// The tunnel.
     Tunnel(FoundTunnel),
+    /// The summary of the backups.
+    Backups(BackupSummary),
+    /// The check, if there was one.
+    JoinCheck(Option<JoinCheck>),
 }
 
 /// Entries of the request log of one node, and its state.

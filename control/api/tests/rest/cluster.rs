@@ -133,6 +133,22 @@ async fn autopilot_settings_can_be_changed() {
     let hasty = json!({"stableMilliseconds": 0, "exchangeAfterSeconds": 1, "removeAfterSeconds": null});
     let response = server.send(Method::POST, "/cluster/autopilot", hasty.to_string()).await;
     response.assert_error(Code::Invalid, "might be restarting");
+    assert_eq!(response.body["field"], "exchangeAfterSeconds");
+}
+
+#[tokio::test]
+async fn conditions_of_nodes_need_no_reports() {
+    let server = Server::start().await;
+    let list = server.send(Method::GET, "/nodes/conditions", "").await.body["data"].clone();
+    let node = &list["nodes"][0];
+    assert!(
+        list["quorum"]["votersUp"] == 1 && node["raft"] == "leader" && node["responds"] == true,
+        "{list}"
+    );
+    assert!(node["reportAgeMs"].is_null() && node["homeSiteCount"] == 0, "{list}");
+    server.send(Method::GET, "/node/9/journal", "").await.assert_error(Code::NotFound, "node 9");
+    let response = server.send(Method::GET, "/cluster/token/0011223344556677/check", "").await;
+    response.assert_error(Code::NotFound, "0011223344556677");
 }
 
 #[tokio::test]

@@ -4,11 +4,12 @@ use pangolin_core::{NodeId, TokenId};
 
 use super::{EventsQuery, JournalQuery, OffsetQuery, PageQuery, WhyQuery, declaration::endpoints};
 use crate::{
-    Autopilot, Backup, BackupList, ChangeRecoveryKey, ChangedRecoveryKey, ClusterStatus, CreateToken,
-    CreatedToken, Disband, EventPage, Explanation, Health, Issuer, JournalPage, KeyringEscrow, KeyringStatus,
-    Leave, Node, NodeList, ProxyList, PublishService, PublishedService, RemoveProxy, ReplaceNode,
-    RestoreCatalog, RestoredCatalog, RevertedChanges, SetCapacity, Settings, TokenList, TransferLeader,
-    TransferredLeader, TrustProxy, UndoChange, UpdateAutopilot, UpdateNode, UpgradeAction, VerifiedBackups,
+    Autopilot, Backup, BackupList, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, ClusterStatus,
+    CreateToken, CreatedToken, Disband, EventPage, Explanation, Health, Issuer, JournalPage, KeyringEscrow,
+    KeyringStatus, LastJoinCheck, Leave, Node, NodeConditionList, NodeList, ProxyList, PublishService,
+    PublishedService, RemoveProxy, ReplaceNode, RestoreCatalog, RestoredCatalog, RevertedChanges,
+    SetCapacity, Settings, TokenList, TransferLeader, TransferredLeader, TrustProxy, UndoChange,
+    UpdateAutopilot, UpdateNode, UpgradeAction, VerifiedBackups,
 };
 
 endpoints! {
@@ -48,6 +49,9 @@ endpoints! {
     }
     /// List the join tokens, newest first.
     GetTokens = GET "/cluster/tokens" { permission: Administrator, query: PageQuery, response: 200 TokenList }
+    /// Get what the nodes have found when a host with this join token checked its ports.
+    GetJoinCheck(token: TokenId) = GET "/cluster/token/{tokenId}/check"
+        { permission: Administrator, response: 200 LastJoinCheck }
     /// Revoke a join token.
     DeleteToken(token: TokenId) = DELETE "/cluster/token/{tokenId}"
         { permission: Administrator, response: 200 (), waits_for_postgres: false }
@@ -61,6 +65,10 @@ endpoints! {
         { permission: Administrator, body: RemoveProxy, response: 200 ProxyList }
     /// List the nodes.
     GetNodes = GET "/nodes" { permission: Administrator, query: PageQuery, response: 200 NodeList }
+    /// List the nodes with their roles, reports and sites, without waiting for a leader.
+    GetNodeConditions = GET "/nodes/conditions" { permission: Administrator, response: 200 NodeConditionList }
+    /// Get a summary of the backups of each node.
+    GetBackupSummaries = GET "/nodes/backups" { permission: Administrator, response: 200 BackupSummaryList }
     /// Get a node.
     GetNode(node: NodeId) = GET "/node/{nodeId}" { permission: Administrator, response: 200 Node }
     /// Drain a node, or return it to service.
@@ -83,6 +91,9 @@ endpoints! {
         { permission: Administrator, body: SetCapacity, response: 200 Node }
     /// Read the journal of the node that responds.
     GetJournal = GET "/node/journal" { permission: Administrator, query: JournalQuery, response: 200 JournalPage }
+    /// Read the journal of any node.
+    GetNodeJournal(node: NodeId) = GET "/node/{nodeId}/journal"
+        { permission: Administrator, query: JournalQuery, response: 200 JournalPage }
     /// Allow a site to lead to a service on the host of this node.
     PutNodeService = PUT "/node/service"
         { permission: Operator, body: PublishService, response: 200 PublishedService, waits_for_postgres: false }
