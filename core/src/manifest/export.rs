@@ -12,7 +12,7 @@ use super::{
     short::print_rules,
 };
 use crate::{
-    model::{Form, Key, ResourceSpec, STORED, Shape, Spec},
+    model::{Form, Key, Kind, ResourceSpec, STORED, Shape, Spec},
     name::Slug,
     state::ClusterState,
 };
@@ -30,7 +30,42 @@ pub fn export(state: &ClusterState, org: &Slug, manifest: Option<&Slug>) -> Opti
         return None;
     }
     let names: BTreeSet<&Slug> = objects.iter().filter_map(|(_, spec)| manifest_of(spec)).collect();
-    let name = names.first().filter(|_| names.len() == 1).unwrap_or(&org);
+    let name = names.first().copied().filter(|_| names.len() == 1).unwrap_or(org);
+    document(state, &inventory, (org, name), objects)
+}
+
+/// Returns the smallest document that can create or change one object, and whether the object belongs to a manifest.
+///
+/// `apply` deletes the missing objects of a manifest. So this is the whole manifest of the object, or else one with an unused
+/// name. The name of a record set includes its type: `www.example.com A`.
+#[must_use]
+pub fn export_object(state: &ClusterState, org: &Slug, kind: Kind, name: &str) -> Option<(Value, bool)> {
+    let inventory = Inventory::of(state, org);
+    let is_wanted = |key: &Key| match key {
+        Key::RecordSet(owner, record) => format!("{owner} {record}") == name,
+        _ => shown_name(state, key) == name,
+    };
+    let object = inventory.objects.iter().copied().find(|(key, _)| key.kind() == kind && is_wanted(key));
+    if let Some(manifest) = object.and_then(|(_, spec)| manifest_of(spec)) {
+        return Some((
+            document(state, &inventory, (org, manifest), inventory.members(manifest).collect())?,
+            true,
+        ));
+    }
+    // Long names are cut at their end, so the number is before the name.
+    let numbers = std::iter::once(String::new()).chain((2..u32::MAX).map(|number| number.to_string()));
+    let mut names =
+        numbers.filter_map(|number| Slug::from_title(&format!("{} {number} {name}", kind.as_str())));
+    let unused = names.find(|name| inventory.members(name).next().is_none())?;
+    Some((document(state, &inventory, (org, &unused), Vec::from_iter(object))?, false))
+}
+
+fn document(
+    state: &ClusterState,
+    inventory: &Inventory<'_>,
+    (org, name): (&Slug, &Slug),
+    objects: Vec<(&Key, &Spec)>,
+) -> Option<Value> {
     let mut document = json!({ "version": VERSION, "manifest": name, "org": org });
     // Domains are sorted before record sets.
     for (key, spec) in objects {

@@ -16,7 +16,7 @@ mod short;
 use std::fmt::Display;
 
 pub use changes::PlannedChange;
-pub use export::export;
+pub use export::{export, export_object};
 pub use inventory::tag;
 pub use plan::{ManifestPlan, PlanOptions, plan, release};
 pub use read::{Manifest, OBJECTS_MAX, Source};

@@ -8,6 +8,7 @@
 
 mod access;
 mod account;
+mod address;
 mod alerts;
 mod backup;
 mod catalog;
@@ -28,6 +29,7 @@ mod pages;
 mod people;
 mod problems;
 mod requests;
+mod resources;
 mod rights;
 mod routing;
 mod services;
@@ -39,9 +41,11 @@ mod tunnels;
 mod usage;
 mod what_if;
 mod why;
+pub mod yaml;
 
 pub use access::*;
 pub use account::*;
+pub use address::Address;
 pub use alerts::*;
 pub use backup::*;
 pub use catalog::*;
@@ -65,6 +69,7 @@ pub use pangolin_core::moment::Moment;
 pub use people::*;
 pub use problems::*;
 pub use requests::*;
+pub use resources::*;
 pub use rights::*;
 pub use routing::*;
 pub use services::*;

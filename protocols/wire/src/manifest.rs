@@ -15,6 +15,16 @@ pub const MANIFEST_MAX: usize = 8 * 1024 * 1024;
 #[serde(transparent)]
 pub struct ManifestDocument(pub Map<String, Value>);
 
+/// Response to `GET /org/{orgId}/export/object`.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ObjectExport {
+    /// The whole manifest of the object. If it belongs to none: a manifest with an unused name, and only this object, if it exists.
+    pub document: ManifestDocument,
+    /// Whether the object belongs to a manifest.
+    pub managed: bool,
+}
+
 /// The result of applying or deleting a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

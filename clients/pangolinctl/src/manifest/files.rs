@@ -12,11 +12,11 @@ use pangolin_core::{
     Slug, decode_text,
     manifest::{ErrorKind, Manifest, Source, join},
 };
-use pangolin_wire::MANIFEST_MAX;
+use pangolin_wire::{MANIFEST_MAX, yaml};
 use serde_json::{Map, Value, json};
 use serde_saphyr::Location;
 
-use super::yaml::{self, Node};
+use super::node::Node;
 use crate::{escape, failure::Failure, secret};
 
 /// Most levels of folders. This also ends loops of symbolic links.
@@ -85,7 +85,7 @@ impl Files {
             return Err(invalid(label(file), reason));
         }
         let text = decode_text(bytes).map_err(|error| invalid(label(file), error))?;
-        let documents = yaml::read(&text).map_err(|error| invalid(label(file), error))?;
+        let documents = yaml::read::<Node>(&text).map_err(|error| invalid(label(file), error))?;
         // A template that has rendered nothing must not delete objects.
         if documents.is_empty() {
             return Err(invalid(label(file), "it is empty, so nothing was changed"));

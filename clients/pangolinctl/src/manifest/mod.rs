@@ -1,7 +1,7 @@
 //! `pangolinctl export`, `apply` and `manifest`.
 
 mod files;
-mod yaml;
+mod node;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -12,6 +12,7 @@ use pangolin_wire::{
     endpoints::{
         ApplyQuery, DeleteManifest, DeleteManifestQuery, Endpoint as _, GetExport, GetManifest, PutManifest,
     },
+    yaml,
 };
 
 use self::files::Files;
@@ -89,7 +90,11 @@ pub(crate) async fn export(session: &Session, args: Export) -> Result<(), Failur
         None => GetExport(org).uri(&()),
     };
     let document = session.get_page(&path).await?.data;
-    if session.is_json() { print::json(&document) } else { print::line(yaml::write(&document)?.trim_end()) }
+    if session.is_json() {
+        print::json(&document)
+    } else {
+        print::line(yaml::write(&document).map_err(Failure::new)?.trim_end())
+    }
 }
 
 pub(crate) async fn apply(session: &Session, args: Apply) -> Result<(), Failure> {

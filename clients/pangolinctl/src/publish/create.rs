@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use pangolin_core::{HostName, SiteId, Slug, typed::check_domain};
 use pangolin_wire::{
-    AccessKeyList, AccessMode, ClientResponse, ClusterStatus, CreateDomain, CreateOrg, CreateResource,
-    CreateSite, CreateTarget, Domain, Org, PublishService, PublishedService, Resource, ResourceAccess,
-    SetAccess, SetLocal, SetSignIn, Settings, Site, Target,
+    AccessKeyList, AccessMode, Address, ClientResponse, ClusterStatus, CreateDomain, CreateOrg,
+    CreateResource, CreateSite, CreateTarget, Domain, Org, PublishService, PublishedService, Resource,
+    ResourceAccess, SetAccess, SetLocal, SetSignIn, Settings, Site, Target,
     endpoints::{
         Endpoint, GetAccess, GetAccessKeys, GetDomains, GetOrgs, GetResources, GetSettings, GetSite,
         GetStatus, GetTargets, PostAccess, PostSiteLocal, PutDomain, PutNodeService, PutOrg, PutResource,
@@ -15,7 +15,6 @@ use pangolin_wire::{
     random_id, random_secret,
 };
 
-use super::address::Address;
 use crate::{failure::Failure, names, print, secret::ChosenPin, session::Session};
 
 /// What to publish.
@@ -306,7 +305,7 @@ fn choose(
     mut targets: Vec<Target>,
 ) -> Result<Option<Target>, Failure> {
     let Wanted { host, to, add, .. } = wanted;
-    let is_same = |target: &Target| Some(target.site_id) == site && address_of(target) == **to;
+    let is_same = |target: &Target| Some(target.site_id) == site && Address::from(target) == **to;
     if let Some(position) = targets.iter().position(|target| is_same(target) && target.path.is_none()) {
         return Ok(Some(targets.swap_remove(position)));
     }
@@ -323,7 +322,7 @@ fn choose(
     };
     let known: Vec<String> = targets
         .iter()
-        .map(|target| format!("{} (target {})", address_of(target), target.target_id))
+        .map(|target| format!("{} (target {})", Address::from(target), target.target_id))
         .collect();
     Err(Failure::new(format!("{host} already leads to {}", known.join(", ")))
         .code("exists")
@@ -349,10 +348,6 @@ fn check_enabled(
             .code("disabled")
             .hint(format!("To use it: pangolinctl {kind} update {name} --enabled true"))),
     }
-}
-
-fn address_of(target: &Target) -> Address {
-    Address { method: target.method, host: target.ip.clone(), port: target.port }
 }
 
 #[cfg(test)]

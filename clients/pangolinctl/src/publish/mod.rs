@@ -1,6 +1,5 @@
 //! `pangolinctl publish`: from nothing to an application that answers under its name.
 
-mod address;
 mod create;
 mod wait;
 
@@ -9,13 +8,12 @@ use std::{net::IpAddr, time::Duration};
 use clap::Args;
 use pangolin_core::{HostName, typed::host_name};
 use pangolin_wire::{
-    AccessMode, CreateInvitation, CreatedInvitation, JournalPage, Node, Site,
+    AccessMode, Address, CreateInvitation, CreatedInvitation, JournalPage, Node, Site,
     endpoints::{GetJournal, GetNode, JournalQuery, PutInvitation},
 };
 use serde_json::{Value, json};
 
 use crate::{args::duration, failure::Failure, print, secret::Pin, session::Session};
-use address::Address;
 use create::Wanted;
 use wait::{Check, Found};
 

@@ -150,13 +150,17 @@ async fn prepare(
     let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
     let secrets: Vec<&mut String> = shared.chain(wanted.basic.values_mut().flatten()).collect();
     for secret in secrets {
-        let caller = Caller::Organisation(resource.org.to_string());
-        *secret = password::create(caller, secret).await.map_err(|error| match error {
-            HashError::Invalid(reason) => ApiFailure::invalid(reason),
-            HashError::Busy => ApiFailure::not_appended(error),
-        })?;
+        *secret = hash(&resource.org, secret).await?;
     }
     Ok(wanted)
+}
+
+/// Returns the hash of a PIN or password.
+pub(super) async fn hash(org: &Slug, secret: &str) -> Result<String, ApiFailure> {
+    password::create(Caller::Organisation(org.to_string()), secret).await.map_err(|error| match error {
+        HashError::Invalid(reason) => ApiFailure::invalid(reason),
+        HashError::Busy => ApiFailure::not_appended(error),
+    })
 }
 
 pub(super) fn check_pin(pin: &str) -> Result<(), String> {

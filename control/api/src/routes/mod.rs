@@ -26,6 +26,7 @@ mod person;
 mod problems;
 mod requests;
 mod resource;
+mod resource_search;
 mod role;
 mod routing;
 mod services;
@@ -71,6 +72,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         site::routes,
         domain::routes,
         resource::routes,
+        resource_search::routes,
         pages::routes,
         target::routes,
         dns::routes,

@@ -85,14 +85,14 @@ fn shown(call: &Call, problem: &ClusterProblem) -> Problem {
 }
 
 /// The reason can contain names and addresses of nodes.
-fn partial_for(call: &Call, reason: Option<String>) -> Option<String> {
+pub(super) fn partial_for(call: &Call, reason: Option<String>) -> Option<String> {
     reason.map(|reason| {
         if call.principal.can_read_cluster() { reason } else { "the leader did not respond".to_owned() }
     })
 }
 
 /// Describes a problem that affects an object, as far as the caller can read it.
-fn reason(call: &Call, problem: &ClusterProblem, resource: Option<&Resource>) -> String {
+pub(super) fn reason(call: &Call, problem: &ClusterProblem, resource: Option<&Resource>) -> String {
     let repeats_the_name =
         resource.is_some_and(|resource| problem.summary == format!("{} fails", resource.host));
     match problem.is_visible_to(&call.principal) {

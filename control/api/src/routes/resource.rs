@@ -1,17 +1,22 @@
 //! Resources.
 
 use pangolin_core::{
-    ClusterState, DomainId, HostName, Object, ResourceId, Slug,
-    model::{AccessSpec, Key, ResourceSpec, STORED},
+    ClusterState, DomainId, HostName, Object, ResourceId, Slug, TargetId,
+    model::{AccessSpec, Batch, Key, ResourceSpec, STORED, Secret, Spec, TargetSpec, UsersSpec},
     record,
 };
 use pangolin_wire::{
-    AccessMode, CreateResource, Maintenance, Redirect, Resource, ResourceList, UpdateResource,
-    endpoints::{DeleteResource, GetResource, GetResources, PostResource, PutResource},
+    AccessMode, Code, CreateApplication, CreateResource, Maintenance, Redirect, Resource, ResourceList,
+    UpdateResource,
+    endpoints::{
+        DeleteResource, GetResource, GetResourceByName, GetResources, PostResource, PutApplication,
+        PutResource,
+    },
 };
 
-use super::access;
+use super::{access, target};
 use crate::{
+    call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
@@ -22,7 +27,9 @@ use crate::{
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(create);
+    routes.add(publish);
     routes.add(list);
+    routes.add(show_by_name);
     routes.add(show);
     routes.add(update);
     routes.add(remove);
@@ -44,13 +51,46 @@ async fn create(call: CallTo<PutResource>) -> Reply<PutResource> {
         spec.access = AccessSpec::public();
     }
     let changed = call.create_object(|id| Key::Resource(ResourceId(id)), spec.into()).await?;
+    created(&call, &changed)
+}
+
+/// Creates a resource with its access settings and its first target, so that an error leaves none of them behind.
+async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplication> {
+    let PutApplication(org) = call.path();
+    let CreateApplication { full_domain, target: wanted, public, members, pin } = call.body()?;
+    if public && (members || pin.is_some()) {
+        return Err(
+            ApiFailure::invalid("public contradicts members and a PIN: use one of them").field("public")
+        );
+    }
+    let (domain, host) = domain_and_host(call.view(), &org, Some(full_domain), None, None)?;
+    call.view().site(wanted.site_id)?;
+    let mut resource = ResourceSpec::new(org, domain, host);
+    resource.access.public = public;
+    resource.access.sign_in = members.then(|| UsersSpec { members, ..UsersSpec::default() });
+    if let Some(pin) = pin {
+        access::check_pin(&pin).map_err(|reason| ApiFailure::invalid(reason).field("pin"))?;
+        resource.access.pin = Some(Secret(access::hash(&resource.org_id, &pin).await?));
+    }
+    let mut batch = Batch::default();
+    let (id, target_id) = (ResourceId(batch.new_id()), TargetId(batch.new_id()));
+    let usual = TargetSpec::new(id, wanted.site_id, wanted.ip.clone(), wanted.port);
+    let target = target::merged(&usual.into(), &wanted)?;
+    for (key, mut spec) in [(Key::Resource(id), Spec::from(resource)), (Key::Target(target_id), target)] {
+        spec.prepare(&key, None)?;
+        batch.put(&call.state, key, &spec);
+    }
+    created(&call, &call.propose_batch(batch).await?)
+}
+
+fn created(call: &Call, changed: &AppliedChange) -> Result<ApiResponse<Resource>, ApiFailure> {
     let id = changed.created(|object| match object {
         Object::Resource(id) => Some(*id),
         _ => None,
     })?;
-    let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
+    let resource = render(&changed.state, call.view_of(changed).resource(id)?);
     let message = format!("resource {} created with id {id}", resource.full_domain);
-    let warning = call.compare(&changed).of_name(&resource.full_domain);
+    let warning = call.compare(changed).of_name(&resource.full_domain);
     Ok(ApiResponse::new(changed.revision, message, resource).with_warnings(warning))
 }
 
@@ -107,6 +147,15 @@ async fn list(call: CallTo<GetResources>) -> Reply<GetResources> {
     let (resources, pagination) = call.list(resources, |resource| resource.id, render)?;
     let message = format!("resources of org {org}");
     Ok(ApiResponse::new(call.state.revision(), message, ResourceList { resources, pagination }))
+}
+
+async fn show_by_name(call: CallTo<GetResourceByName>) -> Reply<GetResourceByName> {
+    let GetResourceByName(org, name) = call.path();
+    let found =
+        call.state.resources().values().find(|resource| resource.nice_id == name && resource.org == org);
+    let missing = || ApiFailure::new(Code::NotFound, format!("there is no resource {name} in org {org}"));
+    let resource = render_for(call.view(), found.ok_or_else(missing)?);
+    Ok(ApiResponse::new(call.state.revision(), format!("resource {}", resource.resource_id), resource))
 }
 
 async fn show(call: CallTo<GetResource>) -> Reply<GetResource> {

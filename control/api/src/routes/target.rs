@@ -79,7 +79,7 @@ async fn remove(call: CallTo<DeleteTarget>) -> Reply<DeleteTarget> {
 }
 
 /// Returns settings with the fields of a request, which have the same names.
-fn merged(before: &Spec, request: &impl Serialize) -> Result<Spec, ApiFailure> {
+pub(super) fn merged(before: &Spec, request: &impl Serialize) -> Result<Spec, ApiFailure> {
     let mut fields =
         serde_json::to_value(request).map_err(|error| ApiFailure::internal(error.to_string()))?;
     let further = fields.as_object_mut().and_then(|fields| fields.remove("settings"));

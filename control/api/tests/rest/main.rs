@@ -18,6 +18,7 @@ mod one_node;
 mod openapi;
 mod permissions;
 mod protocol;
+mod resources;
 mod rights;
 mod routing;
 mod server;

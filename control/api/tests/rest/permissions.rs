@@ -20,7 +20,7 @@ const CASES: &[([u16; 8], &str)] = &[
     (
         [OK, OK, OK, OK, OK, OK, 403, 401],
         "GetBranding GetInternalIssuer GetWhy GetProblems GetEvents GetOrgs GetApiKeys GetZones GetDnsAnswer GetCertificates
-        GetRequests GetUsage",
+        GetResourceSummaries GetRequests GetUsage",
     ),
     ([OK, 403, OK, 403, OK, 403, 403, 401], "PutApiKey PutRecord PostRecordRemove PutCertificate"),
     // Objects of other organisations are hidden.
@@ -28,6 +28,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, OK, OK, OK, 404, 404, 404, 401],
         "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetSitePaths
         GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
+        GetResourceByName
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
         GetAccessExplanation GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
         GetTargetSettings GetDeviceAuthorities",
@@ -38,6 +39,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PutDomain DeleteDomain PutResource PostResource DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
         PostMaintenance
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
+        PutApplication GetObjectExport
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
         PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice",
@@ -104,6 +106,9 @@ impl Lab {
         let server = Server::start().await;
         let objects = create_objects(&server, "lab").await;
         server.ok("PUT /org", json!({ "orgId": "other" })).await;
+        server
+            .ok("PUT /org/lab/resource", json!({ "fullDomain": "home.lab.example.org", "niceId": "home" }))
+            .await;
         let resource = format!("/resource/{}", objects.resource.resource_id);
         server.ok(&format!("PUT {resource}/access"), json!({ "signIn": { "members": true } })).await;
         Self { server, values: BTreeMap::new(), site: json!(objects.site.site.site_id), resource }

@@ -3,7 +3,7 @@
 use pangolin_core::Slug;
 
 use super::{declaration::endpoints, parameter::query};
-use crate::{AppliedManifest, MANIFEST_MAX, ManifestDocument};
+use crate::{AppliedManifest, MANIFEST_MAX, ManifestDocument, ObjectExport};
 
 query! {
     /// Options for applying a manifest.
@@ -17,6 +17,14 @@ query! {
         "takeOver" take_over: Option<bool>,
         /// Allow deleting more than half of the objects.
         "deleteMany" delete_many: Option<bool>,
+    }
+
+    /// Selects an object.
+    ObjectExportQuery {
+        /// `domain`, `record set`, `site` or `resource`.
+        "kind" kind: String,
+        /// Its short name, or the name of a domain. For a record set: its name and type, such as `www.example.com A`.
+        "name" name: String,
     }
 
     /// Options for deleting a manifest.
@@ -33,6 +41,9 @@ endpoints! {
     /// Export all domains, records, sites and resources of an organisation as one manifest.
     GetExport(org: Slug) = GET "/org/{orgId}/export"
         { permission: Owner, response: 200 ManifestDocument, confidential_response: true }
+    /// Export the smallest manifest with which one object can be created or changed.
+    GetObjectExport(org: Slug) = GET "/org/{orgId}/export/object"
+        { permission: Owner, query: ObjectExportQuery, response: 200 ObjectExport, confidential_response: true }
     /// Export the objects of a manifest.
     GetManifest(org: Slug, manifest: Slug) = GET "/org/{orgId}/manifest/{manifest}"
         { permission: Owner, response: 200 ManifestDocument, confidential_response: true }

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use pangolin_core::{
     ClusterState, Slug,
     manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
-    model::Batch,
+    model::{Batch, Kind},
     record::Digest,
     why::{Actors, decision::Decision},
 };
 use pangolin_wire::{
-    AppliedManifest, Code, ManifestAction, ManifestChange, ManifestDocument, ManifestField,
-    endpoints::{ApplyQuery, DeleteManifest, DeleteManifestQuery, GetExport, GetManifest, PutManifest},
+    AppliedManifest, Code, ManifestAction, ManifestChange, ManifestDocument, ManifestField, ObjectExport,
+    endpoints::{
+        ApplyQuery, DeleteManifest, DeleteManifestQuery, GetExport, GetManifest, GetObjectExport,
+        ObjectExportQuery, PutManifest,
+    },
 };
 use serde_json::Value;
 
@@ -29,6 +32,7 @@ use crate::{
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(export_org);
+    routes.add(export_object);
     routes.add(export);
     routes.add(apply);
     routes.add(delete);
@@ -66,6 +70,21 @@ fn document(
 
 async fn export_org(call: CallTo<GetExport>) -> Reply<GetExport> {
     document(&call, &call.path().0, None)
+}
+
+async fn export_object(call: CallTo<GetObjectExport>) -> Reply<GetObjectExport> {
+    let (GetObjectExport(org), ObjectExportQuery { kind, name }) = (call.path(), call.query()?);
+    let kinds = [Kind::Domain, Kind::RecordSet, Kind::Site, Kind::Resource];
+    let known = kinds.into_iter().find(|known| known.as_str() == kind).ok_or_else(|| {
+        ApiFailure::invalid(format!("invalid kind {kind:?}: use domain, record set, site or resource"))
+            .field("kind")
+    })?;
+    let Some((Value::Object(document), managed)) = manifest::export_object(&call.state, &org, known, &name)
+    else {
+        return Err(ApiFailure::internal(format!("failed to export the {kind}")));
+    };
+    let export = ObjectExport { document: ManifestDocument(document), managed };
+    Ok(ApiResponse::new(call.state.revision(), format!("manifest for a {kind} of org {org}"), export))
 }
 
 async fn export(call: CallTo<GetManifest>) -> Reply<GetManifest> {

@@ -3,6 +3,7 @@
 
 mod command;
 mod field;
+pub(super) mod file;
 mod submit;
 mod values;
 mod view;

@@ -4,31 +4,56 @@ use std::{fmt, net::Ipv6Addr, str::FromStr};
 
 use pangolin_core::{name::url_host, record::Method, typed::target_address};
 
+use crate::Target;
+
 /// Where an application is, as seen from its site.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
-    pub(crate) method: Method,
-    pub(crate) host: String,
-    pub(crate) port: u16,
+pub struct Address {
+    /// Protocol of the connection to it.
+    pub method: Method,
+    /// Host name or IP address.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
 }
 
+impl From<&Target> for Address {
+    fn from(target: &Target) -> Self {
+        Self { method: target.method, host: target.ip.clone(), port: target.port }
+    }
+}
+
+/// Accepts only the addresses of web applications.
 impl FromStr for Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        let scheme = text.trim().split_once("://").map_or("", |(scheme, _)| scheme);
+        if ["tcp", "udp"].contains(&scheme.to_lowercase().as_str()) {
+            return Err(format!(
+                "only web applications can be published like this: for {scheme}, see `pangolinctl port open --help`"
+            ));
+        }
+        Self::with_any_method(text)
+    }
+}
+
+impl Address {
+    /// Parses an address as people type it. It can also begin with `tcp://` or `udp://`.
+    ///
+    /// # Errors
+    /// A text that says what to write instead.
+    pub fn with_any_method(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
         let (method, usual_port) = match scheme.to_lowercase().as_str() {
-            "http" => (Method::Http, 80),
-            "https" => (Method::Https, 443),
-            "h2c" => (Method::H2c, 80),
+            "http" => (Method::Http, Some(80)),
+            "https" => (Method::Https, Some(443)),
+            "h2c" => (Method::H2c, Some(80)),
+            "tcp" => (Method::Tcp, None),
+            "udp" => (Method::Udp, None),
             "ws" => return Err("use http:// instead of ws://: it includes WebSockets".to_owned()),
             "wss" => return Err("use https:// instead of wss://: it includes WebSockets".to_owned()),
-            "tcp" | "udp" => {
-                return Err(format!(
-                    "only web applications can be published like this: for {scheme}, see `pangolinctl port open --help`"
-                ));
-            }
             _ => return Err(format!("unknown scheme {scheme:?}: use http://, https:// or h2c://")),
         };
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
@@ -40,7 +65,10 @@ impl FromStr for Address {
                 let number = port.parse().ok().filter(|port| *port > 0);
                 (host, number.ok_or_else(|| format!("invalid port {port:?}: use 1 to 65535"))?)
             }
-            _ => (authority, usual_port),
+            _ => (
+                authority,
+                usual_port.ok_or_else(|| format!("the port is missing: use {scheme}://HOST:PORT"))?,
+            ),
         };
         if host.is_empty() || (text == host && host.bytes().all(|b| b.is_ascii_digit())) {
             let port = if host.is_empty() { port.to_string() } else { host.to_owned() };
@@ -79,6 +107,13 @@ impl fmt::Display for Address {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn addresses_of_other_services_need_a_port() {
+        let read = |text| Address::with_any_method(text).map(|address| address.to_string());
+        assert_eq!(read("UDP://[fd00::5]:53").as_deref(), Ok("udp://[fd00::5]:53"));
+        assert_eq!(read("tcp://db"), Err("the port is missing: use tcp://HOST:PORT".to_owned()));
+    }
 
     #[test]
     fn addresses_are_read_as_people_write_them_or_the_error_says_what_to_write() {

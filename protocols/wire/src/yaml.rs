@@ -1,15 +1,7 @@
-//! Reads YAML and JSON with the position of each field, and writes YAML.
+//! Reads manifests from YAML and JSON, and writes them as YAML.
 
-use std::fmt;
-
-use serde::{
-    Deserialize, Deserializer, Serialize, Serializer,
-    de::{MapAccess, SeqAccess, Visitor},
-};
+use serde::{Serialize, Serializer, de::DeserializeOwned};
 use serde_json::Value;
-use serde_saphyr::Spanned;
-
-use crate::failure::Failure;
 
 /// Most keys and values in a file.
 const NODES_MAX: usize = 1_000_000;
@@ -17,15 +9,11 @@ const NODES_MAX: usize = 1_000_000;
 const FIRST: [&str; 11] =
     ["version", "manifest", "org", "domains", "sites", "resources", "name", "host", "site", "url", "type"];
 
-/// A value with the positions of its parts.
-pub(super) enum Node {
-    Scalar(Value),
-    List(Vec<Spanned<Self>>),
-    Fields(Vec<(Spanned<String>, Self)>),
-}
-
-/// Returns the documents in a text, or the line and the text of an error.
-pub(super) fn read(text: &str) -> Result<Vec<Node>, String> {
+/// Returns the documents in a text.
+///
+/// # Errors
+/// The line and the text of a mistake.
+pub fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     let options = serde_saphyr::options! {
         // Otherwise, `region: no` is a boolean, and `012` is a number.
         strict_booleans: true,
@@ -50,53 +38,14 @@ pub(super) fn read(text: &str) -> Result<Vec<Node>, String> {
     })
 }
 
-impl<'de> Deserialize<'de> for Node {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(NodeVisitor)
-    }
-}
-
-struct NodeVisitor;
-
-macro_rules! scalars {
-    ($($method:ident($type:ty)),*) => {$(
-        fn $method<E>(self, value: $type) -> Result<Node, E> {
-            Ok(Node::Scalar(value.into()))
-        }
-    )*};
-}
-
-impl<'de> Visitor<'de> for NodeVisitor {
-    type Value = Node;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value")
-    }
-
-    scalars!(visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64), visit_str(&str));
-
-    fn visit_unit<E>(self) -> Result<Node, E> {
-        Ok(Node::Scalar(Value::Null))
-    }
-
-    fn visit_none<E>(self) -> Result<Node, E> {
-        Ok(Node::Scalar(Value::Null))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
-        std::iter::from_fn(|| items.next_element().transpose()).collect::<Result<_, _>>().map(Node::List)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Node, A::Error> {
-        std::iter::from_fn(|| fields.next_entry().transpose()).collect::<Result<_, _>>().map(Node::Fields)
-    }
-}
-
 /// Returns a document as YAML.
-pub(super) fn write(document: &Value) -> Result<String, Failure> {
+///
+/// # Errors
+/// YAML can't contain a value.
+pub fn write(document: &Value) -> Result<String, String> {
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(&Ordered(document), options)
-        .map_err(|error| Failure::new(format!("can't write the manifest as YAML: {error}")))
+        .map_err(|error| format!("can't write the manifest as YAML: {error}"))
 }
 
 struct Ordered<'a>(&'a Value);

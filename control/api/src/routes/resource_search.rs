@@ -1,0 +1,181 @@
+//! The resources of all organisations of a caller, with their states.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pangolin_core::{
+    ClusterState, HostName,
+    certificates::certificate_status,
+    problems::summary::{ApplicationState, Effects},
+    record::{Certificate, Resource, Target},
+};
+use pangolin_wire::{
+    Moment, Pagination, ResourceCounts, ResourceSummary, ResourceSummaryList, ServedCertificate,
+    SiteReference, TargetCondition,
+    endpoints::{GetResourceSummaries, ResourcesQuery},
+};
+
+use super::{access, problems};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    pagination::page_size,
+    response::ApiResponse,
+    route_table::Routes,
+};
+
+/// The newest certificate for each name.
+type Certificates<'a> = BTreeMap<&'a HostName, &'a Certificate>;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list);
+}
+
+async fn list(call: CallTo<GetResourceSummaries>) -> Reply<GetResourceSummaries> {
+    let query = call.query()?;
+    let (wanted, limit) = (states(query.state.as_deref())?, page_size(query.limit)?);
+    let offset = usize::try_from(query.offset.unwrap_or(0)).unwrap_or(usize::MAX);
+    let (overview, partial) = call.app.node.problems().await;
+    let effects = Effects::of(&overview.problems).with_maintenance(call.state.in_maintenance(super::now()));
+    let (mut counts, mut found) = (ResourceCounts::default(), Vec::new());
+    for resource in selected(&call, &query)? {
+        let state = effects.on(resource).0;
+        *match state {
+            ApplicationState::Fails => &mut counts.fails,
+            ApplicationState::Degraded => &mut counts.degraded,
+            ApplicationState::Maintenance => &mut counts.maintenance,
+            ApplicationState::Works => &mut counts.works,
+            ApplicationState::Disabled => &mut counts.disabled,
+        } += 1;
+        found.extend(wanted.contains(&state).then_some((state, resource)));
+    }
+    found.sort_unstable_by_key(|(state, resource)| (*state, resource.host.as_str()));
+    let certificates = call.state.certificates().values();
+    let certificates: Certificates<'_> = certificates
+        .flat_map(|certificate| certificate.names.iter().map(move |name| (name, certificate)))
+        .collect();
+    let page = found.iter().skip(offset).take(limit);
+    let list = ResourceSummaryList {
+        resources: page.map(|(_, resource)| summary(&call, resource, &effects, &certificates)).collect(),
+        counts,
+        pagination: Pagination { total: found.len(), limit, offset, next: None },
+        partial: problems::partial_for(&call, partial),
+    };
+    Ok(ApiResponse::new(call.state.revision(), "resources", list))
+}
+
+fn states(name: Option<&str>) -> Result<Vec<ApplicationState>, ApiFailure> {
+    use ApplicationState::{Degraded, Disabled, Fails, Maintenance, Works};
+    let all = [Fails, Degraded, Maintenance, Works, Disabled];
+    match name {
+        None => Ok(all.into()),
+        Some("problem") => Ok(vec![Fails, Degraded]),
+        Some(name) => {
+            all.into_iter().find(|state| state.as_str() == name).map(|state| vec![state]).ok_or_else(|| {
+                ApiFailure::invalid(format!(
+                    "invalid state {name:?}: use problem, fails, degraded, maintenance, works or disabled"
+                ))
+                .field("state")
+            })
+        }
+    }
+}
+
+/// Returns the resources that match all filters except the state.
+fn selected<'a>(call: &'a Call, query: &ResourcesQuery) -> Result<Vec<&'a Resource>, ApiFailure> {
+    let (state, view) = (&*call.state, call.view());
+    if let Some(org) = &query.org {
+        view.org(org)?;
+    }
+    let site = query.site.map(|id| view.site(id)).transpose()?;
+    let at_site: Option<BTreeSet<_>> =
+        site.map(|site| state.targets_at(site.id).map(|target| target.resource).collect());
+    let text = query.search.as_deref().unwrap_or_default().trim().to_lowercase();
+    let has_text = |resource: &Resource| {
+        resource.host.as_str().contains(&text)
+            || resource.nice_id.as_str().contains(&text)
+            || resource.name.to_lowercase().contains(&text)
+            || state
+                .targets_of(resource.id)
+                .any(|target| format!("{}:{}", target.host, target.port).to_lowercase().contains(&text))
+    };
+    let mut resources: Vec<&Resource> = match query.resource {
+        Some(id) => vec![view.resource(id)?],
+        None => state.resources().values().filter(|resource| view.can_access(&resource.org)).collect(),
+    };
+    resources.retain(|resource| {
+        query.org.as_ref().is_none_or(|org| *org == resource.org)
+            && at_site.as_ref().is_none_or(|ids| ids.contains(&resource.id))
+            && has_text(resource)
+    });
+    Ok(resources)
+}
+
+fn summary(
+    call: &Call,
+    resource: &Resource,
+    effects: &Effects<'_>,
+    certificates: &Certificates<'_>,
+) -> ResourceSummary {
+    let (state, (verdict, affecting)) = (&*call.state, effects.on(resource));
+    let targets: Vec<&Target> = state.targets_of(resource.id).collect();
+    let is_available = |target: &Target| {
+        let health = call.app.node.target_state(state, target);
+        target.enabled && health.is_none_or(|health| health.standing <= TargetCondition::Unknown)
+    };
+    let sites: BTreeSet<_> = targets.iter().map(|target| target.site).collect();
+    let sites = sites.iter().filter_map(|id| state.sites().get(id));
+    let visible = affecting.iter().filter(|problem| problem.is_visible_to(&call.principal));
+    ResourceSummary {
+        resource_id: resource.id,
+        org_id: resource.org.clone(),
+        nice_id: resource.nice_id.clone(),
+        name: resource.name.clone(),
+        full_domain: resource.host.clone(),
+        state: verdict.as_str().to_owned(),
+        since: affecting.first().and_then(|problem| problem.since).map(Moment),
+        reason: affecting.first().map(|problem| problems::reason(call, problem, Some(resource))),
+        problem_ids: visible.map(|problem| problem.id.clone()).collect(),
+        targets: targets.len(),
+        available_targets: targets.iter().filter(|target| is_available(target)).count(),
+        sites: sites
+            .map(|site| SiteReference {
+                site_id: site.id,
+                nice_id: site.nice_id.clone(),
+                name: site.name.clone(),
+            })
+            .collect(),
+        access: access::mode(state, resource.id),
+        access_settings: access_settings(state, resource),
+        certificate: certificate(state, certificates, &resource.host),
+    }
+}
+
+fn access_settings(state: &ClusterState, resource: &Resource) -> Vec<String> {
+    let access = state.access_of(resource.id);
+    let settings = [
+        ("signIn", access.sign_in.is_some()),
+        ("guests", !access.guests.is_empty()),
+        ("pin", access.pin.is_some()),
+        ("password", access.password.is_some()),
+        ("basic", !access.basic.is_empty()),
+        ("device", access.device),
+        ("rules", !access.rules.is_empty()),
+    ];
+    settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()).collect()
+}
+
+/// The edge prefers an exact name to a wildcard.
+fn certificate(
+    state: &ClusterState,
+    certificates: &Certificates<'_>,
+    host: &HostName,
+) -> Option<ServedCertificate> {
+    let certificate =
+        certificates.get(host).or_else(|| certificates.get(&host.parent()?.wildcard().ok()?))?;
+    Some(ServedCertificate {
+        certificate_id: certificate.id,
+        state: certificate_status(state, &certificate.names, state.time()).kind,
+        not_after: Moment(certificate.not_after),
+    })
+}

@@ -1,0 +1,84 @@
+//! Finding, publishing and exporting single resources.
+
+use serde_json::{Value, json};
+
+use crate::{Server, callers::TestCaller, catalog::create_objects};
+
+#[tokio::test]
+async fn resources_are_listed_by_state_within_the_rights_of_the_caller() {
+    let server = Server::start().await;
+    let (lab, other) = (create_objects(&server, "lab").await, create_objects(&server, "other").await);
+    let disabled = json!({ "fullDomain": "a.lab.example.org", "name": "Old Wiki", "enabled": false });
+    server.ok("PUT /org/lab/resource", disabled).await;
+    let (all, key) = (TestCaller::operator(), server.key(json!({ "scope": { "org": "lab" } })).await);
+    let at_site = format!("siteId={}", other.site.site.site_id);
+    for (caller, query, expected) in [
+        (&all, "", &["app.lab", "app.other", "a.lab"][..]),
+        (&all, "limit=1&offset=1", &["app.other"]),
+        (&all, "orgId=other", &["app.other"]),
+        (&all, at_site.as_str(), &["app.other"]),
+        (&key, "", &["app.lab", "a.lab"]),
+        (&key, "state=disabled", &["a.lab"]),
+        (&key, "state=problem", &[]),
+        (&key, "search=OLD+w", &["a.lab"]),
+        (&key, "search=0.5:80", &["app.lab"]),
+    ] {
+        let list = caller.ok(&server, &format!("GET /resources?{query}"), Value::Null).await;
+        let rows = list["resources"].as_array().expect("a list").iter();
+        let hosts: Vec<_> =
+            rows.filter_map(|row| row["fullDomain"].as_str()?.strip_suffix(".example.org")).collect();
+        assert_eq!(hosts, expected, "{query}");
+    }
+    let list = key.ok(&server, "GET /resources?state=works", Value::Null).await;
+    assert_eq!(
+        list["counts"],
+        json!({ "fails": 0, "degraded": 0, "maintenance": 0, "works": 1, "disabled": 1 })
+    );
+    assert_eq!(list["resources"][0]["sites"][0]["siteId"], json!(lab.site.site.site_id));
+    for query in [at_site, "orgId=other".to_owned(), format!("resourceId={}", other.resource.resource_id)] {
+        let response = key.call(&server, &format!("GET /resources?{query}"), Value::Null).await;
+        assert_eq!(response.status.as_u16(), 404, "{query}");
+    }
+    assert_eq!(server.ok("GET /org/lab/resource/old-wiki", Value::Null).await["name"], "Old Wiki");
+}
+
+#[tokio::test]
+async fn an_application_is_published_completely_or_not_at_all() {
+    let server = Server::start().await;
+    let (lab, other) = (create_objects(&server, "lab").await, create_objects(&server, "other").await);
+    let (home, foreign) = (lab.site.site.site_id, other.site.site.site_id);
+    for (label, site, ip, pin, is_valid) in [
+        ("app", home, "10.0.0.6", "123456", false),
+        ("wiki", foreign, "10.0.0.6", "123456", false),
+        ("wiki", home, "a b", "123456", false),
+        ("wiki", home, "10.0.0.6", "123", false),
+        ("wiki", home, "10.0.0.6", "123456", true),
+    ] {
+        let target = json!({ "siteId": site, "ip": ip, "port": 80 });
+        let body = json!({ "fullDomain": format!("{label}.lab.example.org"), "target": target, "members": true, "pin": pin });
+        let response = TestCaller::operator().call(&server, "PUT /org/lab/application", body).await;
+        assert_eq!(response.status.is_success(), is_valid, "{}", response.body);
+        let (state, count) = (server.cluster.state(), 2 + usize::from(is_valid));
+        assert_eq!((state.resources().len(), state.targets().len()), (count, count));
+    }
+    let found = server.ok("GET /resources?search=wiki", Value::Null).await;
+    assert_eq!(found["resources"][0]["access"], "protected");
+    assert_eq!(found["resources"][0]["accessSettings"], json!(["signIn", "pin"]));
+}
+
+#[tokio::test]
+async fn the_export_of_one_object_can_be_applied_without_deleting_others() {
+    let server = Server::start().await;
+    create_objects(&server, "lab").await;
+    let sites = json!({ "a": {}, "b": {} });
+    let manifest = json!({ "version": 1, "manifest": "site-home", "org": "lab", "sites": sites });
+    server.ok("PUT /org/lab/manifest/site-home", manifest).await;
+    for (site, managed, name, count) in
+        [("a", true, "site-home", 2), ("home", false, "site-2-home", 1), ("new", false, "site-new", 0)]
+    {
+        let export =
+            server.ok(&format!("GET /org/lab/export/object?kind=site&name={site}"), Value::Null).await;
+        assert_eq!((&export["managed"], &export["document"]["manifest"]), (&json!(managed), &json!(name)));
+        assert_eq!(export["document"]["sites"].as_object().map_or(0, serde_json::Map::len), count);
+    }
+}

@@ -1,0 +1,40 @@
+//! Finding and publishing resources.
+
+use pangolin_core::{ResourceId, SiteId, Slug};
+
+use super::{declaration::endpoints, parameter::query};
+use crate::{CreateApplication, Resource, ResourceSummaryList};
+
+query! {
+    /// Selects resources.
+    #[derive(Default)]
+    ResourcesQuery {
+        /// Only resources with this text in a name, or in the address of a target.
+        "search" search: Option<String>,
+        /// Only this state: `fails`, `degraded`, `maintenance`, `works` or `disabled`. `problem` selects the first two.
+        "state" state: Option<String>,
+        /// Only the resources of this organisation.
+        "orgId" org: Option<Slug>,
+        /// Only resources with a target in this site.
+        "siteId" site: Option<SiteId>,
+        /// Only this resource.
+        "resourceId" resource: Option<ResourceId>,
+        /// Most entries on the page: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of entries to skip.
+        "offset" offset: Option<u64>,
+    }
+}
+
+endpoints! {
+    /// List resources with their states, those with problems first.
+    /// Callers get the resources of their organisations.
+    GetResourceSummaries = GET "/resources"
+        { permission: AnyKey, query: ResourcesQuery, response: 200 ResourceSummaryList }
+    /// Get a resource by its short name.
+    GetResourceByName(org: Slug, name: Slug) = GET "/org/{orgId}/resource/{niceId}"
+        { permission: Owner, response: 200 Resource }
+    /// Publish an application: create a resource with its access settings and a target, or none of them.
+    PutApplication(org: Slug) = PUT "/org/{orgId}/application"
+        { permission: Owner, body: CreateApplication, response: 201 Resource, secret_body: true }
+}
