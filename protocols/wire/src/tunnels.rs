@@ -34,6 +34,12 @@ response! {
         provisioning_key: ProvisioningKey,
         /// The key for the connectors. Shown only once: none in the response to a repeated request.
         key: Option<String>,
+        /// Address to which the connectors connect, such as `https://pangolin.example.com`.
+        #[serde(default)]
+        endpoint: String,
+        /// The certificate of this address is from the cluster's internal issuer, so connectors must trust that issuer.
+        #[serde(default)]
+        internal_certificate: bool,
     }
 
     /// Response to `PUT /site/{siteId}/invitation`.

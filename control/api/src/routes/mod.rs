@@ -33,6 +33,7 @@ mod services;
 mod settings;
 mod signing;
 mod site;
+mod site_status;
 mod target;
 mod token;
 mod traffic;
@@ -70,6 +71,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         key::routes,
         keyring::routes,
         site::routes,
+        site_status::routes,
         domain::routes,
         resource::routes,
         resource_search::routes,

@@ -144,7 +144,7 @@ pub(super) fn endpoint(state: &ClusterState) -> String {
 }
 
 /// Whether the control host still uses a certificate from the internal issuer.
-fn has_internal_certificate(state: &ClusterState) -> bool {
+pub(super) fn has_internal_certificate(state: &ClusterState) -> bool {
     let Some(settings) = state.settings() else { return true };
     let covers = |names: &[HostName]| names.iter().any(|name| name.covers(&settings.control_host));
     let mut certificates = state.certificates().values().filter(|certificate| covers(&certificate.names));

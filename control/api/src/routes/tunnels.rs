@@ -144,7 +144,12 @@ async fn create_key(call: CallTo<PutProvisioningKey>) -> Reply<PutProvisioningKe
     let stored = call.view_of(&changed).provisioning_key(&id)?;
     let key = secret.if_stored_as(stored.secret).map(|secret| format!("{id}.{secret}"));
     let message = credentials::message(&format!("provisioning key {id} created"), key.as_ref());
-    let response = CreatedProvisioningKey { provisioning_key: render(stored), key };
+    let response = CreatedProvisioningKey {
+        provisioning_key: render(stored),
+        key,
+        endpoint: site::endpoint(&changed.state),
+        internal_certificate: site::has_internal_certificate(&changed.state),
+    };
     Ok(ApiResponse::new(changed.revision, message, response))
 }
 

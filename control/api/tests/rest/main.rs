@@ -23,6 +23,7 @@ mod rights;
 mod routing;
 mod server;
 mod settings;
+mod site_status;
 mod traffic;
 mod tunnels;
 mod unchecked_certificates;

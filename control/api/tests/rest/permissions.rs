@@ -26,7 +26,7 @@ const CASES: &[([u16; 8], &str)] = &[
     // Objects of other organisations are hidden.
     (
         [OK, OK, OK, OK, 404, 404, 404, 401],
-        "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetSitePaths
+        "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetSitePaths GetSiteTargets
         GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
         GetResourceByName
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
