@@ -238,7 +238,8 @@ fn next_steps(config: &Config, contact: Option<&str>) -> String {
     });
     format!(
         "Next: start the node (systemctl start pangolin, or pangolind run --config {}), then {issuer}`pangolinctl token \
-         create` for each further host.",
+         create` for each further host.\nTo get a link to the dashboard: `pangolinctl user create MAIL --administrator`, then \
+         `pangolinctl user invite MAIL`.",
         config.path.display()
     )
 }
@@ -278,11 +279,12 @@ fn welcome(zone: &HostName, config: &Config, is_public: bool, prepared: &Prepare
    `sudo pangolinctl dns check {zone}` checks them.
    {certificates}
 
-3. Create your account. This link works once, within 24 hours:
+3. Open the dashboard with this link, and create your account. It works once, within 24 hours:
 
 {administrator}
 
-4. Publish an application. People sign in before they can use it; --public lets everyone in:
+4. Publish an application in the dashboard, or with this command. People sign in before they can
+   use it; --public lets everyone in:
 
 sudo pangolinctl publish wiki.{zone} --site home --to http://10.0.0.5:8080
 
