@@ -6,7 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use pangolin_core::{Slug, certificates::CertificateStatus};
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, ImportCertificate, ImportedCertificate, IssuerList,
-    IssuerRates, LETS_ENCRYPT, RevokeCertificate, SetIssuer,
+    IssuerRates, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, RevokeCertificate, SetIssuer,
     endpoints::{
         DeleteCertificate, DeleteIssuer, GetCertificate, GetCertificates, GetIssuers, PostCertificateRenew,
         PostCertificateRevoke, PostIssuerAccountKey, PutCertificate, PutIssuer,
@@ -23,8 +23,6 @@ use crate::{
     why,
 };
 
-/// Directory of the staging environment of Let's Encrypt.
-const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
 /// How long `issuer set` waits for the account. A registration takes three requests.
 const ACCOUNT_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause between two looks at the account.

@@ -1,7 +1,6 @@
 //! `pangolinctl dns`.
 
 mod import;
-mod zone_text;
 
 use std::{
     net::{IpAddr, SocketAddr},

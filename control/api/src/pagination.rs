@@ -23,11 +23,19 @@ impl<E: Endpoint<Query = OffsetQuery>> CallTo<E> {
         &self,
         entries: impl Iterator<Item = T>,
     ) -> Result<(Vec<T>, Pagination), ApiFailure> {
-        let OffsetQuery { limit, offset } = self.query()?;
-        let limit = page_size(limit)?;
-        let offset = offset.map_or(0, |offset| usize::try_from(offset).unwrap_or(usize::MAX));
-        Ok(paginate::<_, (), _>(entries, Window { limit, offset, after: None }, None, |entry| entry))
+        page_by_offset(self.query()?, entries, |entry| entry)
     }
+}
+
+/// Like [`CallTo::page`], for endpoints whose query has more parameters. It renders only the entries on the page.
+pub(crate) fn page_by_offset<S, T>(
+    OffsetQuery { limit, offset }: OffsetQuery,
+    entries: impl Iterator<Item = S>,
+    render: impl Fn(S) -> T,
+) -> Result<(Vec<T>, Pagination), ApiFailure> {
+    let limit = page_size(limit)?;
+    let offset = offset.map_or(0, |offset| usize::try_from(offset).unwrap_or(usize::MAX));
+    Ok(paginate::<_, (), _>(entries, Window { limit, offset, after: None }, None, render))
 }
 
 impl<E: Endpoint<Query = PageQuery>> CallTo<E> {
@@ -42,17 +50,26 @@ impl<E: Endpoint<Query = PageQuery>> CallTo<E> {
     where
         K: Ord + Serialize + DeserializeOwned,
     {
-        let PageQuery { limit, offset, cursor } = self.query()?;
-        if offset.is_some() && cursor.is_some() {
-            return Err(ApiFailure::invalid("use either offset or cursor, not both").field("offset"));
-        }
-        let query = Window {
-            limit: page_size(limit)?,
-            offset: usize::try_from(offset.unwrap_or(0)).unwrap_or(usize::MAX),
-            after: cursor.map(|text| read_cursor(&text)).transpose()?,
-        };
-        Ok(paginate(entries, query, Some(&key), render))
+        page_by_key(self.query()?, entries, key, render)
     }
+}
+
+/// Like [`CallTo::list`], for endpoints whose query has more parameters.
+pub(crate) fn page_by_key<S, K: Ord + Serialize + DeserializeOwned, T>(
+    PageQuery { limit, offset, cursor }: PageQuery,
+    entries: impl Iterator<Item = S>,
+    key: impl Fn(&S) -> K,
+    render: impl Fn(S) -> T,
+) -> Result<(Vec<T>, Pagination), ApiFailure> {
+    if offset.is_some() && cursor.is_some() {
+        return Err(ApiFailure::invalid("use either offset or cursor, not both").field("offset"));
+    }
+    let query = Window {
+        limit: page_size(limit)?,
+        offset: usize::try_from(offset.unwrap_or(0)).unwrap_or(usize::MAX),
+        after: cursor.map(|text| read_cursor(&text)).transpose()?,
+    };
+    Ok(paginate(entries, query, Some(&key), render))
 }
 
 /// Checks the query parameter `limit`.

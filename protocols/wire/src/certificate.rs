@@ -39,6 +39,9 @@ pub struct Certificate {
     pub failures: u32,
     /// Abandoned orders that the issuer had accepted.
     pub surplus_orders: u32,
+    /// The records that a DNS provider must add so that issuers can validate the names, as lines of a zone file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_records: Vec<String>,
 }
 
 /// State of an order.
@@ -160,6 +163,8 @@ pub enum IssuerRates {
 
 /// ACME directory of Let's Encrypt.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+/// ACME directory of the staging environment of Let's Encrypt.
+pub const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
 
 /// Request body of `PUT /certificate-issuer`: adds an issuer, or changes the given settings of an existing one. `Debug`
 /// does not print the key.

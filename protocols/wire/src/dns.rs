@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use pangolin_core::{
-    DnsName, HostName, Slug,
+    DnsName, DomainId, HostName, Slug,
     cluster::{
         delegation::{DelegationState, address_records, node_records},
         rollover::KeptKey,
@@ -31,7 +31,7 @@ response! {
         values: Vec<String>,
     }
 
-    /// Response to `GET /dns/zone/{zone}/records`.
+    /// Response to `GET /dns/zone/{zone}/records` and `GET /dns/records`.
     RecordSetList {
         /// The record sets, by name and type.
         record_sets: Vec<RecordSet>,
@@ -85,6 +85,42 @@ response! {
     ZoneList {
         /// The zones, by name.
         zones: Vec<Zone>,
+        /// Position of this page in the list.
+        pagination: Pagination,
+    }
+
+    /// A domain, or the zone of the cluster, with its state in DNS.
+    DomainStatus {
+        /// Its name.
+        name: HostName,
+        /// Its id; none for the zone of the cluster, unless that is also a domain.
+        domain_id: Option<DomainId>,
+        /// Its organisation.
+        org_id: Option<Slug>,
+        /// Number of its resources.
+        resources: usize,
+        /// The zone that contains it. For a zone, this is its own name.
+        zone: HostName,
+        /// The name that the delegation refers to: the zone, or a domain in it with its own records in a parent.
+        delegated_name: HostName,
+        /// What the leader has found in the parent zone.
+        delegation: ZoneDelegation,
+        /// All records of a correct delegation, as lines of a zone file.
+        required_records: Vec<String>,
+        /// The CNAME records that can replace a delegation, if the name of the domain itself is published.
+        alias_records: Vec<String>,
+        /// The DS record for the parent, if it is a signed zone.
+        delegation_signer: Option<String>,
+        /// The DS record of the next key during a key rollover.
+        next_delegation_signer: Option<String>,
+        /// Secondary servers, if it is a zone.
+        secondaries: Vec<Secondary>,
+    }
+
+    /// Response to `GET /dns/domains`.
+    DomainStatusList {
+        /// The domains by name, those with a missing or wrong delegation first.
+        domains: Vec<DomainStatus>,
         /// Position of this page in the list.
         pagination: Pagination,
     }
@@ -206,6 +242,18 @@ request! {
         /// The value, as in a zone file. Names without a dot at the end are relative to the zone. A text that does not
         /// start with a quotation mark is stored unchanged.
         value: String,
+        /// New TTL of the record set.
+        ttl: Option<u32>,
+    }
+
+    /// Request body of `POST /dns/record`: replaces the values of a record set.
+    ReplaceRecords {
+        /// Owner name.
+        name: DnsName,
+        /// Type.
+        kind: String,
+        /// At least one value, written as for `PUT /dns/record`.
+        values: Vec<String>,
         /// New TTL of the record set.
         ttl: Option<u32>,
     }

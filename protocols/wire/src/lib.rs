@@ -43,6 +43,7 @@ mod usage;
 mod what_if;
 mod why;
 pub mod yaml;
+pub mod zone_text;
 
 pub use access::*;
 pub use account::*;

@@ -3,9 +3,8 @@
 use std::{io::Read as _, path::Path, time::Duration};
 
 use pangolin_core::{HostName, model::dns::ZONE_FILE_MAX};
-use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport};
+use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport, zone_text};
 
-use super::zone_text;
 use crate::{failure::Failure, print, session::Session};
 
 /// A large file is imported in several steps.

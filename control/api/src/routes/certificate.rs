@@ -8,14 +8,16 @@ use pangolin_core::{
         CertificateStatus, CertificatesChange, Issuer, Source, certificate_status, certificates_wanted,
         renew_at,
     },
+    cluster::delegation::{DelegationState, Delegations, Validation},
     model::{IssuerSpec, Key},
 };
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, Code, ImportedCertificate, IssuerList, Moment,
     OrderStatus, RevokeCertificate,
     endpoints::{
-        DeleteCertificate, DeleteIssuer, GetCertificate, GetCertificates, GetIssuers, PostCertificateRenew,
-        PostCertificateRevoke, PostIssuerAccountKey, PutCertificate, PutIssuer,
+        CertificatesQuery, DeleteCertificate, DeleteIssuer, GetCertificate, GetCertificates, GetIssuers,
+        PageQuery, PostCertificateRenew, PostCertificateRevoke, PostIssuerAccountKey, PutCertificate,
+        PutIssuer,
     },
 };
 
@@ -23,6 +25,7 @@ use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
     failure::ApiFailure,
+    pagination::page_by_key,
     response::ApiResponse,
     route_table::Routes,
 };
@@ -57,8 +60,18 @@ async fn list(call: CallTo<GetCertificates>) -> Reply<GetCertificates> {
     let kept_up = state.issuance().renewals.values().map(|renewal| renewal.names.clone());
     let all: BTreeSet<Vec<HostName>> =
         certificates_wanted(state).into_iter().chain(kept).chain(kept_up).collect();
-    let seen = all.into_iter().filter(|names| can_access(&call, names));
-    let (certificates, pagination) = call.list(seen, Vec::clone, |names| render(state, &names))?;
+    let CertificatesQuery { limit, offset, cursor, search } = call.query()?;
+    let search = search.unwrap_or_default().to_lowercase();
+    let host = search.parse::<HostName>().ok();
+    let matches = |name: &HostName| {
+        name.as_str().contains(&search) || host.as_ref().is_some_and(|host| name.covers(host))
+    };
+    let seen = all.into_iter().filter(|names| names.iter().any(matches) && can_access(&call, names));
+    let answers = call.app.node.dns().parent_answers();
+    let delegations = Delegations::new(state, &answers);
+    let render = |names: Vec<HostName>| with_missing_records(state, &delegations, render(state, &names));
+    let (certificates, pagination) =
+        page_by_key(PageQuery { limit, offset, cursor }, seen, Vec::clone, render)?;
     Ok(ApiResponse::new(state.revision(), "certificates", CertificateList { certificates, pagination }))
 }
 
@@ -76,7 +89,31 @@ impl Call {
 async fn show(call: CallTo<GetCertificate>) -> Reply<GetCertificate> {
     let GetCertificate(id) = call.path();
     let names = call.certificate_names(id)?;
-    Ok(ApiResponse::new(call.state.revision(), format!("certificate {id}"), render(&call.state, &names)))
+    let (state, answers) = (&call.state, call.app.node.dns().parent_answers());
+    let certificate = with_missing_records(state, &Delegations::new(state, &answers), render(state, &names));
+    Ok(ApiResponse::new(state.revision(), format!("certificate {id}"), certificate))
+}
+
+/// Adds the records without which public issuers can't validate the names of a certificate.
+fn with_missing_records(
+    state: &ClusterState,
+    delegations: &Delegations<'_>,
+    certificate: Certificate,
+) -> Certificate {
+    let is_ordered =
+        !state.issuance().issuers.is_empty() && certificate.issuer.as_deref() != Some("imported");
+    let Validation::Impossible(zone, _) = delegations.validation(&certificate.names) else {
+        return certificate;
+    };
+    let Some(name) = certificate.names.last().filter(|_| is_ordered) else { return certificate };
+    let name = name.parent().filter(|_| name.is_wildcard()).unwrap_or_else(|| name.clone());
+    // If other records lead to the nodes, the zone stays with its provider.
+    let is_direct = name.is_within(zone) && delegations.compare(zone).state != DelegationState::Missing;
+    let missing_records = match delegations.challenge_record(&name).filter(|_| is_direct) {
+        Some(alias) => vec![alias],
+        None => delegations.required_records(zone),
+    };
+    Certificate { missing_records, ..certificate }
 }
 
 fn created_id(changed: &AppliedChange) -> Result<CertificateId, ApiFailure> {
@@ -177,6 +214,7 @@ fn render(state: &ClusterState, names: &[HostName]) -> Certificate {
         }),
         failures: renewal.map_or(0, |renewal| renewal.failures),
         surplus_orders: renewal.map_or(0, |renewal| renewal.surplus),
+        missing_records: Vec::new(),
     }
 }
 

@@ -1,6 +1,9 @@
 //! DNS: records of operators, zones, transfers, regions, and queries to this node.
 
+mod domains;
 mod import;
+
+use std::collections::BTreeSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_core::{
@@ -15,12 +18,12 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     AddRecord, Code, CreateTransferKey, NewTransferKey, RecordSet, RecordSetList, RegionRule, RegionRuleList,
-    RemoveRecord, Secondary, SetAnswers, SetRegion, SetSecondary, TransferKeyList, Zone, ZoneDelegation,
-    ZoneFile, ZoneList,
+    RemoveRecord, ReplaceRecords, Secondary, SetAnswers, SetRegion, SetSecondary, TransferKeyList, Zone,
+    ZoneDelegation, ZoneFile, ZoneList,
     endpoints::{
         DeleteTransferKey, DnsQuery, GetDnsAnswer, GetRecords, GetRegions, GetTransferKeys, GetZoneCheck,
-        GetZoneFile, GetZones, PostAnswers, PostRecordRemove, PostRegion, PostSecondary, PutRecord,
-        PutTransferKey, ZoneCheckQuery,
+        GetZoneFile, GetZones, PostAnswers, PostRecord, PostRecordRemove, PostRegion, PostSecondary,
+        PutRecord, PutTransferKey, ZoneCheckQuery,
     },
 };
 
@@ -34,8 +37,11 @@ use crate::{
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(add_record);
+    routes.add(replace_records);
     routes.add(remove_record);
     routes.add(zones);
+    routes.add(domains::status);
+    routes.add(domains::records);
     routes.add(records);
     routes.add(file);
     routes.add(check);
@@ -145,6 +151,30 @@ async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
     let set = changed.state.record_sets().get(&(name.clone(), kind));
     let set = set.map(|set| render_set(&name, kind, set));
     Ok(ApiResponse::new(changed.revision, format!("{kind} record of {name} added"), set))
+}
+
+async fn replace_records(call: CallTo<PostRecord>) -> Reply<PostRecord> {
+    let ReplaceRecords { name, kind: word, values, ttl } = call.body()?;
+    call.check_name_access(&name)?;
+    let (kind, zone) = (kind(&word)?, call.zone_of(&name)?);
+    if values.is_empty() {
+        return Err(ApiFailure::invalid("missing values: name at least one").field("values"));
+    }
+    let read =
+        |value: &String| call.read_value(&zone, kind, value).map_err(|failure| failure.field("values"));
+    let values = values.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    let change = |set: &mut record::RecordSet| {
+        if set.data.is_empty() {
+            return Err(ApiFailure::new(Code::NotFound, format!("there is no record set {name} {kind}")));
+        }
+        let mut seen = BTreeSet::new();
+        let values = values.iter().map(|data| set.known_form(data.clone()));
+        set.data = values.filter(|data| seen.insert(data.clone())).collect();
+        set.ttl = ttl.unwrap_or(set.ttl);
+        Ok(())
+    };
+    let changed = call.change_records((&name, kind), change).await?;
+    Ok(ApiResponse::without_data(changed.revision, format!("{kind} records of {name} replaced")))
 }
 
 async fn remove_record(call: CallTo<PostRecordRemove>) -> Reply<PostRecordRemove> {
@@ -307,7 +337,6 @@ pub(super) fn render_zone(call: &Call, state: &ClusterState, apex: &HostName) ->
 }
 
 fn render(call: &Call, delegations: &Delegations<'_>, zone: &ZonePlan) -> Zone {
-    let Comparison { state, cause, add, remove } = delegations.compare(&zone.apex);
     let domain = call.state.domains().values().find(|domain| domain.name == zone.apex);
     let mut signers = zone.keys().map(|key| call.app.node.dns().delegation_signer(&zone.apex, &key.public));
     let secondaries = zone.secondaries.iter();
@@ -321,12 +350,12 @@ fn render(call: &Call, delegations: &Delegations<'_>, zone: &ZonePlan) -> Zone {
             .map(|(address, key)| Secondary { address: *address, key: key.clone() })
             .collect(),
         next_delegation_signer: signers.next(),
-        delegation: Some(ZoneDelegation {
-            state: state.as_str().to_owned(),
-            reason: cause,
-            add,
-            remove,
-            uses_addresses: delegations.uses_addresses(&zone.apex),
-        }),
+        delegation: Some(render_delegation(delegations, &zone.apex)),
     }
+}
+
+fn render_delegation(delegations: &Delegations<'_>, zone: &HostName) -> ZoneDelegation {
+    let Comparison { state, cause, add, remove } = delegations.compare(zone);
+    let uses_addresses = delegations.uses_addresses(zone);
+    ZoneDelegation { state: state.as_str().to_owned(), reason: cause, add, remove, uses_addresses }
 }

@@ -6,6 +6,7 @@ mod callers;
 mod catalog;
 mod certificates;
 mod cluster;
+mod domains;
 mod edits;
 mod fields;
 mod identity;

@@ -20,9 +20,9 @@ const CASES: &[([u16; 8], &str)] = &[
     (
         [OK, OK, OK, OK, OK, OK, 403, 401],
         "GetBranding GetInternalIssuer GetWhy GetProblems GetEvents GetOrgs GetApiKeys GetZones GetDnsAnswer GetCertificates
-        GetResourceSummaries GetRequests GetUsage GetSiteSummaries",
+        GetResourceSummaries GetRequests GetUsage GetSiteSummaries GetDomainStatus GetRecordSearch",
     ),
-    ([OK, 403, OK, 403, OK, 403, 403, 401], "PutApiKey PutRecord PostRecordRemove PutCertificate"),
+    ([OK, 403, OK, 403, OK, 403, 403, 401], "PutApiKey PutRecord PostRecord PostRecordRemove PutCertificate"),
     // Objects of other organisations are hidden.
     (
         [OK, OK, OK, OK, 404, 404, 404, 401],

@@ -2,15 +2,30 @@
 
 use pangolin_core::{CertificateId, Slug};
 
-use super::{OffsetQuery, PageQuery, declaration::endpoints};
+use super::{OffsetQuery, declaration::endpoints, parameter::query};
 use crate::{
     Certificate, CertificateIssuer, CertificateList, ImportCertificate, ImportedCertificate, IssuerList,
     RevokeCertificate, SetIssuer,
 };
 
+query! {
+    /// Selects certificates.
+    #[derive(Default)]
+    CertificatesQuery {
+        /// Most entries on the page: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of entries to skip. Not with `cursor`.
+        "offset" offset: Option<u64>,
+        /// The value of `pagination.next` on the previous page.
+        "cursor" cursor: Option<String>,
+        /// Only certificates with a name that contains this text, or that covers this host name.
+        "search" search: Option<String>,
+    }
+}
+
 endpoints! {
     /// List the certificates.
-    GetCertificates = GET "/certificates" { permission: AnyKey, query: PageQuery, response: 200 CertificateList }
+    GetCertificates = GET "/certificates" { permission: AnyKey, query: CertificatesQuery, response: 200 CertificateList }
     /// Import a certificate with its key.
     PutCertificate = PUT "/certificate"
         { permission: AnyKey, body: ImportCertificate, response: 201 ImportedCertificate }

@@ -1,24 +1,63 @@
 //! DNS records, zones, transfers and signing.
 
-use pangolin_core::{HostName, model::dns::ZONE_FILE_MAX};
+use pangolin_core::{DnsName, HostName, model::dns::ZONE_FILE_MAX};
 
-use super::{DnsQuery, OffsetQuery, StopSigningQuery, ZoneCheckQuery, declaration::endpoints};
+use super::{
+    DnsQuery, OffsetQuery, StopSigningQuery, ZoneCheckQuery, declaration::endpoints, parameter::query,
+};
 use crate::{
-    AddRecord, CreateTransferKey, DnsReply, EndRollover, ImportRecords, ImportedRecords, NewTransferKey,
-    RecordSet, RecordSetList, RegionRuleList, RemoveRecord, SetRegion, SetSecondary, TransferKeyList, Zone,
-    ZoneCheck, ZoneFile, ZoneList,
+    AddRecord, CreateTransferKey, DnsReply, DomainStatusList, EndRollover, ImportRecords, ImportedRecords,
+    NewTransferKey, RecordSet, RecordSetList, RegionRuleList, RemoveRecord, ReplaceRecords, SetRegion,
+    SetSecondary, TransferKeyList, Zone, ZoneCheck, ZoneFile, ZoneList,
 };
 
 /// JSON needs more bytes than the zone file, for example for quotation marks and line ends.
 const IMPORT_BODY_MAX: usize = 2 * ZONE_FILE_MAX;
 
+query! {
+    /// Selects domains.
+    #[derive(Default)]
+    DomainStatusQuery {
+        /// Most entries on the page: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of entries to skip.
+        "offset" offset: Option<u64>,
+        /// Only domains whose name or organisation contains this text.
+        "search" search: Option<String>,
+        /// Only the domain with this name.
+        "name" name: Option<HostName>,
+    }
+
+    /// Selects record sets.
+    RecordSearchQuery {
+        /// Only record sets of this domain, or of names below it.
+        "domain" domain: HostName,
+        /// Most entries on the page: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of entries to skip.
+        "offset" offset: Option<u64>,
+        /// Only record sets with this type, or with this text in their name or in a value.
+        "search" search: Option<String>,
+        /// Only record sets with this name.
+        "name" name: Option<DnsName>,
+    }
+}
+
 endpoints! {
     /// Add a record.
     PutRecord = PUT "/dns/record" { permission: AnyKey, body: AddRecord, response: 201 Option<RecordSet> }
+    /// Replace all records of a name and type at once.
+    PostRecord = POST "/dns/record" { permission: AnyKey, body: ReplaceRecords, response: 200 () }
     /// Delete a record, or all records of a name and type.
     PostRecordRemove = POST "/dns/record/remove" { permission: AnyKey, body: RemoveRecord, response: 200 () }
     /// List the zones.
     GetZones = GET "/dns/zones" { permission: AnyKey, query: OffsetQuery, response: 200 ZoneList }
+    /// List the domains and the zone of the cluster, with their delegations.
+    ///
+    /// Unlike the list of zones, it also contains the domains within a zone.
+    GetDomainStatus = GET "/dns/domains" { permission: AnyKey, query: DomainStatusQuery, response: 200 DomainStatusList }
+    /// Search the records that were added to a domain.
+    GetRecordSearch = GET "/dns/records" { permission: AnyKey, query: RecordSearchQuery, response: 200 RecordSetList }
     /// List the records that were added to a zone.
     GetRecords(zone: HostName) = GET "/dns/zone/{zone}/records"
         { permission: Owner, query: OffsetQuery, response: 200 RecordSetList }

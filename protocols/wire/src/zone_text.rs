@@ -4,15 +4,19 @@ use pangolin_core::{TextError, decode_text};
 
 /// The text of a zone file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ZoneText {
-    pub(super) text: String,
+pub struct ZoneText {
+    /// The text for [`crate::ImportRecords`].
+    pub text: String,
     /// Whether a quoted text has bytes that are not UTF-8. They have become escapes, so DNS returns the same bytes.
-    pub(super) has_raw_bytes: bool,
+    pub has_raw_bytes: bool,
 }
 
 /// Decodes a file like [`decode_text`], but accepts any bytes in comments and between quotation marks. Elsewhere, they
 /// might be no-break spaces or typographic quotation marks, which would change the meaning of a record.
-pub(super) fn decode(bytes: &[u8]) -> Result<ZoneText, TextError> {
+///
+/// # Errors
+/// There are such bytes elsewhere.
+pub fn decode(bytes: &[u8]) -> Result<ZoneText, TextError> {
     if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = bytes {
         return Ok(ZoneText { text: decode_text(bytes)?, has_raw_bytes: false });
     }

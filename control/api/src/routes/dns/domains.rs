@@ -1,0 +1,112 @@
+//! Domains with their delegations and records. These routes don't derive the DNS plan, which takes long with many resources.
+
+use std::collections::BTreeMap;
+
+use pangolin_core::{
+    DomainId, HostName,
+    cluster::delegation::{DelegationState, Delegations},
+    model::{Key, ZoneSpec},
+    plan::served_below,
+    record::Domain,
+};
+use pangolin_wire::{
+    DomainStatus, DomainStatusList, RecordSetList, Secondary,
+    endpoints::{DomainStatusQuery, GetDomainStatus, GetRecordSearch, OffsetQuery, RecordSearchQuery},
+};
+
+use super::{render_delegation, render_set};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    pagination::page_by_offset,
+    response::ApiResponse,
+};
+
+pub(super) async fn status(call: CallTo<GetDomainStatus>) -> Reply<GetDomainStatus> {
+    let DomainStatusQuery { limit, offset, search, name: wanted } = call.query()?;
+    let (state, search) = (&call.state, search.unwrap_or_default().to_lowercase());
+    let own =
+        state.settings().filter(|_| call.principal.can_read_cluster()).map(|settings| (&settings.zone, None));
+    let domains = state.domains().values().filter(|domain| call.view().can_access(&domain.org));
+    let all: BTreeMap<&HostName, Option<&Domain>> =
+        own.into_iter().chain(domains.map(|domain| (&domain.name, Some(domain)))).collect();
+    let found = all.into_iter().filter(|(name, domain)| {
+        let is_owner = domain.is_some_and(|domain| domain.org.as_str().contains(&search));
+        wanted.as_ref().is_none_or(|wanted| wanted == *name) && (is_owner || name.as_str().contains(&search))
+    });
+    let answers = call.app.node.dns().parent_answers();
+    let delegations = Delegations::new(state, &answers);
+    let mut found: Vec<_> = found.collect();
+    found.sort_by_cached_key(|(name, _)| {
+        match delegations.compare(delegations.zone_of(name).unwrap_or(name)).state {
+            DelegationState::Missing => 0,
+            DelegationState::Differs => 1,
+            _ => 2,
+        }
+    });
+    let mut resources = BTreeMap::new();
+    state.resources().values().for_each(|resource| *resources.entry(resource.domain).or_default() += 1);
+    let (domains, pagination) = page_by_offset(OffsetQuery { limit, offset }, found.into_iter(), |domain| {
+        render(&call, &delegations, &resources, domain)
+    })?;
+    Ok(ApiResponse::new(state.revision(), "domains", DomainStatusList { domains, pagination }))
+}
+
+fn render(
+    call: &Call,
+    delegations: &Delegations<'_>,
+    resources: &BTreeMap<DomainId, usize>,
+    (name, domain): (&HostName, Option<&Domain>),
+) -> DomainStatus {
+    let state = &call.state;
+    let (zone, delegated) =
+        (served_below(state, name).unwrap_or(name), delegations.zone_of(name).unwrap_or(name));
+    let key = state.dns().zone_keys.get(name).filter(|_| zone == name);
+    let next_key = key.and(state.rollovers().zone_keys.get(name));
+    let [delegation_signer, next_delegation_signer] =
+        [key, next_key].map(|key| key.map(|key| call.app.node.dns().delegation_signer(name, &key.public)));
+    let spec = state.get::<ZoneSpec>(&Key::Zone(name.clone())).filter(|_| zone == name);
+    let secondaries = spec.into_iter().flat_map(|spec| spec.secondaries.clone());
+    DomainStatus {
+        name: name.clone(),
+        domain_id: domain.map(|domain| domain.id),
+        org_id: domain.map(|domain| domain.org.clone()),
+        resources: domain.and_then(|domain| resources.get(&domain.id)).copied().unwrap_or(0),
+        zone: zone.clone(),
+        delegated_name: delegated.clone(),
+        delegation: render_delegation(delegations, delegated),
+        required_records: delegations.required_records(delegated),
+        alias_records: delegations.alias_records(name).into_iter().flatten().collect(),
+        delegation_signer,
+        next_delegation_signer,
+        secondaries: secondaries.map(|(address, key)| Secondary { address, key }).collect(),
+    }
+}
+
+pub(super) async fn records(call: CallTo<GetRecordSearch>) -> Reply<GetRecordSearch> {
+    let RecordSearchQuery { domain, limit, offset, search, name: wanted } = call.query()?;
+    call.check_name_access(&domain)?;
+    let (state, search) = (&call.state, search.unwrap_or_default().to_lowercase());
+    let nested = state.domains().values().filter(|nested| nested.name.is_within(&domain));
+    let hidden: Vec<_> = nested.filter(|nested| !call.view().can_access(&nested.org)).collect();
+    let found = state.record_sets().iter().filter(|((name, kind), set)| {
+        let matches = || {
+            name.as_str().contains(&search)
+                || kind.to_string().eq_ignore_ascii_case(&search)
+                || set.data.iter().any(|data| data.to_string().to_lowercase().contains(&search))
+        };
+        name.is_within(&domain)
+            && wanted.as_ref().is_none_or(|wanted| wanted == name)
+            && !hidden.iter().any(|nested| name.is_within(&nested.name))
+            && matches()
+    });
+    let (record_sets, pagination) =
+        page_by_offset(OffsetQuery { limit, offset }, found, |((name, kind), set)| {
+            render_set(name, *kind, set)
+        })?;
+    Ok(ApiResponse::new(
+        state.revision(),
+        format!("records of {domain}"),
+        RecordSetList { record_sets, pagination },
+    ))
+}
