@@ -68,7 +68,7 @@ use crate::{
         is_interrupted, spec_of,
     },
     metrics::{BoundMetrics, LayerSources, Sources},
-    problems::{ProblemWatch, ports::check_ports, targets::TargetProbes},
+    problems::{ProblemWatch, SharedProblems, ports::check_ports, targets::TargetProbes},
     reconcile::{
         keyring::KeyringSync,
         layers::{Layers, LiveUpdates, SESSION_TOKENS},
@@ -300,6 +300,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         zones: Zones::new(&ctx, keyring.clone(), config.dns_resolvers.clone()),
         traffic: Traffic::new(ctx.clone(), backups, config.metrics.per_resource),
         problems: ProblemWatch::new(ctx.clone()),
+        shared_problems: SharedProblems::default(),
         probes: Arc::default(),
         targets: TargetStates::default(),
         local_targets: Arc::new(config.local_targets.clone()),

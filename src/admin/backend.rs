@@ -54,7 +54,7 @@ use crate::{
     keys::Keys,
     leader::LeaderTasks,
     membership::check::Probe,
-    problems::{ProblemWatch, targets::TargetProbes},
+    problems::{ProblemWatch, SharedProblems, targets::TargetProbes},
     relay::{
         dropped,
         local_targets::{LocalTargets, former_targets},
@@ -96,6 +96,8 @@ pub struct ApiBackend {
     pub zones: Zones,
     /// The problems, as this node knows them.
     pub problems: ProblemWatch,
+    /// The latest request for the problems that the leader knows.
+    pub shared_problems: SharedProblems,
     /// Probes of targets. Set when the layers start.
     pub probes: Arc<OnceLock<Arc<TargetProbes>>>,
     /// State of each target.
@@ -194,13 +196,15 @@ impl NodePort for ApiBackend {
         })
     }
 
-    fn problems(&self) -> BoxFuture<'_, (Overview, Option<String>)> {
-        Box::pin(async move {
-            match self.problems_from_leader().await {
-                Ok(overview) => (overview, None),
-                Err(reason) => (self.problems.overview().await.unwrap_or_default(), Some(reason)),
+    fn problems(&self) -> BoxFuture<'_, (Arc<Overview>, Option<String>)> {
+        let this = self.clone();
+        let request = Box::pin(async move {
+            match this.problems_from_leader().await {
+                Ok(overview) => (Arc::new(overview), None),
+                Err(reason) => (Arc::new(this.problems.overview().await.unwrap_or_default()), Some(reason)),
             }
-        })
+        });
+        Box::pin(self.shared_problems.get(&self.ctx.cluster, request))
     }
 
     fn try_targets(&self, resource: ResourceId) -> BoxFuture<'_, bool> {

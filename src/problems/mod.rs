@@ -1,7 +1,9 @@
 //! Finds problems: the checks of this node, and the list that the leader keeps and records.
 
 pub mod ports;
+mod shared;
 pub mod targets;
+mod tolerance;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -10,7 +12,7 @@ use pangolin_core::{
     problems::{
         ClusterProblem, Situation, problems,
         recorded::ProblemsChange,
-        summary::{Overview, describe_nodes},
+        summary::Overview,
         tracker::{Now, Tracker},
     },
 };
@@ -19,6 +21,8 @@ use tokio::{task::spawn_blocking, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+pub use self::shared::SharedProblems;
+use self::tolerance::ToleranceCache;
 use crate::{context::NodeContext, leader::LeaderTasks, pace::rest_after};
 
 /// How often the leader looks for problems.
@@ -30,6 +34,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 const QUICK: Duration = Duration::from_millis(10);
 /// Further problems have no cause and remedy, so that the list fits into a message between nodes.
 const DESCRIBED_MAX: usize = 5000;
+/// With at least this many resources, recent results are used again. With fewer, a new one takes only a few milliseconds.
+const MANY_RESOURCES: usize = 200;
 
 /// The problems, as this node knows them. Cheap to clone.
 #[derive(Clone)]
@@ -38,22 +44,23 @@ pub struct ProblemWatch {
     tracker: Arc<Mutex<Tracker>>,
     /// The last overview, and until when it is used.
     recent: Arc<tokio::sync::Mutex<Option<(Instant, Overview)>>>,
+    tolerance: ToleranceCache,
 }
 
 impl ProblemWatch {
     /// Knows no problems yet.
     #[must_use]
     pub fn new(ctx: NodeContext) -> Self {
-        Self { ctx, tracker: Arc::default(), recent: Arc::default() }
+        Self { ctx, tracker: Arc::default(), recent: Arc::default(), tolerance: ToleranceCache::default() }
     }
 
     /// Looks for problems, and returns them with their starts. The lock keeps the observations in their order.
-    fn look<T>(&self, then: impl FnOnce(&Tracker, &Situation, Vec<ClusterProblem>, Now) -> T) -> T {
+    fn look<T>(&self, then: impl FnOnce(&Tracker, Situation, Vec<ClusterProblem>, Now) -> T) -> T {
         let mut tracker = self.tracker.lock();
         let situation = self.ctx.situation();
         let (mut found, now) = (problems(&situation), Now { steady: situation.now, clock: situation.clock });
         tracker.observe(&mut found, situation.state.problems(), now);
-        then(&tracker, &situation, found, now)
+        then(&tracker, situation, found, now)
     }
 
     /// Returns the current problems. With thousands of resources this takes milliseconds, so it uses another thread, and
@@ -65,13 +72,11 @@ impl ProblemWatch {
         }
         let (this, began) = (self.clone(), Instant::now());
         let look = move || {
-            this.look(|_, situation, mut problems, _| {
-                for problem in problems.iter_mut().skip(DESCRIBED_MAX) {
-                    (problem.cause, problem.remedy) =
-                        ("there are too many problems".to_owned(), String::new());
-                }
-                Overview { problems, nodes: describe_nodes(situation) }
-            })
+            let (situation, mut problems) = this.look(|_, situation, problems, _| (situation, problems));
+            for problem in problems.iter_mut().skip(DESCRIBED_MAX) {
+                (problem.cause, problem.remedy) = ("there are too many problems".to_owned(), String::new());
+            }
+            Overview::new(problems, &situation, &this.tolerance.get(&situation))
         };
         let overview = spawn_blocking(look).await.map_err(|error| error.to_string())?;
         let took = began.elapsed();

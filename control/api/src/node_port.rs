@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
+    sync::Arc,
     time::Duration,
 };
 
@@ -47,8 +48,8 @@ pub trait NodePort: Send + Sync + 'static {
     fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, ApiFailure>>;
 
     /// Returns the problems from the leader. Otherwise, returns those that this node knows, and the reason.
-    fn problems(&self) -> BoxFuture<'_, (Overview, Option<String>)> {
-        Box::pin(async { (Overview::default(), None) })
+    fn problems(&self) -> BoxFuture<'_, (Arc<Overview>, Option<String>)> {
+        Box::pin(async { (Arc::default(), None) })
     }
 
     /// Probes the targets of a resource, so that the problems include the results. Returns whether they were in time.

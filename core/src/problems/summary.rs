@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterProblem, ProblemKind, Severity, Situation, what_if::Dependencies};
+use super::{ClusterProblem, ProblemKind, Severity, Situation, what_if::Tolerance};
 use crate::{id::ResourceId, record::Resource};
 
 /// What the leader reports about the cluster.
@@ -12,22 +13,44 @@ use crate::{id::ResourceId, record::Resource};
 pub struct Overview {
     /// All problems, the most urgent first.
     pub problems: Vec<ClusterProblem>,
-    /// See [`describe_nodes`].
+    /// How many nodes work, and how many more can fail: `3 of 3 nodes up, failure tolerance 1 (changes need 2 of 3 voters)`.
     pub nodes: String,
+    /// The same as numbers. Leaders of earlier versions don't send them.
+    #[serde(default)]
+    pub node_summary: Option<NodeSummary>,
 }
 
-/// Returns how many nodes work, and how many more can fail:
-/// `3 of 3 nodes up, failure tolerance 1 (changes need 2 of 3 voters)`.
-#[must_use]
-pub fn describe_nodes(situation: &Situation) -> String {
-    let nodes = situation.state.nodes();
-    let up = nodes.keys().filter(|id| situation.responds(**id)).count();
-    let voters_up = situation.voters.iter().filter(|id| situation.responds(**id)).count();
-    let tolerance = match voters_up > situation.voters.len() / 2 {
-        true => Dependencies::of(situation).tolerance().to_string(),
-        false => "no quorum".to_owned(),
-    };
-    format!("{up} of {} up, {tolerance}", counted(nodes.len(), "node"))
+/// How many nodes work, and how many more can fail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeSummary {
+    /// Number of nodes.
+    pub count: usize,
+    /// Number of nodes that respond.
+    pub up: usize,
+    /// How many more nodes can fail before a working name goes down or changes stop; none = there is no quorum.
+    pub failure_tolerance: Option<usize>,
+    /// Why the failure tolerance is not higher.
+    pub limit: Option<String>,
+}
+
+impl Overview {
+    /// Adds the state of the nodes to the problems. Without a quorum, `tolerance` is not used.
+    #[must_use]
+    pub fn new(problems: Vec<ClusterProblem>, situation: &Situation, tolerance: &Tolerance) -> Self {
+        let count = situation.state.nodes().len();
+        let up = situation.state.nodes().keys().filter(|id| situation.responds(**id)).count();
+        let voters_up = situation.voters.iter().filter(|id| situation.responds(**id)).count();
+        let tolerance = (voters_up > situation.voters.len() / 2).then_some(tolerance);
+        let reserve = tolerance.map_or_else(|| "no quorum".to_owned(), ToString::to_string);
+        let (failure_tolerance, limit) =
+            tolerance.map(|known| (known.nodes, known.limit.reason.clone())).unzip();
+        Self {
+            problems,
+            nodes: format!("{up} of {} up, {reserve}", counted(count, "node")),
+            node_summary: Some(NodeSummary { count, up, failure_tolerance, limit }),
+        }
+    }
 }
 
 fn counted(count: usize, noun: &str) -> String {

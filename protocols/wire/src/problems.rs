@@ -2,7 +2,7 @@
 
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Slug,
-    problems::{ClusterProblem, Severity},
+    problems::{ClusterProblem, Severity, summary::NodeSummary},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,15 @@ pub struct ProblemList {
     pub applications: Vec<ApplicationStatus>,
     /// Number of all applications.
     pub application_count: usize,
+    /// Number of the applications that fail.
+    #[serde(default)]
+    pub failing_count: usize,
+    /// Number of the applications that are disabled.
+    #[serde(default)]
+    pub disabled_count: usize,
+    /// The state of the nodes. Only for callers with rights for the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<NodeSummary>,
     /// With `ended`: the problems of the last seven days that have ended, newest first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Vec<Problem>>,

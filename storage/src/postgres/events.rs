@@ -194,6 +194,8 @@ pub struct EventFilter {
     pub until: Option<Timestamp>,
     /// Only after this revision.
     pub since: Revision,
+    /// Only before this revision.
+    pub before: Option<Revision>,
 }
 
 /// Selects among the changes that pass a filter.
@@ -294,10 +296,12 @@ impl Postgres {
         filter: &EventFilter,
         selection: EventSelection<'_>,
     ) -> Result<FoundEvents, StorageError> {
-        let EventFilter { kind, object, author, org, from, until, since } = filter.clone();
+        let EventFilter { kind, object, author, org, from, until, since, before } = filter.clone();
+        let last = before.map(|before| Revision { index: before.index.saturating_sub(1), ..before });
+        let last = last.map_or(own.revision, |last| last.min(own.revision));
         let time = |at: Option<Timestamp>| at.map(|at| at.to_string());
         let texts = [kind, object, author, org.map(|org| org.to_string()), time(from), time(until)];
-        let numbers = [since.lineage, since.index, own.revision.lineage, own.revision.index].map(bigint);
+        let numbers = [since.lineage, since.index, last.lineage, last.index].map(bigint);
         let wanted: Vec<String> = match selection {
             EventSelection::Objects(names) => names.to_vec(),
             EventSelection::Revisions(revisions) => revisions.iter().map(ToString::to_string).collect(),

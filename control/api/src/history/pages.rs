@@ -28,7 +28,7 @@ impl EventRequest {
     /// Checks the filters of a query.
     pub(crate) fn new(
         query: &EventsQuery,
-        since: Option<Revision>,
+        (since, before): (Option<Revision>, Option<Revision>),
         limit: usize,
     ) -> Result<Self, ApiFailure> {
         let EventsQuery { kind, object, author, from, until, node, .. } = query.clone();
@@ -48,15 +48,27 @@ impl EventRequest {
         if from.zip(until).is_some_and(|(from, until)| from >= until) {
             return Err(ApiFailure::invalid("invalid until: use a time after that of from").field("until"));
         }
-        let has_filter = kind.is_some() || object.is_some() || author.is_some() || from.or(until).is_some();
+        let has_filter = kind.is_some()
+            || object.is_some()
+            || author.is_some()
+            || from.or(until).is_some()
+            || before.is_some();
         if has_filter && node.is_some() {
             return Err(
                 ApiFailure::invalid("observations of nodes have no filters: remove node").field("node")
             );
         }
         let (from, until) = (from.map(|at| at.0), until.map(|at| at.0));
-        let filter =
-            EventFilter { kind, object, author, org: None, from, until, since: since.unwrap_or_default() };
+        let filter = EventFilter {
+            kind,
+            object,
+            author,
+            org: None,
+            from,
+            until,
+            since: since.unwrap_or_default(),
+            before,
+        };
         Ok(Self { filter, is_forward: since.is_some() || from.is_some(), limit })
     }
 
@@ -69,12 +81,12 @@ impl EventRequest {
         self.filter.kind.is_some() || self.filter.object.is_some()
     }
 
-    /// Returns a decision with the changes that pass the filter. This matches the search in Postgres.
-    fn matching(&self, decision: Arc<Decision>, author: &str) -> Option<Arc<Decision>> {
+    /// Returns a decision with the changes that pass the filter, apart from the author. This matches the search in Postgres.
+    fn matching(&self, decision: Arc<Decision>) -> Option<Arc<Decision>> {
         let filter = &self.filter;
         let passes = filter.from.is_none_or(|from| decision.at >= from)
             && filter.until.is_none_or(|until| decision.at < until)
-            && filter.author.as_ref().is_none_or(|part| author.contains(part));
+            && filter.before.is_none_or(|before| decision.revision < before);
         if !passes || !self.is_by_object() {
             return passes.then_some(decision);
         }
@@ -93,19 +105,26 @@ impl History<'_> {
     /// Returns a page of the events to which the caller has access. Reads Postgres only if the state might lack some of them.
     pub(crate) async fn page(mut self, request: &EventRequest) -> EventPage {
         let EventRequest { ref filter, is_forward, limit } = *request;
-        let decisions = self.state.decisions().since(filter.since);
+        let mut decisions = self.state.decisions().since(filter.since);
         let is_shortened = request.is_by_object() && decisions.iter().any(|decision| decision.more > 0);
         let actors = Actors::of(self.state);
         let (mut found, mut authors) = (BTreeMap::new(), BTreeMap::new());
-        for decision in decisions.into_iter().filter_map(|decision| decision.seen_by(self.principal)) {
+        if !is_forward {
+            decisions.reverse();
+        }
+        let seen = decisions.into_iter().filter_map(|decision| decision.seen_by(self.principal));
+        for decision in seen.filter_map(|decision| request.matching(decision)) {
             // Finding the name of a deleted author reads all decisions.
-            let author = authors
+            let author: &String = authors
                 .entry(decision.cause.actor.to_string())
-                .or_insert_with(|| actors.text(&decision.cause))
-                .clone();
-            found.extend(
-                request.matching(decision, &author).map(|decision| (decision.revision, (decision, author))),
-            );
+                .or_insert_with(|| actors.text(&decision.cause));
+            if filter.author.as_ref().is_none_or(|part| author.contains(part)) {
+                found.insert(decision.revision, (decision, author.clone()));
+            }
+            // The state has decisions for every object, so there can be many thousands.
+            if found.len() > limit {
+                break;
+            }
         }
         let is_complete = self.missing_up_to <= filter.since
             || (!is_forward && found.range(self.missing_up_to..).count() >= limit);

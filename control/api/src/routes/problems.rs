@@ -50,8 +50,16 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
     let effects = Effects::of(&overview.problems).with_maintenance(state.in_maintenance(super::now()));
     let resources = state.resources().values().filter(|resource| principal.can_read(&resource.org));
     let mut applications: Vec<_> = resources.map(|resource| (effects.on(resource), resource)).collect();
-    applications.sort_by_key(|((state, _), resource)| (*state, resource.host.as_str()));
     let states: Vec<ApplicationState> = applications.iter().map(|((state, _), _)| *state).collect();
+    let count = |wanted| states.iter().filter(|state| **state == wanted).count();
+    // Every page of the dashboard needs this response, so only the applications in it are sorted.
+    if applications.len() > limit {
+        applications.select_nth_unstable_by_key(limit, |((state, _), resource)| {
+            (*state, resource.host.as_str(), resource.id)
+        });
+        applications.truncate(limit);
+    }
+    applications.sort_by_key(|((state, _), resource)| (*state, resource.host.as_str(), resource.id));
     let visible: Vec<_> =
         overview.problems.iter().filter(|problem| problem.is_visible_to(principal)).collect();
     let status = |((state, problems), resource): &((ApplicationState, Vec<&ClusterProblem>), &Resource)| {
@@ -72,8 +80,11 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
         summary: sentence(&visible, &states, principal.can_read_cluster().then_some(&overview.nodes)),
         problems: visible.iter().take(LIST_MAX).map(|problem| shown(&call, problem)).collect(),
         problem_count: visible.len(),
-        applications: applications.iter().take(limit).map(status).collect(),
-        application_count: applications.len(),
+        applications: applications.iter().map(status).collect(),
+        application_count: states.len(),
+        failing_count: count(ApplicationState::Fails),
+        disabled_count: count(ApplicationState::Disabled),
+        nodes: overview.node_summary.clone().filter(|_| principal.can_read_cluster()),
         ended: (ended == Some(true)).then(|| state.problems().ended.iter().rev().filter_map(past).collect()),
         partial: partial_for(&call, partial),
     };

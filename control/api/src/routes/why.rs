@@ -113,8 +113,10 @@ fn not_found(error: FindError) -> ApiFailure {
 
 async fn events(call: CallTo<GetEvents>) -> Reply<GetEvents> {
     let query = call.query()?;
-    let EventsQuery { since, limit, wait, node, after, .. } = query.clone();
-    let since = since.map(|text| revision(&text, call.state.revision().lineage)).transpose()?;
+    let EventsQuery { since, before, limit, wait, node, after, .. } = query.clone();
+    let lineage = call.state.revision().lineage;
+    let since = since.map(|text| revision("since", &text, lineage)).transpose()?;
+    let before = before.map(|text| revision("before", &text, lineage)).transpose()?;
     let limit = limit.map_or(Ok(EVENTS_DEFAULT), |limit| page_size(Some(limit)))?;
     let wait = wait.unwrap_or_default();
     if wait > WAIT_MAX {
@@ -123,7 +125,7 @@ async fn events(call: CallTo<GetEvents>) -> Reply<GetEvents> {
     }
     let observers = node.map(|node| observers(&call, &node)).transpose()?;
     let after = after.map(|after| positions(&after)).transpose()?;
-    let request = EventRequest::new(&query, since, limit)?;
+    let request = EventRequest::new(&query, (since, before), limit)?;
     let (state, mut page) = wait_for_events(&call, request, Duration::from_secs(wait)).await?;
     if let Some(observers) = observers {
         let page = &mut page;
@@ -199,11 +201,11 @@ async fn add_observations(
 }
 
 /// Parses `LINEAGE.INDEX`, or an index in the current lineage.
-fn revision(text: &str, lineage: u64) -> Result<Revision, ApiFailure> {
+fn revision(field: &str, text: &str, lineage: u64) -> Result<Revision, ApiFailure> {
     let index = text.parse().map(|index| Revision { lineage, index });
     index
         .or_else(|_| text.parse())
-        .map_err(|error| ApiFailure::invalid(format!("invalid since {text:?}: {error}")).field("since"))
+        .map_err(|error| ApiFailure::invalid(format!("invalid {field} {text:?}: {error}")).field(field))
 }
 
 /// Returns existing events, or waits for the next ones up to `wait`.

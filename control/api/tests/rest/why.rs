@@ -99,6 +99,9 @@ async fn events_contain_the_actor_and_can_be_read_in_pages() {
     assert_eq!(read, all.events);
     let newest: EventPage = client.get("/events?limit=3").await.expect("events");
     assert_eq!(newest.events, all.events[all.events.len() - 3..]);
+    let first = newest.events[0].revision.expect("a revision");
+    let older: EventPage = client.get(&format!("/events?limit=2&before={first}")).await.expect("events");
+    assert_eq!(older.events, all.events[all.events.len() - 5..][..2]);
 
     // A waiting request gets a response as soon as there is a decision.
     let path = format!("/events?since={since}&wait=8");

@@ -42,6 +42,8 @@ query! {
     EventsQuery {
         /// Return the events after this revision: `LINEAGE.INDEX`, or an index. By default, the newest are returned.
         "since" since: Option<String>,
+        /// Only events before this revision. To get older events, send the first revision of the previous response.
+        "before" before: Option<String>,
         /// Most events: 1 to 1000, and 50 by default.
         "limit" limit: Option<u64>,
         /// Seconds to wait if there are no new events: 0 to 8.
