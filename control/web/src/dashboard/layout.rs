@@ -51,7 +51,10 @@ const NODE_PROBLEMS: &[&str] =
     &["quorum", "node", "node_connection", "blocked_port", "tunnel_firewall", "clock", "disk"];
 
 const MENU: [MenuEntry; 11] = [
-    MenuEntry { icon: "M3 17V8l7-5 7 5v9h-5v-5H8v5z", ..entry("Overview", &["/", "/problems"], &[]) },
+    MenuEntry {
+        icon: "M3 17V8l7-5 7 5v9h-5v-5H8v5z",
+        ..entry("Overview", &["/", "/problems", "/what-if"], &[])
+    },
     MenuEntry {
         icon: "M3 5h14M3 10h14M3 15h9",
         ..entry("Resources", &["/resources"], &["application", "missing_target", "closed_port"])
@@ -68,7 +71,7 @@ const MENU: [MenuEntry; 11] = [
     entry("Certificates", &["/certificates"], &["certificate"]),
     entry("DNS", &["/dns"], &["delegation"]),
     entry("Events", &["/events"], &[]),
-    entry("Requests", &["/requests"], &[]),
+    entry("Requests", &["/requests", "/usage"], &[]),
     MenuEntry { needs_cluster: true, ..entry("Backups", &["/backups"], &["backup"]) },
     entry("People", &["/people", "/roles", "/keys", "/devices", "/identity"], &["mail", "provider"]),
     entry("Settings", &["/settings"], &["postgres", "valkey", "alert"]),
@@ -116,7 +119,7 @@ pub(super) async fn respond(ctx: &PageContext, shown: Shown, notice: Option<Noti
 /// Returns the content in its frame. `at` is the path that the menu marks.
 pub(super) async fn body(ctx: &PageContext, at: &str, content: &Content, notice: Option<&Notice>) -> Markup {
     let problems = tokio::time::timeout(PROBLEMS_TIMEOUT, ctx.problems()).await;
-    let problems = problems.ok().and_then(Result::ok).map_or(&[][..], |list| &list.problems);
+    let problems = problems.ok().and_then(Result::ok).map(|list| list.problems.as_slice());
     html! {
         @if !content.standalone {
             a.skip href="#main" { "Skip to content" }
@@ -160,12 +163,13 @@ fn mark(ctx: &PageContext) -> Markup {
                     path.scale.down[*is_down] d={ "M" (position * 10 + 1) " 1h6a9 9 0 0 1 0 18h-6z" } {}
                 }
             }
-            (cluster_name(ctx))
+            span { (cluster_name(ctx)) }
         }
     }
 }
 
-fn menu(ctx: &PageContext, at: &str, problems: &[Problem]) -> Markup {
+/// Without `problems`, an open page keeps its numbers.
+fn menu(ctx: &PageContext, at: &str, problems: Option<&[Problem]>) -> Markup {
     let entries = || MENU.iter().filter(|entry| ctx.sees_cluster() || !entry.needs_cluster);
     let is_current = |entry: &MenuEntry| {
         entry
@@ -175,9 +179,9 @@ fn menu(ctx: &PageContext, at: &str, problems: &[Problem]) -> Markup {
     };
     let count = |kinds: Vec<&str>| {
         let found: Vec<_> =
-            problems.iter().filter(|problem| kinds.contains(&problem.kind.as_str())).collect();
+            problems.into_iter().flatten().filter(|problem| kinds.contains(&problem.kind.as_str())).collect();
         let is_broken = found.iter().any(|problem| problem.severity == Severity::Critical);
-        html! { @if !found.is_empty() { " " span.count.bad[is_broken] { (found.len()) span.hidden { " need attention" } } } }
+        html! { @if !found.is_empty() { " " span.count.bad[is_broken] { (found.len()) span.hidden { " with problems" } } } }
     };
     let icon = |path: &str| html! { @if !path.is_empty() { svg viewBox="0 0 20 20" aria-hidden="true" { path d=(path) {} } } };
     let link = |entry: &MenuEntry| {
@@ -189,7 +193,7 @@ fn menu(ctx: &PageContext, at: &str, problems: &[Problem]) -> Markup {
     };
     let more = || entries().filter(|entry| entry.icon.is_empty());
     html! {
-        nav #live-menu aria-label="Main" {
+        nav #live-menu aria-label="Main" data-keep[problems.is_none()] {
             @for entry in entries().filter(|entry| !entry.icon.is_empty()) { (link(entry)) }
             button type="button" popovertarget="more" aria-current=[more().any(is_current).then_some("true")] {
                 (icon("M4 10h.01M10 10h.01M16 10h.01")) "More"
@@ -226,7 +230,7 @@ fn footer(ctx: &PageContext) -> Markup {
                         " at revision " (state.revision())
                     }
                 }
-                span.state.warn #no-updates role="status" hidden {}
+                span #no-updates role="status" hidden {}
             }
             span { "Times in UTC" }
             a href=(APPLICATIONS) { "Your applications" }

@@ -6,6 +6,7 @@
 
 mod api;
 mod assets;
+mod charts;
 mod components;
 mod content;
 mod context;

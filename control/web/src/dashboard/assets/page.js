@@ -12,33 +12,96 @@ function showCopyButtons(root) {
 }
 
 /**
+ * Returns what identifies an element among its siblings. A row of a table is identified by its first link.
+ * @param {Node} node
+ */
+function keyOf(node) {
+  if (!(node instanceof Element)) return "";
+  const link = node instanceof HTMLTableRowElement ? node.querySelector("th a") : null;
+  return node.id || node.getAttribute("data-key") || link?.getAttribute("href") || "";
+}
+
+/**
  * Changes a node to match another one. Unchanged nodes stay, so that focus, selection and open details remain.
- * @param {Node} current
+ * @param {ChildNode} current
  * @param {Node} next
  */
 function morph(current, next) {
-  if (current.isEqualNode(next)) return;
-  if (!(current instanceof Element && next instanceof Element) || current.nodeName !== next.nodeName || current.id !== next.id) {
-    current.parentNode?.replaceChild(next.cloneNode(true), current);
+  // With `data-keep`, the node could not get this part in time.
+  if (current.isEqualNode(next) || (next instanceof Element && next.hasAttribute("data-keep"))) return;
+  if (!(current instanceof Element && next instanceof Element) || current.nodeName !== next.nodeName) {
+    current.replaceWith(next.cloneNode(true));
     return;
   }
   for (const name of current.getAttributeNames()) if (name !== "open" && !next.hasAttribute(name)) current.removeAttribute(name);
-  for (const { name, value } of next.attributes) if (current.getAttribute(name) !== value) current.setAttribute(name, value);
-  next.childNodes.forEach((child, index) => {
-    const known = current.childNodes[index];
-    if (known) morph(known, child);
-    else current.append(child.cloneNode(true));
-  });
-  while (current.childNodes.length > next.childNodes.length) current.lastChild?.remove();
+  for (const { name, value } of next.attributes) if (name !== "open" && current.getAttribute(name) !== value) current.setAttribute(name, value);
+  morphChildren(current, next);
+}
+
+/**
+ * Inserts and removes children around those that stay, because an element that moves loses the focus.
+ * @param {Element} current
+ * @param {Element} next
+ */
+function morphChildren(current, next) {
+  const keys = new Set(Array.from(next.childNodes, keyOf)).add("");
+  const unused = Array.from(current.childNodes);
+  for (const child of unused) if (!keys.has(keyOf(child))) child.remove();
+  const known = unused.filter(child => child.isConnected);
+  for (const child of next.childNodes) {
+    const key = keyOf(child);
+    const position = (key ? known : known.slice(0, 1)).findIndex(other => keyOf(other) === key);
+    const passed = known.splice(0, position + 1);
+    const match = passed.pop();
+    for (const other of passed) other.remove();
+    if (match) morph(match, child);
+    else current.insertBefore(child.cloneNode(true), known[0] ?? null);
+  }
+  for (const child of known) child.remove();
+}
+
+/** @type {Element | undefined} The version of the list with `data-hold` that the reader has not asked for yet. */
+let held;
+
+/** @param {Element} list */
+function rowsOf(list) {
+  return Array.from(list.querySelectorAll("[data-row]"), row => row.getAttribute("data-row"));
+}
+
+/**
+ * Offers the new rows of a list with a button, so that rows don't move under the reader.
+ * @param {Element} current
+ * @param {Element} next
+ */
+function hold(current, next) {
+  const [shown, rows, button] = [new Set(rowsOf(current)), rowsOf(next), document.querySelector("[data-release]")];
+  if (!shown.size || !button) {
+    morph(current, next);
+    return;
+  }
+  const count = rows.filter(row => !shown.has(row)).length;
+  const text = `Show ${count === rows.length && count > 1 ? "at least " : ""}${count} new ${next.getAttribute("data-hold")}${count === 1 ? "" : "s"}`;
+  held = next;
+  if (button.textContent !== text) button.textContent = text;
+  button.toggleAttribute("hidden", !count);
+}
+
+/** @param {Element} button */
+function release(button) {
+  const list = held && document.getElementById(held.id);
+  if (!held || !list) return;
+  morph(list, held);
+  list.focus({ preventScroll: true });
+  button.toggleAttribute("hidden", true);
 }
 
 /** @param {string} html */
 function update(html) {
   const page = new DOMParser().parseFromString(html, "text/html");
   showCopyButtons(page);
-  for (const next of page.querySelectorAll("[id^='live-']")) {
+  for (const next of page.querySelectorAll("[id^='live-']:not([data-hold] *)")) {
     const current = document.getElementById(next.id);
-    if (current) morph(current, next);
+    if (current) (next.hasAttribute("data-hold") ? hold : morph)(current, next);
   }
 }
 
@@ -94,6 +157,7 @@ function connect() {
 }
 
 document.addEventListener("click", async ({ target }) => {
+  if (target instanceof Element && target.hasAttribute("data-release")) release(target);
   const button = target instanceof Element ? target.closest("[data-copy]") : null;
   const label = button?.firstChild;
   if (!button || !label) return;

@@ -10,7 +10,7 @@ mod view;
 
 use std::{future::Future, sync::Arc};
 
-pub(super) use command::CommandLine;
+pub(super) use command::{CommandLine, quote};
 pub(super) use field::Field;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
