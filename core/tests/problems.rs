@@ -14,6 +14,7 @@ use pangolin_core::{
     },
     feature,
     legacy::commands::CatalogChange,
+    model::{Batch, Key},
     problems::{
         ClusterProblem, Situation, problems,
         recorded::{ENDED_MAX, OPEN_MAX, ProblemsChange},
@@ -22,6 +23,7 @@ use pangolin_core::{
     },
     record::{HealthCheck, Method, TunnelKey},
 };
+use serde_json::json;
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const SITE: SiteId = SiteId(2);
@@ -356,8 +358,35 @@ fn faults_of_sites_and_applications_are_found() {
 }
 
 #[test]
+fn only_a_resource_that_an_operator_has_paused_has_no_problems() {
+    let (start, end) = (Timestamp(NOW.0 - 1).to_string(), Timestamp(NOW.0 + 1).to_string());
+    for (maintenance, count) in [
+        (json!({ "enabled": true }), 0),
+        (json!({ "start": start, "end": end }), 0),
+        (json!({ "enabled": true, "end": start }), 1),
+        (json!({ "start": end }), 1),
+        (json!({ "automatic": true }), 1),
+    ] {
+        let (mut lab, key, mut batch) = (Lab::new(), Key::Resource(RESOURCE), Batch::default());
+        facts::upgrade(&mut lab.state, feature::THIRD);
+        let spec = lab.state.spec(&key).expect("a resource").merged(&json!({ "maintenance": maintenance }));
+        batch.put(&lab.state, key, &spec.expect("valid"));
+        lab.apply(Body::Batch(Box::new(batch)));
+        lab.fail_target(1, TARGET, "connection refused");
+        assert_eq!(lab.problems().len(), count, "{maintenance}");
+        lab.close_tunnels();
+        assert_eq!(lab.problems().len(), count, "{maintenance}");
+    }
+}
+
+#[test]
 fn the_summary_is_one_sentence() {
-    use ApplicationState::{Disabled, Fails, Works};
+    use ApplicationState::{Disabled, Fails, Maintenance, Works};
+    assert_eq!(sentence(&[], &[Maintenance], None), "All is well: 1 application in maintenance.");
+    assert_eq!(
+        sentence(&[], &[Works, Maintenance], None),
+        "All is well: 1 application works, 1 in maintenance."
+    );
     let mut lab = Lab::new();
     lab.close_tunnels();
     lab.report(1).disk = Some(DiskWarning::Low(1));

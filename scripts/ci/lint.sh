@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 
 SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/ci/api-test.sh scripts/ci/sign-in-test.sh scripts/ci/kernel-test.sh scripts/ci/kernel-test/guest.sh)
 PYTHON_SCRIPTS=(scripts/ci/release-data/people.py)
-BROWSER_SCRIPTS=(control/web/src/templates/fragment.js)
+BROWSER_SCRIPTS=(control/web/src/templates/{controls,fragment,reload}.js)
 PYTHON_TOOLS=(ruff==0.14.0 mypy==1.18.2)
 NODE_TOOLS=(oxlint@1.20.0 typescript@5.9.3)
 

@@ -44,6 +44,28 @@ pub(super) async fn add_provider(lab: &Lab) -> (IdentityProvider, Value) {
 }
 
 #[tokio::test]
+async fn a_sign_in_at_a_provider_returns_to_the_page_of_the_dashboard() {
+    let (_cluster, mut lab, control) = start().await;
+    let (provider, mut user) = add_provider(&lab).await;
+    let at_provider = lab.browser.follow(&format!("{control}/sign-in/with/example"), &provider.issuer).await;
+    lab.browser.open(&provider.sign_in(&at_provider, &user)).await;
+    // A provider is not linked by address to an account that has rights.
+    let account = format!("/user/{}", lab.user.user_id);
+    let _: Value = lab.client.post(&account, &json!({ "viewer": true })).await.expect("a viewer");
+    let address = format!("{control}/sites?search=a");
+    let page = lab.browser.open(&address).await;
+    assert!(page.text.contains("The dashboard requires a second factor"), "{page:?}");
+
+    lab.browser.cookies.clear();
+    (user["sid"], user["amr"]) = (json!("second"), json!(["pwd", "mfa"]));
+    let page = lab.browser.open(&address).await;
+    let start = format!("{control}/sign-in/with/example?{}", page.hidden());
+    let at_provider = lab.browser.follow(&start, &provider.issuer).await;
+    let arrived = lab.browser.open(&provider.sign_in(&at_provider, &user)).await;
+    assert_eq!((arrived.status, &arrived.url), (200, &address), "{arrived:?}");
+}
+
+#[tokio::test]
 async fn long_addresses_and_cookies_of_other_services_do_not_disturb_a_sign_in() {
     let (_cluster, mut lab, control) = start().await;
     let (provider, user) = add_provider(&lab).await;

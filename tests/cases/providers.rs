@@ -37,7 +37,8 @@ async fn a_user_signs_in_at_a_provider_until_it_ends_the_session() {
 
     let service = format!("{}/a?b=1", lab.service);
     let page = lab.browser.open_until(&service, |page| page.text.contains("Continue with Example")).await;
-    let link = page.text.split("href=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("a link");
+    let link =
+        page.text.split("primary\" href=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("a link");
     let start = format!("{}{}", origin(&page.url), link.replace("&amp;", "&"));
     let user = |subject: &str, email: &str, session: &str| {
         json!({

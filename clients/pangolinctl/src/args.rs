@@ -9,9 +9,9 @@ use clap::{
 use pangolin_core::{Slug, typed::short_name};
 
 use crate::{
-    access, alert, autopilot, backup, cert, device, dns, domain, events, failure::Failure, journal, key,
-    keyring, leader, mail, manifest, node, org, port, provider, provisioning_key, proxy, publish, resource,
-    revert, role, service, site, status, target, token, upgrade, user, why,
+    access, alert, autopilot, backup, branding, cert, device, dns, domain, events, failure::Failure, journal,
+    key, keyring, leader, mail, manifest, node, org, port, provider, provisioning_key, proxy, publish,
+    resource, revert, role, service, site, status, target, token, upgrade, user, why,
 };
 
 #[derive(Debug, Parser)]
@@ -151,6 +151,9 @@ pub(crate) enum Command {
     /// Manage the mail server, through which the cluster sends links
     #[command(subcommand)]
     Mail(mail::Verb),
+    /// Manage the name and the logo on the pages for visitors and accounts
+    #[command(subcommand)]
+    Branding(branding::Verb),
     /// Manage the channels that get alerts about problems: mail and webhooks
     #[command(subcommand)]
     Alert(alert::Verb),

@@ -8,6 +8,7 @@ mod alert;
 mod args;
 mod autopilot;
 mod backup;
+mod branding;
 mod cert;
 mod confirm;
 mod delegation;
@@ -23,6 +24,7 @@ mod keyring;
 mod leader;
 mod local;
 mod mail;
+mod maintenance;
 mod manifest;
 mod names;
 mod node;
@@ -134,6 +136,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Provider(verb) => provider::run(session, verb).await,
         Command::Alert(verb) => alert::run(session, verb).await,
         Command::Mail(verb) => mail::run(session, verb).await,
+        Command::Branding(verb) => branding::run(session, verb).await,
         Command::Postgres(verb) => service::postgres(session, verb).await,
         Command::Valkey(verb) => service::valkey(session, verb).await,
         Command::Role(verb) => role::run(session, verb).await,

@@ -97,7 +97,7 @@ pub(crate) fn applications(list: &ProblemList) -> Option<String> {
     let rows = list.applications.iter().map(|application| {
         [
             cell(&application.host),
-            state(&application.state, matches!(&*application.state, "works" | "disabled")),
+            state(&application.state, matches!(&*application.state, "works" | "disabled" | "maintenance")),
             cell(or_dash(application.since.map(print::moment))),
         ]
     });

@@ -18,7 +18,7 @@ use pangolin_wire::{
 use crate::{
     confirm::Confirmation,
     failure::Failure,
-    names,
+    maintenance, names,
     print::{self, cell, list, or_dash, yes},
     session::Session,
     usage,
@@ -108,6 +108,10 @@ pub(crate) enum Verb {
         #[arg(long, conflicts_with_all = ["to", "status", "keep_path"])]
         remove: bool,
     },
+    /// Show visitors a maintenance page: now, at a planned time, or whenever no target works
+    ///
+    /// Without options, this shows the settings. --on, --off and --start replace earlier times.
+    Maintenance(maintenance::Options),
     /// Delete a resource and its targets
     Delete {
         /// Id, host, short name or ORG/SHORT-NAME
@@ -182,6 +186,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("targets", list(&resource.target_ids)),
                     ("traffic", traffic),
                     ("request log", yes(resource.request_log).to_owned()),
+                    ("maintenance", maintenance::describe(&resource.maintenance)),
                     ("DNS answers", resource.answers.to_string()),
                     ("balancing", resource.balancing.to_string()),
                     ("ports", list(&resource.ports)),
@@ -225,6 +230,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             };
             session.done(&done)
         }
+        Verb::Maintenance(options) => maintenance::run(session, options).await,
         Verb::Delete { resource, confirmation } => {
             let id = names::resource(session, &resource).await?;
             confirmation.ask(&format!("delete the resource {resource} and its targets"))?;

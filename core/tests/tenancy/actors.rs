@@ -62,6 +62,21 @@ fn refusal(state: &ClusterState, actor: &Actor, body: &Body) -> Option<String> {
 }
 
 #[test]
+fn users_without_rights_can_change_their_own_name_and_nothing_else() {
+    let (mut state, ada) = cluster();
+    let bob = add_user(&mut state, "babbage@example.com", &json!({}));
+    for (user, settings, is_allowed) in [
+        (bob, json!({ "name": "Charles" }), true),
+        (bob, json!({ "name": "Charles", "administrator": true }), false),
+        (bob, json!({ "memberships": { "acme": [] } }), false),
+        (ada, json!({ "name": "Charles" }), false),
+    ] {
+        let body = Body::Batch(Box::new(batch(&state, &Key::User(user), &settings)));
+        assert_eq!(refusal(&state, &Actor::User(bob), &body).is_none(), is_allowed, "{settings}");
+    }
+}
+
+#[test]
 fn a_change_is_refused_if_the_right_has_ended_in_the_meantime() {
     let (mut state, ada) = cluster();
     let key = add_key(&mut state, "KEYOFADAABCDEFG", &json!({ "userId": ada }));

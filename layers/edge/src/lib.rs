@@ -37,6 +37,7 @@ mod hello;
 mod limits;
 mod listen;
 mod local_service;
+mod logo;
 mod old_tls;
 mod page;
 mod plain;
@@ -79,7 +80,8 @@ pub use gate::{
 };
 pub use limits::client_network;
 pub use local_service::LocalService;
-pub use page::{Page, RenderPage};
+pub use logo::logo_path;
+pub use page::{Page, PageInfo, PageKind, RenderPage};
 pub use pool::TargetProblem;
 pub use ports::owner::PortOwner;
 pub use probe::ProbeResult;

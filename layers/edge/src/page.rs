@@ -1,10 +1,30 @@
 //! The pages with which the edge responds itself, mostly for errors. The node passes in the function that renders them.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, time::Duration};
 
 use http::{HeaderValue, Response, StatusCode, header};
+use pangolin_core::{
+    Timestamp,
+    model::{MaintenanceSpec, Operator},
+};
 
 use crate::{body::EdgeBody, context::EdgeContext};
+
+/// `Retry-After` of maintenance without a known end.
+const MAINTENANCE_RETRY: Duration = Duration::from_secs(30);
+/// Longest `Retry-After`, because an operator can end the maintenance early.
+const RETRY_MAX: Duration = Duration::from_secs(3600);
+
+/// What a page reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageKind {
+    /// No target has received the request. Automatic maintenance replaces these pages.
+    Unreachable,
+    /// Maintenance, with its end if it is known. The text of the page is that of the operator, and can be empty.
+    Maintenance(Option<Timestamp>),
+    /// Anything else.
+    Other,
+}
 
 /// Content of a page, as plain text.
 #[derive(Clone, Debug)]
@@ -17,13 +37,32 @@ pub struct Page {
     pub text: Cow<'static, str>,
     /// The part of the text that is a command.
     pub command: Option<&'static str>,
+    /// What it reports.
+    pub kind: PageKind,
 }
 
-/// Returns the HTML of a page, with the name of the node and the ID of the request.
-pub type RenderPage = fn(page: &Page, node: &str, request_id: &str) -> String;
+/// What a page shows about the request.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PageInfo<'a> {
+    /// Name of this node.
+    pub node: &'a str,
+    /// ID of the request.
+    pub request_id: &'a str,
+    /// The requested host and its operator. `None` if the name is not published, so that scanners learn nothing.
+    pub published: Option<(&'a str, &'a Operator)>,
+    /// Whether the browser can safely repeat the request.
+    pub can_reload: bool,
+}
+
+/// Returns the HTML of a page.
+pub type RenderPage = fn(page: &Page, info: PageInfo<'_>) -> String;
 
 const fn page(status: StatusCode, title: &'static str, text: &'static str) -> Page {
-    Page { status, title, text: Cow::Borrowed(text), command: None }
+    Page { status, title, text: Cow::Borrowed(text), command: None, kind: PageKind::Other }
+}
+
+const fn unreachable(status: StatusCode, title: &'static str, text: &'static str) -> Page {
+    Page { status, title, text: Cow::Borrowed(text), command: None, kind: PageKind::Unreachable }
 }
 
 /// Why a visitor gets an error page.
@@ -54,6 +93,7 @@ pub(crate) const NODE_RUNS: Page = Page {
            pangolinctl publish --help on this host.",
     ),
     command: Some("pangolinctl publish --help"),
+    kind: PageKind::Other,
 };
 pub(crate) const NOT_PUBLISHED: Page = page(
     StatusCode::NOT_FOUND,
@@ -81,22 +121,22 @@ pub(crate) const NOT_ASKED: Page = page(
     "Reload this page",
     "This address now asks for the certificate of your device, which needs a new connection.",
 );
-pub(crate) const NO_TARGET: Page = page(
+pub(crate) const NO_TARGET: Page = unreachable(
     StatusCode::SERVICE_UNAVAILABLE,
     "No service behind this address",
     "This address is published, but no enabled target is behind it.",
 );
-pub(crate) const UNREACHABLE: Page = page(
+pub(crate) const UNREACHABLE: Page = unreachable(
     StatusCode::SERVICE_UNAVAILABLE,
     "The service cannot be reached",
     "The site behind this address is not connected at the moment. Please try again shortly.",
 );
-pub(crate) const NOT_REACHED: Page = page(
+pub(crate) const NOT_REACHED: Page = unreachable(
     StatusCode::SERVICE_UNAVAILABLE,
     "The service cannot be reached",
     "The connection to the site behind this address failed. Please try again shortly.",
 );
-pub(crate) const REFUSED: Page = page(
+pub(crate) const REFUSED: Page = unreachable(
     StatusCode::BAD_GATEWAY,
     "The service cannot be reached",
     "The service behind this address does not accept connections. It might be stopped, or starting.",
@@ -135,19 +175,41 @@ pub(crate) fn no_tls(reason: &str) -> Page {
         title: "No secure connection to the service",
         text,
         command: None,
+        kind: PageKind::Unreachable,
     }
+}
+
+/// Returns the maintenance page. `end` is none for automatic maintenance.
+pub(crate) fn maintenance(spec: &MaintenanceSpec, end: Option<Timestamp>) -> Page {
+    let (text, kind) = (spec.text.clone().into(), PageKind::Maintenance(end));
+    Page { status: StatusCode::SERVICE_UNAVAILABLE, title: "Down for maintenance", text, command: None, kind }
 }
 
 /// Returns the response with a page. It also shows the node and the request ID, but no input of the client.
 pub(crate) fn response(context: &EdgeContext, page: &Page, id: &HeaderValue) -> Response<EdgeBody> {
-    let html = (context.render_page)(page, &context.node_name, id.to_str().unwrap_or_default());
-    let mut response = Response::new(EdgeBody::full(html));
+    response_with(context, page, id, PageInfo::default())
+}
+
+/// Returns the response with a page for a published host.
+pub(crate) fn response_with(
+    context: &EdgeContext,
+    page: &Page,
+    id: &HeaderValue,
+    info: PageInfo<'_>,
+) -> Response<EdgeBody> {
+    let info = PageInfo { node: &context.node_name, request_id: id.to_str().unwrap_or_default(), ..info };
+    let mut response = Response::new(EdgeBody::full((context.render_page)(page, info)));
     *response.status_mut() = page.status;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if page.status == StatusCode::SERVICE_UNAVAILABLE {
-        headers.insert(header::RETRY_AFTER, HeaderValue::from_static("2"));
+        let wait = match page.kind {
+            PageKind::Maintenance(Some(end)) => end.since(pangolin_peer::wall_now()).min(RETRY_MAX),
+            PageKind::Maintenance(None) => MAINTENANCE_RETRY,
+            PageKind::Unreachable | PageKind::Other => Duration::from_secs(2),
+        };
+        headers.insert(header::RETRY_AFTER, wait.as_secs().max(1).into());
     }
     response
 }

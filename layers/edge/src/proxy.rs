@@ -10,7 +10,7 @@ use hyper::{
     body::{Body as _, Incoming},
     upgrade::OnUpgrade,
 };
-use pangolin_core::model::traffic::Balancing;
+use pangolin_core::{cluster::observation::TargetHealth, model::traffic::Balancing};
 use tokio::time::sleep;
 
 use crate::{
@@ -53,6 +53,8 @@ pub(crate) struct ClientInfo<'a> {
     pub(crate) owner: &'a Arc<Owner>,
     /// The client's address, if a trusted proxy has forwarded the request.
     pub(crate) forwarded: Option<IpAddr>,
+    /// Whether a maintenance page is better than a target whose health check fails.
+    pub(crate) needs_healthy_target: bool,
 }
 
 /// Sends a request to a target of `route`. Returns its response, or the error page to show.
@@ -76,6 +78,11 @@ pub(crate) async fn forward(
     if route.targets.is_empty() {
         let page = if route.paths.is_empty() { page::NO_TARGET } else { page::NO_PATH };
         return Err(page.into());
+    }
+    if client.needs_healthy_target
+        && route.targets.iter().all(|pool| pool.health() == TargetHealth::Unhealthy)
+    {
+        return Err(Problem::new(page::UNREACHABLE, "the health checks of all targets fail"));
     }
     let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| {
         request.version() == Version::HTTP_11 && headers::wanted_upgrade(request.headers()).is_some()

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Request, Response, Version, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header};
 use hyper::{
     body::Incoming,
     rt::Executor,
@@ -42,7 +42,8 @@ use crate::{
     headers::{self, ClientFields},
     hello::ClientHello,
     limits::{self, Permit},
-    page::{self, Problem},
+    logo,
+    page::{self, Page, PageInfo, PageKind, Problem},
     plain,
     pool::Owner,
     ports::{IncomingConnection, PrefixedStream, proxy_connection},
@@ -378,6 +379,9 @@ impl ClientConnection {
         {
             return finish(response);
         }
+        if let Some(response) = logo::respond(&self.context, &request) {
+            return finish(response);
+        }
         let mut trace = None;
         let response = match self.respond(request, &host, (number, &id), &mut trace).await {
             Ok(response) => response,
@@ -390,11 +394,20 @@ impl ClientConnection {
                     tracing::info!(request, host = host.name, status, reason, "request rejected");
                     trace.iter().for_each(|trace| trace.refused(&reason, None));
                 }
-                page::response(&self.context, &page, &id)
+                self.page(&page, (&host, &method), &id)
             }
         };
         trace.iter().for_each(|trace| trace.responded(response.status()));
         finish(response).map(|body| body.traced(trace))
+    }
+
+    /// Returns a page with the name and logo of the operator, if the host is published.
+    fn page(&self, page: &Page, (host, method): (&Host, &Method), id: &HeaderValue) -> Response<EdgeBody> {
+        let snapshot = self.context.snapshot.load();
+        let route = snapshot.route(&host.name).filter(|route| route.resource != ResourceId::default());
+        let published = route.map(|_| (&*host.name, &*snapshot.operator));
+        let info = PageInfo { published, can_reload: method == Method::GET, ..PageInfo::default() };
+        page::response_with(&self.context, page, id, info)
     }
 
     /// Sets `traced`, unless the request is for the control host.
@@ -454,6 +467,14 @@ impl ClientConnection {
                 AccessOutcome::Respond(response) => return Ok(response),
                 AccessOutcome::RespondLast(response) => return Ok(self.close_after(response, version)),
             };
+        // After the access check, because the text is only for people with access.
+        let maintenance = self.context.snapshot.load().maintenance.get(&route.resource).cloned();
+        if let Some(spec) = maintenance.as_ref().filter(|spec| spec.is_active(pangolin_peer::wall_now())) {
+            trace.in_maintenance();
+            let page = page::maintenance(spec, spec.end.map(|end| end.0));
+            return Ok(self.page(&page, (host, request.method()), id));
+        }
+        let automatic = maintenance.filter(|spec| spec.automatic);
         let open = self.context.open.add((claims, Arc::clone(trace)), &self.activity, version);
         let fields = forwarded.map(|client| ClientFields::new(SocketAddr::new(client, 0)));
         let client = proxy::ClientInfo {
@@ -466,10 +487,16 @@ impl ClientConnection {
             source,
             user: user.as_ref(),
             open: &open,
+            needs_healthy_target: automatic.is_some(),
         };
+        let replace_page =
+            |problem: Problem| match automatic.filter(|_| problem.page.kind == PageKind::Unreachable) {
+                Some(spec) => Problem { page: page::maintenance(&spec, None), ..problem },
+                None => problem,
+            };
         let mut response = tokio::select! {
             biased;
-            response = proxy::forward(&self.context, &route, request, client) => response?,
+            response = proxy::forward(&self.context, &route, request, client) => response.map_err(replace_page)?,
             () = open.withdrawn() => return Err(page::WITHDRAWN.into()),
         };
         if route.access.is_some() {

@@ -12,6 +12,7 @@ use pangolin_core::{
     HostName, ResourceId, Revision, SiteId, TargetId,
     cluster::observation::TargetHealth,
     model::{
+        MaintenanceSpec, Operator,
         routing::{PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
@@ -192,6 +193,8 @@ pub(crate) struct Snapshot {
     /// Networks of proxies that can send the client's address.
     pub(crate) proxies: TrustedProxies,
     unlogged: BTreeSet<ResourceId>,
+    pub(crate) maintenance: BTreeMap<ResourceId, Arc<MaintenanceSpec>>,
+    pub(crate) operator: Arc<Operator>,
 }
 
 impl Snapshot {
@@ -239,6 +242,8 @@ impl Snapshot {
             certificates,
             proxies: plan.proxies.clone(),
             unlogged: plan.unlogged.clone(),
+            maintenance: plan.maintenance.clone(),
+            operator: Arc::clone(&plan.operator),
             ..Self::default()
         };
         for (host, planned) in &plan.routes {

@@ -12,8 +12,13 @@ use pangolin_core::{
 };
 use pangolin_identity::password::LENGTH_MIN;
 
-use super::{AccountPages, Problem, SET_PASSWORD, message, request::PageRequest, unavailable};
-use crate::{clock, gate::response::html, templates::account::ChoosePassword};
+use super::{
+    AccountPages, FIRST_RUN, HOME, Problem, SET_PASSWORD, message,
+    request::{Destination, PageRequest},
+    session::has_rights,
+    unavailable,
+};
+use crate::{clock, gate::response::html, templates::setup::ChoosePassword};
 
 /// Returns the ID and the link with this text, if it is still valid.
 fn find(state: &ClusterState, text: &str) -> Option<(String, AccountLink)> {
@@ -36,7 +41,9 @@ impl AccountPages {
         let known = user.and_then(|user| state.users().get(&user));
         let form = |error: Option<&str>| {
             let email = known.map(|user| user.email.as_str());
-            let page = ChoosePassword { email, action: &request.path, password_min: LENGTH_MIN, error };
+            let entered = (request.form.get("name"), request.form.get("email"));
+            let page =
+                ChoosePassword { email, entered, action: &request.path, password_min: LENGTH_MIN, error };
             html(if error.is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }, page.page())
         };
         if !is_post {
@@ -62,9 +69,13 @@ impl AccountPages {
         };
         let state = self.cluster.state();
         let user = known.map(|user| user.id).or_else(|| state.user_with_email(&email).map(|user| user.id));
-        match user {
-            Some(user) => self.after_password(request, (user, revision), None).await,
-            None => self.ask_password(request, None, None),
-        }
+        let Some(user) = user else { return self.ask_password(request, None, None) };
+        let dashboard = Destination::dashboard(&state, if known.is_none() { FIRST_RUN } else { HOME });
+        self.after_password(
+            request,
+            (user, revision),
+            dashboard.filter(|_| has_rights(&state, user)).as_ref(),
+        )
+        .await
     }
 }

@@ -6,6 +6,7 @@
 mod device;
 mod link;
 mod long_path;
+mod name;
 mod overview;
 mod passkey;
 mod provider;
@@ -43,7 +44,7 @@ use crate::{
         assertions::{Assertions, KEYS_PATH},
         passwords::Passwords,
         records::AccessRecords,
-        response::html,
+        response::{finish, html},
         visit::{CODES, SignedVisits},
     },
     health::SignInHealth,
@@ -63,6 +64,8 @@ const RESET: &str = "/sign-in/reset";
 pub(crate) const SIGN_OUT: &str = "/sign-out";
 pub(crate) const ACCOUNT: &str = "/account";
 const SECOND_FACTOR: &str = "/account/second-factor";
+/// The page of the dashboard at which the first administrator continues.
+const FIRST_RUN: &str = "/setup";
 /// Followed by the text of a one-time link.
 const SET_PASSWORD: &str = "/set-password/";
 
@@ -160,7 +163,7 @@ impl AccountPages {
         let request = match PageRequest::read(request, peer, &self.cluster).await {
             Ok(request) => request,
             Err((status, text)) => {
-                return message(status, "This request is not possible", text).map(EdgeBody::full);
+                return finish(message(status, "This request is not possible", text), &self.cluster.state());
             }
         };
         if let (Some(login), Some(settings)) = (&request.login, self.cluster.state().settings()) {

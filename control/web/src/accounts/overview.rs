@@ -13,17 +13,19 @@ use pangolin_core::{
 use pangolin_identity::password::LENGTH_MIN;
 
 use super::{
-    ACCOUNT, AccountPages, SIGN_IN, SIGN_OUT,
+    AccountPages, HOME, SIGN_IN,
+    name::can_rename,
     provider::START,
-    request::{Login, PageRequest},
-    settings::minute,
+    request::{Destination, Login, PageRequest},
+    session::has_rights,
 };
 use crate::{
     clock,
     gate::response::{html, see_other},
     templates::{
         account::Provider,
-        own_account::{Account, Application, Applications, Credential, Session},
+        applications::{Application, Applications, DashboardLink},
+        own_account::{Account, Credential, Session},
     },
 };
 
@@ -44,11 +46,24 @@ fn applications(state: &ClusterState, request: &PageRequest, login: &Login) -> V
     found.into_iter().take(APPLICATIONS_MAX).map(application).collect()
 }
 
+/// Returns the link to the dashboard, if the user has rights.
+fn dashboard(state: &ClusterState, login: &Login) -> Option<DashboardLink> {
+    let session = state.accounts().sessions.get(&(login.user.id, login.id))?;
+    let needs_second_factor = session.factors < 2;
+    let address = match needs_second_factor {
+        true => Destination::keep(Destination::dashboard(state, HOME).as_ref(), SIGN_IN),
+        false => HOME.to_owned(),
+    };
+    has_rights(state, login.user.id).then_some(DashboardLink { address, needs_second_factor })
+}
+
 impl AccountPages {
     pub(super) fn show_applications(&self, request: &PageRequest, login: &Login) -> Response<String> {
-        let applications = &applications(&self.cluster.state(), request, login);
+        let state = self.cluster.state();
+        let (applications, dashboard) = (&applications(&state, request, login), dashboard(&state, login));
+        let has_more = applications_of(&state, &login.user).nth(APPLICATIONS_MAX).is_some();
         let page =
-            Applications { email: &login.user.email, applications, account: ACCOUNT, sign_out: SIGN_OUT };
+            Applications { email: &login.user.email, applications, has_more, dashboard: dashboard.as_ref() };
         html(StatusCode::OK, page.page())
     }
 
@@ -69,7 +84,8 @@ impl AccountPages {
         let sessions = own.into_iter().map(|((_, id), session)| Session {
             id: id.to_string(),
             device: session.device.clone(),
-            since: minute(session.created),
+            since: session.created,
+            last_use: self.activity.get((user, *id)).map(|(last, _)| (last.at, last.address)),
             current: *id == login.id,
         });
         let credentials = state.credentials_of(user);
@@ -78,8 +94,8 @@ impl AccountPages {
             own.map(|credential| Credential {
                 id: credential.id.to_string(),
                 name: credential.name.clone(),
-                since: credential.created.map(minute),
-                until: credential.until.map(minute),
+                since: credential.created,
+                until: credential.until,
             })
             .collect()
         };
@@ -96,15 +112,18 @@ impl AccountPages {
         let devices = state.devices_of(user).map(|(key, device)| Credential {
             id: device_id(key),
             name: device.name.clone(),
-            since: Some(minute(device.created)),
-            until: Some(minute(device.until)),
+            since: Some(device.created),
+            until: Some(device.until),
         });
         let again = format!("{SIGN_IN}?fresh=1");
         let authenticator = state.accounts().credentials.get(&user).filter(|known| known.totp.is_some());
+        let dashboard = dashboard(&state, login);
         let page = Account {
-            name: &login.user.name,
+            // The request might have changed the name.
+            name: &state.users().get(&user).unwrap_or(&login.user).name,
             email: &login.user.email,
-            path: ACCOUNT,
+            can_rename: can_rename(&state, user),
+            dashboard: dashboard.as_ref(),
             applications: &applications(&state, request, login),
             sessions: &sessions.collect::<Vec<_>>(),
             missing_proof: state

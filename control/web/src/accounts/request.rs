@@ -10,13 +10,13 @@ use form_urlencoded::Serializer;
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use pangolin_core::{HostName, access::principal, id::SessionId, record::User};
+use pangolin_core::{ClusterState, HostName, access::principal, id::SessionId, record::User};
 use pangolin_edge::UserVisit;
 use pangolin_raft::Cluster;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{device, long_path};
+use super::{FIRST_RUN, device, long_path};
 use crate::{
     APPLY_TIMEOUT, clock,
     cookies::{self, LOGIN},
@@ -26,6 +26,7 @@ use crate::{
         users::port_of,
         visit::LIFETIME,
     },
+    templates::account::Goal,
 };
 
 /// Maximum size of a form, in bytes: its longest field is a path, which the encoding can make three times as long.
@@ -157,6 +158,23 @@ impl Destination {
             browser: form.get("browser").chars().take(64).collect(),
             again: !form.get("again").is_empty(),
         })
+    }
+
+    /// Returns a page of the dashboard.
+    pub(super) fn dashboard(state: &ClusterState, path: &str) -> Option<Self> {
+        let host = state.settings()?.control_host.clone();
+        Some(Self { host, path: path.to_owned(), browser: String::new(), again: false })
+    }
+
+    /// Returns what a visitor wants to open. Only hosts of this cluster count.
+    pub(super) fn goal<'a>(of: Option<&'a Self>, state: &ClusterState) -> Goal<'a> {
+        match of {
+            Some(to) if state.settings().is_some_and(|own| own.control_host == to.host) => {
+                if to.path == FIRST_RUN { Goal::FirstRun } else { Goal::Dashboard }
+            }
+            Some(to) if state.resource_for(&to.host).is_some() => Goal::Service(to.host.as_str()),
+            _ => Goal::Account,
+        }
     }
 
     /// Returns the fields that [`Destination::read`] reads.

@@ -19,7 +19,7 @@ use pangolin_wire::{random_id, random_secret};
 use parking_lot::Mutex;
 use tracing::warn;
 
-use super::{AccountPages, RESET, SET_PASSWORD, message, request::PageRequest, settings::minute};
+use super::{AccountPages, RESET, SET_PASSWORD, message, request::PageRequest};
 use crate::{
     clock,
     gate::{
@@ -27,7 +27,7 @@ use crate::{
         response::{html, retry_after},
     },
     mail,
-    templates::account::ResetPassword,
+    templates::{account::ResetPassword, minute},
 };
 
 /// Shortest time between two messages for an account, so that nobody gets many.

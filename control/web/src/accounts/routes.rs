@@ -16,7 +16,10 @@ use super::{
     request::{Login, PageRequest},
     session::ask_sign_out,
 };
-use crate::gate::{assertions::KEYS_PATH, response::see_other};
+use crate::gate::{
+    assertions::KEYS_PATH,
+    response::{see_other, with_operator},
+};
 
 /// The pages, and a request to them. The filters find this in the extensions of the request.
 pub(super) type Call = (Arc<AccountPages>, Arc<PageRequest>);
@@ -64,6 +67,7 @@ pub(super) fn all() -> Route {
             at("/account/remove-credential"),
             User(|p, r, l| p.show_after(r, l, p.remove_credential(r, l)).boxed()),
         ),
+        post(at("/account/name"), User(|p, r, l| p.show_after(r, l, p.change_name(r, l)).boxed())),
         post(at("/account/token"), User(|p, r, l| p.show_new_token(r, l).boxed())),
         post(at("/account/password"), User(|p, r, l| p.show_after(r, l, p.change_password(r, l)).boxed())),
         get(below(ACCOUNT), User(|_, _, _| not_found())),
@@ -99,7 +103,8 @@ fn post(path: BoxedFilter<()>, handler: Handler) -> Route {
     let checked = move |(pages, request): Call| async move {
         if !request.is_same_origin {
             let text = "Open the address again, and send the form from there.";
-            return message(StatusCode::FORBIDDEN, "The form was not sent from this page", text);
+            let page = message(StatusCode::FORBIDDEN, "The form was not sent from this page", text);
+            return with_operator(page, &pages.cluster.state());
         }
         // Another node might have just stored a new password. Requests with a session have caught up before.
         if request.login.is_none() {
@@ -111,11 +116,12 @@ fn post(path: BoxedFilter<()>, handler: Handler) -> Route {
 }
 
 async fn respond((pages, request): Call, handler: Handler) -> Response<String> {
-    match (handler, &request.login) {
+    let response = match (handler, &request.login) {
         (Public(handler), _) => handler(&pages, &request).await,
         (User(handler), Some(login)) => handler(&pages, &request, login).await,
         (User(_), None) => see_other(&request.address(SIGN_IN), None),
-    }
+    };
+    with_operator(response, &pages.cluster.state())
 }
 
 fn not_found() -> Reply<'static> {

@@ -2,7 +2,7 @@
 
 use http::{Response, StatusCode};
 use pangolin_core::{
-    Actor, Body, Revision, UserId,
+    Actor, Body, ClusterState, Revision, UserId,
     access::{
         account::{AccountChange, PlannedSignIn, SecondFactor, Session},
         principal,
@@ -83,6 +83,11 @@ impl NewSession {
     }
 }
 
+/// Returns whether a user can open the dashboard, with a second factor.
+pub(super) fn has_rights(state: &ClusterState, user: UserId) -> bool {
+    !Rights::of(state, &Actor::User(user)).is_empty()
+}
+
 pub(super) fn new_id() -> SessionId {
     SessionId(uuid::Uuid::new_v4().into_bytes())
 }
@@ -136,8 +141,8 @@ impl AccountPages {
                 next = ACCOUNT.to_owned();
             }
         }
-        // The recipient of a one-time link has no second factor yet.
-        if request.path.starts_with(super::SET_PASSWORD) {
+        // On the account page, the recipient of a one-time link can set up a second factor.
+        if request.path.starts_with(super::SET_PASSWORD) && destination.is_none() {
             next = ACCOUNT.to_owned();
         }
         Ok(see_other(&request.address(&next), Some(&new.cookie((user, id), revision))))
@@ -155,8 +160,9 @@ impl AccountPages {
             destination.filter(|to| state.settings().is_some_and(|own| own.control_host == to.host))
         {
             let session = state.accounts().sessions.get(&(login.user.id, login.id));
-            let has_rights = !Rights::of(&state, &Actor::User(login.user.id)).is_empty();
-            return match session.is_some_and(|session| session.factors < 2) && has_rights {
+            return match session.is_some_and(|session| session.factors < 2)
+                && has_rights(&state, login.user.id)
+            {
                 true => self.ask_second_factor(request, login, destination),
                 false => see_other(&request.address(&to.path), None),
             };

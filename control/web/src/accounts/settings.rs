@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, future::ready};
 use aws_lc_rs::rand;
 use http::{Response, StatusCode};
 use pangolin_core::{
-    Body, Timestamp,
+    Body,
     access::{
         account::{AccountChange, Session, Totp},
         credential_list::CredentialId,
@@ -20,7 +20,6 @@ use pangolin_identity::{
     password::{self, Caller, LENGTH_MIN},
     recovery, totp,
 };
-use pangolin_wire::Moment;
 
 use super::{
     ACCOUNT, AccountPages, Problem, SECOND_FACTOR, SIGN_IN,
@@ -37,7 +36,7 @@ use crate::{
         response::{html, see_other, with_cookies},
     },
     seal,
-    templates::account::{self, NewSecondFactor},
+    templates::setup::{self, NewSecondFactor},
 };
 
 /// Number of recovery codes.
@@ -167,17 +166,17 @@ impl AccountPages {
         let secret = known.map_or_else(|| random::<{ totp::SECRET_LEN }>().map(|bytes| bytes.to_vec()), Some);
         let Some(secret) = secret else { return unavailable() };
         let state = self.cluster.state();
-        let issuer = state.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
+        let operator = state.cluster_spec().and_then(|spec| spec.operator_name.as_ref());
+        // In the label of an app, a colon ends the issuer.
+        let issuer = operator.map(|name| name.replace(':', " "));
+        let issuer = issuer.or(state.cluster().map(|cluster| cluster.name.to_string())).unwrap_or_default();
         let text = totp::write_secret(&secret);
         let mut hidden = Destination::fields(destination.as_ref());
         hidden.push(("secret", text.clone()));
         let page = NewSecondFactor {
             action: SECOND_FACTOR,
             hidden: &hidden,
-            host: destination
-                .as_ref()
-                .filter(|to| state.resource_for(&to.host).is_some())
-                .map(|to| to.host.as_str()),
+            goal: Destination::goal(destination.as_ref(), &state),
             secret: &text,
             address: &totp::address(&secret, &issuer, &login.user.email),
             error,
@@ -210,11 +209,11 @@ impl AccountPages {
             Err(failure) => return self.show_after(request, login, ready(Err(failure))).await,
         };
         let codes: Vec<String> = codes.into_iter().map(recovery::write).collect();
-        let next = match Destination::read(&request.form) {
-            Some(destination) => Destination::keep(Some(&destination), SIGN_IN),
-            None => ACCOUNT.to_owned(),
-        };
-        with_cookies(html(StatusCode::OK, account::recovery_codes(&codes, &next)), [cookie])
+        let destination = Destination::read(&request.form);
+        let next =
+            Destination::keep(destination.as_ref(), if destination.is_some() { SIGN_IN } else { ACCOUNT });
+        let goal = Destination::goal(destination.as_ref(), &self.cluster.state());
+        with_cookies(html(StatusCode::OK, setup::recovery_codes(&codes, goal, &next)), [cookie])
     }
 
     pub(super) async fn remove_second_factor(
@@ -251,12 +250,6 @@ impl AccountPages {
         let revision = self.change_own(request, login, reason, Body::Account(Box::new(change))).await?;
         Ok(new.cookie((user, login.id), revision))
     }
-}
-
-/// Returns a time to the minute, such as `2026-12-24 18:00 UTC`.
-pub(super) fn minute(time: Timestamp) -> String {
-    let text = Moment::from(time).to_string().replace('T', " ");
-    format!("{} UTC", text.get(..16).unwrap_or(&text))
 }
 
 fn random<const LENGTH: usize>() -> Option<[u8; LENGTH]> {

@@ -31,7 +31,7 @@ use crate::{
         visit::Scope,
     },
     seal,
-    templates::account,
+    templates::account::{self, Goal},
 };
 
 /// How long people can take to enter the code after the password.
@@ -71,7 +71,8 @@ impl AccountPages {
         let needs_passkey = session.is_some_and(|session| session.factors < 2) && state.has_passkey(user);
         match self.passkey_sign_in().filter(|_| needs_passkey) {
             Some(form) => {
-                html(StatusCode::OK, account::use_passkey(&form, &Destination::fields(destination)))
+                let goal = Destination::goal(destination, &state);
+                html(StatusCode::OK, account::use_passkey(&form, goal, &Destination::fields(destination)))
             }
             None => self.ask_password(request, destination, reason),
         }
@@ -84,9 +85,9 @@ impl AccountPages {
         destination: Option<&Destination>,
         error: Option<&str>,
     ) -> Response<String> {
-        // Only hosts of this cluster are named.
         let state = self.cluster.state();
-        let destination = destination.filter(|to| state.resource_for(&to.host).is_some());
+        let goal = Destination::goal(destination, &state);
+        let destination = destination.filter(|_| goal != Goal::Account);
         let providers = state.identity().providers.iter();
         // Otherwise the provider would sign the same person in again, without a question.
         let fresh = match (&request.login, request.form.find(SIGNED_OUT)) {
@@ -100,7 +101,8 @@ impl AccountPages {
         });
         let (providers, passkey) = (providers.collect::<Vec<_>>(), self.passkey_sign_in());
         let page = account::SignIn {
-            host: destination.map(|to| to.host.as_str()),
+            goal,
+            is_repeated: request.login.is_some(),
             action: SIGN_IN,
             hidden: &Destination::fields(destination),
             email: request

@@ -65,7 +65,7 @@ impl NodeGate {
             let (button, request_id) = (Some("Open"), visitor.request_id);
             return html(
                 StatusCode::OK,
-                Message { title: &title, text, sign_in: None, button, request_id }.page(),
+                Message { way: None, title: &title, text, sign_in: None, button, request_id }.page(),
             );
         }
         if !is_same_origin(visitor.authority, request.headers()) {

@@ -303,19 +303,20 @@ impl Gate for NodeGate {
                     response::message(visitor, StatusCode::NOT_FOUND, "There is no such page", text)
                 }
             };
-            response.map(EdgeBody::full)
+            response::finish(response, &self.cluster.state())
         })
     }
 
     fn page(&self, visitor: &Visitor<'_>, status: StatusCode) -> Response<EdgeBody> {
-        match status {
-            StatusCode::UNAUTHORIZED => sign_in::required(visitor).map(EdgeBody::full),
-            _ => response::refused(visitor, status).map(EdgeBody::full),
-        }
+        let page = match status {
+            StatusCode::UNAUTHORIZED => sign_in::required(visitor),
+            _ => response::refused(visitor, status),
+        };
+        response::finish(page, &self.cluster.state())
     }
 
     fn device_page(&self, visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<EdgeBody> {
-        response::needs_device(visitor, problem).map(EdgeBody::full)
+        response::finish(response::needs_device(visitor, problem), &self.cluster.state())
     }
 }
 

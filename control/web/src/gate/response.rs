@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
-use pangolin_core::access::device::DeviceProblem;
-use pangolin_edge::{OWN_PATHS, Visitor};
+use pangolin_core::{ClusterState, access::device::DeviceProblem, model::Operator};
+use pangolin_edge::{EdgeBody, OWN_PATHS, Visitor};
 
-use crate::templates::{security_policy, visitor::Message};
+use crate::templates::{Way, add_operator, security_policy, visitor::Message};
 
 /// Longest path with its query to which a visitor returns after signing in, in bytes. Encoded, it fits into addresses and
 /// forms.
@@ -28,6 +28,16 @@ pub(crate) fn html(status: StatusCode, page: String) -> Response<String> {
     response
 }
 
+/// Adds the name and the logo of the operator to a page.
+pub(crate) fn with_operator(response: Response<String>, state: &ClusterState) -> Response<String> {
+    response.map(|page| add_operator(page, || state.cluster_spec().map(Operator::of).unwrap_or_default()))
+}
+
+/// Does the same, and returns the response for the edge.
+pub(crate) fn finish(response: Response<String>, state: &ClusterState) -> Response<EdgeBody> {
+    with_operator(response, state).map(EdgeBody::full)
+}
+
 /// The address of a share link is a secret. The origin must be sent: forms are accepted only with it.
 fn keep_private(headers: &mut HeaderMap) {
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -41,7 +51,8 @@ pub(super) fn message(
     title: &str,
     text: &str,
 ) -> Response<String> {
-    html(status, Message { title, text, request_id: visitor.request_id, ..Message::default() }.page())
+    let way = (status == StatusCode::FORBIDDEN).then_some(Way::Refused);
+    html(status, Message { way, title, text, request_id: visitor.request_id, ..Message::default() }.page())
 }
 
 /// Returns the message for a status without access.

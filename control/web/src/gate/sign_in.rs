@@ -15,7 +15,10 @@ use super::{
 };
 use crate::{
     form::{Form, is_same_origin},
-    templates::visitor::{Message, SignIn},
+    templates::{
+        Way,
+        visitor::{Message, SignIn},
+    },
 };
 
 /// Longest email address, in characters.
@@ -46,7 +49,8 @@ pub(super) fn required(visitor: &Visitor<'_>) -> Response<String> {
     let (sign_in, request_id) = (Some(SIGN_IN_PATH), visitor.request_id);
     html(
         StatusCode::UNAUTHORIZED,
-        Message { title: &title, text: &text, sign_in, button: None, request_id }.page(),
+        Message { way: Some(Way::SignIn), title: &title, text: &text, sign_in, button: None, request_id }
+            .page(),
     )
 }
 
@@ -55,7 +59,12 @@ pub(super) fn show(visitor: &Visitor<'_>, query: &Form) -> Response<String> {
     page(visitor, StatusCode::OK, query.get("path"), None)
 }
 
-fn page(visitor: &Visitor<'_>, status: StatusCode, path: &str, error: Option<&str>) -> Response<String> {
+fn page(
+    visitor: &Visitor<'_>,
+    status: StatusCode,
+    path: &str,
+    error: Option<(&str, &str)>,
+) -> Response<String> {
     let PlannedAccess { settings, sign_in, guests, .. } = visitor.access;
     let account = sign_in.as_ref().map(|_| users::start_address(visitor, path));
     if settings.pin.is_none() && settings.password.is_none() && guests.is_empty() {
@@ -96,24 +105,24 @@ impl NodeGate {
         let settings = &visitor.access.settings;
         let pin = settings.pin.as_ref().zip(form.find("pin"));
         let password = settings.password.as_ref().zip(form.find("password"));
-        let (secret, entered, visit, [shown, recorded]) = match (pin, password) {
+        let (secret, entered, visit, [field, shown, recorded]) = match (pin, password) {
             (Some((pin, entered)), _) => {
-                (pin, entered, Visit::Pin(pin.generation), ["Wrong PIN", "wrong PIN"])
+                (pin, entered, Visit::Pin(pin.generation), ["pin", "Wrong PIN", "wrong PIN"])
             }
             (None, Some((password, entered))) => (
                 password,
                 entered,
                 Visit::Password(password.generation),
-                ["Wrong password", "wrong password"],
+                ["password", "Wrong password", "wrong password"],
             ),
             (None, None) => return page(visitor, StatusCode::OK, path, None),
         };
         match self.passwords.check(self.attempt(visitor, None, recorded), Some(&secret.hash), entered).await {
             PasswordCheck::Correct => self.enter(visitor, &visit, None, path),
-            PasswordCheck::Wrong => page(visitor, StatusCode::UNAUTHORIZED, path, Some(shown)),
+            PasswordCheck::Wrong => page(visitor, StatusCode::UNAUTHORIZED, path, Some((field, shown))),
             PasswordCheck::Wait(wait) => {
                 let text = wait_text(wait);
-                let response = page(visitor, StatusCode::TOO_MANY_REQUESTS, path, Some(&text));
+                let response = page(visitor, StatusCode::TOO_MANY_REQUESTS, path, Some((field, &text)));
                 retry_after(response, wait)
             }
             PasswordCheck::Busy => {

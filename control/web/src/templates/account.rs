@@ -1,26 +1,47 @@
-//! Pages for people with an account: signing in and out, and setting up a password or an authenticator app.
+//! Pages for people with an account: signing in and out.
 
 use maud::{Markup, html};
-use qrcode::{Color, QrCode};
 
-use super::{layout::page, style::script};
+use super::{
+    layout::page,
+    parts::{Hidden, Way, code_field, error, hidden, way},
+    style::{SCRIPT, script},
+};
 
-/// Fields that a form sends back unchanged.
-pub type Hidden<'a> = &'a [(&'a str, String)];
-
-fn hidden(fields: Hidden<'_>) -> Markup {
-    html! { @for (name, value) in fields { input type="hidden" name=(name) value=(value); } }
+/// What a person wants to open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal<'a> {
+    /// Their applications or their account.
+    Account,
+    /// The service with this host name.
+    Service(&'a str),
+    /// A page of the dashboard.
+    Dashboard,
+    /// The steps that set up a new cluster.
+    FirstRun,
 }
 
-pub(super) fn error(text: Option<&str>) -> Markup {
-    html! { @if let Some(text) = text { p .error role="alert" { (text) } } }
+impl Goal<'_> {
+    /// Returns why a second factor is needed.
+    pub(super) fn need_for_second_factor(self) -> String {
+        match self {
+            Self::Account => "With a second factor, a stolen password is not enough to sign in.".to_owned(),
+            Self::Service(host) => format!("{host} requires a second factor."),
+            Self::Dashboard | Self::FirstRun => {
+                "The dashboard requires a second factor, so that a stolen password is not enough to open it."
+                    .to_owned()
+            }
+        }
+    }
 }
 
 /// Asks for an email address and a password.
 #[derive(Clone, Copy, Debug)]
 pub struct SignIn<'a> {
-    /// The service to which the visitor wants to go.
-    pub host: Option<&'a str>,
+    /// What the visitor wants to open.
+    pub goal: Goal<'a>,
+    /// Whether a signed-in user must sign in again.
+    pub is_repeated: bool,
     /// Where the form is sent.
     pub action: &'a str,
     /// Its hidden fields.
@@ -55,7 +76,7 @@ pub struct PasskeyForm {
 }
 
 impl PasskeyForm {
-    pub(super) fn form(&self, hidden_fields: Hidden<'_>) -> Markup {
+    pub(super) fn form(&self, hidden_fields: Hidden<'_>, is_primary: bool) -> Markup {
         let (purpose, fields) = match self.user {
             Some(_) => ("create", &["client", "data", "key", "algorithm"][..]),
             None => ("get", &["client", "data", "id", "signature", "user"][..]),
@@ -67,9 +88,9 @@ impl PasskeyForm {
                 (hidden(hidden_fields))
                 @for name in fields { input type="hidden" name=(name); }
                 p .error role="alert" hidden { "That did not work. Try again." }
-                button .secondary type="submit" { @if self.user.is_some() { "Add a passkey" } @else { "Sign in with a passkey" } }
+                button .primary[is_primary] type="submit" { @if self.user.is_some() { "Add a passkey" } @else { "Sign in with a passkey" } }
             }
-            (script())
+            (script(SCRIPT))
         }
     }
 }
@@ -87,15 +108,26 @@ impl SignIn<'_> {
     /// Returns the page.
     #[must_use]
     pub fn page(&self) -> String {
-        let title = self.host.map_or_else(|| "Sign in".to_owned(), |host| format!("Sign in to {host}"));
+        let title = match self.goal {
+            Goal::Service(host) => format!("Sign in to {host}"),
+            _ => "Sign in".to_owned(),
+        };
         let content = html! {
+            @if let Goal::Service(_) = self.goal { (way(Way::SignIn)) }
             h1 { (title) }
-            @if self.has_signed_out { p role="status" { "You have signed out." } }
-            (error(self.error))
-            @for provider in self.providers {
-                p { a .button href=(provider.address) data-fragment="store" { "Continue with " (provider.name) } }
+            @if self.has_signed_out {
+                p role="status" { "You have signed out." }
+            } @else if self.is_repeated && self.error.is_none() {
+                p { "To continue, confirm that it's you." }
+            } @else if matches!(self.goal, Goal::Dashboard | Goal::FirstRun) {
+                p { "to open the dashboard" }
             }
-            @if let Some(passkey) = self.passkey { (passkey.form(self.hidden)) }
+            (error(self.error))
+            @for (position, provider) in self.providers.iter().enumerate() {
+                a .button .primary[position == 0] href=(provider.address) data-fragment="store" {
+                    "Continue with " (provider.name)
+                }
+            }
             @if !self.providers.is_empty() { p .or { "or" } }
             form method="post" action=(self.action) {
                 (hidden(self.hidden))
@@ -105,8 +137,9 @@ impl SignIn<'_> {
                 label for="password" { "Password" }
                 input #password name="password" type="password" autocomplete="current-password" maxlength="256"
                     required autofocus[!self.email.is_empty()];
-                button .secondary[!self.providers.is_empty()] type="submit" { "Sign in" }
+                button .primary[self.providers.is_empty()] type="submit" { "Sign in" }
             }
+            @if let Some(passkey) = self.passkey { (passkey.form(self.hidden, false)) }
             @match self.reset {
                 Some(page) => small { a href=(page) { "Forgot your password?" } },
                 None => small { "Forgot your password? An administrator can send you a new link." },
@@ -129,10 +162,11 @@ impl ResetPassword<'_> {
     pub fn page(&self) -> String {
         let content = html! {
             h1 { "Choose a new password" }
+            p { "Enter the email address of your account to get a link by mail." }
             form method="post" action=(self.action) {
                 label for="email" { "Email address" }
                 input #email name="email" type="email" autocomplete="username" maxlength="254" required autofocus;
-                button type="submit" { "Send a link" }
+                button .primary type="submit" { "Send a link" }
             }
         };
         page("Choose a new password", &content)
@@ -159,9 +193,8 @@ impl SecondFactor<'_> {
             p { "Open your authenticator app, and enter the code that it shows for this account." }
             form method="post" action=(self.action) {
                 (hidden(self.hidden))
-                (code_field(true))
-                (error(self.error))
-                button type="submit" { "Continue" }
+                (code_field(true, self.error))
+                button .primary type="submit" { "Continue" }
             }
             small { "Lost your phone? Enter one of your recovery codes instead." }
         };
@@ -169,155 +202,24 @@ impl SecondFactor<'_> {
     }
 }
 
-pub(super) fn code_field(autofocus: bool) -> Markup {
-    html! {
-        label for="code" { "Code" }
-        input #code name="code" autocomplete="one-time-code" maxlength="40" spellcheck="false" required
-            autofocus[autofocus];
-    }
-}
-
-/// Asks the recipient of a one-time link for a new password.
-#[derive(Clone, Copy, Debug)]
-pub struct ChoosePassword<'a> {
-    /// The email address of the account. `None`: the form asks for it, and for a name.
-    pub email: Option<&'a str>,
-    /// Where the form is sent.
-    pub action: &'a str,
-    /// Minimum number of characters.
-    pub password_min: usize,
-    /// What was wrong with the last attempt.
-    pub error: Option<&'a str>,
-}
-
-impl ChoosePassword<'_> {
-    /// Returns the page.
-    #[must_use]
-    pub fn page(&self) -> String {
-        let title = if self.email.is_some() { "Choose a password" } else { "Create the administrator" };
-        let content = html! {
-            h1 { (title) }
-            form method="post" action=(self.action) {
-                @match self.email {
-                    Some(email) => {
-                        label for="email" { "Email address" }
-                        input #email name="email" type="email" autocomplete="username" value=(email) readonly;
-                    }
-                    None => {
-                        label for="name" { "Name" }
-                        input #name name="name" autocomplete="name" maxlength="100" required autofocus;
-                        label for="email" { "Email address" }
-                        input #email name="email" type="email" autocomplete="username" maxlength="254" required;
-                    }
-                }
-                (new_password(self.password_min))
-                (error(self.error))
-                button type="submit" { "Save" }
-            }
-        };
-        page(title, &content)
-    }
-}
-
-pub(super) fn new_password(min: usize) -> Markup {
-    html! {
-        label for="password" { "New password" }
-        input #password name="password" type="password" autocomplete="new-password" minlength=(min) maxlength="256"
-            required aria-describedby="rule";
-        small #rule { "At least " (min) " characters." }
-    }
-}
-
-/// Shows the secret for an authenticator app, and asks for the first code.
-#[derive(Clone, Copy, Debug)]
-pub struct NewSecondFactor<'a> {
-    /// Where the form is sent.
-    pub action: &'a str,
-    /// Its hidden fields.
-    pub hidden: Hidden<'a>,
-    /// The service that requires a second factor.
-    pub host: Option<&'a str>,
-    /// The secret, for typing it.
-    pub secret: &'a str,
-    /// The same as an `otpauth` address, for the QR code.
-    pub address: &'a str,
-    /// What was wrong with the last attempt.
-    pub error: Option<&'a str>,
-}
-
-impl NewSecondFactor<'_> {
-    /// Returns the page.
-    #[must_use]
-    pub fn page(&self) -> String {
-        let content = html! {
-            h1 { "Set up an authenticator app" }
-            p {
-                @if let Some(host) = self.host { (host) " requires a second factor. " }
-                "Scan this code with the app, or enter the key " code { (in_groups(self.secret)) } "."
-            }
-            (qr_code(self.address))
-            form method="post" action=(self.action) {
-                (hidden(self.hidden))
-                (code_field(true))
-                (error(self.error))
-                button type="submit" { "Turn on" }
-            }
-            small { a href="/account" { "Back to your account" } }
-        };
-        page("Set up an authenticator app", &content)
-    }
-}
-
-/// Returns a key in groups of four characters.
-fn in_groups(key: &str) -> String {
-    let letters: Vec<char> = key.chars().collect();
-    letters.chunks(4).map(String::from_iter).collect::<Vec<_>>().join(" ")
-}
-
-/// Draws a QR code. Without one, people enter the key.
-fn qr_code(text: &str) -> Markup {
-    let Ok(code) = QrCode::new(text) else { return html! {} };
-    let (width, margin) = (code.width(), 4);
-    let dark = code.to_colors().into_iter().enumerate().filter(|(_, color)| *color == Color::Dark);
-    let squares = dark.map(|(at, _)| format!("M{} {}h1v1h-1z", at % width + margin, at / width + margin));
-    let (path, size) = (squares.collect::<String>(), width + 2 * margin);
-    html! {
-        svg .qr viewBox=(format!("0 0 {size} {size}")) role="img" aria-label="QR code" {
-            rect width=(size) height=(size) fill="#fff" {}
-            path d=(path) fill="#000" {}
-        }
-    }
-}
-
-/// Shows recovery codes, which are shown only once.
-#[must_use]
-pub fn recovery_codes(codes: &[String], next: &str) -> String {
-    let content = html! {
-        h1 { "Save your recovery codes" }
-        p { "Each code works once, if you don't have your phone. They are not shown again." }
-        pre { (codes.join("\n")) }
-        p { a .button href=(next) data-fragment="keep" { "Continue" } }
-    };
-    page("Save your recovery codes", &content)
-}
-
 /// Continues to an address, with the fragment that the browser has stored before it went to an identity provider.
 #[must_use]
 pub fn restore_fragment(next: &str) -> String {
     let content = html! {
         h1 { "Signing in" }
-        p { a .button href=(next) data-fragment="restore" { "Continue" } }
+        p { a .button .primary href=(next) data-fragment="restore" { "Continue" } }
     };
     page("Signing in", &content)
 }
 
 /// Asks a user whose second factor is a passkey to use it.
 #[must_use]
-pub fn use_passkey(form: &PasskeyForm, fields: Hidden<'_>) -> String {
+pub fn use_passkey(form: &PasskeyForm, goal: Goal<'_>, fields: Hidden<'_>) -> String {
     let content = html! {
         h1 { "Use your passkey" }
-        p { "This needs your second factor." }
-        (form.form(fields))
+        p { @if goal == Goal::Account { "This needs your second factor." } @else { (goal.need_for_second_factor()) } }
+        (form.form(fields, true))
+        noscript { p { "Passkeys need JavaScript. Allow it for this page." } }
         small { "Lost your passkey? An administrator can remove it." }
     };
     page("Use your passkey", &content)
@@ -328,9 +230,10 @@ pub fn use_passkey(form: &PasskeyForm, fields: Hidden<'_>) -> String {
 pub fn no_access(host: &str, email: &str, sign_out: &str, fields: Hidden<'_>) -> String {
     let title = format!("You don't have access to {host}");
     let content = html! {
+        (way(Way::Refused))
         h1 { (title) }
         p { "You are signed in as " (email) ". Ask an administrator for access, or use another account." }
-        form method="post" action=(sign_out) { (hidden(fields)) button type="submit" { "Sign out" } }
+        form method="post" action=(sign_out) { (hidden(fields)) button type="submit" { "Use another account" } }
     };
     page(&title, &content)
 }
@@ -341,8 +244,8 @@ pub fn sign_out(email: &str, action: &str, fields: Hidden<'_>) -> String {
     let content = html! {
         h1 { "Sign out" }
         p { "You are signed in as " (email) ". This signs you out of all applications in this browser." }
-        form method="post" action=(action) { (hidden(fields)) button type="submit" autofocus { "Sign out" } }
-        small { a href="/" { "Back to your applications" } }
+        form method="post" action=(action) { (hidden(fields)) button .primary type="submit" autofocus { "Sign out" } }
+        small { a href="/applications" { "Back to your applications" } }
     };
     page("Sign out", &content)
 }
@@ -350,7 +253,7 @@ pub fn sign_out(email: &str, action: &str, fields: Hidden<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::templates::style::{FRAGMENT_SCRIPT, SCRIPT};
+    use crate::templates::style::FRAGMENT_SCRIPT;
 
     #[test]
     fn text_is_escaped_wherever_it_is_inserted() {
@@ -366,7 +269,8 @@ mod tests {
             known: vec![evil.into()],
         };
         let sign_in = SignIn {
-            host: Some(evil),
+            goal: Goal::Service(evil),
+            is_repeated: false,
             action: evil,
             hidden,
             email: evil,
@@ -379,12 +283,8 @@ mod tests {
         for page in [
             sign_in.page(),
             SecondFactor { action: evil, hidden, error }.page(),
-            ChoosePassword { email: Some(evil), action: evil, password_min: 8, error }.page(),
-            use_passkey(&passkey, hidden),
+            use_passkey(&passkey, Goal::Service(evil), hidden),
             sign_out(evil, evil, hidden),
-            NewSecondFactor { action: evil, hidden, host: Some(evil), secret: evil, address: evil, error }
-                .page(),
-            recovery_codes(&[evil.to_owned()], evil),
             no_access(evil, evil, evil, hidden),
             restore_fragment(evil),
         ] {
@@ -392,13 +292,5 @@ mod tests {
             assert!(!page.contains("<script") && !page.contains("\">&lt;script"), "{page}");
             assert!(page.contains("&lt;script&gt;"));
         }
-    }
-
-    #[test]
-    fn a_link_for_an_administrator_asks_for_name_and_address() {
-        let form = ChoosePassword { email: None, action: "/a", password_min: 8, error: None };
-        assert!(form.page().contains("name=\"name\""));
-        let form = ChoosePassword { email: Some("ada@example.com"), ..form };
-        assert!(!form.page().contains("name=\"name\"") && form.page().contains("readonly"));
     }
 }

@@ -1,11 +1,15 @@
-//! The frame of every page.
+//! The frame of every page, with the name and the logo of the operator.
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use pangolin_edge::Page;
+use pangolin_core::model::Operator;
+use pangolin_edge::logo_path;
 
-use super::style::{ERROR_STYLE, FRAGMENT_SCRIPT, STYLE};
+use super::style::{FRAGMENT_SCRIPT, STYLE, script};
 
-fn document(title: &str, head: &Markup, body: &Markup) -> String {
+/// The place for [`add_operator`]. No text can contain it, because all text is escaped.
+const OPERATOR: &str = "<!--operator-->";
+
+pub(super) fn document(title: &str, head: &Markup, body: &Markup) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -13,38 +17,69 @@ fn document(title: &str, head: &Markup, body: &Markup) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
+                link rel="icon" href="data:,";
                 (head)
             }
-            body { (body) }
+            (body)
         }
     };
     page.into_string()
 }
 
-/// Returns a complete page.
-pub(crate) fn page(title: &str, content: &Markup) -> String {
+/// Returns a narrow page.
+pub(super) fn page(title: &str, content: &Markup) -> String {
+    frame(title, None, content)
+}
+
+/// Returns a page. With a menu, it is wide.
+pub(super) fn frame(title: &str, menu: Option<&Markup>, content: &Markup) -> String {
     let head = html! { meta name="robots" content="noindex"; style { (PreEscaped(STYLE)) } };
-    document(title, &head, &html! { main { (content) } script { (PreEscaped(FRAGMENT_SCRIPT)) } })
-}
-
-/// Returns a page of the edge.
-#[must_use]
-pub fn error_page(page: &Page, node: &str, request_id: &str) -> String {
-    let status = page.status.as_u16();
-    let parts = page.command.and_then(|command| Some((command, page.text.split_once(command)?)));
     let body = html! {
-        h1 { (page.title) }
-        p { @if let Some((command, (before, after))) = parts { (before) code { (command) } (after) } @else { (page.text) } }
-        p { small { (status) " · node " (node) " · request " (request_id) } }
+        body .wide[menu.is_some()] {
+            header { (PreEscaped(OPERATOR)) @if let Some(menu) = menu { (menu) } }
+            main { (content) }
+            (script(FRAGMENT_SCRIPT))
+        }
     };
-    document(&format!("{status} {}", page.title), &html! { style { (PreEscaped(ERROR_STYLE)) } }, &body)
+    document(title, &head, &body)
 }
 
-#[test]
-fn error_pages_escape_their_text_and_mark_commands() {
-    let page =
-        Page { status: http::StatusCode::OK, title: "T", text: "<b> run x.".into(), command: Some("run x") };
-    let expected =
-        "<h1>T</h1><p>&lt;b&gt; <code>run x</code>.</p><p><small>200 · node n1 · request 7</small>";
-    assert!(error_page(&page, "n1", "7").contains(expected));
+/// Returns the logo and the name. Without both, pages don't show who runs them.
+pub(super) fn mark(Operator { name, logo }: &Operator) -> Markup {
+    html! {
+        @if name.is_some() || logo.is_some() {
+            .mark {
+                @if let Some(logo) = logo { img src=(logo_path(logo)) alt=(if name.is_some() { "" } else { "Logo" }); }
+                @if let Some(name) = name { (name) }
+            }
+        }
+    }
+}
+
+/// Inserts the operator into a complete page. `operator` is only called if the text is such a page.
+pub(crate) fn add_operator(mut page: String, operator: impl FnOnce() -> Operator) -> String {
+    if let Some(at) = page.find(OPERATOR) {
+        page.replace_range(at..at + OPERATOR.len(), &mark(&operator()).into_string());
+    }
+    page
+}
+
+#[cfg(test)]
+mod tests {
+    use pangolin_core::model::Logo;
+
+    use super::*;
+
+    #[test]
+    fn the_name_is_text_and_the_logo_is_an_image() {
+        let logo = Logo::new(b"<svg xmlns='http://www.w3.org/2000/svg'><script/></svg>".to_vec()).ok();
+        let plain = page(OPERATOR, &html! {});
+        assert!(add_operator(plain.clone(), Operator::default).contains("<header></header>"));
+        let page = add_operator(plain, || Operator { name: Some("<b>".to_owned()), logo });
+        assert!(
+            page.contains("<img src=\"/.pangolin/logo/") && page.contains("&lt;b&gt;</div></header>"),
+            "{page}"
+        );
+        assert!(!page.contains("<svg"));
+    }
 }

@@ -1,10 +1,17 @@
-//! The HTML of every page. All text is escaped. Only passkeys and the fragments of addresses need scripts.
+//! The HTML of the pages for visitors and accounts. All text is escaped. Only passkeys need a script.
 
 pub mod account;
+pub mod applications;
+mod edge;
 mod layout;
 pub mod own_account;
+mod parts;
+pub mod setup;
 mod style;
 pub mod visitor;
 
-pub use layout::error_page;
+pub use edge::error_page;
+pub(crate) use layout::add_operator;
+pub(crate) use parts::minute;
+pub use parts::{Hidden, Way};
 pub use style::security_policy;

@@ -1,69 +1,24 @@
-//! Pages of a signed-in user: the applications, and the account with its sessions and credentials.
+//! The account of a signed-in user, with its sessions and credentials.
+
+use std::net::IpAddr;
 
 use maud::{Markup, html};
+use pangolin_core::Timestamp;
 
 use super::{
-    account::{PasskeyForm, Provider, code_field, error, new_password},
+    account::{Goal, PasskeyForm, Provider},
+    applications::{Application, DashboardLink, NO_APPLICATION, second_factor_note, with_menu},
     layout::page,
+    parts::{code_field, copy, error, new_password, time},
+    style::{CONTROLS_SCRIPT, script},
 };
+use crate::accounts::{ACCOUNT, APPLICATIONS};
+
+/// Number of applications on the account page.
+const APPLICATIONS_SHOWN: usize = 5;
 
 /// The lifetimes of personal tokens that people can choose, in days.
 pub const TOKEN_DAYS: [u64; 3] = [30, 90, 365];
-
-/// An application to which the user has access.
-#[derive(Clone, Debug)]
-pub struct Application {
-    /// ID of the resource.
-    pub id: String,
-    /// Display name.
-    pub name: String,
-    /// Host name.
-    pub host: String,
-    /// Its address. A wildcard has none.
-    pub address: Option<String>,
-}
-
-fn application_list(applications: &[Application]) -> Markup {
-    html! {
-        @if applications.is_empty() { p { "You don't have access to an application yet. Ask an administrator." } }
-        ul {
-            @for Application { name, host, address, .. } in applications {
-                li {
-                    @match address { Some(address) => a href=(address) { (name) }, None => (name) }
-                    @if name != host { br; small { (host) } }
-                }
-            }
-        }
-    }
-}
-
-/// The first page of the control host.
-#[derive(Clone, Copy, Debug)]
-pub struct Applications<'a> {
-    /// Email address of the user.
-    pub email: &'a str,
-    /// The user's applications.
-    pub applications: &'a [Application],
-    /// The path of the account page.
-    pub account: &'a str,
-    /// The path that ends the session.
-    pub sign_out: &'a str,
-}
-
-impl Applications<'_> {
-    /// Returns the page.
-    #[must_use]
-    pub fn page(&self) -> String {
-        let content = html! {
-            h1 { "Your applications" }
-            p { "You are signed in as " (self.email) "." }
-            (application_list(self.applications))
-            a .button .secondary href=(self.account) { "Your account" }
-            form method="post" action=(self.sign_out) { button .secondary type="submit" { "Sign out" } }
-        };
-        page("Your applications", &content)
-    }
-}
 
 /// A session in the list of the account page.
 #[derive(Clone, Debug)]
@@ -73,7 +28,9 @@ pub struct Session {
     /// Browser and operating system.
     pub device: String,
     /// Time at which the user signed in.
-    pub since: String,
+    pub since: Timestamp,
+    /// Time and client address of its last request, if the node knows them.
+    pub last_use: Option<(Timestamp, IpAddr)>,
     /// Whether it is the session of this request.
     pub current: bool,
 }
@@ -86,9 +43,9 @@ pub struct Credential {
     /// The device of a passkey, or the name of a token.
     pub name: String,
     /// Creation time.
-    pub since: Option<String>,
+    pub since: Option<Timestamp>,
     /// Time of expiry.
-    pub until: Option<String>,
+    pub until: Option<Timestamp>,
 }
 
 /// The user's own account.
@@ -98,8 +55,10 @@ pub struct Account<'a> {
     pub name: &'a str,
     /// Email address.
     pub email: &'a str,
-    /// The path of this page. Forms are sent to paths below it.
-    pub path: &'a str,
+    /// Whether the user can change the name.
+    pub can_rename: bool,
+    /// `None`: the user has no rights.
+    pub dashboard: Option<&'a DashboardLink>,
     /// The user's applications.
     pub applications: &'a [Application],
     /// The sessions, newest first.
@@ -132,58 +91,115 @@ pub struct Account<'a> {
     pub error: Option<&'a str>,
 }
 
+fn section(title: &str, content: &Markup) -> Markup {
+    html! { section { h2 { (title) } (content) } }
+}
+
+fn action(name: &str) -> String {
+    format!("{ACCOUNT}/{name}")
+}
+
+fn credential_list(credentials: &[Credential], can_remove: bool) -> Markup {
+    html! {
+        ul {
+            @for credential in credentials {
+                li {
+                    div {
+                        (credential.name)
+                        small {
+                            @if let Some(since) = credential.since { "since " (time(since)) }
+                            @if let Some(until) = credential.until { ", until " (time(until)) }
+                        }
+                    }
+                    @if can_remove {
+                        form method="post" action=(action("remove-credential")) {
+                            input type="hidden" name="id" value=(credential.id);
+                            button .plain type="submit" aria-label={ "Remove " (credential.name) } { "Remove" }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
 impl Account<'_> {
     /// Returns the page.
     #[must_use]
     pub fn page(&self) -> String {
         let content = html! {
             h1 { (self.name) }
-            @if self.name != self.email { p { (self.email) } }
-            @if let Some(done) = self.done { p role="status" { (done) } }
+            p { @if self.name == self.email { "Your account" } @else { (self.email) } }
+            @if let Some(done) = self.done { p .note role="status" { (done) } }
             (error(self.error))
-            h2 { "Applications" }
-            (application_list(self.applications))
-            (self.sessions())
+            (second_factor_note(self.dashboard))
             @if let Some((text, address)) = self.missing_proof {
-                h2 { "Confirm that it's you" }
-                p { (text) a .button href=(address) { "Sign in again" } }
+                p .note { (text) " " a href=(address) { "Sign in again" } }
             }
-            (self.providers())
-            (self.authenticator())
-            @if self.allows_local { (self.passkeys()) }
-            @if let Some(tokens) = self.tokens.as_ref().filter(|own| self.allows_local || !own.is_empty()) {
-                (self.tokens(tokens))
+            .columns {
+                div {
+                    (section("Applications", &self.applications()))
+                    (section("Sessions", &self.sessions()))
+                    @if self.can_rename { (section("Name", &self.name())) }
+                    @if let Some(tokens) = self.tokens.as_ref().filter(|own| self.allows_local || !own.is_empty()) {
+                        (section("Personal tokens", &self.tokens(tokens)))
+                    }
+                }
+                div {
+                    (self.providers())
+                    (section("Authenticator app", &self.authenticator()))
+                    @if self.allows_local { (section("Passkeys", &self.passkeys())) }
+                    @if self.can_add() { (section("Password", &self.password())) }
+                    @if !self.devices.is_empty() {
+                        (section("Devices", &html! {
+                            p { "If one is lost, ask an administrator to revoke it." }
+                            (credential_list(self.devices, false))
+                        }))
+                    }
+                }
             }
-            @if !self.devices.is_empty() {
-                h2 { "Devices" }
-                p { "If one is lost, ask an administrator to revoke it." }
-                (self.credential_list(self.devices, false))
-            }
-            @if self.can_add() { (self.password()) }
+            (script(CONTROLS_SCRIPT))
         };
-        page("Your account", &content)
-    }
-
-    fn action(&self, name: &str) -> String {
-        format!("{}/{name}", self.path)
+        with_menu("Your account", ACCOUNT, self.dashboard, &content)
     }
 
     fn can_add(&self) -> bool {
         self.allows_local && self.missing_proof.is_none()
     }
 
+    fn applications(&self) -> Markup {
+        html! {
+            @if self.applications.is_empty() { p { (NO_APPLICATION) } }
+            ul { @for application in self.applications.iter().take(APPLICATIONS_SHOWN) { li { (application.link()) } } }
+            @if self.applications.len() > APPLICATIONS_SHOWN { p { a href=(APPLICATIONS) { "Show all applications" } } }
+        }
+    }
+
+    fn name(&self) -> Markup {
+        html! {
+            form method="post" action=(action("name")) {
+                label for="name" { "Name that applications show" }
+                input #name name="name" autocomplete="name" maxlength="100" value=(self.name) required;
+                button type="submit" { "Change name" }
+            }
+        }
+    }
+
     fn sessions(&self) -> Markup {
         html! {
-            h2 { "Sessions" }
             ul {
                 @for session in self.sessions {
                     li {
-                        (session.device) @if session.current { " (this browser)" }
-                        br;
-                        small { "since " (session.since) }
-                        form method="post" action=(self.action("end-session")) {
+                        div {
+                            (session.device) @if session.current { " (this browser)" }
+                            small { "signed in " (time(session.since)) }
+                            @if let Some((at, address)) = session.last_use.filter(|_| !session.current) {
+                                small { "last used " (time(at)) " from " (address.to_string()) }
+                            }
+                        }
+                        form method="post" action=(action("end-session")) {
                             input type="hidden" name="session" value=(session.id);
-                            button type="submit" { @if session.current { "Sign out" } @else { "End" } }
+                            button .plain type="submit" { "End session" }
                         }
                     }
                 }
@@ -194,51 +210,29 @@ impl Account<'_> {
     fn providers(&self) -> Markup {
         let offered = if self.missing_proof.is_none() { self.providers } else { &[] };
         html! {
-            @if !self.linked.is_empty() || !offered.is_empty() {
-                h2 { "Identity providers" }
-                ul { @for name in self.linked { li { (name) } } }
-                @for provider in offered { a .button .secondary href=(provider.address) { "Link " (provider.name) } }
-            }
-            @if !self.allows_local {
-                p { "For a password, passkeys or personal tokens, ask an administrator." }
+            @if !self.linked.is_empty() || !offered.is_empty() || !self.allows_local {
+                (section("Identity providers", &html! {
+                    ul { @for name in self.linked { li { (name) } } }
+                    @for provider in offered { a .button href=(provider.address) { "Link " (provider.name) } }
+                    @if !self.allows_local { p { "For a password, passkeys or personal tokens, ask an administrator." } }
+                }))
             }
         }
     }
 
     fn authenticator(&self) -> Markup {
         html! {
-            h2 { "Authenticator app" }
             @match self.recovery_codes {
                 Some(left) => {
                     p { "Signing in needs a code of your authenticator app. " (left) " recovery codes are left." }
-                    form method="post" action=(self.action("remove-second-factor")) {
-                        @if self.missing_proof.is_some() { (code_field(false)) }
-                        button .secondary type="submit" { "Remove the authenticator app" }
+                    form method="post" action=(action("remove-second-factor")) {
+                        @if self.missing_proof.is_some() { (code_field(false, None)) }
+                        button .plain type="submit" { "Remove the authenticator app" }
                     }
                 }
-                None => p { a .button .secondary href=(self.action("second-factor")) { "Set up an authenticator app" } },
-            }
-        }
-    }
-
-    fn credential_list(&self, credentials: &[Credential], can_remove: bool) -> Markup {
-        html! {
-            ul {
-                @for credential in credentials {
-                    li {
-                        (credential.name)
-                        br;
-                        small {
-                            @if let Some(since) = &credential.since { "since " (since) }
-                            @if let Some(until) = &credential.until { ", until " (until) }
-                        }
-                        @if can_remove {
-                            form method="post" action=(self.action("remove-credential")) {
-                                input type="hidden" name="id" value=(credential.id);
-                                button type="submit" { "Remove" }
-                            }
-                        }
-                    }
+                None => {
+                    p { (Goal::Account.need_for_second_factor()) }
+                    a .button href=(action("second-factor")) { "Set up an authenticator app" }
                 }
             }
         }
@@ -246,20 +240,18 @@ impl Account<'_> {
 
     fn passkeys(&self) -> Markup {
         html! {
-            h2 { "Passkeys" }
             p { "Sign in with your fingerprint, your face or the PIN of your device, without a password." }
-            (self.credential_list(self.passkeys, self.missing_proof.is_none()))
-            @if let Some(form) = self.new_passkey.as_ref().filter(|_| self.can_add()) { (form.form(&[])) }
+            (credential_list(self.passkeys, self.missing_proof.is_none()))
+            @if let Some(form) = self.new_passkey.as_ref().filter(|_| self.can_add()) { (form.form(&[], false)) }
         }
     }
 
     fn tokens(&self, tokens: &[Credential]) -> Markup {
         html! {
-            h2 { "Personal tokens" }
             p { "With a token as their password, programs such as git and calendars use applications in your name." }
-            (self.credential_list(tokens, true))
+            (credential_list(tokens, true))
             @if self.can_add() {
-                form method="post" action=(self.action("token")) {
+                form method="post" action=(action("token")) {
                     label for="token-name" { "Name of the program" }
                     input #token-name name="name" maxlength="100" required;
                     label for="resource" { "Application" }
@@ -271,7 +263,7 @@ impl Account<'_> {
                     select #days name="days" {
                         @for days in TOKEN_DAYS { option value=(days) selected[days == TOKEN_DAYS[1]] { (days) " days" } }
                     }
-                    button .secondary type="submit" { "Create a token" }
+                    button type="submit" { "Create a token" }
                 }
             }
         }
@@ -279,8 +271,7 @@ impl Account<'_> {
 
     fn password(&self) -> Markup {
         html! {
-            h2 { "Password" }
-            form method="post" action=(self.action("password")) {
+            form method="post" action=(action("password")) {
                 input type="hidden" name="email" autocomplete="username" value=(self.email);
                 @if self.has_password {
                     label for="current" { "Current password" }
@@ -288,7 +279,7 @@ impl Account<'_> {
                         required;
                 }
                 (new_password(self.password_min))
-                button .secondary type="submit" { @if self.has_password { "Change password" } @else { "Set a password" } }
+                button type="submit" { @if self.has_password { "Change password" } @else { "Set a password" } }
             }
         }
     }
@@ -300,8 +291,8 @@ pub fn new_token(token: &str, next: &str) -> String {
     let content = html! {
         h1 { "Copy your token" }
         p { "Enter it in the program as the password, with any user name. It is not shown again." }
-        pre { (token) }
-        p { a .button href=(next) { "Continue" } }
+        (copy(token, None))
+        a .button .primary href=(next) { "Continue" }
     };
     page("Copy your token", &content)
 }
@@ -309,20 +300,30 @@ pub fn new_token(token: &str, next: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::templates::applications::Applications;
 
     #[test]
     fn text_is_escaped_wherever_it_is_inserted() {
         let evil = "\"><img src=x>&";
         let text = || evil.to_owned();
-        let credential = Credential { id: text(), name: text(), since: Some(text()), until: Some(text()) };
+        let credential = Credential { id: text(), name: text(), since: None, until: None };
         let applications =
             &[Application { id: text(), name: text(), host: format!("{evil}!"), address: Some(text()) }];
+        let link = DashboardLink { address: text(), needs_second_factor: true };
+        let dashboard = Some(&link);
         let account = Account {
             name: evil,
             email: evil,
-            path: evil,
+            can_rename: true,
+            dashboard,
             applications,
-            sessions: &[Session { id: text(), device: text(), since: text(), current: true }],
+            sessions: &[Session {
+                id: text(),
+                device: text(),
+                since: Timestamp(0),
+                last_use: None,
+                current: true,
+            }],
             missing_proof: None,
             allows_local: true,
             recovery_codes: Some(3),
@@ -340,7 +341,7 @@ mod tests {
         for page in [
             account.page(),
             Account { missing_proof: Some((evil, evil)), ..account }.page(),
-            Applications { email: evil, applications, account: evil, sign_out: evil }.page(),
+            Applications { email: evil, applications, has_more: true, dashboard }.page(),
             new_token(evil, evil),
         ] {
             assert!(!page.contains("<img") && page.contains("&lt;img"), "{page}");

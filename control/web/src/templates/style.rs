@@ -1,4 +1,4 @@
-//! The style and the scripts of pages that need no other files, and the policy that allows nothing else.
+//! The style and the scripts of pages that need no other files, and the policies that allow nothing else.
 
 use std::sync::LazyLock;
 
@@ -6,12 +6,11 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use maud::{Markup, PreEscaped, html};
 use sha2::{Digest as _, Sha256};
 
-/// Colours and sizes are those of the dashboard.
-pub(crate) const STYLE: &str = include_str!("style.css");
+/// The style of the edge's pages. Colours and sizes are those of the dashboard.
+pub(crate) const ERROR_STYLE: &str = include_str!("base.css");
 
-/// The style of the edge's pages.
-pub(crate) const ERROR_STYLE: &str = "body{font:1rem/1.5 system-ui,sans-serif;max-width:36rem;margin:15vh auto;padding:0 1rem}\
-    small{color:#666}@media(prefers-color-scheme:dark){body{background:#111;color:#ddd}}";
+/// The style of all other pages.
+pub(crate) const STYLE: &str = concat!(include_str!("base.css"), include_str!("style.css"));
 
 /// Passkeys need a script.
 pub(crate) const SCRIPT: &str = include_str!("passkey.js");
@@ -19,9 +18,24 @@ pub(crate) const SCRIPT: &str = include_str!("passkey.js");
 /// Keeps the fragment of an address during a sign-in. Every page has it.
 pub(crate) const FRAGMENT_SCRIPT: &str = include_str!("fragment.js");
 
-/// Returns the script for passkeys as an element.
-pub(crate) fn script() -> Markup {
-    html! { script { (PreEscaped(SCRIPT)) } }
+/// Shows local times, and the buttons that copy or download a text.
+pub(crate) const CONTROLS_SCRIPT: &str = include_str!("controls.js");
+
+/// Shows local times, and reloads a page of the edge every 30 seconds while it is visible.
+pub(crate) const RELOAD_SCRIPT: &str = include_str!("reload.js");
+
+/// Returns one of these scripts as an element.
+pub(crate) fn script(text: &'static str) -> Markup {
+    html! { script { (PreEscaped(text)) } }
+}
+
+/// Images are the logo, and the empty icon that keeps browsers from requesting one.
+fn policy(style: &str, scripts: &[&str]) -> String {
+    let hash = |text: &&str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
+    let (style, scripts) = (hash(&style), scripts.iter().map(hash).collect::<Vec<_>>().join(" "));
+    format!(
+        "default-src 'none'; style-src {style}; script-src {scripts}; img-src 'self' data:; base-uri 'none'"
+    )
 }
 
 /// Returns the value of `Content-Security-Policy`: only the style and the scripts of the page itself.
@@ -30,12 +44,13 @@ pub(crate) fn script() -> Markup {
 #[must_use]
 pub fn security_policy() -> &'static str {
     static POLICY: LazyLock<String> = LazyLock::new(|| {
-        let [style, passkeys, fragment] =
-            [STYLE, SCRIPT, FRAGMENT_SCRIPT].map(|text| BASE64_STANDARD.encode(Sha256::digest(text)));
-        format!(
-            "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{passkeys}' 'sha256-{fragment}'; \
-             base-uri 'none'; frame-ancestors 'none'"
-        )
+        policy(STYLE, &[SCRIPT, FRAGMENT_SCRIPT, CONTROLS_SCRIPT]) + "; frame-ancestors 'none'"
     });
+    &POLICY
+}
+
+/// Returns the policy of the edge's pages. They have no forms, so frames can show them.
+pub(super) fn error_policy() -> &'static str {
+    static POLICY: LazyLock<String> = LazyLock::new(|| policy(ERROR_STYLE, &[RELOAD_SCRIPT]));
     &POLICY
 }

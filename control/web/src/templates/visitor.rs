@@ -2,7 +2,10 @@
 
 use maud::{Markup, html};
 
-use super::layout::page;
+use super::{
+    layout::page,
+    parts::{Way, copy, error, way},
+};
 
 /// Asks for a PIN, a shared password, or the email address of a guest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,8 +24,8 @@ pub struct SignIn<'a> {
     pub guests: bool,
     /// The address at which people can sign in with an account instead.
     pub account: Option<&'a str>,
-    /// What was wrong with the last attempt.
-    pub error: Option<&'a str>,
+    /// The field of the last attempt, and what was wrong with it.
+    pub error: Option<(&'a str, &'a str)>,
     /// Days for which the browser stays signed in.
     pub days: u64,
 }
@@ -32,45 +35,58 @@ impl SignIn<'_> {
     #[must_use]
     pub fn page(&self) -> String {
         let title = format!("Sign in to {}", self.host);
+        let methods = [
+            (self.pin, "pin", "PIN"),
+            (self.password, "password", "Shared password"),
+            (self.guests, "email", "Get a code by mail"),
+        ];
+        let methods: Vec<_> = methods.into_iter().filter(|(is_set, ..)| *is_set).collect();
+        // This method is open and gets the focus.
+        let current = self.error.map(|(name, _)| name).or(methods.first().map(|(_, name, _)| *name));
         let content = html! {
+            (way(Way::SignIn))
             h1 { (title) }
-            @if self.pin || self.password {
-                p { "Enter the " @if self.pin { "PIN" } @if self.pin && self.password { " or the " }
-                    @if self.password { "password" } " of this service." }
-            }
-            @if self.pin { (self.form("pin", "PIN")) }
-            @if self.password { (self.form("password", "Password")) }
-            @if self.guests {
-                p { "Guests get a code by mail." }
-                (self.form("email", "Email address"))
+            p {
+                @match (&methods[..], self.account) {
+                    ([(_, "pin", _)], None) => "Enter the PIN of this service.",
+                    ([(_, "password", _)], None) => "Enter the password of this service.",
+                    ([_], None) => "Guests get a code by mail.",
+                    _ => "Choose how to sign in.",
+                }
             }
             @if let Some(account) = self.account {
-                p { a href=(account) data-fragment="keep" { "Sign in with your account instead" } }
+                a .button href=(account) data-fragment="keep" { "Sign in with your account" }
+                p .or { "or" }
+            }
+            @for (_, name, summary) in &methods {
+                @let form = self.form(name, current == Some(*name));
+                @if methods.len() > 1 {
+                    details name="method" open[current == Some(*name)] { summary { (summary) } (form) }
+                } @else {
+                    (form)
+                }
             }
             small { "You stay signed in on this device for " (self.days) " days." }
         };
         page(&title, &content)
     }
 
-    fn form(&self, name: &str, label: &str) -> Markup {
-        // The first field gets the focus and describes the error.
-        let is_first = match name {
-            "pin" => true,
-            "password" => !self.pin,
-            _ => !self.pin && !self.password,
+    fn form(&self, name: &str, is_current: bool) -> Markup {
+        let (label, kind, button) = match name {
+            "pin" => ("PIN", "password", "Sign in"),
+            "password" => ("Password", "password", "Sign in"),
+            _ => ("Email address", "email", "Send a code by mail"),
         };
-        let is_email = name == "email";
-        let error = self.error.filter(|_| is_first);
+        let wrong = self.error.filter(|_| is_current).map(|(_, text)| text);
         html! {
             form method="post" action=(self.action) {
                 input type="hidden" name="path" value=(self.path);
                 label for=(name) { (label) }
-                input id=(name) name=(name) type=(if is_email { "email" } else { "password" })
-                    inputmode=[(name == "pin").then_some("numeric")]
-                    autocomplete=(if is_email { "email" } else { "off" }) maxlength="256" required autofocus[is_first]
-                    aria-invalid=[error.map(|_| "true")] aria-describedby=[error.map(|_| "error")];
-                @if let Some(error) = error { p #error .error role="alert" { (error) } }
-                button type="submit" { @if is_email { "Send a code" } @else { "Sign in" } }
+                input id=(name) name=(name) type=(kind) inputmode=[(name == "pin").then_some("numeric")]
+                    autocomplete=(if name == "email" { "email" } else { "off" }) maxlength="256" required
+                    autofocus[is_current] aria-invalid=[wrong.map(|_| "true")] aria-describedby=[wrong.map(|_| "error")];
+                (error(wrong))
+                button .primary type="submit" { (button) }
             }
         }
     }
@@ -95,7 +111,10 @@ impl GuestCode<'_> {
     /// Returns the page.
     #[must_use]
     pub fn page(&self) -> String {
+        let path: String = form_urlencoded::byte_serialize(self.path.as_bytes()).collect();
+        let again = format!("{}?path={path}", self.action);
         let content = html! {
+            (way(Way::SignIn))
             h1 { "Check your mail" }
             p { "If " (self.email) " has access to " (self.host) ", a code was sent there." }
             form method="post" action=(self.action) {
@@ -104,9 +123,10 @@ impl GuestCode<'_> {
                 label for="code" { "Code" }
                 input #code name="code" inputmode="numeric" autocomplete="one-time-code" maxlength="20" required autofocus
                     aria-invalid=[self.error.map(|_| "true")] aria-describedby=[self.error.map(|_| "error")];
-                @if let Some(error) = self.error { p #error .error role="alert" { (error) } }
-                button type="submit" { "Sign in" }
+                (error(self.error))
+                button .primary type="submit" { "Sign in" }
             }
+            small { a href=(again) data-fragment="keep" { "Get a new code, or sign in another way" } }
         };
         page("Check your mail", &content)
     }
@@ -115,6 +135,8 @@ impl GuestCode<'_> {
 /// Says something to a visitor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message<'a> {
+    /// The drawing above the headline. With [`Way::Refused`], visitors can copy the ID of the request.
+    pub way: Option<Way>,
     /// The headline.
     pub title: &'a str,
     /// What it means and what to do.
@@ -132,13 +154,19 @@ impl Message<'_> {
     #[must_use]
     pub fn page(&self) -> String {
         let content = html! {
+            @if let Some(drawn) = self.way { (way(drawn)) }
             h1 { (self.title) }
             p { (self.text) }
             @if let Some(address) = self.sign_in {
-                p { a .button href=(address) target="_blank" rel="noopener" { "Sign in" } }
+                p { a .button .primary href=(address) target="_blank" rel="noopener" { "Sign in" } }
             }
-            @if let Some(label) = self.button { form method="post" { button type="submit" { (label) } } }
-            @if !self.request_id.is_empty() { small { "Request " (self.request_id) } }
+            @if let Some(label) = self.button { form method="post" { button .primary type="submit" { (label) } } }
+            @if self.way == Some(Way::Refused) {
+                small { "Request ID" }
+                (copy(self.request_id, None))
+            } @else if !self.request_id.is_empty() {
+                small { "Request " (self.request_id) }
+            }
         };
         page(self.title, &content)
     }
@@ -160,11 +188,17 @@ mod tests {
             password: true,
             guests: true,
             account: Some(evil),
-            error: Some(evil),
+            error: Some(("pin", evil)),
             days: 30,
         };
-        let message =
-            Message { title: evil, text: evil, sign_in: Some(evil), button: Some(evil), request_id: evil };
+        let message = Message {
+            way: None,
+            title: evil,
+            text: evil,
+            sign_in: Some(evil),
+            button: Some(evil),
+            request_id: evil,
+        };
         let code = GuestCode { host: evil, action: evil, path: evil, email: evil, error: Some(evil) };
         for page in [sign_in.page(), message.page(), code.page()] {
             let page = page.replace(&format!("<script>{FRAGMENT_SCRIPT}</script>"), "");
@@ -178,7 +212,7 @@ mod tests {
         for (pin, password, guests, text) in [
             (true, false, false, "the PIN of"),
             (false, true, false, "the password of"),
-            (true, true, true, "the PIN or the password of"),
+            (true, true, true, "Choose how to sign in"),
             (false, false, true, "a code by mail"),
         ] {
             let page = SignIn { host: "a.example", pin, password, guests, ..SignIn::default() }.page();

@@ -20,7 +20,7 @@ use pangolin_core::{
     id::EdgeRequestId,
     model::traffic::PortKind,
     plan::RouteTarget,
-    traffic::{LoggedRequest, Protocol, RequestOutcome},
+    traffic::{LoggedRequest, MAINTENANCE_REASON, Protocol, RequestOutcome},
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -198,6 +198,11 @@ impl Trace {
                     (RequestOutcome::Refused, self.text(reason), rule);
             }
         });
+    }
+
+    /// Records that the resource is in maintenance. Usage needs this reason even if the request is not logged.
+    pub(crate) fn in_maintenance(&self) {
+        self.change(|entry| entry.reason = Some(MAINTENANCE_REASON.into()));
     }
 
     /// Records a failure, unless it follows from a refusal.

@@ -651,6 +651,6 @@ pub(crate) fn config(address: SocketAddr) -> EdgeConfig {
         http: Vec::new(),
         limits: Limits::default(),
         node_name: "n1".into(),
-        render_page: |page, node, id| format!("{} {} {node} {id}", page.title, page.text),
+        render_page: |page, info| format!("{} {} {} {}", page.title, page.text, info.node, info.request_id),
     }
 }

@@ -9,6 +9,7 @@ mod failover;
 mod http_rules;
 mod lab;
 mod lifecycle;
+mod maintenance;
 mod open_requests;
 mod personal_tokens;
 mod ports;

@@ -1,0 +1,93 @@
+//! Parts that several pages share.
+
+use maud::{Markup, html};
+use pangolin_core::Timestamp;
+
+use super::style::{CONTROLS_SCRIPT, script};
+
+/// Where the way of a visitor to a service ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// The visitor must sign in.
+    SignIn,
+    /// The visitor has no access.
+    Refused,
+    /// The service does not respond.
+    Down,
+    /// The service is in maintenance.
+    Paused,
+}
+
+/// Draws the visitor, the cluster and the service. The text of the page says the same, so screen readers skip it.
+pub(super) fn way(way: Way) -> Markup {
+    let (rail, middle, end, labels) = match way {
+        Way::SignIn => ("open", (12, ""), (8, "open"), ["sign in", "service"]),
+        Way::Refused => ("open", (12, "bad"), (8, "open"), ["no access", "service"]),
+        Way::Down => ("bad", (8, ""), (12, "bad"), ["", "down"]),
+        Way::Paused => ("open", (8, ""), (12, "warn"), ["", "paused"]),
+    };
+    html! {
+        svg .way viewBox="0 0 420 56" aria-hidden="true" {
+            path .good d="M24 20H210" {}
+            path class=(rail) d="M210 20H392" stroke-dasharray="6 5" {}
+            @for (x, (radius, class), label) in [(24, (8, ""), "you"), (210, middle, labels[0]), (392, end, labels[1])] {
+                circle class=(class) cx=(x) cy="20" r=(radius) {}
+                @if class == "bad" { path .bad d={ "M" (x - 5) " 15l10 10m0-10l-10 10" } stroke-width="3.5" {} }
+                text x=(x) y="52" { (label) }
+            }
+        }
+    }
+}
+
+/// Returns a time to the minute, such as `2026-12-24 18:00 UTC`.
+pub(crate) fn minute(at: Timestamp) -> String {
+    let text = at.to_string().replace('T', " ");
+    format!("{} UTC", text.get(..16).unwrap_or(&text))
+}
+
+/// Returns a time that a script replaces with the local time.
+pub(super) fn time(at: Timestamp) -> Markup {
+    html! { time datetime=(at.to_string()) { (minute(at)) } }
+}
+
+/// Returns a text with a button that copies it. With a file name, another button downloads it. A page can have one.
+pub(super) fn copy(text: &str, file: Option<&str>) -> Markup {
+    html! {
+        pre { (text) }
+        .row {
+            button type="button" data-copy hidden { "Copy" }
+            @if let Some(file) = file { button type="button" data-download=(file) hidden { "Download" } }
+        }
+        (script(CONTROLS_SCRIPT))
+    }
+}
+
+/// Fields that a form sends back unchanged.
+pub type Hidden<'a> = &'a [(&'a str, String)];
+
+pub(super) fn hidden(fields: Hidden<'_>) -> Markup {
+    html! { @for (name, value) in fields { input type="hidden" name=(name) value=(value); } }
+}
+
+pub(super) fn error(text: Option<&str>) -> Markup {
+    html! { @if let Some(text) = text { p #error .error role="alert" { (text) } } }
+}
+
+/// Returns the field for the code of an authenticator app, with the error of the last attempt.
+pub(super) fn code_field(autofocus: bool, wrong: Option<&str>) -> Markup {
+    html! {
+        label for="code" { "Code" }
+        input #code name="code" autocomplete="one-time-code" maxlength="40" spellcheck="false" required
+            autofocus[autofocus] aria-invalid=[wrong.map(|_| "true")] aria-describedby=[wrong.map(|_| "error")];
+        (error(wrong))
+    }
+}
+
+pub(super) fn new_password(min: usize) -> Markup {
+    html! {
+        label for="password" { "New password" }
+        input #password name="password" type="password" autocomplete="new-password" minlength=(min) maxlength="256"
+            required aria-describedby="rule";
+        small #rule { "At least " (min) " characters." }
+    }
+}

@@ -1,0 +1,173 @@
+//! Pages that set up an account: the password, an authenticator app, and recovery codes.
+
+use maud::{Markup, html};
+use qrcode::{Color, QrCode};
+
+use super::{
+    account::Goal,
+    layout::page,
+    parts::{Hidden, code_field, copy, error, hidden, new_password},
+};
+
+/// Returns the steps of the first run. The dashboard shows those after the account.
+fn steps(goal: Goal<'_>) -> Markup {
+    html! {
+        @if goal == Goal::FirstRun {
+            ol .steps aria-label="Steps" {
+                li aria-current="step" { "Account" }
+                @for step in ["Domain", "Site", "Resource", "Done"] { li { (step) } }
+            }
+        }
+    }
+}
+
+/// Asks the recipient of a one-time link for a new password.
+#[derive(Clone, Copy, Debug)]
+pub struct ChoosePassword<'a> {
+    /// The email address of the account. `None`: the form creates an administrator, and asks for it and for a name.
+    pub email: Option<&'a str>,
+    /// The name and the email address of the last attempt.
+    pub entered: (&'a str, &'a str),
+    /// Where the form is sent.
+    pub action: &'a str,
+    /// Minimum number of characters.
+    pub password_min: usize,
+    /// What was wrong with the last attempt.
+    pub error: Option<&'a str>,
+}
+
+impl ChoosePassword<'_> {
+    /// Returns the page.
+    #[must_use]
+    pub fn page(&self) -> String {
+        let title = if self.email.is_some() { "Choose a password" } else { "Create the administrator" };
+        let content = html! {
+            @if self.email.is_none() { (steps(Goal::FirstRun)) }
+            h1 { (title) }
+            @if self.email.is_none() { p { "This account has full access to the cluster." } }
+            form method="post" action=(self.action) {
+                @match self.email {
+                    Some(email) => {
+                        label for="email" { "Email address" }
+                        input #email name="email" type="email" autocomplete="username" value=(email) readonly;
+                    }
+                    None => {
+                        label for="name" { "Name" }
+                        input #name name="name" autocomplete="name" maxlength="100" value=(self.entered.0) required autofocus;
+                        label for="email" { "Email address" }
+                        input #email name="email" type="email" autocomplete="username" maxlength="254"
+                            value=(self.entered.1) required;
+                    }
+                }
+                (new_password(self.password_min))
+                (error(self.error))
+                button .primary type="submit" { "Save" }
+            }
+        };
+        page(title, &content)
+    }
+}
+
+/// Shows the secret for an authenticator app, and asks for the first code.
+#[derive(Clone, Copy, Debug)]
+pub struct NewSecondFactor<'a> {
+    /// Where the form is sent.
+    pub action: &'a str,
+    /// Its hidden fields.
+    pub hidden: Hidden<'a>,
+    /// What requires the second factor.
+    pub goal: Goal<'a>,
+    /// The secret, for typing it.
+    pub secret: &'a str,
+    /// The same as an `otpauth` address, for the QR code.
+    pub address: &'a str,
+    /// What was wrong with the last attempt.
+    pub error: Option<&'a str>,
+}
+
+impl NewSecondFactor<'_> {
+    /// Returns the page.
+    #[must_use]
+    pub fn page(&self) -> String {
+        let content = html! {
+            (steps(self.goal))
+            h1 { "Set up an authenticator app" }
+            p { (self.goal.need_for_second_factor()) " Scan this code with an authenticator app on your phone." }
+            (qr_code(self.address))
+            small { "If you can't scan it, enter this key in the app:" }
+            (copy(&in_groups(self.secret), None))
+            form method="post" action=(self.action) {
+                (hidden(self.hidden))
+                // The focus would scroll the QR code out of small screens.
+                (code_field(self.error.is_some(), self.error))
+                button .primary type="submit" { "Turn on" }
+            }
+            small { "A passkey also counts as a second factor. You can add one in " a href="/account" { "your account" } "." }
+        };
+        page("Set up an authenticator app", &content)
+    }
+}
+
+/// Returns a key in groups of four characters.
+fn in_groups(key: &str) -> String {
+    let letters: Vec<char> = key.chars().collect();
+    letters.chunks(4).map(String::from_iter).collect::<Vec<_>>().join(" ")
+}
+
+/// Draws a QR code. Without one, people enter the key.
+fn qr_code(text: &str) -> Markup {
+    let Ok(code) = QrCode::new(text) else { return html! {} };
+    let (width, margin) = (code.width(), 4);
+    let dark = code.to_colors().into_iter().enumerate().filter(|(_, color)| *color == Color::Dark);
+    let squares = dark.map(|(at, _)| format!("M{} {}h1v1h-1z", at % width + margin, at / width + margin));
+    let (path, size) = (squares.collect::<String>(), width + 2 * margin);
+    html! {
+        svg .qr viewBox=(format!("0 0 {size} {size}")) role="img" aria-label="QR code" shape-rendering="crispEdges" {
+            rect width=(size) height=(size) fill="#fff" {}
+            path d=(path) fill="#000" {}
+        }
+    }
+}
+
+/// Shows recovery codes, which are shown only once.
+#[must_use]
+pub fn recovery_codes(codes: &[String], goal: Goal<'_>, next: &str) -> String {
+    let content = html! {
+        (steps(goal))
+        h1 { "Save your recovery codes" }
+        p { "If you lose your phone, each of these codes signs you in once. They are not shown again." }
+        (copy(&codes.join("\n"), Some("recovery-codes.txt")))
+        a .button .primary href=(next) data-fragment="keep" { "Continue" }
+    };
+    page("Save your recovery codes", &content)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_escaped_wherever_it_is_inserted() {
+        let evil = "\"><img src=x>&";
+        let (hidden, error, goal) = (&[("to", evil.to_owned())][..], Some(evil), Goal::Service(evil));
+        let password =
+            ChoosePassword { email: None, entered: (evil, evil), action: evil, password_min: 8, error };
+        for page in [
+            password.page(),
+            ChoosePassword { email: Some(evil), ..password }.page(),
+            NewSecondFactor { action: evil, hidden, goal, secret: evil, address: evil, error }.page(),
+            recovery_codes(&[evil.to_owned()], goal, evil),
+        ] {
+            assert!(!page.contains("<img") && page.contains("&lt;img"), "{page}");
+        }
+    }
+
+    #[test]
+    fn a_link_for_an_administrator_asks_for_name_and_address() {
+        let form =
+            ChoosePassword { email: None, entered: ("", ""), action: "/a", password_min: 8, error: None };
+        assert!(form.page().contains("name=\"name\"") && form.page().contains("aria-label=\"Steps\""));
+        let form = ChoosePassword { email: Some("ada@example.com"), ..form };
+        assert!(!form.page().contains("name=\"name\"") && form.page().contains("\" readonly"));
+    }
+}
