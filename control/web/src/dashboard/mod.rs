@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     accounts::{AccountPages, SIGN_IN, message},
     form::is_same_origin,
-    gate::response::see_other,
+    gate::response::{finish, see_other},
 };
 
 /// A user, and one of their sessions.
@@ -78,7 +78,7 @@ impl Dashboard {
         peer: SocketAddr,
     ) -> Response<EdgeBody> {
         let (head, body) = request.into_parts();
-        let refuse = |status, title, text| message(status, title, text).map(EdgeBody::full);
+        let refuse = |status, title, text| finish(message(status, title, text), &self.cluster.state());
         let authority =
             head.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let is_form = head.method == Method::POST;
@@ -124,7 +124,10 @@ impl Dashboard {
             Err(failure) => {
                 let text = text::failure(&failure);
                 let status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
-                return message(status, "The dashboard is not available", &text).map(EdgeBody::full);
+                return finish(
+                    message(status, "The dashboard is not available", &text),
+                    &self.cluster.state(),
+                );
             }
         };
         let shown = match (&ctx.handler, is_form) {
