@@ -29,18 +29,17 @@ const assert = require('node:assert/strict');
 const fs = require('node:fs');
 const path = require('node:path');
 const runner = require('node:test');
-const { chromium, findOverflow, findViolations } = require('./support/browser');
+const { chromium, findOverflow, findViolations, openProfile } = require('./support/browser');
 const { Cluster } = require('./support/cluster');
 const coverage = require('./support/coverage');
 const forms = require('./support/forms');
-const { TIMEOUT_MS, until } = require('./support/processes');
-const { startProxy } = require('./support/proxy');
+const { until } = require('./support/processes');
 const users = require('./support/users');
 
 const run = process.env.DASHBOARD_RUN ?? assert.fail('run this file with scripts/ci/dashboard-test.sh');
 const cluster = new Cluster(path.join(run, 'shared'));
 const clusters = [cluster];
-/** The open pages, each with its cluster, proxy and errors. */
+/** The open pages, each with its cluster and errors. */
 const pages = new Map();
 let browser;
 
@@ -84,28 +83,14 @@ function watch(page, errors) {
  * `user` is 'administrator', 'viewer', 'org-administrator' (of lab), 'member' (of lab), a result of `createUser`, or null for a visitor.
  * Options: `javaScript`, `width`, `dark`, `on` (another cluster), `node` (the one to try first).
  */
-async function open(user = 'administrator', { javaScript = true, width = 1280, dark = false, on = cluster, node } = {}) {
+async function open(user = 'administrator', { on = cluster, ...options } = {}) {
   browser ??= chromium.connect(fs.readFileSync(path.join(run, 'browser'), 'utf8'));
   const account = typeof user === 'string' ? await users.sharedUser(on, user) : user;
-  const proxy = await startProxy([...(node ? [node] : []), ...on.nodes], on.ports.https);
-  const context = await (await browser).newContext({
-    baseURL: on.origin,
-    proxy: { server: proxy.url, bypass: 'localhost,127.0.0.1' },
-    ignoreHTTPSErrors: true,
-    javaScriptEnabled: javaScript,
-    viewport: { width, height: 900 },
-    colorScheme: dark ? 'dark' : 'light',
-    reducedMotion: 'reduce',
-  });
-  context.setDefaultTimeout(TIMEOUT_MS);
-  if (account) {
-    const [, name, value] = account.cookie.match(/([^=]+)=(.*)/);
-    await context.addCookies([{ name, value, url: on.origin, secure: true, httpOnly: true, sameSite: 'Lax' }]);
-  }
+  const { context, close } = await openProfile(await browser, on, account, options);
   const errors = [];
   context.on('page', page => watch(page, errors));
   const page = await context.newPage();
-  pages.set(page, { on, proxy, errors });
+  pages.set(page, { on, close, errors });
   return page;
 }
 
@@ -160,10 +145,9 @@ function test(name, ...rest) {
       if (last) await screenshot(last, `failed-${name.replace(/\W+/g, '-')}`).catch(() => {});
       throw error;
     } finally {
-      for (const [page, { proxy }] of pages) {
+      for (const [page, { close }] of pages) {
         errors.push(...takeErrors(page));
-        await page.context().close();
-        proxy.close();
+        await close();
       }
       pages.clear();
     }

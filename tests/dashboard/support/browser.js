@@ -1,12 +1,34 @@
 // Starts Chromium, and checks what it shows.
 const fs = require('node:fs');
 const { chromium } = require('playwright-core');
+const { TIMEOUT_MS } = require('./processes');
+const { startProxy } = require('./proxy');
 
 const LAUNCH = {
   executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
   // Pages reach the cluster through a proxy. Chromium itself resolves no name, so nothing leaves this host.
   args: ['--host-resolver-rules=MAP localhost 127.0.0.1, MAP *.localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*'],
 };
+
+/** Creates a browser profile for a cluster, with the session of a user if there is one. Returns its `context`, and `close()`. */
+async function openProfile(browser, cluster, user, { javaScript = true, width = 1280, dark = false, node } = {}) {
+  const proxy = await startProxy([...(node ? [node] : []), ...cluster.nodes], cluster.ports.https);
+  const context = await browser.newContext({
+    baseURL: cluster.origin,
+    proxy: { server: proxy.url, bypass: 'localhost,*.localhost,127.0.0.1' },
+    ignoreHTTPSErrors: true,
+    javaScriptEnabled: javaScript,
+    viewport: { width, height: 900 },
+    colorScheme: dark ? 'dark' : 'light',
+    reducedMotion: 'reduce',
+  });
+  context.setDefaultTimeout(TIMEOUT_MS);
+  if (user) {
+    const [, name, value] = user.cookie.match(/([^=]+)=(.*)/);
+    await context.addCookies([{ name, value, url: cluster.origin, secure: true, httpOnly: true, sameSite: 'Lax' }]);
+  }
+  return { context, close: () => context.close().finally(proxy.close) };
+}
 
 /** Returns the violations that axe-core finds on a page, as lines. */
 async function findViolations(page) {
@@ -27,4 +49,4 @@ function findOverflow(page) {
   });
 }
 
-module.exports = { LAUNCH, chromium, findOverflow, findViolations };
+module.exports = { LAUNCH, chromium, findOverflow, findViolations, openProfile };

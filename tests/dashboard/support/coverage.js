@@ -7,12 +7,21 @@ const SOURCES = path.join(__dirname, '../../../control/web/src/dashboard');
 /** Paths that the tests don't use, each with the reason. */
 const EXCEPTIONS = {};
 
+/** Returns the routes that a file registers, with a literal or with one of its constants. */
+function readRoutes(file) {
+  const source = fs.readFileSync(path.join(SOURCES, file), 'utf8');
+  return [...source.matchAll(/routes\s*\.(page|form)\(\s*(?:"([^"]+)"|([^,]+))/g)].map(([call, kind, literal, name]) => {
+    const pattern = literal ?? source.split(`const ${name}: &str = "`)[1]?.split('"')[0];
+    if (!pattern) throw new Error(`${file}: can't find the path of ${call}; use a literal, or a constant of the same file`);
+    return { kind, pattern, expression: new RegExp(`^${pattern.replace(/\{\w+\}/g, '[^/]+')}$`) };
+  });
+}
+
 /** All pages and forms of the dashboard, as `{ kind, pattern }`. Of several that match a path, the first one applies. */
 const ROUTES = fs
   .readdirSync(SOURCES, { recursive: true })
   .filter(file => file.endsWith('.rs'))
-  .flatMap(file => [...fs.readFileSync(path.join(SOURCES, file), 'utf8').matchAll(/routes\s*\.(page|form)\(\s*"([^"]+)"/g)])
-  .map(([, kind, pattern]) => ({ kind, pattern, expression: new RegExp(`^${pattern.replace(/\{\w+\}/g, '[^/]+')}$`) }))
+  .flatMap(readRoutes)
   .sort((a, b) => a.pattern.split('{').length - b.pattern.split('{').length);
 
 const routeOf = pathname => ROUTES.find(route => route.expression.test(pathname));

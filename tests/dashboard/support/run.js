@@ -8,30 +8,11 @@ const { LAUNCH, chromium } = require('./browser');
 const { Cluster } = require('./cluster');
 const { uncovered } = require('./coverage');
 const { createRunDirectory, removeRunDirectory } = require('./processes');
-const { startServices } = require('./services');
+const { startCluster } = require('./setup');
 
 const TESTS = path.join(__dirname, '..');
 /** These files run last, because they fill the cluster or kill its nodes. */
 const LAST = ['all-pages.test.js', 'guards.test.js', 'failures.test.js'];
-
-async function startCluster(run, programs) {
-  const start = async () => {
-    const cluster = await Cluster.init(path.join(run, 'shared'), programs, 'lab.test');
-    await cluster.grow(3);
-    return cluster;
-  };
-  const [cluster, services] = await Promise.all([start(), startServices(run)]);
-  cluster.store({ services });
-  for (const [kind, service] of Object.entries(services)) if (service) await cluster.api('PUT', `/${kind}`, service);
-  for (const [orgId, name] of [['lab', 'Lab'], ['acme', 'Acme']]) {
-    await cluster.api('PUT', '/org', { orgId, name });
-    await cluster.api('PUT', `/org/${orgId}/domain`, { baseDomain: `${orgId}.test` });
-  }
-  const [{ siteId }, { port }] = await Promise.all([cluster.connectSite('lab', 'office'), cluster.startBackend('hello')]);
-  const { resourceId } = await cluster.api('PUT', '/org/lab/resource', { name: 'hello', niceId: 'hello', fullDomain: 'hello.lab.test' });
-  await cluster.api('PUT', `/resource/${resourceId}/target`, { siteId, ip: '127.0.0.1', port });
-  cluster.store({ hello: { siteId, resourceId, port } });
-}
 
 /** Runs a file in its own process. Returns whether it has passed. */
 async function runFile(run, file, options) {
