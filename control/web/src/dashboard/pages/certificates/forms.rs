@@ -19,6 +19,7 @@ use crate::dashboard::{
     content::{Content, PageError},
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared},
+    pages::dns::explain,
     routes::Routes,
     text,
 };
@@ -61,7 +62,7 @@ pub(super) fn pem(bytes: &[u8]) -> Result<String, String> {
             `openssl pkcs12 -in FILE -noenc -out all.pem`, and a certificate with `openssl x509 -in FILE -out chain.pem`."
             .to_owned());
     }
-    decode_text(bytes).map_err(|error| text::sentence(&error.to_string()))
+    decode_text(bytes).map_err(explain)
 }
 
 fn import() -> ChangeForm {

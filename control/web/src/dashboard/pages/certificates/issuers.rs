@@ -14,6 +14,7 @@ use crate::dashboard::{
     content::PageError,
     context::PageContext,
     form::{ChangeForm, CommandLine, Field, Prepared},
+    pages::dns::explain,
     routes::Routes,
     text,
 };
@@ -167,7 +168,7 @@ async fn add(ctx: PageContext) -> Prepared {
         Ok(name) if known.contains(&name) => {
             Err("An issuer with this name exists. Choose another name".to_owned())
         }
-        name => name.map_err(|error| text::sentence(&error.to_string())),
+        name => name.map_err(explain),
     });
     Ok(form("Add an issuer", &PutIssuer)
         .introduction(html! { .section.thin.stack { (picks(&ctx, "Authority", "authority", &authorities)) p.soft { (note) } } })

@@ -16,7 +16,7 @@ use pangolin_wire::{
     endpoints::{CertificatesQuery, GetCertificate, GetCertificates, GetInternalIssuer},
 };
 
-use super::dns::records_to_copy;
+use super::{dns::records_to_copy, overview::signs};
 use crate::{
     clock,
     dashboard::{
@@ -37,6 +37,8 @@ const INTERNAL: &str = "internal";
 const IMPORTED: &str = "imported";
 /// Most names of a certificate in a row or a heading.
 const NAMES_SHOWN: usize = 3;
+/// Most problems above the list.
+const PROBLEMS_SHOWN: usize = 5;
 /// How long the list waits for problems. They come from the leader.
 const PROBLEMS_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -137,7 +139,12 @@ async fn list(ctx: PageContext) -> Shown {
     let import = html! { @if ctx.can_change_anything() { a.button href="/certificates/import" { "Import a certificate" } } };
     let main = html! {
         (title("Certificates", "Every published name has a certificate on every node. Certificates renew automatically.", import))
-        #live-problems { @for problem in &problems { p.note.warn { (text::sentence(&problem.summary)) } } }
+        #live-problems {
+            (signs(&ctx, &problems[..problems.len().min(PROBLEMS_SHOWN)]))
+            @if problems.len() > PROBLEMS_SHOWN {
+                p.after { a href="/problems" { "and " (text::count(problems.len() - PROBLEMS_SHOWN, "more problem", "more problems")) } }
+            }
+        }
         .filters {
             p.soft { "The bar shows the remaining lifetime, and the tick marks the renewal." }
             (search(&ctx, "Host name", &[], ""))

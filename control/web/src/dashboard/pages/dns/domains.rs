@@ -1,20 +1,18 @@
 //! Forms that add and remove domains.
 
-use std::sync::Arc;
-
 use pangolin_core::{Slug, typed};
 use pangolin_wire::{
     CreateOrg, Domain, Failure,
     endpoints::{DeleteDomain, GetDomain, GetOrgs, GetRecordSearch, PutDomain, PutOrg},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{find, form_of, path, records};
+use super::{explain, find, form_of, path, records};
 use crate::dashboard::{
     api::invalid,
     content::PageError,
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared, Submission},
+    form::{ChangeForm, Done, Field, Prepared, Submission, file::Object},
     routes::Routes,
     text,
 };
@@ -44,7 +42,7 @@ pub(in crate::dashboard) async fn add_domain_form(ctx: PageContext) -> Prepared 
         0 => Some(
             Field::text("org", "Organisation")
                 .hint("A short name for the owner of your domains, sites and resources. The organisation is created with the domain.")
-                .parsed(|text| typed::short_name(text).map_err(|error| text::sentence(&error.to_string())))
+                .parsed(|text| typed::short_name(text).map_err(explain))
                 .errors_of("orgId"),
         ),
         1 => None,
@@ -55,7 +53,7 @@ pub(in crate::dashboard) async fn add_domain_form(ctx: PageContext) -> Prepared 
         .hint("A domain that you own, or one name in a domain that someone else manages, such as `app.example.org`.")
         .parsed(|text| {
             let name = typed::host_name(text).and_then(|name| typed::check_domain(&name).map(|()| name));
-            name.map_err(|error| text::sentence(&error.to_string()))
+            name.map_err(explain)
         })
         .errors_of("name")
         .required();
@@ -70,14 +68,25 @@ pub(in crate::dashboard) async fn add_domain_form(ctx: PageContext) -> Prepared 
         .button("Add the domain")
         .notice("Domain added")
         .action(|sent| async move { add(&sent).await.map(|_| Done::Back) })
+        .file(|ctx, body| async move {
+            let name = body["baseDomain"].as_str().unwrap_or_default();
+            Object::domain(&org_of(&body)?, name).create(&ctx, json!({})).await
+        })
         .command(move |command| {
             let command = if is_first { command.run("org create").argument("org") } else { command };
             command.run("domain create").argument("baseDomain").option("--org", "org")
         }))
 }
 
-async fn add(sent: &Arc<Submission>) -> Result<Domain, Failure> {
-    let org: Slug = sent.text("org").parse().map_err(|_| invalid("org", "choose an organisation"))?;
+fn org_of(body: &Value) -> Result<Slug, Failure> {
+    body["org"]
+        .as_str()
+        .and_then(|org| org.parse().ok())
+        .ok_or_else(|| invalid("org", "choose an organisation"))
+}
+
+async fn add(sent: &Submission) -> Result<Domain, Failure> {
+    let org = org_of(&sent.body)?;
     if sent.body["isFirstOrg"] == true {
         sent.send_to(PutOrg, (), &CreateOrg { org_id: org.clone(), name: None }).await?;
     }
@@ -112,7 +121,12 @@ async fn remove(ctx: PageContext) -> Prepared {
     if domain.delegation_signer.is_some() {
         form = form.warning("The zone is signed. Remove its DS record from the parent zone before you move it to other name servers.");
     }
+    let object = Object::domain(&org, &name);
     Ok(form
+        .file(move |ctx, _| {
+            let object = object.clone();
+            async move { object.remove(&ctx).await }
+        })
         .notice(format!("Domain {name} removed"))
         .action(|sent| async move { sent.send::<()>().await.map(|()| Done::Go("/dns".to_owned())) })
         .command(move |command| command.run("domain delete").word(&name).with("--org", &org)))

@@ -44,6 +44,11 @@ fn path(domain: &HostName) -> String {
     format!("/dns/{}", text::segment(domain))
 }
 
+/// Returns the error of a parser as the message at a field.
+pub(super) fn explain(error: impl std::fmt::Display) -> String {
+    text::sentence(&error.to_string())
+}
+
 async fn status(ctx: &PageContext, name: HostName) -> Result<DomainStatus, PageError> {
     let query = DomainStatusQuery { name: Some(name), ..DomainStatusQuery::default() };
     ctx.get_with(GetDomainStatus, query).await?.domains.pop().ok_or(PageError::NotFound)

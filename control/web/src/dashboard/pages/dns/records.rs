@@ -4,16 +4,17 @@ use maud::{Markup, html};
 use pangolin_core::{DnsName, HostName, model::dns::DEFAULT_TTL};
 use pangolin_wire::{
     DomainStatus, RecordSet,
-    endpoints::{GetRecordSearch, PostRecord, PostRecordRemove, PutRecord, RecordSearchQuery},
+    endpoints::{Endpoint, GetRecordSearch, PostRecord, PostRecordRemove, PutRecord, RecordSearchQuery},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{find, form_of, path};
+use super::{explain, find, form_of, path};
 use crate::dashboard::{
+    api::invalid,
     components::{PAGE_SIZE, copy, offset, pager, search, section, table},
     content::PageError,
     context::PageContext,
-    form::{CommandLine, Field, Prepared},
+    form::{ChangeForm, CommandLine, Field, Prepared, file},
     routes::Routes,
     text,
 };
@@ -93,7 +94,7 @@ pub(super) async fn list(ctx: &PageContext, domain: &DomainStatus) -> Result<Mar
 
 /// Completes a name with its domain. `@` is the domain itself.
 fn full_name(text: &str, domain: &HostName) -> Result<DnsName, String> {
-    let parse = |text: &str| text.parse::<DnsName>().map_err(|error| text::sentence(&error.to_string()));
+    let parse = |text: &str| text.parse::<DnsName>().map_err(explain);
     match parse(if text == "@" { domain.as_str() } else { text })? {
         name if name.is_within(domain) => Ok(name),
         _ if text.ends_with('.') => Err(format!("Enter a name in {domain}")),
@@ -106,6 +107,36 @@ fn value_hint(domain: &DomainStatus) -> String {
         "As in a zone file: `192.0.2.25`, or `10 mail` for MX. Names without a dot at the end are relative to {}.",
         domain.zone
     )
+}
+
+/// Returns a form whose file is the result of `edit`, which gets the entry of the record set and the values of the form.
+fn record_form<E: Endpoint<Query: Default>>(
+    domain: DomainStatus,
+    title: impl Into<String>,
+    endpoint: &E,
+    edit: fn(&mut Value, &Value),
+) -> ChangeForm {
+    form_of(&domain.name, title, endpoint).file(move |ctx, body| {
+        let (org, name, is_zone) = (domain.org_id.clone(), domain.name.clone(), domain.zone == domain.name);
+        async move {
+            let org =
+                org.ok_or_else(|| invalid("name", "files describe only the domains of organisations"))?;
+            let text = |field: &str| body[field].as_str().unwrap_or_default();
+            let values = body["values"].as_array().into_iter().flatten().chain(body.get("value"));
+            // In a file, names are relative to the domain instead of the zone.
+            let has_relative_name = ["CNAME", "MX", "SRV", "NS", "PTR", "HTTPS", "SVCB", "NAPTR"]
+                .contains(&text("kind"))
+                && values.filter_map(Value::as_str).any(|value| !value.ends_with('.'));
+            if has_relative_name && !is_zone {
+                return Err(invalid(
+                    "value",
+                    "to get a file, write the names in values with a dot at the end",
+                ));
+            }
+            let object = file::Object::records(&org, name, text("name"), text("kind"));
+            object.change(&ctx, |entry| edit(entry, &body)).await
+        }
+    })
 }
 
 fn ttl_field() -> Field {
@@ -127,7 +158,13 @@ async fn add(ctx: PageContext) -> Prepared {
             "How long resolvers can cache all records of this name and type. Empty: unchanged, or {DEFAULT_TTL} for the first one."
         )),
     ];
-    Ok(form_of(&domain.name, "Add a record", &PutRecord)
+    let edit = |entry: &mut Value, body: &Value| {
+        file::push(&mut entry["values"], body["value"].clone());
+        if let Some(ttl) = body.get("ttl") {
+            entry["ttl"] = ttl.clone();
+        }
+    };
+    Ok(record_form(domain, "Add a record", &PutRecord, edit)
         .fields(fields)
         .consequence("Every node returns the record within a second.")
         .consequence(
@@ -156,7 +193,10 @@ async fn find_set(ctx: &PageContext) -> Result<(DomainStatus, RecordSet), PageEr
 async fn edit(ctx: PageContext) -> Prepared {
     let (domain, set) = find_set(&ctx).await?;
     let values = Field::lines("values", "Values, one per line").hint(value_hint(&domain)).required();
-    Ok(form_of(&domain.name, format!("Edit the {} records of {}", set.kind, set.name), &PostRecord)
+    let edit = |entry: &mut Value, body: &Value| {
+        file::merge(entry, &json!({ "values": body["values"], "ttl": body["ttl"] }))
+    };
+    Ok(record_form(domain, format!("Edit the {} records of {}", set.kind, set.name), &PostRecord, edit)
         .fixed(json!({ "name": set.name, "kind": set.kind }))
         .fields([values, ttl_field().hint("How long resolvers can cache the records.").required()])
         .filled_from(&set)
@@ -189,7 +229,8 @@ fn edit_commands(command: CommandLine, set: &RecordSet) -> CommandLine {
 
 async fn remove(ctx: PageContext) -> Prepared {
     let (domain, set) = find_set(&ctx).await?;
-    Ok(form_of(&domain.name, format!("Remove the {} records of {}", set.kind, set.name), &PostRecordRemove)
+    let title = format!("Remove the {} records of {}", set.kind, set.name);
+    Ok(record_form(domain, title, &PostRecordRemove, |entry, _| *entry = Value::Null)
         .introduction(html! { .section.thin { (copy(&set.values.join("\n"))) } })
         .fixed(json!({ "name": set.name, "kind": set.kind }))
         .dangerous()

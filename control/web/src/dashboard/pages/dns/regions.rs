@@ -8,7 +8,7 @@ use pangolin_wire::{
 };
 use serde_json::json;
 
-use super::heading;
+use super::{explain, heading};
 use crate::dashboard::{
     components::{pager, search, search_in, table},
     content::{Content, PageError, Shown},
@@ -74,11 +74,11 @@ fn assign() -> ChangeForm {
         Field::text("network", "Network of the clients")
             .placeholder("203.0.113.0/24")
             .hint("If several rules match a client, the longest prefix is used.")
-            .parsed(|text| typed::network(text).map_err(|error| text::sentence(&error.to_string()))),
+            .parsed(|text| typed::network(text).map_err(explain)),
         Field::text("region", "Region")
             .placeholder("eu")
             .hint("As in the setting `node.region` of the nodes.")
-            .parsed(|text| typed::short_name(text).map_err(|error| text::sentence(&error.to_string()))),
+            .parsed(|text| typed::short_name(text).map_err(explain)),
     ];
     form("Assign a network to a region")
         .fields(fields.map(Field::required))

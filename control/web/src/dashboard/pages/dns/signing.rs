@@ -8,13 +8,12 @@ use pangolin_wire::{
 };
 use serde_json::json;
 
-use super::{delegation::fields, find_zone, form_of, path};
+use super::{delegation::fields, explain, find_zone, form_of, path};
 use crate::dashboard::{
     components::{copy, record, section},
     context::PageContext,
     form::{CommandLine, Done, Field, Prepared},
     routes::Routes,
-    text,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -90,7 +89,7 @@ fn parent_fields(ctx: &PageContext, condition: &str) -> impl Iterator<Item = Fie
     let server = Field::text("server", "Name server of the parent zone")
         .placeholder("192.0.2.53")
         .hint("Empty: the node finds the servers through its resolver.")
-        .parsed(|text| typed::server(text, 53).map_err(|error| text::sentence(&error.to_string())));
+        .parsed(|text| typed::server(text, 53).map_err(explain));
     let skip = Field::check("believed", "Skip the check of the parent zone")
         .hint(format!("Only if {condition}. Otherwise, resolvers reject all answers for the zone."));
     ctx.can_change(None).then_some(server).into_iter().chain([skip]).map(Field::advanced)

@@ -10,7 +10,7 @@ use pangolin_wire::{
 };
 use serde_json::json;
 
-use super::{find_zone, form_of, heading, path};
+use super::{explain, find_zone, form_of, heading, path};
 use crate::dashboard::{
     components::{crumbs, pager, record, search, search_in, section, table},
     content::{Content, PageError, Shown},
@@ -59,7 +59,7 @@ async fn add_secondary(ctx: PageContext) -> Prepared {
         Field::text("address", "Address of the server")
             .placeholder("198.51.100.53")
             .hint("An IP address. Add the port if it is not 53.")
-            .parsed(|text| typed::server(text, 53).map_err(|error| text::sentence(&error.to_string())))
+            .parsed(|text| typed::server(text, 53).map_err(explain))
             .required(),
         Field::select("key", "Transfer key", keys.iter().map(|key| (key, key.as_str()))).required(),
     ];
@@ -121,9 +121,7 @@ fn create_key() -> ChangeForm {
     let name = Field::text("name", "Name")
         .placeholder("transfer.example.com")
         .hint("The secondary must use the same name.");
-    let name = name
-        .required()
-        .parsed(|text| typed::host_name(text).map_err(|error| text::sentence(&error.to_string())));
+    let name = name.required().parsed(|text| typed::host_name(text).map_err(explain));
     ChangeForm::new("Create a transfer key", &PutTransferKey)
         .below("DNS", "/dns")
         .below("Transfer keys", KEYS)

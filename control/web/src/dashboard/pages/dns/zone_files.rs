@@ -8,7 +8,7 @@ use pangolin_wire::{
     zone_text,
 };
 
-use super::{find_zone, form_of, path, records};
+use super::{explain, find_zone, form_of, path, records};
 use crate::dashboard::{
     components::{copy, crumbs, section},
     content::{Content, PageError, Shown},
@@ -35,7 +35,7 @@ fn read(bytes: &[u8]) -> Result<String, String> {
             ZONE_FILE_MAX >> 20
         ));
     }
-    zone_text::decode(bytes).map(|decoded| decoded.text).map_err(|error| text::sentence(&error.to_string()))
+    zone_text::decode(bytes).map(|decoded| decoded.text).map_err(explain)
 }
 
 async fn import(ctx: PageContext) -> Prepared {

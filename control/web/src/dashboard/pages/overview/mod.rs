@@ -11,8 +11,8 @@ use pangolin_wire::{Failure, ProblemList, endpoints::UsageQuery};
 pub(in crate::dashboard) use problems::signs;
 pub(super) use problems::{partial_note, remedy};
 
-pub(in crate::dashboard) use super::requests::traffic;
 use super::events;
+pub(in crate::dashboard) use super::requests::traffic;
 use crate::dashboard::{
     components::section,
     content::{Content, Shown},
@@ -44,7 +44,9 @@ pub(super) fn missing_part(id: &str) -> Markup {
 async fn show(ctx: PageContext) -> Shown {
     let (list, map, gauges, events, system) = tokio::join!(
         ctx.problems(),
-        async { html! {} },
+        async {
+            html! {}
+        },
         Box::pin(traffic(&ctx, UsageQuery::default())),
         Box::pin(events::recent(&ctx, "", "")),
         Box::pin(system::describe(&ctx)),
