@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use pangolin_core::problems::Severity;
 use pangolin_wire::{
     BackupKind, Problem,
-    endpoints::{GetBackups, GetCertificates, GetNodes, PageQuery},
+    endpoints::{CertificatesQuery, GetBackups, GetCertificates, GetNodes},
 };
 
 use super::optional;
@@ -19,7 +19,8 @@ use crate::dashboard::{
 pub(super) async fn describe(ctx: &PageContext) -> Markup {
     let backups = async { if ctx.sees_cluster() { optional(ctx.get(GetBackups)).await } else { None } };
     let nodes = async { if ctx.sees_cluster() { ctx.get(GetNodes).await.ok() } else { None } };
-    let certificates = ctx.get_with(GetCertificates, PageQuery { limit: Some(1), ..PageQuery::default() });
+    let certificates =
+        ctx.get_with(GetCertificates, CertificatesQuery { limit: Some(1), ..CertificatesQuery::default() });
     let (list, backups, nodes, certificates) = tokio::join!(ctx.problems(), backups, nodes, certificates);
     let list = list.ok();
     let problems = list.map_or(&[][..], |list| &list.problems);
