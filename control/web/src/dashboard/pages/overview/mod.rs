@@ -44,9 +44,7 @@ pub(super) fn missing_part(id: &str) -> Markup {
 async fn show(ctx: PageContext) -> Shown {
     let (list, map, gauges, events, system) = tokio::join!(
         ctx.problems(),
-        async {
-            html! {}
-        },
+        Box::pin(super::sites::line_map(&ctx, SITES_SHOWN)),
         Box::pin(traffic(&ctx, UsageQuery::default())),
         Box::pin(events::recent(&ctx, "", "")),
         Box::pin(system::describe(&ctx)),
