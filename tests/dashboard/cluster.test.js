@@ -1,4 +1,5 @@
 // Nodes, backups and settings. Changes of the membership and the restore have their own cluster.
+const fs = require('node:fs');
 const http = require('node:http');
 const { once } = require('node:events');
 const { api, assert, axe, cluster, emptyCluster, open, screenshot, submit, test, until, visit } = require('./harness');
@@ -38,9 +39,13 @@ test('a node joins, changes its role, and is removed', async () => {
   assert.equal((await submit(page, '/nodes/add')).command, 'pangolinctl token create --role data --ttl 3600');
   const token = await page.locator('.copy code').first().innerText();
   const host = own.prepareNode();
-  await host.join(token, '--check');
+  // At first, the host announces one of its ports on which it does not listen.
+  fs.writeFileSync(host.config, fs.readFileSync(host.config, 'utf8').replace('[peer]\n', `$&advertise = "${host.address}:${own.ports.tunnel}"\n`));
+  await assert.rejects(host.join(token, '--check'));
+  await shows(page, '#live-ports tr', /peers.*unreachable.*from n1/);
+  await screenshot(page, 'node-add-failed');
+  await host.writeConfig().join(token, '--check');
   await shows(page, '#live-ports tr', /peers.*reached by n1/);
-  await screenshot(page, 'node-add-tested');
   await host.join(token);
   await shows(page, '#live-records', 'n2.members.test');
   await host.start();
@@ -152,14 +157,14 @@ test('alert channels are added, tested, changed and removed', async context => {
   assert.equal(await channel('pager'), undefined);
 
   // A mail channel needs a mail server, but no mail has to arrive.
-  const hasMail = await api('GET', '/mail').catch(() => null);
-  if (!hasMail) await api('PUT', '/mail', MAILBODY);
+  const hasMail = (await api('GET', '/mail-server')).host;
+  if (!hasMail) await api('PUT', '/mail-server', { host: '127.0.0.1', port: server.address().port, encryption: 'none', from: 'alerts@lab.test' });
   const mail = await submit(page, '/settings/alerts/new-mail', { Name: 'desk', recipients: ['ada@lab.test', 'bob@lab.test'] });
   assert.equal(mail.command, 'pangolinctl alert add desk --severity warning --mail ada@lab.test --mail bob@lab.test');
   await submit(page, '/settings/alerts/desk/edit', { severity: 'critical' }, { preview: false });
   assert.deepEqual(await channel('desk').then(({ recipients, severity }) => [recipients.length, severity]), [2, 'critical']);
   await api('DELETE', '/alert-channel/desk');
-  if (!hasMail) await api('DELETE', '/mail');
+  if (!hasMail) await api('DELETE', '/mail-server');
 });
 
 for (const name of ['postgres', 'valkey']) {
@@ -181,6 +186,8 @@ for (const name of ['postgres', 'valkey']) {
 test('the retention, trusted proxies, and the name and logo are changed', async () => {
   const page = await open('administrator');
   const retention = await api('GET', '/requests/retention');
+  await submit(page, '/settings/postgres/retention', { Days: '0' }, { fails: true });
+  assert.equal(await page.locator('[aria-invalid]').getAttribute('name'), 'days');
   const { command } = await submit(page, '/settings/postgres/retention', { Days: '9' });
   assert.equal(command, `pangolinctl requests retention --days 9 --rows ${retention.rows}`);
   assert.deepEqual(await api('GET', '/requests/retention'), { ...retention, days: 9 });

@@ -129,8 +129,11 @@ async fn set_retention(call: CallTo<PostRequestRetention>) -> Reply<PostRequestR
         assign(&mut spec.request_log_days, &days);
         assign(&mut spec.request_log_rows, &rows);
     };
-    let changed =
-        call.set(Key::Cluster, change).await.map_err(|failure| ApiFailure { field: None, ..failure })?;
+    let changed = call.set(Key::Cluster, change).await.map_err(|failure| {
+        let field =
+            failure.field.as_deref().and_then(|name| Some(name.strip_prefix("requestLog")?.to_lowercase()));
+        ApiFailure { field, ..failure }
+    })?;
     let warning = changed.state.spec(&Key::Postgres).is_none().then(|| {
         "the cluster is not connected to Postgres: until then, nodes keep only their newest requests"
             .to_owned()

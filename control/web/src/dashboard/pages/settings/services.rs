@@ -194,10 +194,9 @@ pub(super) async fn disconnect(ctx: PageContext, kind: ServiceKind) -> Prepared 
 pub(super) async fn retention(ctx: PageContext) -> Prepared {
     Ok(below(ChangeForm::new("Retention of requests", &PostRequestRetention), Postgres)
         .fields([
-            Field::number("days", "Days").required().errors_of("requestLogDays").hint("1 to 3650."),
+            Field::number("days", "Days").required().hint("1 to 3650."),
             Field::number("rows", "Most requests")
                 .required()
-                .errors_of("requestLogRows")
                 .hint("Above this number, the oldest ones are deleted earlier."),
         ])
         .filled_from(&ctx.get(GetRequestRetention).await?)
