@@ -199,7 +199,7 @@ pub(super) async fn remove(ctx: PageContext) -> Prepared {
         .consequence(
             "Only an empty organisation can be removed. Remove its resources, sites and domains first.",
         )
-        .warning(format!("The members of {} lose their roles in it.", org.name))
+        .warning(format!("The roles and API keys of {} are deleted with it.", org.name))
         .dangerous()
         .confirmed_by(org.org_id.as_str())
         .notice("Organisation removed")
