@@ -50,7 +50,7 @@ async function addUnusualNames(cluster) {
   await put('/org/lab/manifest/names', { version: 1, manifest: 'names', org: 'lab', domains: { 'lab.test': { managed: false, records } } });
   await addOtherObjects(cluster, OTHER_NAME);
   const { roleId } = await put('/org/acme/role', { name: OTHER_NAME });
-  const { userId } = await put('/user', { email: `${OTHER_NAME}@example.com` });
+  const { userId } = await put('/user', { email: `${OTHER_NAME}@example.com`, name: OTHER_NAME });
   if (userId) await cluster.api('POST', `/org/acme/user/${userId}`, { roleIds: [roleId] });
   await put('/api-key', { name: OTHER_NAME, scope: { org: 'acme' } });
 }

@@ -40,7 +40,7 @@ async function post(cluster, user, target, fields) {
 }
 
 /** Creates a signed-in user of one of the KINDS. Returns `{ userId, email, password, secret, cookie }`. */
-async function createUser(cluster, kind, { email = `${kind}-${randomInt(1e9)}@example.com`, name, org = 'lab' } = {}) {
+async function createUser(cluster, kind, { email = `${kind}-${randomInt(1e9)}@example.com`, name = email, org = 'lab' } = {}) {
   assert.ok(KINDS.includes(kind), `unknown kind of user ${kind}: use ${KINDS.join(', ')}`);
   const { userId } = await cluster.api('PUT', '/user', { email, name, administrator: kind === 'administrator' });
   if (kind === 'viewer') await cluster.api('POST', `/user/${userId}`, { viewer: true });
