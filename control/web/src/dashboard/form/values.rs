@@ -54,7 +54,7 @@ impl Values {
         Self::of(pairs)
     }
 
-    fn of(pairs: Vec<(String, Bytes)>) -> Result<Self, Failure> {
+    pub(super) fn of(pairs: Vec<(String, Bytes)>) -> Result<Self, Failure> {
         if pairs.len() > VALUES_MAX {
             return Err(failure(Code::TooLarge, format!("the form has more than {VALUES_MAX} values")));
         }

@@ -52,6 +52,15 @@ impl ChangeForm {
         html! { @if self.is_allowed(ctx) { (self.markup(ctx, address, true, &Attempt::default())) } }
     }
 
+    /// Returns the form for the result of an earlier step, with the values in the body of that step.
+    pub(in crate::dashboard) fn show_filled(&self, ctx: &PageContext, address: &str, body: &Value) -> Markup {
+        let given = self.fields.iter().map(|field| (field.name.clone(), &body[&field.name]));
+        let pairs = given.filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)));
+        let values = Values::of(pairs.map(|(name, value)| (name, text_of(value).into())).collect())
+            .unwrap_or_default();
+        self.markup(ctx, address, false, &Attempt { values: Some(&values), ..Attempt::default() })
+    }
+
     pub(super) fn show_attempt(&self, ctx: &PageContext, attempt: &Attempt<'_>) -> Content {
         let main = html! {
             (crumbs(&self.parents))
