@@ -1,13 +1,31 @@
 //! Resources: the list, the page of each one, and the forms that change them.
 
 mod choices;
+mod editing;
+mod list;
+mod maintenance;
+mod manifests;
+mod page;
+mod ports;
 mod publish;
+mod redirects;
+mod route;
+mod settings;
+mod targets;
+
+use std::future::ready;
 
 use maud::{Markup, html};
-use pangolin_wire::{Resource, endpoints::GetResourceByName};
+use pangolin_core::{ResourceId, model::ResourceSpec};
+use pangolin_wire::{
+    Code, Failure, Resource, SettingsOf,
+    endpoints::{GetResourceByName, GetResourceSettings},
+};
 pub(in crate::dashboard) use publish::publish_form;
+use serde::de::DeserializeOwned;
 
 use crate::dashboard::{
+    api::failure,
     components::{Tone, crumbs, state, tabs, title},
     content::PageError,
     context::PageContext,
@@ -16,13 +34,45 @@ use crate::dashboard::{
 };
 
 pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/resources", list::show);
+    routes.page("/resources/export", manifests::export);
+    routes.page("/resources/{org}/{name}", page::show);
+    routes.page("/resources/{org}/{name}/requests", page::show_requests);
     routes.form("/resources/new", publish_form);
     routes.form("/resources/create", publish::create_form);
+    routes.form("/resources/apply", |ctx| {
+        ready(manifests::form(ctx.filter("plan").is_some()).map_err(PageError::Api))
+    });
+    routes.form("/resources/{org}/{name}/edit", settings::edit);
+    routes.form("/resources/{org}/{name}/enable", |ctx| settings::switch(ctx, true));
+    routes.form("/resources/{org}/{name}/disable", |ctx| settings::switch(ctx, false));
+    routes.form("/resources/{org}/{name}/remove", settings::remove);
+    routes.form("/resources/{org}/{name}/headers", settings::headers);
+    routes.form("/resources/{org}/{name}/maintenance", maintenance::form);
+    routes.form("/resources/{org}/{name}/targets/new", targets::add);
+    routes.form("/resources/{org}/{name}/targets/{target}/edit", targets::edit);
+    routes.form("/resources/{org}/{name}/targets/{target}/remove", targets::remove);
+    routes.form("/resources/{org}/{name}/redirects/new", |ctx| redirects::set(ctx, true));
+    routes.form("/resources/{org}/{name}/redirects/edit", |ctx| redirects::set(ctx, false));
+    routes.form("/resources/{org}/{name}/redirects/remove", redirects::remove);
+    routes.form("/resources/{org}/{name}/ports/new", |ctx| ports::set(ctx, true));
+    routes.form("/resources/{org}/{name}/ports/{port}/edit", |ctx| ports::set(ctx, false));
+    routes.form("/resources/{org}/{name}/ports/{port}/close", ports::close);
 }
 
 /// Returns the resource that `{org}` and `{name}` in the path name.
 pub(in crate::dashboard) async fn find(ctx: &PageContext) -> Result<Resource, PageError> {
     Ok(ctx.get(GetResourceByName(ctx.parameter("org")?, ctx.parameter("name")?)).await?)
+}
+
+/// Returns all settings of a resource, and their `ETag`.
+async fn spec_of(ctx: &PageContext, id: ResourceId) -> Result<(ResourceSpec, Option<String>), Failure> {
+    let (settings, tag) = ctx.get_tagged(GetResourceSettings(id)).await?;
+    Ok((typed(settings)?, tag))
+}
+
+fn typed<T: DeserializeOwned>(settings: SettingsOf<T>) -> Result<T, Failure> {
+    serde_json::from_value(settings.fields.into()).map_err(|error| failure(Code::Internal, error.to_string()))
 }
 
 /// Returns the path of the page of a resource.
@@ -32,12 +82,11 @@ pub(in crate::dashboard) fn path(resource: &Resource) -> String {
 
 /// Returns the top of the pages of a resource: links to the pages above, title and tabs.
 pub(in crate::dashboard) fn heading(ctx: &PageContext, resource: &Resource) -> Markup {
-    heading_with(
-        ctx,
-        resource,
-        &html! { @if !resource.enabled { (state(Tone::Off, "disabled", None)) } },
-        &html! {},
-    )
+    let state = html! {
+        @if !resource.enabled { (state(Tone::Off, "disabled", None)) }
+        @else if resource.maintenance.active { (state(Tone::Off, "in maintenance", None)) }
+    };
+    heading_with(ctx, resource, &state, &html! {})
 }
 
 fn heading_with(ctx: &PageContext, resource: &Resource, summary: &Markup, buttons: &Markup) -> Markup {

@@ -1,0 +1,208 @@
+//! Exports the objects of an organisation as a file, and applies a file.
+
+use std::sync::Arc;
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use maud::{Markup, html};
+use pangolin_core::{Slug, manifest::Manifest};
+use pangolin_wire::{
+    AppliedManifest, Code, Failure, ManifestAction, ManifestChange,
+    endpoints::{ApplyQuery, GetExport, PutManifest},
+    yaml,
+};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::choices::own_orgs;
+use crate::dashboard::{
+    api::{ApiCall, failure, invalid},
+    components::{crumbs, pager, search, search_in, section, table, title, with_code},
+    content::{Content, PageError, Shown},
+    context::PageContext,
+    form::{ChangeForm, Done, Field, Submission},
+    text,
+};
+
+const APPLY: &str = "/resources/apply";
+/// Most changes that the page of a plan lists.
+const CHANGES_SHOWN: usize = 500;
+/// The field, the reason of the refusal without it, and the label of each option.
+const OPTIONS: [(&str, &str, &str); 3] = [
+    ("adopt", "needs_adopt", "Adopt existing objects that belong to no manifest"),
+    ("take-over", "needs_take_over", "Take over objects from other manifests"),
+    ("delete-many", "needs_delete_many", "Allow deleting more than half of the objects"),
+];
+
+/// Lists the organisations. With `?org=`, returns the file of one.
+pub(super) async fn export(ctx: PageContext) -> Shown {
+    if let Some(org) = ctx.filter("org") {
+        let org: Slug = org.parse().map_err(|_| PageError::NotFound)?;
+        let document = ctx.get(GetExport(org.clone())).await?;
+        let file = yaml::write(&document.0.into()).map_err(|reason| failure(Code::Internal, reason))?;
+        return Err(PageError::download(&format!("{org}.yaml"), file));
+    }
+    let (orgs, total) = search_in(&ctx, own_orgs(&ctx).await?, ToString::to_string);
+    let rows = orgs.iter().map(|org| {
+        [
+            html! { (org) },
+            html! { code { "pangolinctl export --org " (org) } },
+            html! { a href={ "?org=" (org) } { "Download " (org) ".yaml" } },
+        ]
+    });
+    let main = html! {
+        (crumbs(&[("Resources", "/resources")]))
+        (title("Export", "One file with the domains, DNS records, sites and resources of an organisation.", ""))
+        p.note { "Files contain no PINs, passwords or connector secrets. They do contain the values of header fields, so check them before you share a file." }
+        .filters { @if total > orgs.len() || ctx.filter("q").is_some() { (search(&ctx, "Part of a name", &[], "")) } }
+        (table("exports", ["Organisation", "Command", "File"], rows, "There is no organisation that you can export."))
+        (pager(&ctx, total))
+    };
+    Ok(Content::new("Export", main))
+}
+
+/// The first request shows the changes. `?plan=` is their digest, with which a second request makes them.
+pub(super) fn form(has_plan: bool) -> Result<ChangeForm, Failure> {
+    // The file names the real path. The form only needs the properties of the endpoint.
+    let any: Slug = "any".parse().map_err(|_| failure(Code::Internal, "invalid name"))?;
+    let text =
+        Field::area("text", "Manifest").placeholder("version: 1\nmanifest: home\norg: home\nresources:\n  …");
+    let form = ChangeForm::new("Apply a file", &PutManifest(any.clone(), any))
+        .below("Resources", "/resources")
+        .introduction(html! { p.soft { "A manifest describes domains, DNS records, sites and resources in YAML or JSON." } })
+        .fields([text.hint("Write secrets as `stored` to keep them, or as `{value: SECRET}`.")])
+        .fields((!has_plan).then(|| Field::file("file", "Or upload a file")))
+        .fields(OPTIONS.map(|(name, _, label)| Field::check(name, label)))
+        .notice("Manifest applied")
+        .action(plan_or_apply)
+        .command(|command| {
+            let command = command.run("apply").with("-f", "manifest.yaml");
+            OPTIONS.iter().fold(command, |command, (name, ..)| command.flag(&format!("--{name}"), name, true))
+        });
+    Ok(match has_plan {
+        true => form
+            .consequence(
+                "All changes are made, or none. If you edit the manifest, you see its changes first.",
+            )
+            .button("Apply the changes"),
+        false => form
+            .consequence("Nothing is changed yet. The next page shows the changes.")
+            .button("Show the changes"),
+    })
+}
+
+/// Returns the only document in a text, with its endpoint.
+fn read(text: &str) -> Result<(Value, PutManifest), String> {
+    let Ok([document]) = <[Value; 1]>::try_from(yaml::read(text)?) else {
+        return Err("enter or upload exactly one manifest".to_owned());
+    };
+    let Manifest { org, name, .. } = Manifest::read(&document).map_err(|error| error.to_string())?;
+    Ok((document, PutManifest(org, name)))
+}
+
+async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
+    let (ctx, mut values) = (&submission.ctx, submission.body.clone());
+    let source = match (values["file"].take(), values["text"].is_null()) {
+        (Value::Null, _) => "text",
+        (_, false) => return Err(invalid("file", "enter a manifest or upload one, not both")),
+        (file, true) => {
+            values["text"] = file;
+            "file"
+        }
+    };
+    let text = values["text"].as_str().unwrap_or_default().to_owned();
+    let found = tokio::task::spawn_blocking(move || read(&text)).await;
+    let (document, endpoint) = found
+        .map_err(|error| failure(Code::Internal, error.to_string()))?
+        .map_err(|reason| invalid(source, reason))?;
+    let [adopt, take_over, delete_many] = OPTIONS.map(|(name, ..)| values[name].as_bool());
+    let query = ApplyQuery { dry_run: None, adopt, take_over, delete_many };
+    let dry_run = ApiCall::to(&endpoint, &ApplyQuery { dry_run: Some(true), ..query });
+    let reply = ctx
+        .call(ApiCall { body: document.to_string().into_bytes(), ..dry_run })
+        .await
+        .map_err(|failure| at_field(failure, source))?;
+    let plan: AppliedManifest = reply.data()?;
+    let digest = BASE64_URL_SAFE_NO_PAD
+        .encode(Sha256::digest(json!([document, plan.etag, adopt, take_over, delete_many]).to_string()));
+    if plan.changed && ctx.query.get("plan") == digest {
+        submission.send_to(endpoint, query, &document).await?;
+        return Ok(Done::Back);
+    }
+    let PutManifest(org, name) = &endpoint;
+    let heading = format!("Changes of the manifest {name}");
+    let main = html! {
+        (crumbs(&[("Resources", "/resources"), ("Apply a file", APPLY)]))
+        (title(&heading, format!("{} Organisation: {org}.", counts(&plan.changes)), ""))
+        @if plan.changed {
+            @if ctx.filter("plan").is_some() { p.note.warn role="alert" { "Nothing was changed, because the manifest or its objects have changed. Check the changes again." } }
+            @for warning in reply.warnings() { p.note.warn { (with_code(&text::sentence(&warning))) } }
+            (changes(&plan.changes))
+            (section("Apply", "nothing was changed yet", form(true)?.show_filled(ctx, &text::address(APPLY, &[("plan", &digest)]), &values)))
+        } @else { p.section.thin { a.button href="/resources" { "Back to the resources" } } }
+    };
+    Ok(Done::Show(Content::new(heading, main)))
+}
+
+/// Shows a refusal at the option that allows the change, and a mistake at the manifest.
+fn at_field(failure: Failure, source: &str) -> Failure {
+    match OPTIONS.iter().find(|(_, reason, _)| failure.reason.as_deref() == Some(*reason)) {
+        Some((name, ..)) => {
+            let message = failure.message.replace(&format!("add --{name}"), "select this option");
+            Failure { field: Some((*name).to_owned()), message, ..failure }
+        }
+        None => Failure { field: failure.field.as_ref().map(|_| source.to_owned()), ..failure },
+    }
+}
+
+fn counts(changes: &[ManifestChange]) -> String {
+    let count = |action| text::number(changes.iter().filter(|change| change.action == action).count());
+    let [create, update, delete] =
+        [ManifestAction::Create, ManifestAction::Update, ManifestAction::Delete].map(count);
+    match changes {
+        [] => "The cluster already matches the file.".to_owned(),
+        _ => format!("{create} to create, {update} to change, {delete} to remove."),
+    }
+}
+
+fn changes(changes: &[ManifestChange]) -> Markup {
+    let mut sorted: Vec<&ManifestChange> = changes.iter().collect();
+    sorted.sort_by_key(|change| change.action != ManifestAction::Delete);
+    let rows = sorted.into_iter().take(CHANGES_SHOWN).map(|change| {
+        let value = |text: &str| html! { @if text.is_empty() { "nothing" } @else { code { (text) } } };
+        [
+            html! { (change.name) " " span.small { (change.kind) } },
+            html! { @match change.action {
+                ManifestAction::Create => "create",
+                ManifestAction::Update => "change",
+                ManifestAction::Delete => span.error { "remove" },
+            } },
+            html! { @for field in &change.fields { div {
+                (field.field) ": "
+                @if field.before.is_empty() && field.after.is_empty() { "changed" }
+                @else if change.action == ManifestAction::Create { (value(&field.after)) }
+                @else { (value(&field.before)) " → " (value(&field.after)) }
+                @if let Some(author) = &field.set_by { " " span.small { "last set by " (author) } }
+            } } },
+        ]
+    });
+    html! {
+        .section.thin { (table("changes", ["Object", "Action", "Settings"], rows, "")) }
+        @if changes.len() > CHANGES_SHOWN { p.soft { "And " (text::number(changes.len() - CHANGES_SHOWN)) " more." } }
+    }
+}
+
+#[test]
+fn a_text_must_be_one_valid_manifest() {
+    let head = "version: 1\nmanifest: m1\norg: lab\n";
+    for (text, expected) in [
+        (head.to_owned(), None),
+        (String::new(), Some("exactly one")),
+        (format!("{head}---\n{head}"), Some("exactly one")),
+        (format!("{head}site: {{}}"), Some("did you mean sites?")),
+        (format!("{head}sites:\n\ta: {{}}"), Some("line 5")),
+    ] {
+        let error = read(&text).err();
+        assert_eq!(error.is_some(), expected.is_some(), "{text}");
+        assert!(error.zip(expected).is_none_or(|(error, part)| error.contains(part)), "{text}");
+    }
+}
