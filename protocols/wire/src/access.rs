@@ -69,6 +69,10 @@ response! {
         /// Visitors also need a known device, unless a rule allows the request.
         #[serde(default)]
         device: bool,
+        /// The resource or its organisation requires a second factor, so PIN, password, Basic credentials and codes give no
+        /// access.
+        #[serde(default)]
+        needs_second_factor: bool,
         /// The rules by their number, for example `deny country not DE`. The lowest number is checked first.
         rules: BTreeMap<u32, String>,
         /// Origins of other sites whose scripts can use the resource.

@@ -92,6 +92,9 @@ response! {
         oauth: Option<MailOAuthInfo>,
         /// The sender.
         from: String,
+        /// Certificates that the cluster trusts for the connection, in addition to the system's, PEM.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        roots: Option<String>,
     }
 
     /// The cluster's client at the service that issues access tokens for the mail server.

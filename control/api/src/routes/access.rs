@@ -2,7 +2,11 @@
 
 use pangolin_core::{
     ClusterState, ResourceId, Slug, Timestamp,
-    access::{Action, ParsedRule, account::PlannedSignIn, print_rule, rule_warnings},
+    access::{
+        Action, ParsedRule,
+        account::{PlannedSignIn, needs_second_factor},
+        print_rule, rule_warnings,
+    },
     model::{AccessSpec, Key, ResourceSpec, Secret, UsersSpec},
     record,
     state::BASIC_USERS_MAX,
@@ -259,6 +263,7 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         sign_in: settings.sign_in.as_ref().map(|sign_in| access_people::render(view, resource, sign_in)),
         guests: settings.guests.iter().cloned().collect(),
         device: settings.device,
+        needs_second_factor: needs_second_factor(state, resource),
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
         warnings: warnings(state, resource),
         origins: settings.origins.clone(),

@@ -29,7 +29,7 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
     settings::assign,
-    widening::Change,
+    widening::blocked_by_second_factor,
 };
 
 /// Lifetime of a one-time link: a day is enough to read a message, and short enough for one that is forgotten.
@@ -154,7 +154,9 @@ async fn propose(call: &Call, change: AccountChange) -> Result<AppliedChange, Ap
 async fn show_rules(call: CallTo<GetOrgSignIn>) -> Reply<GetOrgSignIn> {
     let GetOrgSignIn(org) = call.path();
     let message = format!("sign-in requirements of {org}");
-    let warnings = Change { before: &call.state, after: &call.state }.of_org(&org);
+    let own = call.state.resources().values().filter(|resource| resource.org == org);
+    let warnings: Vec<_> =
+        own.filter_map(|resource| blocked_by_second_factor(&call.state, resource)).collect();
     Ok(ApiResponse::new(call.state.revision(), message, render(&call.state, &org)).with_warnings(warnings))
 }
 

@@ -14,8 +14,8 @@ use pangolin_wire::{
     Code, CreateDevice, CreatedDevice, Device, DeviceAuthorities, DeviceCertificate, DeviceList,
     RevokeDeviceCertificate, SetDeviceAuthorities,
     endpoints::{
-        DeleteDevice, DeleteDeviceAuthorities, GetDeviceAuthorities, GetDevices, GetUserDevices, PutDevice,
-        PutDeviceAuthorities, PutRevokedDevice,
+        DeleteDevice, DeleteDeviceAuthorities, DevicesQuery, GetDeviceAuthorities, GetDevices,
+        GetUserDevices, PageQuery, PutDevice, PutDeviceAuthorities, PutRevokedDevice,
     },
 };
 
@@ -24,6 +24,7 @@ use crate::{
     call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
+    pagination::page_by_key,
     response::ApiResponse,
     route_table::Routes,
 };
@@ -76,8 +77,17 @@ async fn create(call: CallTo<PutDevice>) -> Reply<PutDevice> {
 }
 
 async fn list(call: CallTo<GetDevices>) -> Reply<GetDevices> {
-    let all = call.state.devices().issued.iter();
-    let (devices, pagination) = call.list(all, |(key, _)| device_id(key), |one| render(&call.state, one))?;
+    let DevicesQuery { search, limit, offset, cursor } = call.query()?;
+    let search = search.map(|text| text.to_lowercase());
+    let found = call.state.devices().issued.iter().filter(|(key, device)| {
+        search.as_ref().is_none_or(|search| {
+            let email = call.state.users().get(&device.user).map_or("", |user| user.email.as_str());
+            [&device_id(key), &device.name, email].iter().any(|text| text.to_lowercase().contains(search))
+        })
+    });
+    let query = PageQuery { limit, offset, cursor };
+    let (devices, pagination) =
+        page_by_key(query, found, |(key, _)| device_id(key), |one| render(&call.state, one))?;
     Ok(ApiResponse::new(call.state.revision(), "devices", DeviceList { devices, pagination }))
 }
 

@@ -14,7 +14,7 @@ use pangolin_core::{
 };
 use pangolin_identity::mail::check_sender;
 use pangolin_wire::{
-    Code, IdentityProviderInfo, IdentityProviderList, MailOAuthInfo, MailServerInfo, RoleOfClaim,
+    Code, IdentityProviderInfo, IdentityProviderList, Issuer, MailOAuthInfo, MailServerInfo, RoleOfClaim,
     SetIdentityProvider, SetMailOAuth, TestMail,
     endpoints::{
         DeleteIdentityProvider, DeleteMailServer, GetIdentityProviders, GetMailServer, PostMailTest,
@@ -234,6 +234,9 @@ fn render_mail(mail: Option<&MailSpec>) -> MailServerInfo {
             has_refresh_token: oauth.refresh_token.is_some(),
         }),
         from: mail.map(|mail| mail.from.clone()).unwrap_or_default(),
+        roots: mail
+            .filter(|mail| !mail.roots.is_empty())
+            .map(|mail| mail.roots.iter().map(|root| Issuer::new(&root.0).pem).collect()),
     }
 }
 

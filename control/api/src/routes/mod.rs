@@ -34,6 +34,7 @@ mod settings;
 mod signing;
 mod site;
 mod site_status;
+mod summaries;
 mod target;
 mod token;
 mod traffic;
@@ -68,6 +69,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         user::routes,
         person::routes,
         role::routes,
+        summaries::routes,
         key::routes,
         keyring::routes,
         site::routes,

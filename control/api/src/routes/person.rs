@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    Body, ClusterState, RequestId, Slug, Timestamp, UserId,
+    Body, ClusterState, RequestId, Timestamp, UserId,
     access::{
         account::{applications_of, sessions_of},
         credential_list::CredentialId,
@@ -160,25 +160,35 @@ fn session_count(state: &ClusterState, user: UserId) -> usize {
     state.accounts().sessions.range(sessions_of(user)).filter(|(_, session)| session.until > now()).count()
 }
 
-/// Returns the details of a user.
-pub(super) fn account(state: &ClusterState, user: &record::User) -> UserAccount {
+/// Returns the memberships of a user, with the names of the roles.
+pub(super) fn memberships(
+    state: &ClusterState,
+    user: &record::User,
+) -> impl Iterator<Item = NamedMembership> {
     let record = state.people().accounts.get(&user.id);
-    let from_provider = |org: &Slug| record.is_some_and(|record| record.provider_memberships.contains(org));
-    let memberships = user.memberships.iter().map(|(org, roles)| NamedMembership {
+    user.memberships.iter().map(move |(org, roles)| NamedMembership {
         org_id: org.clone(),
         roles: roles.iter().filter_map(|id| Some(state.roles().get(id)?.name.clone())).collect(),
-        from_provider: from_provider(org),
-    });
+        from_provider: record.is_some_and(|record| record.provider_memberships.contains(org)),
+    })
+}
+
+pub(super) fn last_sign_in(state: &ClusterState, user: UserId) -> Option<LastSignIn> {
+    let (at, method) = state.people().accounts.get(&user)?.last_sign_in.as_ref()?;
+    Some(LastSignIn { at: (*at).into(), with: method.to_string() })
+}
+
+/// Returns the details of a user.
+pub(super) fn account(state: &ClusterState, user: &record::User) -> UserAccount {
     let applications: Vec<_> = applications_of(state, user).map(|resource| &resource.host).collect();
     let count = |count: usize| count.try_into().unwrap_or(u32::MAX);
-    let last = record.and_then(|record| record.last_sign_in.as_ref());
     UserAccount {
-        memberships: memberships.collect(),
+        memberships: memberships(state, user).collect(),
         credentials: credentials(state, user.id).into_iter().map(|(listed, _)| listed).collect(),
         application_count: count(applications.len()),
         applications: applications.into_iter().take(APPLICATIONS_MAX).cloned().collect(),
         session_count: count(session_count(state, user.id)),
-        last_sign_in: last.map(|(at, method)| LastSignIn { at: (*at).into(), with: method.to_string() }),
+        last_sign_in: last_sign_in(state, user.id),
     }
 }
 

@@ -88,7 +88,7 @@ async fn remove(call: CallTo<DeleteRole>) -> Reply<DeleteRole> {
     Ok(ApiResponse::without_data(changed.revision, format!("role {id} deleted")))
 }
 
-fn render(state: &ClusterState, role: &record::Role) -> Role {
+pub(super) fn render(state: &ClusterState, role: &record::Role) -> Role {
     Role {
         role_id: role.id,
         org_id: role.org.clone(),

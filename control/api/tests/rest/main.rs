@@ -25,6 +25,7 @@ mod routing;
 mod server;
 mod settings;
 mod site_status;
+mod summaries;
 mod traffic;
 mod tunnels;
 mod unchecked_certificates;

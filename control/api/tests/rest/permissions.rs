@@ -20,7 +20,8 @@ const CASES: &[([u16; 8], &str)] = &[
     (
         [OK, OK, OK, OK, OK, OK, 403, 401],
         "GetBranding GetInternalIssuer GetWhy GetProblems GetEvents GetOrgs GetApiKeys GetZones GetDnsAnswer GetCertificates
-        GetResourceSummaries GetRequests GetUsage GetSiteSummaries GetDomainStatus GetRecordSearch",
+        GetResourceSummaries GetUserSummaries GetRoleSummaries
+        GetRequests GetUsage GetSiteSummaries GetDomainStatus GetRecordSearch",
     ),
     ([OK, 403, OK, 403, OK, 403, 403, 401], "PutApiKey PutRecord PostRecord PostRecordRemove PutCertificate"),
     // Objects of other organisations are hidden.

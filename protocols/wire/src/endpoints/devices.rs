@@ -2,11 +2,26 @@
 
 use pangolin_core::{Slug, UserId};
 
-use super::{PageQuery, declaration::endpoints};
+use super::{PageQuery, declaration::endpoints, parameter::query};
 use crate::{
     CreateDevice, CreatedDevice, DeviceAuthorities, DeviceCertificate, DeviceList, RevokeDeviceCertificate,
     SetDeviceAuthorities,
 };
+
+query! {
+    /// Selects devices.
+    #[derive(Default)]
+    DevicesQuery {
+        /// Only devices whose name, ID or user's email address contains this text, in any case.
+        "search" search: Option<String>,
+        /// Most entries on the page: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of entries to skip. Not with `cursor`.
+        "offset" offset: Option<u64>,
+        /// The value of `pagination.next` on the previous page.
+        "cursor" cursor: Option<String>,
+    }
+}
 
 endpoints! {
     /// Issue a client certificate for a device of a user.
@@ -14,7 +29,7 @@ endpoints! {
     PutDevice(user: UserId) = PUT "/user/{userId}/device"
         { permission: Administrator, body: CreateDevice, response: 201 CreatedDevice, recent_sign_in: true }
     /// List the devices of all users.
-    GetDevices = GET "/devices" { permission: Administrator, query: PageQuery, response: 200 DeviceList }
+    GetDevices = GET "/devices" { permission: Administrator, query: DevicesQuery, response: 200 DeviceList }
     /// List the devices of a user.
     GetUserDevices(user: UserId) = GET "/user/{userId}/devices"
         { permission: Administrator, query: PageQuery, response: 200 DeviceList }
