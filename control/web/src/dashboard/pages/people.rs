@@ -1,5 +1,0 @@
-//! Pages: people.
-
-use crate::dashboard::routes::Routes;
-
-pub(super) fn routes(_: &mut Routes) {}
