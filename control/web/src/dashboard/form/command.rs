@@ -75,6 +75,11 @@ impl CommandLine {
         value_at(&self.body, field)
     }
 
+    /// Returns the values of all fields.
+    pub(in crate::dashboard) fn values(&self) -> &Value {
+        &self.body
+    }
+
     fn texts(&self, field: &str) -> Vec<String> {
         match self.value(field) {
             Value::Null => Vec::new(),
