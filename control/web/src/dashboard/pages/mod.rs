@@ -1,5 +1,6 @@
 //! The pages and forms, one file or folder for each subject.
 
+mod access;
 pub(super) mod backups;
 pub(super) mod certificates;
 pub(super) mod dns;
@@ -18,6 +19,7 @@ use super::routes::Routes;
 
 pub(super) fn all() -> Routes {
     let mut routes = Routes::default();
+    access::routes(&mut routes);
     backups::routes(&mut routes);
     certificates::routes(&mut routes);
     dns::routes(&mut routes);

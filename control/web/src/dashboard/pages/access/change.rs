@@ -31,7 +31,8 @@ impl Access {
     ) -> ChangeForm {
         // Numbers of rules are keys, which only the text of JSON can be parsed to.
         let request = move |fields: &Value| {
-            serde_json::from_str::<SetAccess>(&convert(fields).to_string()).map_err(|error| invalid("", error.to_string()))
+            serde_json::from_str::<SetAccess>(&convert(fields).to_string())
+                .map_err(|error| invalid("", error.to_string()))
         };
         let shared = Arc::new((request, roles, self.settings.rules.clone()));
         let (for_command, for_file) = (shared.clone(), shared.clone());
@@ -51,9 +52,11 @@ impl Access {
                 }
             })
             .command(move |command| match for_command.0(command.values()) {
-                Ok(request) if request != SetAccess::default() => {
-                    options(command.run("access set").word(&name).with("--org", &org), &request, &for_command.1)
-                }
+                Ok(request) if request != SetAccess::default() => options(
+                    command.run("access set").word(&name).with("--org", &org),
+                    &request,
+                    &for_command.1,
+                ),
                 _ => command,
             })
             .file(move |ctx, fields| {
@@ -79,14 +82,20 @@ fn option_list(request: &SetAccess, roles: &RoleNames) -> Vec<(String, Option<St
             options.extend(users.iter().map(|user| with("user", user)));
             // There is no option for an empty list. Administrators always have access.
             let is_empty = !members && users.is_empty() && role_ids.is_empty();
-            options.extend(is_empty.then(|| with("role", &pangolin_core::access::ADMINISTRATORS)));
+            options.extend(is_empty.then(|| with("role", &"Admin")));
             options.extend(second_factor.map(|is_required| flag("second-factor", is_required)));
         }
         Some(None) => options.push(flag("sign-in", false)),
         None => {}
     }
-    for (name, secret, file) in [("pin", &request.pin, "PIN_FILE"), ("password", &request.password, "PASSWORD_FILE")] {
-        options.extend(secret.as_ref().map(|new| if new.is_some() { with(&format!("{name}-file"), &file) } else { flag(name, false) }));
+    for (name, secret, file) in
+        [("pin", &request.pin, "PIN_FILE"), ("password", &request.password, "PASSWORD_FILE")]
+    {
+        options.extend(
+            secret.as_ref().map(|new| {
+                if new.is_some() { with(&format!("{name}-file"), &file) } else { flag(name, false) }
+            }),
+        );
     }
     for (user, password) in &request.basic {
         options.push(with(if password.is_some() { "basic" } else { "no-basic" }, user));
@@ -102,7 +111,9 @@ fn option_list(request: &SetAccess, roles: &RoleNames) -> Vec<(String, Option<St
         Some(rule) => with("rule", &format!("{number} {rule}")),
         None => with("no-rule", number),
     }));
-    for (name, rate) in [("rate", request.requests_per_minute), ("cluster-rate", request.cluster_requests_per_minute)] {
+    for (name, rate) in
+        [("rate", request.requests_per_minute), ("cluster-rate", request.cluster_requests_per_minute)]
+    {
         options.extend(rate.map(|rate| rate.map_or_else(|| flag(name, false), |rate| with(name, &rate))));
     }
     options.extend(request.isolated_grace_seconds.map(|seconds| with("grace", &lifetime::argument(seconds))));
@@ -143,11 +154,15 @@ fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: 
         changes["guests"] = Value::Null;
     } else if let Some(Some(SetSignIn { members, users, role_ids, second_factor })) = &request.sign_in {
         let roles: Vec<_> = role_ids.iter().filter_map(|id| roles.get(id)).collect();
-        changes["signIn"] = json!({ "members": members, "users": users, "roles": roles, "secondFactor": second_factor });
+        changes["signIn"] =
+            json!({ "members": members, "users": users, "roles": roles, "secondFactor": second_factor });
     }
     file::merge(&mut access, &changes);
     // Null is a value here, and names of users keep their letters.
-    request.isolated_grace_seconds.into_iter().for_each(|seconds| access["isolated_grace_seconds"] = json!(seconds));
+    request
+        .isolated_grace_seconds
+        .into_iter()
+        .for_each(|seconds| access["isolated_grace_seconds"] = json!(seconds));
     for (user, password) in &request.basic {
         match password {
             Some(_) => access["basic"][user] = json!({ "env": "BASIC_PASSWORD" }),
@@ -158,13 +173,15 @@ fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: 
     if !request.rules.is_empty() {
         let mut all: BTreeMap<_, _> = rules.iter().map(|(number, rule)| (number, Some(rule))).collect();
         all.extend(request.rules.iter().map(|(number, rule)| (number, rule.as_ref())));
-        entry["rules"] = all.into_iter().filter_map(|(number, rule)| Some(format!("{number} {}", rule?))).collect();
+        entry["rules"] =
+            all.into_iter().filter_map(|(number, rule)| Some(format!("{number} {}", rule?))).collect();
     }
 }
 
 #[test]
 fn requests_become_options_and_entries() {
-    let (roles, rules) = (RoleNames::from([(RoleId(2), "staff".to_owned())]), BTreeMap::from([(10, "deny".to_owned())]));
+    let (roles, rules) =
+        (RoleNames::from([(RoleId(2), "staff".to_owned())]), BTreeMap::from([(10, "deny".to_owned())]));
     for (request, before, expected_options, after) in [
         (
             json!({ "pin": "123456" }),
@@ -198,7 +215,8 @@ fn requests_become_options_and_entries() {
         ),
     ] {
         let request: SetAccess = serde_json::from_str(&request.to_string()).expect("a request");
-        let words = option_list(&request, &roles).into_iter().flat_map(|(option, value)| [Some(option), value]);
+        let words =
+            option_list(&request, &roles).into_iter().flat_map(|(option, value)| [Some(option), value]);
         assert_eq!(words.flatten().collect::<Vec<_>>().join(" "), expected_options);
         let mut entry = json!({ "access": before });
         edit_entry(&mut entry, &request, &roles, &rules);

@@ -59,7 +59,9 @@ pub(super) async fn show(ctx: &PageContext, access: &Access, keys: &[AccessKey])
         None => None,
     };
     let failure = found.as_ref().and_then(|found| found.as_ref().err());
-    let wrong = failure.and_then(|failure| failure.field.as_deref()).map(|field| if field == "signIn.users" { "as" } else { field });
+    let wrong = failure
+        .and_then(|failure| failure.field.as_deref())
+        .map(|field| if field == "signIn.users" { "as" } else { field });
     let input = |name: &str, label: &str, default: &str, placeholder: &str| {
         let is_wrong = wrong == Some(name);
         html! { .field {
@@ -80,8 +82,16 @@ pub(super) async fn show(ctx: &PageContext, access: &Access, keys: &[AccessKey])
     let check = |name: &str, value: &str, label: &str| {
         html! { label.check { input type="checkbox" name=(name) value=(value) checked[ctx.filter(name).is_some()]; span { (label) } } }
     };
-    let clients = [("", "A browser that opens a page"), ("script", "A script on a page"), ("program", "A program"), ("websocket", "A WebSocket"), ("preflight", "A preflight")];
-    let named = keys.iter().map(|key| (key.access_key_id.as_str(), format!("{} ({})", key.name, keys::label(key.kind))));
+    let clients = [
+        ("", "A browser that opens a page"),
+        ("script", "A script on a page"),
+        ("program", "A program"),
+        ("websocket", "A WebSocket"),
+        ("preflight", "A preflight"),
+    ];
+    let named = keys
+        .iter()
+        .map(|key| (key.access_key_id.as_str(), format!("{} ({})", key.name, keys::label(key.kind))));
     let settings = &access.settings;
     let content = html! {
         form.fields action={ (access.path) "#check" } {

@@ -57,15 +57,23 @@ pub(super) fn show(access: &Access, keys: &[AccessKey]) -> Markup {
     } };
     let empty = match access.is_public() {
         true => "A public resource needs none.",
-        false => "None. A link gives a person access without an account, and a token does the same for a program.",
+        false => {
+            "None. A link gives a person access without an account, and a token does the same for a program."
+        }
     };
     let columns = ["Name", "Kind", "Created|whole", "Expires|whole", "Actions|actions"];
     section("Share links and access tokens", links, table("keys", columns, rows, empty))
 }
 
 /// Returns a form that creates a link or token. `options` adds to the command with these words.
-fn create(access: &Access, noun: &'static str, words: &'static str, options: fn(CommandLine) -> CommandLine) -> ChangeForm {
-    let (org, name, path) = (access.resource.org_id.clone(), access.resource.nice_id.clone(), access.path.clone());
+fn create(
+    access: &Access,
+    noun: &'static str,
+    words: &'static str,
+    options: fn(CommandLine) -> CommandLine,
+) -> ChangeForm {
+    let (org, name, path) =
+        (access.resource.org_id.clone(), access.resource.nice_id.clone(), access.path.clone());
     access
         .form(format!("Create a {noun} for {}", access.host()), &PutAccessKey(access.resource.resource_id))
         .warning(format!("Anyone who has the {noun} can open {} without signing in.", access.host()))
@@ -97,7 +105,8 @@ async fn create_link(ctx: PageContext) -> Prepared {
         .fields([
             Field::text("name", "Name").hint("Who the link is for."),
             lifetime::field("lifetimeSeconds", "Valid for", &LIFETIMES, Some(7 * DAY), Unlimited::Zero),
-            Field::number("uses", "Number of browsers").hint("How many can open the link. Empty: any number."),
+            Field::number("uses", "Number of browsers")
+                .hint("How many can open the link. Empty: any number."),
         ]))
 }
 
@@ -107,7 +116,10 @@ async fn create_token(ctx: PageContext) -> Prepared {
         (AccessKeyKind::Token, "In a header or as a password"),
         (AccessKeyKind::Address, "In the address, for players and TVs"),
     ];
-    Ok(create(&access, "token", "access token create", |command| command.flag("--in-address", "kind", "address")).fields([
+    Ok(create(&access, "token", "access token create", |command| {
+        command.flag("--in-address", "kind", "address")
+    })
+    .fields([
         Field::text("name", "Name").hint("The program that uses it."),
         lifetime::field("lifetimeSeconds", "Valid for", &LIFETIMES, Some(365 * DAY), Unlimited::Zero),
         Field::radios("kind", "How the program sends it", kinds).value(AccessKeyKind::Token).required(),
@@ -123,9 +135,14 @@ async fn revoke(ctx: PageContext) -> Prepared {
     Ok(access
         .form(format!("Revoke \"{}\"", key.name), &DeleteAccessKey(key.access_key_id.clone()))
         .dangerous()
-        .consequence(format!("Within a second, this {kind} no longer opens {}. Its open connections end.", access.host()))
+        .consequence(format!(
+            "Within a second, this {kind} no longer opens {}. Its open connections end.",
+            access.host()
+        ))
         .warning("It can't be restored.")
         .button(format!("Revoke the {kind}"))
         .notice(format!("\"{}\" revoked", key.name))
-        .command(move |command| command.run("access key delete").word(&key.access_key_id).with("--org", &org)))
+        .command(move |command| {
+            command.run("access key delete").word(&key.access_key_id).with("--org", &org)
+        }))
 }

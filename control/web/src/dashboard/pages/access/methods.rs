@@ -35,7 +35,8 @@ fn protecting(access: &Access, form: ChangeForm) -> ChangeForm {
     if !access.is_public() {
         return form;
     }
-    let form = form.warning(format!("{} is no longer public. Other visitors and programs lose access.", access.host()));
+    let form = form
+        .warning(format!("{} is no longer public. Other visitors and programs lose access.", access.host()));
     match &summary::shared_secrets(&access.settings)[..] {
         [] => form,
         stored => form.warning(format!("Stored secrets give access again: {}.", stored.join(", "))),
@@ -45,7 +46,9 @@ fn protecting(access: &Access, form: ChangeForm) -> ChangeForm {
 /// The same for a method with only one factor.
 fn with_one_factor(access: &Access, form: ChangeForm) -> ChangeForm {
     match access.settings.needs_second_factor {
-        true => form.warning(format!("This gives no access while {} requires a second factor.", access.host())),
+        true => {
+            form.warning(format!("This gives no access while {} requires a second factor.", access.host()))
+        }
         false => protecting(access, form),
     }
 }
@@ -55,8 +58,14 @@ async fn people(ctx: PageContext) -> Prepared {
     let (org, current) = (&access.resource.org_id, access.settings.sign_in.as_ref());
     let roles = ctx.get(GetRoles(org.clone())).await?.roles.into_iter().filter(|role| !role.is_admin);
     let mut roles: RoleNames = roles.map(|role| (role.role_id, role.name)).collect();
-    roles.extend(current.into_iter().flat_map(|current| current.role_ids.iter().copied().zip(current.roles.iter().cloned())));
-    let choices = (!roles.is_empty()).then(|| Field::checks("signIn.roleIds", "People with these roles", &roles).errors_of("signIn.roles"));
+    roles.extend(
+        current
+            .into_iter()
+            .flat_map(|current| current.role_ids.iter().copied().zip(current.roles.iter().cloned())),
+    );
+    let choices = (!roles.is_empty()).then(|| {
+        Field::checks("signIn.roleIds", "People with these roles", &roles).errors_of("signIn.roles")
+    });
     let form = access
         .change_with(format!("People who can open {}", access.host()), roles, Value::clone)
         .fields([Field::check("signIn.members", &format!("All members of {org}"))])
@@ -75,9 +84,14 @@ async fn guests(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
     let mut form = access
         .change(format!("Guests of {}", access.host()))
-        .fields([Field::lines("guests", "Email addresses").hint("One per line. `*@example.org` stands for every address of this domain.").required()])
+        .fields([Field::lines("guests", "Email addresses")
+            .hint("One per line. `*@example.org` stands for every address of this domain.")
+            .required()])
         .filled_from(&access.settings)
-        .consequence(format!("Anyone who reads the mail of these addresses can open {} with a code, for 30 days at a time.", access.host()))
+        .consequence(format!(
+            "Anyone who reads the mail of these addresses can open {} with a code, for 30 days at a time.",
+            access.host()
+        ))
         .button("Save the guests");
     if ctx.get(GetMailServer).await.is_ok_and(|server| server.host.is_none()) {
         form = form.warning(html! { "Guests get no codes until you " a href="/identity/mail/edit" { "add a mail server" } "." });
@@ -90,7 +104,10 @@ fn shared_secret(access: &Access, name: &str, is_set: bool, field: Field) -> Cha
     let mut form = access
         .change(format!("{} the {name} of {}", if is_set { "Change" } else { "Set" }, access.host()))
         .fields([field.required()])
-        .consequence(format!("Anyone with the {name} can open {}. Note it now: no page shows it again.", access.host()))
+        .consequence(format!(
+            "Anyone with the {name} can open {}. Note it now: no page shows it again.",
+            access.host()
+        ))
         .button(format!("Save the {name}"));
     if is_set {
         form = form.consequence(format!("Visitors who entered the previous {name} must enter the new one."));
@@ -101,7 +118,8 @@ fn shared_secret(access: &Access, name: &str, is_set: bool, field: Field) -> Cha
 async fn pin(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
     let random = u64::from_le_bytes(random_bytes()) % 1_000_000;
-    let field = Field::secret("pin", "PIN").hint(format!("6 to 12 digits. Here is a random one: `{random:06}`"));
+    let field =
+        Field::secret("pin", "PIN").hint(format!("6 to 12 digits. Here is a random one: `{random:06}`"));
     Ok(shared_secret(&access, "PIN", access.settings.pin, field))
 }
 
@@ -118,7 +136,10 @@ async fn basic(ctx: PageContext) -> Prepared {
         .change_with(format!("Set a Basic user of {}", access.host()), RoleNames::new(), request)
         .fields([
             Field::text("user", "User name").value(ctx.filter("user")).required(),
-            Field::secret("password", "Password").hint("At least 8 characters. Note it now: no page shows it again.").errors_of("basic").required(),
+            Field::secret("password", "Password")
+                .hint("At least 8 characters. Note it now: no page shows it again.")
+                .errors_of("basic")
+                .required(),
         ])
         .consequence(format!("Browsers and programs with these credentials can open {}.", access.host()))
         .consequence("If the user exists, the previous password stops working.")
@@ -130,18 +151,26 @@ async fn remove(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
     let (settings, user) = (&access.settings, ctx.query.get("user"));
     let (name, request) = match ctx.parameter::<String>("method")?.as_str() {
-        "people" if settings.sign_in.is_some() => ("the access of all accounts".to_owned(), json!({ "signIn": null })),
+        "people" if settings.sign_in.is_some() => {
+            ("the access of all accounts".to_owned(), json!({ "signIn": null }))
+        }
         "guests" if !settings.guests.is_empty() => ("all guests".to_owned(), json!({ "guests": [] })),
         "pin" if settings.pin => ("the PIN".to_owned(), json!({ "pin": null })),
         "password" if settings.password => ("the password".to_owned(), json!({ "password": null })),
-        "basic" if settings.basic.iter().any(|known| known == user) => (format!("the Basic user {user}"), json!({ "basic": { user: null } })),
+        "basic" if settings.basic.iter().any(|known| known == user) => {
+            (format!("the Basic user {user}"), json!({ "basic": { user: null } }))
+        }
         _ => return Err(PageError::NotFound),
     };
     let mut form = access
         .change(format!("Remove {name}"))
         .dangerous()
         .consequence("Visitors who use it lose access within a second, and their open connections end.")
-        .consequence(format!("{} stays {}.", access.host(), if access.is_public() { "public" } else { "protected" }));
+        .consequence(format!(
+            "{} stays {}.",
+            access.host(),
+            if access.is_public() { "public" } else { "protected" }
+        ));
     if let Some(sign_in) = settings.sign_in.as_ref().filter(|_| request.get("signIn").is_some()) {
         form = form.warning("This includes you, and all other administrators.");
         if sign_in.second_factor {
@@ -167,7 +196,9 @@ async fn public(ctx: PageContext) -> Prepared {
         form = form.warning("Rules that require a sign-in then allow their requests without one.");
     }
     Ok(form
-        .consequence("A PIN, passwords, links and tokens stay stored. They work again if you protect the resource.")
+        .consequence(
+            "A PIN, passwords, links and tokens stay stored. They work again if you protect the resource.",
+        )
         .notice(format!("{host} is public")))
 }
 
@@ -175,19 +206,30 @@ async fn settings(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
     let (host, settings, before) = (access.host(), &access.settings, json!(access.settings));
     let rate = |name: &str, label: &str| {
-        let parse = |text: &str| text.parse::<std::num::NonZeroU32>().map_err(|_| "Enter a whole number above 0".to_owned());
+        let parse = |text: &str| {
+            text.parse::<std::num::NonZeroU32>().map_err(|_| "Enter a whole number above 0".to_owned())
+        };
         Field::number(name, label).hint("Empty: no limit.").parsed(parse)
     };
     let grace = [5 * MINUTE, HOUR, 8 * HOUR, DAY];
     let form = access
-        .change_with(format!("Devices and limits of {host}"), RoleNames::new(), move |fields| differences(fields, &before).into())
+        .change_with(format!("Devices and limits of {host}"), RoleNames::new(), move |fields| {
+            differences(fields, &before).into()
+        })
         .fields([
-            Field::check("device", "Require a known device").hint("Visitors need a client certificate, in addition to their other access."),
+            Field::check("device", "Require a known device")
+                .hint("Visitors need a client certificate, in addition to their other access."),
             rate("requestsPerMinute", "Requests a minute of one client at each node"),
             rate("clusterRequestsPerMinute", "Requests a minute of one client at all nodes"),
             Field::lines("origins", "Other origins").hint("One per line, such as `https://app.example.com`."),
-            lifetime::field("isolatedGraceSeconds", "Isolated nodes accept credentials for", &grace, settings.isolated_grace_seconds, Unlimited::Null)
-                .hint("A node without contact to the cluster doesn't know which credentials were revoked."),
+            lifetime::field(
+                "isolatedGraceSeconds",
+                "Isolated nodes accept credentials for",
+                &grace,
+                settings.isolated_grace_seconds,
+                Unlimited::Null,
+            )
+            .hint("A node without contact to the cluster doesn't know which credentials were revoked."),
         ])
         .filled_from(settings)
         .consequence("Forms and scripts of other origins can act with the access of your visitors.")

@@ -129,25 +129,39 @@ fn methods(access: &Access) -> Markup {
         let remove = text::address("basic/remove", &[("user", user)]);
         let change = text::address("basic", &[("user", user)]);
         let name = format!("Basic user {user}");
-        let actions = html! { (access.action(&change, "Change", &name)) (access.action(&remove, "Remove", &name)) };
+        let actions =
+            html! { (access.action(&change, "Change", &name)) (access.action(&remove, "Remove", &name)) };
         [html! { "Basic user" }, html! { (user) (unused) }, actions]
     });
     let rows = [
         row("People with an account", "people", accounts),
-        row("Guests with an email code", "guests", (!guests.is_empty()).then(|| html! { (guests.join(", ")) (unused) })),
+        row(
+            "Guests with an email code",
+            "guests",
+            (!guests.is_empty()).then(|| html! { (guests.join(", ")) (unused) }),
+        ),
         row("PIN", "pin", pin.then(|| html! { "set" (unused) })),
         row("Shared password", "password", password.then(|| html! { "set" (unused) })),
     ];
     let new_user = match basic.is_empty() {
         true => Some(row("Basic users", "basic", None)),
-        false => access.can_change.then(|| [html! { "Another Basic user" }, html! {}, access.action("basic", "Add", "Basic user")]),
+        false => access
+            .can_change
+            .then(|| [html! { "Another Basic user" }, html! {}, access.action("basic", "Add", "Basic user")]),
     };
-    table("methods", ["Method", "Setting", "Actions|actions"], rows.into_iter().chain(users).chain(new_user), "")
+    table(
+        "methods",
+        ["Method", "Setting", "Actions|actions"],
+        rows.into_iter().chain(users).chain(new_user),
+        "",
+    )
 }
 
 fn limits(settings: &ResourceAccess) -> Markup {
     let rate = |limit: Option<u32>| html! { @if let Some(limit) = limit { (text::number(limit)) " requests a minute" } @else { "no limit" } };
-    let grace = settings.isolated_grace_seconds.map_or_else(|| "without a limit".to_owned(), |seconds| format!("for {}", lifetime::words(seconds)));
+    let grace = settings
+        .isolated_grace_seconds
+        .map_or_else(|| "without a limit".to_owned(), |seconds| format!("for {}", lifetime::words(seconds)));
     facts(
         "limits",
         [

@@ -71,7 +71,8 @@ pub(super) fn show(access: &Access) -> Markup {
 /// Returns the request for the fields of a rule. `former` is its current number.
 fn request(fields: &Value, former: Option<u32>) -> Value {
     let [action, conditions] = ["action", "conditions"].map(|name| fields[name].as_str().unwrap_or_default());
-    let mut rules: serde_json::Map<_, _> = former.map(|number| (number.to_string(), Value::Null)).into_iter().collect();
+    let mut rules: serde_json::Map<_, _> =
+        former.map(|number| (number.to_string(), Value::Null)).into_iter().collect();
     rules.insert(fields["number"].to_string(), format!("{action} {conditions}").trim_end().into());
     json!({ "rules": rules })
 }
@@ -82,7 +83,9 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
     let (action, conditions) = split(current.map_or("deny", |(_, rule)| rule));
     // The API would replace a rule with the same number.
     let unused = move |text: &str| match text.parse::<u32>() {
-        Ok(number) if Some(number) != former && used.contains_key(&number) => Err(format!("Rule {number} exists. Choose another number")),
+        Ok(number) if Some(number) != former && used.contains_key(&number) => {
+            Err(format!("Rule {number} exists. Choose another number"))
+        }
         parsed => parsed.map_err(|_| "Enter a whole number".to_owned()),
     };
     let examples = html! { dl.facts.once { @for (name, example) in EXAMPLES { dt { (name) } dd { code { (example) } } } } };
@@ -102,8 +105,10 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
         .button("Save the rule")
         .notice("Rule saved");
     match access.is_public() && !access.settings.device {
-        true => form.consequence(format!("{} is public, so \"Require sign-in\" also allows anyone.", access.host())),
-        false => form.warning(format!("\"Allow anyone\" makes {} public for the matching requests.", access.host())),
+        true => form
+            .consequence(format!("{} is public, so \"Require sign-in\" also allows anyone.", access.host())),
+        false => form
+            .warning(format!("\"Allow anyone\" makes {} public for the matching requests.", access.host())),
     }
 }
 
@@ -127,7 +132,11 @@ fn restricts(rule: &str) -> bool {
 async fn edit(ctx: PageContext) -> Prepared {
     let (access, number, rule) = find(&ctx).await?;
     let form = rule_form(&access, format!("Edit rule {number} of {}", access.host()), Some((number, &rule)));
-    Ok(if restricts(&rule) { form.warning("Requests that no longer match this rule might get access.") } else { form })
+    Ok(if restricts(&rule) {
+        form.warning("Requests that no longer match this rule might get access.")
+    } else {
+        form
+    })
 }
 
 /// Returns whether more requests can get access if a rule is checked before another one that is now ahead of it.
@@ -156,7 +165,11 @@ async fn swap(ctx: PageContext) -> Prepared {
         .consequence(html! { code { (first) } " is checked first, as rule " (lower) "." })
         .consequence(html! { code { (second) } " follows, as rule " (higher) "." })
         .notice("Rule moved");
-    Ok(if widens(first, second) { form.warning("Requests that match both rules get more access than now.") } else { form })
+    Ok(if widens(first, second) {
+        form.warning("Requests that match both rules get more access than now.")
+    } else {
+        form
+    })
 }
 
 async fn remove(ctx: PageContext) -> Prepared {
@@ -167,7 +180,11 @@ async fn remove(ctx: PageContext) -> Prepared {
         .dangerous()
         .consequence(html! { code { (rule) } " no longer applies to " (access.host()) "." })
         .notice("Rule removed");
-    Ok(if restricts(&rule) { form.warning("Requests that match it might get more access than now.") } else { form })
+    Ok(if restricts(&rule) {
+        form.warning("Requests that match it might get more access than now.")
+    } else {
+        form
+    })
 }
 
 #[cfg(test)]
@@ -183,7 +200,10 @@ mod tests {
 
     #[test]
     fn rules_are_swapped_with_their_neighbour() {
-        let rules = BTreeMap::from([(10, "deny"), (15, "allow path /a"), (30, "off")].map(|(number, rule)| (number, rule.to_owned())));
+        let rules = BTreeMap::from(
+            [(10, "deny"), (15, "allow path /a"), (30, "off")]
+                .map(|(number, rule)| (number, rule.to_owned())),
+        );
         for (number, direction, expected) in [
             (10, "up", None),
             (15, "up", Some((10, 15, true))),
@@ -191,7 +211,10 @@ mod tests {
             (30, "down", None),
         ] {
             let found = neighbours(&rules, number, direction);
-            assert_eq!(found.map(|(lower, higher)| (lower, higher, widens(&rules[&higher], &rules[&lower]))), expected);
+            assert_eq!(
+                found.map(|(lower, higher)| (lower, higher, widens(&rules[&higher], &rules[&lower]))),
+                expected
+            );
         }
     }
 }

@@ -11,7 +11,12 @@ const NAMED_MAX: usize = 2;
 pub(super) fn accounts(sign_in: &SignInAccess, org: &str) -> Vec<String> {
     let members = sign_in.members.then(|| format!("all members of {org}"));
     let roles = sign_in.roles.iter().map(|role| format!("role {role}"));
-    ["administrators".to_owned()].into_iter().chain(members).chain(roles).chain(sign_in.users.iter().cloned()).collect()
+    ["administrators".to_owned()]
+        .into_iter()
+        .chain(members)
+        .chain(roles)
+        .chain(sign_in.users.iter().cloned())
+        .collect()
 }
 
 /// Joins names with commas, and the last one with a word.
@@ -25,7 +30,11 @@ pub(super) fn join(names: &[impl AsRef<str>], word: &str) -> String {
 
 /// Returns the secrets that are stored. They give access while the resource is protected, and needs no second factor.
 pub(super) fn shared_secrets(settings: &ResourceAccess) -> Vec<&'static str> {
-    let all = [(settings.pin, "the PIN"), (settings.password, "the password"), (!settings.basic.is_empty(), "Basic credentials")];
+    let all = [
+        (settings.pin, "the PIN"),
+        (settings.password, "the password"),
+        (!settings.basic.is_empty(), "Basic credentials"),
+    ];
     all.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).collect()
 }
 
@@ -80,10 +89,22 @@ fn the_sentence_names_everyone_with_access() {
     for (changes, has_key, expected) in [
         (json!({ "access": "public", "pin": true }), true, "Public: anyone can open it."),
         (json!({ "access": "public", "device": true }), false, "Anyone with a known device can open it."),
-        (json!({ "access": "public", "rules": { "1": "deny", "2": "allow" } }), false, "Public: anyone can open it, unless a rule denies the request."),
+        (
+            json!({ "access": "public", "rules": { "1": "deny", "2": "allow" } }),
+            false,
+            "Public: anyone can open it, unless a rule denies the request.",
+        ),
         (json!({}), false, "No one can open it."),
-        (json!({ "rules": { "1": "allow path /a" } }), false, "No one can open it. Rules also allow some requests from anyone."),
-        (json!({ "pin": true, "device": true }), true, "Only visitors with the PIN or a link or token can open it, from a known device."),
+        (
+            json!({ "rules": { "1": "allow path /a" } }),
+            false,
+            "No one can open it. Rules also allow some requests from anyone.",
+        ),
+        (
+            json!({ "pin": true, "device": true }),
+            true,
+            "Only visitors with the PIN or a link or token can open it, from a known device.",
+        ),
         (
             json!({ "signIn": staff, "pin": true, "guests": ["g@x"], "needsSecondFactor": true }),
             false,
