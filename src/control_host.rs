@@ -38,7 +38,12 @@ impl ControlHost {
         ctx: &NodeContext,
         shutdown: CancellationToken,
     ) -> Self {
-        let dashboard = Arc::new(Dashboard::new(ctx.cluster.clone(), for_pages(api.clone()), shutdown));
+        let dashboard = Arc::new(Dashboard::new(
+            ctx.cluster.clone(),
+            ctx.peers.clone(),
+            for_pages(api.clone()),
+            shutdown,
+        ));
         Self { control, accounts: Arc::new(AccountPages::new(gate)), dashboard, api }
     }
 

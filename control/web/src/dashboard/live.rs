@@ -206,9 +206,12 @@ impl Stream {
     }
 
     /// Changes whenever pages have to be updated at once.
-    fn version(&self) -> (Revision, Option<NodeId>, bool) {
-        let cluster = &self.dashboard.cluster;
-        (cluster.state().revision(), cluster.leader(), cluster.status().has_leader_contact())
+    fn version(&self) -> (Revision, Option<NodeId>, bool, Vec<NodeId>) {
+        let Dashboard { cluster, peers, .. } = &*self.dashboard;
+        let state = cluster.state();
+        // A lost node is a problem before the leader has marked it as down.
+        let lost = state.nodes().keys().copied().filter(|node| peers.is_suspect(*node)).collect();
+        (state.revision(), cluster.leader(), cluster.status().has_leader_contact(), lost)
     }
 
     /// Returns the page and the time until its next update, or why there are no more updates.

@@ -27,6 +27,7 @@ use http::{Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use pangolin_core::{Actor, UserId, access::rights::Rights, id::SessionId};
 use pangolin_edge::EdgeBody;
+use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
 use routes::{Handler, Routes};
 use tokio_util::sync::CancellationToken;
@@ -43,6 +44,7 @@ pub type SessionKey = (UserId, SessionId);
 /// Serves the dashboard.
 pub struct Dashboard {
     cluster: Cluster,
+    peers: Peers,
     api: CallApi,
     routes: Routes,
     streams: live::Streams,
@@ -52,8 +54,8 @@ pub struct Dashboard {
 impl Dashboard {
     /// Prepares the pages. Live updates end with `shutdown`.
     #[must_use]
-    pub fn new(cluster: Cluster, api: CallApi, shutdown: CancellationToken) -> Self {
-        Self { cluster, api, routes: pages::all(), streams: live::Streams::default(), shutdown }
+    pub fn new(cluster: Cluster, peers: Peers, api: CallApi, shutdown: CancellationToken) -> Self {
+        Self { cluster, peers, api, routes: pages::all(), streams: live::Streams::default(), shutdown }
     }
 
     /// Returns whether a request is for the dashboard. The first page of users without access to it lists their applications.
