@@ -126,12 +126,12 @@ pub(super) async fn body(ctx: &PageContext, at: &str, content: &Content, notice:
             header {
                 .bar { div {
                     (mark(ctx))
-                    (menu(ctx, at, problems))
                     form.ask action="/why" role="search" aria-label="Find out why" {
                         input name="name" type="search" aria-label="Host, site or node" placeholder="Host, site or node"
                             autocomplete="off" required;
                         button { "Why?" }
                     }
+                    (menu(ctx, at, problems))
                 } }
                 (banner(ctx))
             }
