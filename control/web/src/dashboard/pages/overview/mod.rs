@@ -11,7 +11,7 @@ use pangolin_wire::{Failure, ProblemList, endpoints::UsageQuery};
 pub(in crate::dashboard) use problems::signs;
 pub(super) use problems::{partial_note, remedy};
 
-use super::events;
+use super::{events, sites};
 pub(in crate::dashboard) use super::requests::traffic;
 use crate::dashboard::{
     components::section,
@@ -44,7 +44,7 @@ pub(super) fn missing_part(id: &str) -> Markup {
 async fn show(ctx: PageContext) -> Shown {
     let (list, map, gauges, events, system) = tokio::join!(
         ctx.problems(),
-        Box::pin(super::sites::line_map(&ctx, SITES_SHOWN)),
+        Box::pin(sites::line_map(&ctx, SITES_SHOWN)),
         Box::pin(traffic(&ctx, UsageQuery::default())),
         Box::pin(events::recent(&ctx, "", "")),
         Box::pin(system::describe(&ctx)),
@@ -59,7 +59,7 @@ async fn show(ctx: PageContext) -> Shown {
             @if list.application_count == 0 && ctx.can_change_anything() { (invitation()) }
         }
         .two {
-            (section("Nodes and sites", "", map))
+            (section("Nodes and sites", html! { span.legend { span.first { "home node, used first" } span { "standby" } } }, map))
             (section("Traffic", html! { a href="/usage" { "last hour" } }, gauges))
         }
         .two {
