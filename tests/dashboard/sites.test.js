@@ -54,7 +54,7 @@ test('a site can be changed without JavaScript', async () => {
   assert.equal((await siteOf('shed')).enabled, true);
 
   assert.match((await submit(page, '/sites/lab/shed/local', { mode: 'chosen' }, { fails: true })).error, /at least one node/);
-  const local = await submit(page, '/sites/lab/shed/local', { mode: 'chosen', Nodes: ['n1', 'n3'] });
+  const local = await submit(page, '/sites/lab/shed/local', { mode: 'chosen', nodes: ['n1', 'n3'] });
   assert.match(local.command, /site local shed --org lab --node n1 --node n3$/);
   assert.match(local.file, /n3/);
   assert.equal((await siteOf('shed')).local.length, 2);

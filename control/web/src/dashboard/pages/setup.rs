@@ -111,7 +111,8 @@ async fn domain(ctx: PageContext) -> Prepared {
         domains(&ctx).await?.into_iter().find(|domain| domain.domain_id.is_none()).map(|zone| zone.name);
     let introduction = html! {
         p {
-            "Each application gets a name in this domain, such as wiki." (zone.as_ref().map_or("example.com", HostName::as_str)) "."
+            "Each application gets a name in this domain, \
+                such as wiki." (zone.as_ref().map_or("example.com", HostName::as_str)) "."
             @if let Some(zone) = &zone { " The cluster already uses " (zone) ", so that is the quickest choice." }
         }
     };
@@ -207,7 +208,8 @@ fn next_steps(ctx: &PageContext, resource: &str) -> Markup {
             li { a href={ (resource) "/access" } { "Choose who has access" } ", and invite people" }
             @if ctx.can_change(None) {
                 li { a href="/nodes/add" { "Add nodes" } ": with 3, the cluster can lose one" }
-                li { a href="/backups" { "Check the backups" } (with_code(", and keep the recovery key from `init` away from the hosts")) }
+                li { a href="/backups" { "Check the backups" } (with_code(", and keep the recovery key from \
+                    `init` away from the hosts")) }
                 li { a href="/settings" { "Set up alerts" } ", so that you learn about problems first" }
             }
         }

@@ -3,7 +3,7 @@
 use maud::html;
 use pangolin_core::{NodeId, model::SiteSpec};
 use pangolin_wire::{
-    Site, SiteSummary,
+    Failure, Site, SiteSummary,
     endpoints::{DeleteSite, GetSite, GetSiteSettings, PostSite, PostSiteLocal, PostSiteSettings},
 };
 use serde_json::{Value, json};
@@ -51,20 +51,31 @@ async fn about(ctx: &PageContext, site: &Site, form: ChangeForm) -> Result<Chang
 fn with_file(
     form: ChangeForm,
     site: &Site,
-    fields: impl Fn(Value) -> Value + Send + Sync + 'static,
+    fields: impl Fn(Value) -> Result<Value, Failure> + Send + Sync + 'static,
 ) -> ChangeForm {
     let object = Object::site(&site.org_id, &site.nice_id);
     form.file(move |ctx, body| {
         let (object, fields) = (object.clone(), fields(body));
-        async move { object.change(&ctx, |entry| file::merge(entry, &fields)).await }
+        async move {
+            let fields = fields?;
+            object.change(&ctx, |entry| file::merge(entry, &fields)).await
+        }
     })
 }
 
-/// Returns the names of the nodes that are chosen in the form for local sites.
-fn chosen_nodes<'a>(names: &'a [(NodeId, String)], mode: &Value, ids: &Value) -> Vec<&'a str> {
-    let is_chosen =
-        |id: NodeId| mode == "chosen" && ids.as_array().is_some_and(|ids| ids.contains(&json!(id)));
-    names.iter().filter(|(id, _)| is_chosen(*id)).map(|(_, name)| name.as_str()).collect()
+/// Returns the nodes that the form for local sites selects. Empty: all. None: the site has a connector.
+fn local_nodes(mode: &Value, chosen: &Value) -> Result<Option<Vec<NodeId>>, Failure> {
+    let chosen: Vec<NodeId> = serde_json::from_value(chosen.clone()).unwrap_or_default();
+    match mode.as_str() {
+        Some("every") => Ok(Some(Vec::new())),
+        Some("chosen") if chosen.is_empty() => Err(invalid("nodes", "choose at least one node")),
+        Some("chosen") => Ok(Some(chosen)),
+        _ => Ok(None),
+    }
+}
+
+fn names_of<'a>(names: &'a [(NodeId, String)], ids: &[NodeId]) -> Vec<&'a str> {
+    names.iter().filter(|(id, _)| ids.contains(id)).map(|(_, name)| name.as_str()).collect()
 }
 
 fn resources(status: &SiteSummary) -> String {
@@ -83,7 +94,7 @@ async fn edit(ctx: PageContext) -> Prepared {
         .described_by::<SiteSpec>()
         .button("Save the site")
         .notice("Site saved");
-    let form = with_file(form, &site, |body| body);
+    let form = with_file(form, &site, Ok);
     Ok(about(&ctx, &site, form).await?.command(move |command| {
         command
             .if_changed(&["name"], |command| run(command, "site update", &site).option("--name", "name"))
@@ -115,7 +126,7 @@ async fn set_enabled(ctx: PageContext, enabled: bool) -> Prepared {
     } else {
         form.consequence("Its settings and its secret remain, so you can enable it again.")
     };
-    let form = with_file(form, &site, |body| body);
+    let form = with_file(form, &site, Ok);
     Ok(about(&ctx, &site, form)
         .await?
         .command(move |command| run(command, "site update", &site).with("--enabled", enabled)))
@@ -132,32 +143,27 @@ async fn local(ctx: PageContext) -> Prepared {
     let modes = [
         ("connector", "Through its connector"),
         ("every", "Directly, from every node"),
-        ("chosen", "Directly, from the nodes below"),
+        ("chosen", "Directly, from the chosen nodes"),
     ];
     let names: Vec<(NodeId, String)> = nodes.into_iter().map(|node| (node.node_id, node.name)).collect();
     let mut form = ChangeForm::new(format!("How nodes reach {}", site.name), &PostSiteLocal(site.site_id))
-        .introduction(html! { p.soft { "If nodes can reach the targets themselves, for example in the same network, the site is local and needs no connector." } })
+        .introduction(html! { p.soft { "If nodes can reach the targets themselves, \
+            for example in the same network, the site is local and needs no connector." } })
         .fields([
             Field::radios("mode", "Nodes reach its targets", modes).value(mode).required(),
-            Field::checks("nodes", "Nodes", names.clone())
+            Field::checks("nodes", "Chosen nodes", names.clone())
                 .value(&site.local)
-                .hint("The other nodes send their requests through one of these. Choose several, so that one can fail."),
+                .hint("Only for the last option. Other nodes send requests through one of these, so choose several."),
         ])
         .warning(format!(
-            "With direct connections, administrators of {} can publish every address that these nodes can reach, unless local_targets in their configuration denies it.",
+            "With direct connections, administrators of {} can publish every address that these nodes can reach. \
+             To limit that, set local_targets in the configuration of the nodes.",
             site.org_id
         ))
         .button("Save the site")
         .notice("Site saved")
         .action(|submission| async move {
-            let chosen = &submission.body["nodes"];
-            let nodes = match submission.text("mode").as_str() {
-                "connector" => Value::Null,
-                "every" => json!([]),
-                // The API would take an empty list as every node.
-                _ if submission.text("nodes").is_empty() => return Err(invalid("nodes", "choose at least one node")),
-                _ => chosen.clone(),
-            };
+            let nodes = local_nodes(&submission.body["mode"], &submission.body["nodes"])?;
             submission.send_body::<Value>(&json!({ "nodes": nodes })).await.map(|_| Done::Back)
         });
     if status.resource_count > 0 {
@@ -165,17 +171,19 @@ async fn local(ctx: PageContext) -> Prepared {
     }
     let known = names.clone();
     let form = with_file(form, &site, move |body| {
-        let nodes = chosen_nodes(&known, &body["mode"], &body["nodes"]);
-        json!({ "local": (body["mode"] != "connector").then_some(nodes) })
+        let nodes = local_nodes(&body["mode"], &body["nodes"])?;
+        Ok(json!({ "local": nodes.map(|ids| names_of(&known, &ids)) }))
     });
     Ok(about(&ctx, &site, form).await?.command(move |command| {
-        let chosen = chosen_nodes(&names, command.value("mode"), command.value("nodes"));
-        let command = run(command, "site local", &site).flag("--off", "mode", "connector").flag(
-            "--every-node",
-            "mode",
-            "every",
-        );
-        chosen.into_iter().fold(command, |command, name| command.with("--node", name))
+        let Ok(nodes) = local_nodes(command.value("mode"), command.value("nodes")) else { return command };
+        let command = run(command, "site local", &site);
+        match nodes.as_deref() {
+            None => command.word("--off"),
+            Some([]) => command.word("--every-node"),
+            Some(ids) => {
+                names_of(&names, ids).into_iter().fold(command, |command, name| command.with("--node", name))
+            }
+        }
     }))
 }
 
@@ -208,4 +216,17 @@ async fn remove(ctx: PageContext) -> Prepared {
         async move { object.remove(&ctx).await }
     });
     Ok(about(&ctx, &site, form).await?.command(move |command| run(command, "site delete", &site)))
+}
+
+#[test]
+fn an_empty_choice_never_selects_every_node() {
+    for (mode, chosen, expected) in [
+        ("connector", json!([1]), Some(None)),
+        ("every", json!([1]), Some(Some(vec![]))),
+        ("chosen", json!([1]), Some(Some(vec![NodeId(1)]))),
+        ("chosen", json!([]), None),
+        ("chosen", Value::Null, None),
+    ] {
+        assert_eq!(local_nodes(&json!(mode), &chosen).ok(), expected, "{mode} {chosen}");
+    }
 }

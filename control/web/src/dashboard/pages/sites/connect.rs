@@ -48,10 +48,16 @@ fn path_within(ctx: &PageContext, site: &Site, page: &str) -> String {
 pub(in crate::dashboard) async fn add(ctx: PageContext) -> Prepared {
     let orgs = OrgChoice::load(&ctx).await?;
     let form = ChangeForm::new("Add a site", &PutSite(orgs.default.clone()))
-        .introduction(html! { p.soft { "A site is the private network in which your applications run. A small connector there keeps encrypted tunnels to the nodes, and needs no open port." } })
+        .introduction(html! { p.soft { "A site is the private network in which your applications run. \
+        A small connector there keeps encrypted tunnels to the nodes, and needs no open port." } })
         .fields([
             Field::text("name", "Name of the site").placeholder("Home").required(),
-            Field::text("niceId", "Short name").hint("For commands and files. By default, it follows from the name.").advanced(),
+            Field::text("niceId", "Short name")
+                .hint(
+                    "For commands and files. By default, \
+                it follows from the name.",
+                )
+                .advanced(),
         ])
         .consequence("The next page shows the command that starts the connector.")
         .button("Add the site")
@@ -59,9 +65,15 @@ pub(in crate::dashboard) async fn add(ctx: PageContext) -> Prepared {
             command.run("site create").option("--nice-id", "niceId").option("--org", "orgId").argument("name")
         })
         .file(|ctx, body| async move {
-            let (org, name) = (body["orgId"].as_str().unwrap_or_default().parse(), body["name"].as_str().unwrap_or_default());
-            let short = body["niceId"].as_str().map_or_else(|| Slug::from_title(name), |short| short.parse().ok());
-            let (Ok(org), Some(short)) = (org, short) else { return Err(invalid("niceId", "enter a valid short name")) };
+            let (org, name) = (
+                body["orgId"].as_str().unwrap_or_default().parse(),
+                body["name"].as_str().unwrap_or_default(),
+            );
+            let short =
+                body["niceId"].as_str().map_or_else(|| Slug::from_title(name), |short| short.parse().ok());
+            let (Ok(org), Some(short)) = (org, short) else {
+                return Err(invalid("niceId", "enter a valid short name"));
+            };
             Object::site(&org, short).create(&ctx, json!({ "name": name })).await
         })
         .action(create);
@@ -100,7 +112,10 @@ pub(in crate::dashboard) async fn invite(ctx: PageContext) -> Prepared {
             .consequence("The next page shows a command with the invitation. It works once.")
             .button("Create the invitation");
     if site.connector.is_some() {
-        form = form.warning("When the invitation is used, the current connector is disconnected, and its secret stops working.");
+        form = form.warning(
+            "When the invitation is used, the current connector is disconnected, \
+            and its secret stops working.",
+        );
     }
     if site.local.is_some() {
         form = form.warning("Nodes reach this site directly, so they don't use a connector.");
@@ -154,7 +169,8 @@ async fn replace_secret(ctx: PageContext) -> Prepared {
             let created: CreatedSite = submission.send().await?;
             let commands = html! {
                 (instructions::with_secret(&created, true))
-                @if created.secret.is_none() { p.note.warn { "This form was sent before, and its secret can't be shown again. If you don't have it, replace it again." } }
+                @if created.secret.is_none() { p.note.warn { "This form was sent before, \
+                    and its secret can't be shown again. If you don't have it, replace it again." } }
             };
             Ok(show_commands(&submission.ctx, &created.site, &commands, false).await)
         }))
@@ -170,7 +186,7 @@ async fn show_commands(ctx: &PageContext, site: &Site, commands: &Markup, replac
     let body = html! {
         p.soft { "Run one of these commands on any host in its network. They are shown only once." }
         .platforms { (commands) }
-        #live-connection role="status" { @if let Some(list) = &list { (progress(ctx, list, replaces)) } }
+        #live-connection { @if let Some(list) = &list { (progress(ctx, list, replaces)) } }
         noscript { p.section.thin { a.button href=(address) { "Check the connection" } } }
     };
     Done::Show(page(ctx, site, &body).live_from(address))
@@ -182,9 +198,12 @@ pub(in crate::dashboard) async fn connection(ctx: PageContext) -> Shown {
     let list = list_with(&ctx, site).await?;
     let body = html! {
         @if ctx.can_change(Some(&site.org_id)) {
-            p.soft { "If you no longer have the command for the connector, " a href=(path_within(&ctx, site, "invite")) { "create a new one" } "." }
+            p.soft {
+                "If you no longer have the command for the connector, "
+                a href=(path_within(&ctx, site, "invite")) { "create a new one" } "."
+            }
         }
-        #live-connection role="status" { (progress(&ctx, &list, ctx.filter("replaces").is_some())) }
+        #live-connection { (progress(&ctx, &list, ctx.filter("replaces").is_some())) }
         noscript { p.section.thin { a.button href=(ctx.address) { "Check again" } } }
     };
     Ok(page(&ctx, site, &body).refresh_every(REFRESH))
@@ -217,7 +236,7 @@ fn progress(ctx: &PageContext, list: &SiteSummaryList, replaces: bool) -> Markup
         text::address(publish, &[("org", site.org_id.as_str()), ("site", &site.site_id.to_string())]);
     let is_new = status.resource_count == 0 && ctx.can_change(Some(&site.org_id));
     html! {
-        ul.todo {
+        ul.todo aria-live="polite" {
             li.done { "The site exists" }
             @if has_connector { li.done { "Its connector has signed in" (origin(status)) } }
             @else if site.enabled { li.now { "Waiting for its connector" } }
@@ -229,7 +248,8 @@ fn progress(ctx: &PageContext, list: &SiteSummaryList, replaces: bool) -> Markup
         @else {
             details {
                 summary { "Not connecting?" }
-                p.soft { (with_code("Run `pangolin-connector doctor` on that host. It tests every name and port, and shows what is blocked.")) }
+                p.soft { (with_code("Run `pangolin-connector doctor` on that host. \
+                    It tests every name and port, and shows what is blocked.")) }
             }
         }
         p.row.section.thin {

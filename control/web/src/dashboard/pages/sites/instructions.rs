@@ -35,13 +35,16 @@ fn trust(is_internal: bool) -> (&'static str, &'static str, Markup) {
         return ("", "", html! {});
     }
     let note = html! {
-        p.soft { "The cluster has no public certificate yet. " a href="/sites/ca.pem" download { "Download ca.pem" } ", and copy it to that host first." }
+        p.soft {
+            "The cluster has no public certificate yet. "
+            a href="/sites/ca.pem" download { "Download ca.pem" } ", and copy it to that host first."
+        }
     };
     ("SSL_CERT_FILE=ca.pem ", " --ca-file ca.pem", note)
 }
 
 pub(super) fn with_invitation(CreatedInvitation { invitation, expires_at }: &CreatedInvitation) -> Markup {
-    let expiry = html! { p.soft { "The invitation works once, until " (time(*expires_at)) ", " (expires_at.to_string().get(11..16).unwrap_or_default()) "." } };
+    let expiry = html! { p.soft { "The invitation works once, until " (time(*expires_at)) "." } };
     let invitation = quote(invitation);
     let volume = "--volume site:/var/lib/pangolin-connector";
     html! {
@@ -62,7 +65,8 @@ pub(super) fn with_invitation(CreatedInvitation { invitation, expires_at }: &Cre
         (choice(
             "Docker or Podman",
             false,
-            "Build the image `pangolin-connector` from the `Containerfile` in the source code. The volume keeps the credentials:",
+            "Build the image `pangolin-connector` from the `Containerfile` in the source code. \
+                The volume keeps the credentials:",
             &format!("docker run --detach --restart always {volume} pangolin-connector run {invitation}"),
             &expiry,
         ))
@@ -81,7 +85,8 @@ pub(super) fn with_secret(created: &CreatedSite, is_open: bool) -> Markup {
             is_open,
             "For a configuration that you write yourself:",
             &format!(
-                "(umask 077; printf %s {secret} > {file})\npangolin-connector --id {id} --secret-file {file} --endpoint {endpoint}{option}"
+                "(umask 077; printf %s {secret} > {file})\npangolin-connector --id {id} --secret-file {file} \
+                    --endpoint {endpoint}{option}"
             ),
             &note,
         ))
@@ -110,7 +115,8 @@ pub(super) fn with_provisioning_key(created: &CreatedProvisioningKey, key: &str)
             "Newt",
             false,
             "It stores the credentials of its site in the file:",
-            &format!("{newt_trust}NEWT_PROVISIONING_KEY={key} CONFIG_FILE=newt.json newt --endpoint {endpoint} --disable-clients"),
+            &format!("{newt_trust}NEWT_PROVISIONING_KEY={key} CONFIG_FILE=newt.json newt --endpoint \
+                {endpoint} --disable-clients"),
             &note,
         ))
     }

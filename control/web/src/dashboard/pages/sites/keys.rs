@@ -149,7 +149,8 @@ async fn show_key(submission: Arc<Submission>) -> Result<Done, Failure> {
                 (copy(key))
                 .platforms { (instructions::with_provisioning_key(&created, key)) }
             } @else {
-                p.note.warn { "This form was sent before, and its key can't be shown again. If you don't have the key, remove it and create another one." }
+                p.note.warn { "This form was sent before, and its key can't be shown again. \
+                    If you don't have the key, remove it and create another one." }
             }
             p.section.thin { a.button.primary href=(list) { "Done" } }
         }

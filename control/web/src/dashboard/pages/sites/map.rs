@@ -83,7 +83,8 @@ pub(super) fn empty(ctx: &PageContext) -> Markup {
                 circle.ring cx="16" cy="32" r="9" {}
                 circle.ring.open cx="220" cy="32" r="9" {}
             }
-            p { b { "There is no site yet." } " A site is a private network with applications. Its connector needs no open port." }
+            p { b { "There is no site yet." } " A site is a private network with applications. \
+                Its connector needs no open port." }
             @if ctx.can_change_anything() { a.button href="/sites/new" { "Add the first site" } }
         }
     }

@@ -94,7 +94,11 @@ fn summary(status: &SiteSummary) -> Markup {
         @if let Some(outage) = map::current_outage(status) { " since " (time(outage.since)) }
         @else if status.state == "online" {
             @if status.site.local.is_some() { ", reached directly by " (nodes) "." } @else { ", connected to " (nodes) "." }
-            @match status.tunnels.len() { 0 | 1 => {}, 2 => " One of them can fail.", count => { " Any " (count - 1) " of them can fail." } }
+            @match status.tunnels.len() {
+                0 | 1 => {},
+                2 => " One of them can fail.",
+                count => { " Any " (count - 1) " of them can fail." }
+            }
         }
     }
 }
@@ -211,7 +215,8 @@ fn tasks(ctx: &PageContext, status: &SiteSummary) -> Markup {
             (task("invite", "Invite a connector", "Shows a command that installs a connector, for example on a new host."))
             (task("secret", "Replace the secret", "For a Newt or your own configuration, or if others know the secret."))
             @if ctx.can_change(None) {
-                (task("local", "Choose how to reach it", "Nodes in the same network can reach its targets without a connector."))
+                (task("local", "Choose how to reach it", "Nodes in the same network can reach its targets \
+                    without a connector."))
             }
             (task("remove", "Remove the site", "Possible when no resource has a target in it."))
         }
