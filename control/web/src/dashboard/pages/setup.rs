@@ -1,12 +1,12 @@
 //! The first run: from a new account to a published application. It stores no progress, but looks at what exists.
 
 use maud::{Markup, html};
-use pangolin_core::HostName;
+use pangolin_core::{HostName, typed::short_name};
 use pangolin_wire::{
     AccessMode, DomainStatus, Failure,
     endpoints::{
-        DomainStatusQuery, GetDomainStatus, GetResource, GetResourceSummaries, GetSiteSummaries, GetWhy,
-        ResourcesQuery, SitesQuery, WhyQuery,
+        DomainStatusQuery, GetDomainStatus, GetOrgs, GetResource, GetResourceSummaries, GetSiteSummaries,
+        GetWhy, ResourcesQuery, SitesQuery, WhyQuery,
     },
 };
 use serde_json::json;
@@ -109,6 +109,10 @@ async fn domains(ctx: &PageContext) -> Result<Vec<DomainStatus>, Failure> {
 async fn domain(ctx: PageContext) -> Prepared {
     let zone =
         domains(&ctx).await?.into_iter().find(|domain| domain.domain_id.is_none()).map(|zone| zone.name);
+    // Like `pangolinctl publish`, name the first organisation after the cluster, whose default name is this label.
+    let is_first = ctx.get(GetOrgs).await?.orgs.is_empty();
+    let org = zone.as_ref().filter(|_| is_first).and_then(|zone| zone.as_str().split('.').next());
+    let org = org.and_then(|label| short_name(label).ok());
     let introduction = html! {
         p {
             "Each application gets a name in this domain, \
@@ -119,7 +123,7 @@ async fn domain(ctx: PageContext) -> Prepared {
     let form = dns::add_domain_form(ctx)
         .await?
         .introduction(introduction)
-        .filled_from(&json!({ "baseDomain": zone }));
+        .filled_from(&json!({ "baseDomain": zone, "org": org }));
     Ok(frame_form(form, Step::Domain, RECORDS))
 }
 
@@ -137,7 +141,7 @@ async fn records(ctx: PageContext) -> Shown {
     let title = "Point your domain to the cluster";
     let main = html! {
         h1 { (title) }
-        p { "Add these records at your DNS provider. The cluster checks them, and you can continue in the meantime." }
+        p { "Visitors find the cluster through DNS records at your provider. You can continue while some are missing." }
         @for section in sections { (section) }
         p.row.section.thin {
             a.button.primary href=(if has_domain { SITE } else { DOMAIN }) { "Continue" }

@@ -11,8 +11,8 @@ use pangolin_wire::{Failure, ProblemList, endpoints::UsageQuery};
 pub(in crate::dashboard) use problems::signs;
 pub(super) use problems::{partial_note, remedy};
 
-use super::{events, sites};
 pub(in crate::dashboard) use super::requests::traffic;
+use super::{events, sites};
 use crate::dashboard::{
     components::section,
     content::{Content, Shown},

@@ -174,7 +174,8 @@ async fn local(ctx: PageContext) -> Prepared {
         let nodes = local_nodes(&body["mode"], &body["nodes"])?;
         Ok(json!({ "local": nodes.map(|ids| names_of(&known, &ids)) }))
     });
-    Ok(about(&ctx, &site, form).await?.command(move |command| {
+    // The endpoint does not support If-Match, so only the values of the fields are compared.
+    Ok(about(&ctx, &site, form).await?.if_match(None).command(move |command| {
         let Ok(nodes) = local_nodes(command.value("mode"), command.value("nodes")) else { return command };
         let command = run(command, "site local", &site);
         match nodes.as_deref() {
