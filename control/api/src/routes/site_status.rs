@@ -67,10 +67,11 @@ async fn list(call: CallTo<GetSiteSummaries>) -> Reply<GetSiteSummaries> {
     }
     sites.retain(|(state, _)| wanted.as_ref().is_none_or(|wanted| wanted == state));
     sites.sort_by_cached_key(|(name, site)| {
+        let is_unused = state.targets_at(site.id).next().is_none();
         // Resources fail while their site waits for its first connector.
-        let is_awaited = *name == "waiting" && state.targets_at(site.id).next().is_some();
+        let is_awaited = *name == "waiting" && !is_unused;
         let rank = STATES.iter().position(|known| known == name).filter(|_| !is_awaited);
-        (rank.unwrap_or(1), site.name.to_lowercase(), site.id)
+        (rank.unwrap_or(1), is_unused, site.name.to_lowercase(), site.id)
     });
     let online = sites.iter().filter(|(state, _)| *state == "online");
     let homes: Vec<_> = online.filter_map(|(_, site)| Some(state.placements().get(&site.id)?.home)).collect();

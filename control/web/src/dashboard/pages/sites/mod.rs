@@ -38,7 +38,7 @@ const STATES: [(&str, &str, Tone); 5] = [
     ("offline", "offline", Tone::Bad),
     ("unknown", "unknown", Tone::Waiting),
     ("online", "online", Tone::Good),
-    ("waiting", "not connected yet", Tone::Waiting),
+    ("waiting", "waiting", Tone::Waiting),
     ("disabled", "disabled", Tone::Off),
 ];
 

@@ -92,6 +92,7 @@ fn summary(status: &SiteSummary) -> Markup {
     html! {
         (site_state(status))
         @if let Some(outage) = map::current_outage(status) { " since " (time(outage.since)) }
+        @else if status.state == "waiting" { " for its first connector" }
         @else if status.state == "online" {
             @if status.site.local.is_some() { ", reached directly by " (nodes) "." } @else { ", connected to " (nodes) "." }
             @match status.tunnels.len() {
