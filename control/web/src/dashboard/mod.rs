@@ -171,5 +171,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = ROUTES.find(&format!("/sites/{text}"));
     let _ = notice::Notice::decode(&text);
+    let _ = pangolin_wire::Address::with_any_method(&text);
+    let _ = pangolin_wire::yaml::read::<serde_json::Value>(&text);
     form::fuzz(bytes);
 }
