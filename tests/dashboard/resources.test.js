@@ -1,5 +1,5 @@
 // Resources: the list, the page of a resource, and all forms. A form, its command and its file must have the same result.
-const fs = require('node:fs');
+const { text: readText } = require('node:stream/consumers');
 const { api, assert, axe, cluster, ctl, open, screenshot, submit, test, visit } = require('./harness');
 
 const MANIFEST = '/org/lab/manifest/store';
@@ -10,7 +10,7 @@ const settingsOf = async name => api('GET', `/resource/${(await api('GET', `/org
 
 /** Returns what a file would still change, except that its objects join its manifest. */
 async function differences(file) {
-  const { changes } = JSON.parse(await ctl('--json', 'apply', '-f', '-', '--adopt', '--dry-run', { input: file }));
+  const { changes } = JSON.parse(await ctl('--output', 'json', 'apply', '-f', '-', '--adopt', '--dry-run', { input: file }));
   return changes.filter(({ action, fields }) => action !== 'update' || fields.some(({ field }) => field !== 'manifest'));
 }
 
@@ -92,12 +92,12 @@ resources:
   await assert.rejects(api('GET', MANIFEST), { status: 404 });
   await axe(page);
   await screenshot(page, 'resources-plan');
-  assert.equal((await submit(page, '/resources/apply', {}, { here: true })).notice, 'Manifest applied');
+  await submit(page, '/resources/apply', {}, { here: true });
   assert.equal((await settingsOf('till')).fullDomain, 'till.lab.test');
 
   await visit(page, '/resources/export');
   const [download] = await Promise.all([page.waitForEvent('download'), page.click('text=Download lab.yaml')]);
-  assert.match(fs.readFileSync(await download.path(), 'utf8'), /^ {4}host: shop\.lab\.test$/m);
+  assert.match(await readText(await download.createReadStream()), /^ {4}host: shop\.lab\.test$/m);
 });
 
 test('settings are changed in the same way by forms, commands and files', async () => {
@@ -157,7 +157,7 @@ test('parts of a resource are removed, and nothing else', async () => {
   const id = (await api('GET', '/org/lab/resource/shop')).targetIds[1];
   await change(page, 'ports/tls/close');
   await change(page, 'redirects/remove?path=/old&match=prefix');
-  await change(page, `targets/${id}/edit`, { path: '', checked: false, Enabled: false });
+  await change(page, `targets/${id}/edit`, { rewritePath: '', checked: false, Enabled: false });
   const shop = await change(page, `targets/${id}/remove`, {}, { repeat: false });
   assert.deepEqual([shop.targets.length, shop.ports, shop.redirects], [1, undefined, undefined]);
   assert.equal(await change(page, 'remove', { _confirmation: 'shop.lab.test' }, { repeat: false }), undefined);

@@ -37,7 +37,8 @@ response! {
         sites: Vec<SiteReference>,
         /// Whether visitors need permission.
         access: AccessMode,
-        /// The access settings in use: `signIn`, `guests`, `pin`, `password`, `basic`, `device` and `rules`.
+        /// The access settings in use: `signIn`, `guests`, `pin`, `password`, `basic`, `device` and `rules`. With `tls`, that
+        /// port is open, so they don't apply.
         access_settings: Vec<String>,
         /// The certificate that visitors get.
         certificate: Option<ServedCertificate>,

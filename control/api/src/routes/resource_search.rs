@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pangolin_core::{
     ClusterState, HostName,
     certificates::certificate_status,
+    model::traffic::PortKind,
     problems::summary::{ApplicationState, Effects},
     record::{Certificate, Resource, Target},
 };
@@ -161,6 +162,7 @@ fn access_settings(state: &ClusterState, resource: &Resource) -> Vec<String> {
         ("basic", !access.basic.is_empty()),
         ("device", access.device),
         ("rules", !access.rules.is_empty()),
+        ("tls", state.port_spec(resource.id, PortKind::Tls).is_some()),
     ];
     settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()).collect()
 }

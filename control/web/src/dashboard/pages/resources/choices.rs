@@ -1,6 +1,6 @@
 //! The fields in which users choose an organisation or a site, and enter a host name.
 
-use pangolin_core::{HostName, SiteId, Slug, typed::host_name};
+use pangolin_core::{HostName, Slug, typed::host_name};
 use pangolin_wire::{
     Failure, Site,
     endpoints::{GetDomains, GetOrgs, GetSite, GetSiteByName, GetSites, PageQuery},
@@ -49,13 +49,9 @@ pub(super) fn site_label(site: &Site, orgs: &[Slug]) -> String {
 }
 
 /// Returns the field `site`, whose value is `ORG/NAME`. `?site=ID` selects one. None: there is no site.
-pub(super) async fn site_field(
-    ctx: &PageContext,
-    orgs: &[Slug],
-    usual: Option<SiteId>,
-) -> Result<Option<Field>, Failure> {
+pub(super) async fn site_field(ctx: &PageContext, orgs: &[Slug]) -> Result<Option<Field>, Failure> {
     let full_name = |site: &Site| format!("{}/{}", site.org_id, site.nice_id);
-    let selected = match ctx.filter("site").and_then(|id| id.parse().ok()).or(usual) {
+    let selected = match ctx.filter("site").and_then(|id| id.parse().ok()) {
         Some(id) => ctx.get(GetSite(id)).await.ok().filter(|site| orgs.contains(&site.org_id)),
         None => None,
     };
@@ -123,9 +119,13 @@ pub(super) async fn host_field(ctx: &PageContext, orgs: &[Slug]) -> Result<Optio
     }
     has_more |= domains.len() > 3;
     let names: Vec<&str> = domains.iter().map(HostName::as_str).collect();
-    let within = if has_more { "a domain of the organisation".to_owned() } else { names.join(" or ") };
+    let within = if has_more || orgs.len() > 1 {
+        "a domain of the same organisation".to_owned()
+    } else {
+        names.join(" or ")
+    };
     let field = Field::text("fullDomain", "Host name")
-        .placeholder(format!("wiki.{}", names.first().unwrap_or(&"example.com")))
+        .placeholder(format!("wiki.{}", names.first().filter(|_| orgs.len() == 1).unwrap_or(&"example.com")))
         .hint(format!("The name that visitors open. It must be in {within}."));
     let only = domains.pop().filter(|_| domains.is_empty() && !has_more);
     Ok(Some(field.required().parsed(move |text| full_host(text, only.as_ref()))))

@@ -152,6 +152,7 @@ fn row(resource: &ResourceSummary, shows_org: bool, usage: Option<&Usage>) -> [M
         shows_org.then_some(org_id.as_str()),
     ];
     let notes: Vec<&str> = notes.into_iter().flatten().collect();
+    let passes_tls = resource.access_settings.iter().any(|setting| setting == "tls");
     let used =
         usage.and_then(|usage| usage.groups.iter().find(|group| group.id == Some(resource.resource_id.0)));
     [
@@ -160,7 +161,7 @@ fn row(resource: &ResourceSummary, shows_org: bool, usage: Option<&Usage>) -> [M
             @if !notes.is_empty() { " " span.small { (notes.join(", ")) } }
         },
         resource_state(resource),
-        html! { @if resource.targets > 0 { (resource.available_targets) " of " (resource.targets) } },
+        html! { @if resource.targets > 0 { (resource.available_targets) " of " (resource.targets) } @else { span.soft { "none" } } },
         html! {
             @for (position, site) in sites.iter().take(SITES_SHOWN).enumerate() {
                 @if position > 0 { ", " }
@@ -170,7 +171,7 @@ fn row(resource: &ResourceSummary, shows_org: bool, usage: Option<&Usage>) -> [M
         },
         html! { (access(resource.access, &resource.access_settings)) },
         html! {
-            @if let Some(certificate) = &resource.certificate {
+            @if let Some(certificate) = resource.certificate.as_ref().filter(|_| !passes_tls) {
                 @let (tone, left) = validity(certificate);
                 @if tone == Tone::Good { (left) } @else { (state(tone, &left, Some(full_domain.as_str()))) }
             }
@@ -204,6 +205,9 @@ pub(super) fn validity(certificate: &ServedCertificate) -> (Tone, String) {
 /// Returns the ways to get access in a few words.
 fn access(mode: AccessMode, settings: &[String]) -> String {
     let has = |name: &str| settings.iter().any(|setting| setting == name);
+    if has("tls") {
+        return "TLS passthrough".to_owned();
+    }
     let methods = [
         ("signIn", "sign-in"),
         ("guests", "email code"),
@@ -244,6 +248,7 @@ fn states_and_access_are_summed_up() {
         (access(AccessMode::Public, &settings), "public, rules"),
         (access(AccessMode::Protected, &settings), "PIN, rules"),
         (access(AccessMode::Protected, &[]), "protected"),
+        (access(AccessMode::Protected, &["tls".to_owned()]), "TLS passthrough"),
     ] {
         assert_eq!(text, expected);
     }

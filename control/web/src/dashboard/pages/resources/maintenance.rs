@@ -101,7 +101,7 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
             "During maintenance, visitors of {host} get a maintenance page instead of the application."
         ))
         .consequence("Its targets cause no problems or alerts in this time.")
-        .button("Save the maintenance")
+        .button("Save the maintenance settings")
         .notice("Maintenance saved")
         .action(move |submission| {
             let checked = check(&submission.body, &current);

@@ -78,7 +78,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
                 (section("TCP and UDP ports", link("ports/new", "Open a port"), ports::list(&resource, &spec, can_change)))
             }
             div {
-                #live-day { @if let Some(day) = day.filter(|day| day.total.requests > 0) { (last_day(&day)) } }
+                #live-day data-keep[day.is_none()] { @if let Some(day) = day.filter(|day| day.total.requests > 0) { (last_day(&day)) } }
                 (section("Traffic", "last hour", traffic))
                 (section("Settings", link("edit", "Edit the settings"), html! {
                     (settings(&resource, &spec))
@@ -88,7 +88,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         }
         (section("Recent requests", html! { a href={ (base) "/requests" } { "All requests" } }, recent))
         (section("History", html! {
-            a href=(text::address("/events", &[("kind", "resource"), ("object", &object)])) { "All events" }
+            a href=(text::address("/events", &[("kind", "resource"), ("q", &object)])) { "All events" }
         }, history))
     };
     Ok(Content::new(resource.full_domain, main))

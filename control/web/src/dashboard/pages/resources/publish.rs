@@ -22,9 +22,12 @@ use crate::dashboard::{
     text,
 };
 
-/// Returns the organisations that the user can change, and the first of them. Forms need one for their endpoint.
+/// Returns the organisations that the user can change, or the one in `?org=`. Forms need the first one for their endpoint.
 async fn orgs_with_first(ctx: &PageContext) -> Result<(Vec<Slug>, Slug), PageError> {
-    let orgs = own_orgs(ctx).await?;
+    let mut orgs = own_orgs(ctx).await?;
+    if let Some(chosen) = orgs.iter().find(|org| org.as_str() == ctx.query.get("org")) {
+        orgs = vec![chosen.clone()];
+    }
     match orgs.first().cloned() {
         Some(first) => Ok((orgs, first)),
         None if ctx.can_change(None) => Err(PageError::redirect("/setup")),
@@ -39,11 +42,11 @@ fn missing(what: &str, list: &str) -> Markup {
 /// Publishes a web application. With `?setup=1`, the first run continues afterwards.
 pub(in crate::dashboard) async fn publish_form(ctx: PageContext) -> Prepared {
     let (orgs, first) = orgs_with_first(&ctx).await?;
-    let (host, site) = (host_field(&ctx, &orgs).await?, site_field(&ctx, &orgs, None).await?);
+    let (host, site) = (host_field(&ctx, &orgs).await?, site_field(&ctx, &orgs).await?);
     let is_setup = ctx.filter("setup").is_some() || ctx.path().starts_with("/setup");
     let introduction = html! {
         p.soft {
-            "Give a web application in one of your sites a public name with HTTPS."
+            "Publish a web application in one of your sites under a name with HTTPS."
             @if !is_setup { " For redirects, TCP and UDP, " a href="/resources/create" { "start without a target" } "." }
         }
         @if host.is_none() { (missing("domain", "/dns")) }
@@ -66,9 +69,9 @@ pub(in crate::dashboard) async fn publish_form(ctx: PageContext) -> Prepared {
                 .required()
                 .parsed(|text| text.parse::<Address>().map(|address| address.to_string())),
             Field::radios("access", "Who has access?", access).value("members").required(),
-            Field::secret("pin", "PIN").hint("Only for access with a PIN: 6 to 12 digits."),
+            Field::secret("pin", "PIN").placeholder("6 to 12 digits").hint("Only for access with a PIN."),
         ])
-        .consequence("DNS answers with the nodes for this name, and the cluster provides a certificate.")
+        .consequence("The cluster adds the name to DNS, and provides a certificate.")
         .consequence("You can add targets and change the access later.")
         .button("Publish the resource")
         .notice("Resource published")

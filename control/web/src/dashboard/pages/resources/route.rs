@@ -84,8 +84,12 @@ fn address_record(line: &str) -> Option<(u32, IpAddr)> {
     Some((words.nth(1)?.parse().ok()?, words.next_back()?.parse().ok()?))
 }
 
+fn passes_tls(resource: &Resource) -> bool {
+    resource.ports.iter().any(|port| port == "tls")
+}
+
 async fn certificate(ctx: &PageContext, resource: &Resource, summary: &ResourceSummary) -> Markup {
-    if resource.ports.iter().any(|port| port == "tls") {
+    if passes_tls(resource) {
         let content = html! { p { "Nodes forward TLS connections without decrypting them." } };
         return step(Tone::Good, "The target provides the certificate", None, &content);
     }
@@ -126,6 +130,14 @@ async fn certificate(ctx: &PageContext, resource: &Resource, summary: &ResourceS
 }
 
 fn access_step(resource: &Resource, access: &ResourceAccess) -> Markup {
+    let link = Some(("Access settings", format!("{}/access", path(resource))));
+    let is_restricted = access.access == AccessMode::Protected || access.device || !access.rules.is_empty();
+    if passes_tls(resource) {
+        let tone = if is_restricted { Tone::Warning } else { Tone::Good };
+        let content =
+            html! { p { "Only the allowed networks of the port " code { "tls" } " limit who can connect." } };
+        return step(tone, "Access settings don't apply", link, &content);
+    }
     let mut ways = Vec::new();
     if let Some(sign_in) = &access.sign_in {
         ways.extend(sign_in.members.then(|| format!("members of {}", resource.org_id)));
@@ -151,18 +163,17 @@ fn access_step(resource: &Resource, access: &ResourceAccess) -> Markup {
         }
         AccessMode::Protected => ("Visitors must sign in", format!("Access for {}.", ways.join(", "))),
     };
-    let has_ports = !resource.ports.is_empty();
     let content = html! {
         p {
             (details)
             @if access.device && access.access == AccessMode::Protected { " They also need a known device." }
             @if !access.rules.is_empty() { " " (text::count(access.rules.len(), "rule is", "rules are")) " checked first." }
-            @if has_ports && access.access == AccessMode::Protected { " Open ports have no sign-in." }
+            @if is_restricted && !resource.ports.is_empty() { " This does not apply to the open ports." }
         }
     };
     let tone =
         if access.access == AccessMode::Protected && ways.is_empty() { Tone::Warning } else { Tone::Good };
-    step(tone, heading, Some(("Access settings", format!("{}/access", path(resource)))), &content)
+    step(tone, heading, link, &content)
 }
 
 fn targets_step(
@@ -197,7 +208,7 @@ fn targets_step(
             html! {
                 (address)
                 @if let Some(site) = site {
-                    " " span.small { "at " a href={ "/sites/" (resource.org_id) "/" (site.nice_id) } { (site.name) } }
+                    br; span.small { "at " a href={ "/sites/" (resource.org_id) "/" (site.nice_id) } { (site.name) } }
                 }
             },
             health(resource, target),

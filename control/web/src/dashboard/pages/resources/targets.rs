@@ -140,7 +140,7 @@ fn options(mut command: CommandLine, current: Option<&TargetSpec>, before: &Valu
 pub(super) async fn add(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
     let (id, host) = (edited.resource.resource_id, &edited.resource.full_domain);
-    let site = site_field(&ctx, std::slice::from_ref(&edited.resource.org_id), None).await?;
+    let site = site_field(&ctx, std::slice::from_ref(&edited.resource.org_id)).await?;
     let form = edited.form("Add a target", &PutTarget(id), |entry, body| {
         file::push(&mut entry["targets"], file_entry(&split_site(&body["site"]).1.into(), body, None));
     });
