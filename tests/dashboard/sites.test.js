@@ -74,7 +74,9 @@ test('a provisioning key creates a site until it is removed', async () => {
   await axe(page);
   await screenshot(page, 'site-key');
   const key = await page.locator('pre').first().textContent();
-  const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('link', { name: 'ca.pem' }).first().click()]);
+  // Only a navigation counts as a visit of the path, and a link with `download` is none.
+  const follow = link => location.assign(link.href);
+  const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('link', { name: 'ca.pem' }).first().evaluate(follow)]);
   assert.equal(download.suggestedFilename(), 'ca.pem');
   const credentials = `${cluster.directory}/kiosk-${key.split('.')[0]}`;
   const connector = cluster.startConnector({ words: ['--provisioning-key', key, '--credentials-file', credentials] });
