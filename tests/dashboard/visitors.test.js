@@ -41,7 +41,8 @@ async function publish(name, port) {
 test('the link of init leads through password, second factor and recovery codes to the first run', async () => {
   const on = await emptyCluster('visitors.test');
   const page = await open(null, { on });
-  await visit(page, on.initOutput.match(/\/set-password\/\S+/)[0]);
+  const { url } = await on.call('PUT', '/administrator-link', {}, { local: true });
+  await visit(page, new URL(url).pathname);
   assert.equal(await page.innerText('header'), '', 'without a name, pages do not show who runs them');
   await send(page, { name: 'Ada', email: 'ada@example.com', password: 'Password1' });
   await check(page, 'Create the administrator', 'administrator');
@@ -58,7 +59,7 @@ test('the link of init leads through password, second factor and recovery codes 
   const [download] = await Promise.all([page.waitForEvent('download'), page.click('text=Download')]);
   assert.ok(Buffer.concat(await (await download.createReadStream()).toArray()).includes(codes));
   await page.click('text=Continue');
-  await page.waitForURL(url => url.pathname.startsWith('/setup'));
+  await page.waitForURL(({ pathname }) => pathname.startsWith('/setup'));
 });
 
 test('visitors see the operator, and why they do not reach a service', async context => {
@@ -135,7 +136,7 @@ test('signing in returns to the page of the dashboard, with a password and with 
 });
 
 test('an invited administrator arrives at the dashboard after the second factor, without JavaScript', async () => {
-  const { userId } = await api('PUT', '/user', { email: `invited-${Date.now()}@example.com`, administrator: true });
+  const { userId } = await api('PUT', '/user', { email: `invited-${Date.now()}@example.com`, name: 'Bob', administrator: true });
   const { pathname } = new URL((await api('PUT', `/user/${userId}/link`, {})).url);
   await atEachNode(cluster.controlHost, pathname, ({ status }) => status === 200);
   const page = await open(null, { javaScript: false });
