@@ -6,7 +6,7 @@
 //       const { siteId } = await api('PUT', '/org/lab/site', { name: 'shed' });
 //       const page = await open('administrator');
 //       const { command } = await submit(page, '/sites/lab/shed/edit', { Name: 'Garden shed' });
-//       assert.match(command, /^pangolinctl site set shed/);
+//       assert.match(command, /^pangolinctl site update shed/);
 //       assert.equal((await api('GET', `/site/${siteId}`)).name, 'Garden shed');
 //     });
 //

@@ -12,7 +12,7 @@ const numbered = (prefix, count, create) => Object.fromEntries(Array.from({ leng
 /** Applies one manifest for each 5,000 resources, and waits until the connectors are online. */
 async function populate(cluster, { sites, resources, connectors }) {
   const { url } = await cluster.startBackend('many');
-  const secrets = Array.from({ length: connectors }, (_, n) => ({ newtId: `connector${n}`, secret: randomBytes(24).toString('hex') }));
+  const secrets = Array.from({ length: connectors }, (_, n) => ({ newtId: `connector${100_000 + n}`, secret: randomBytes(24).toString('hex') }));
   const site = n => ({
     name: [SCRIPT, IMAGE, FORMULA][n] ?? `Branch ${n}`,
     ...(secrets[n] && { credentials: { id: secrets[n].newtId, secret: { value: secrets[n].secret } } }),

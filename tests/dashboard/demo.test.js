@@ -1,0 +1,43 @@
+// Opens the link that the demo prints, in a browser that knows neither the names nor the certificate of its cluster.
+const { once } = require('node:events');
+const http = require('node:http');
+const { assert, cluster, open, test, until, visit } = require('./harness');
+const { startDemo } = require('./support/demo');
+const { press } = require('./support/forms');
+
+test('the link of the demo opens the dashboard, signed in', async t => {
+  const demo = await startDemo(cluster.programs, '--no-services');
+  t.after(demo.stop);
+  const { origin, port, pathname } = new URL(demo.link);
+  const page = await open(null);
+  await visit(page, `${origin}/sites`, 403);
+  await visit(page, `${demo.link}x`, 403);
+  assert.match(await visit(page, demo.link), /All 3 nodes are up/);
+
+  await visit(page, `${origin}/sites/demo/home/edit`);
+  await page.fill('main [name=name]', 'Cottage');
+  await press(page, page.locator('form.change button.primary'));
+  assert.ok(await page.innerText('.toast'));
+  assert.match(await page.innerText('h1'), /Cottage/);
+
+  const cookie = `pangolin_demo_${port}=${pathname.split('/').at(-1)}`;
+  for (const [method, headers, status] of [
+    ['GET', {}, 200],
+    ['GET', { host: `example.com:${port}` }, 421],
+    ['POST', {}, 403],
+    ['POST', { origin: `http://shop.localhost:${port}` }, 403],
+  ]) {
+    const [response] = await once(http.request(`${origin}/sites/demo/home/edit`, { method, headers: { cookie, ...headers } }).end(), 'response');
+    assert.equal(response.resume().statusCode, status, `${method} with ${JSON.stringify(headers)}`);
+  }
+
+  await visit(page, `${origin}/sign-out`);
+  await press(page, page.getByRole('button', { name: 'Sign out' }));
+  await visit(page, `${origin}/applications`);
+  await page.click(`a[href^="http://wiki.localhost:${port}"]`);
+  await page.getByText('hello from wiki').waitFor();
+
+  await visit(page, origin);
+  demo.type('kill n1');
+  await until('an update from another node', async () => /2 of 3 nodes are up[^]*Served by n[23]/.test(await page.innerText('body')));
+});
