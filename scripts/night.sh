@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Runs the tests that take too long for each change, one after the other, and continues after a failure: 2,000 seeds of the
 # simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night" and
-# "problems" (root), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, WireGuard in Debian's
-# kernel under QEMU, and the installation of the release packages (root). This takes several hours on two cores.
+# "problems" (root), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, the dashboard in every
+# view, WireGuard in Debian's kernel under QEMU, and the installation of the release packages (root). This takes several hours on two cores.
 #
 #     night.sh [--quick] [--only PART,PART...] [--out DIR]
 #
 #     --quick        a tenth of each, to test this script
-#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, fuzz, api, sign-in, kernel, packages
+#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, fuzz, api, sign-in, dashboard, kernel, packages
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
 # A part that can't run here prints a line `skipped: REASON`. The last line is one JSON object with the result of each part.
@@ -100,6 +100,7 @@ if wanted fuzz; then
 fi
 if wanted api; then part api ./scripts/ci/api-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted sign-in; then part sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted dashboard; then part dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted kernel; then part kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted packages; then part packages ./scripts/ci/install-test.sh --release; fi
 if [[ ${#results[@]} -eq 0 ]]; then

@@ -5,9 +5,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/ci/api-test.sh scripts/ci/sign-in-test.sh scripts/ci/kernel-test.sh scripts/ci/kernel-test/guest.sh)
+SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/ci/api-test.sh scripts/ci/sign-in-test.sh scripts/ci/kernel-test.sh scripts/ci/kernel-test/guest.sh
+    .ci/run scripts/ci/browser-tools.sh scripts/ci/dashboard-test.sh scripts/bench/dashboard.sh scripts/screenshots.sh)
 PYTHON_SCRIPTS=(scripts/ci/release-data/people.py)
-BROWSER_SCRIPTS=(control/web/src/templates/{controls,fragment,reload}.js)
+BROWSER_SCRIPTS=(control/web/src/templates/{controls,fragment,reload}.js control/web/src/dashboard/assets/page.js)
 PYTHON_TOOLS=(ruff==0.14.0 mypy==1.18.2)
 NODE_TOOLS=(oxlint@1.20.0 typescript@5.9.3)
 
@@ -34,5 +35,5 @@ fi
 shellcheck "${SHELL_SCRIPTS[@]}"
 "$tools/python/bin/ruff" check --no-cache "${PYTHON_SCRIPTS[@]}"
 PYTHONPATH="$tools/python" python3 -m mypy --strict --cache-dir /dev/null "${PYTHON_SCRIPTS[@]}"
-"$tools/node_modules/.bin/oxlint" --deny-warnings "${BROWSER_SCRIPTS[@]}" scripts/ci/sign-in-test/provider.js
-"$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 "${BROWSER_SCRIPTS[@]}"
+"$tools/node_modules/.bin/oxlint" --deny-warnings "${BROWSER_SCRIPTS[@]}" scripts/ci/sign-in-test/provider.js tests/dashboard
+"$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 --lib es2020,dom,dom.iterable "${BROWSER_SCRIPTS[@]}"
