@@ -13,7 +13,7 @@ async function createResource(name, org = 'lab') {
 async function assertApplied(file, read) {
   const [before, target] = [await read(), path.join(cluster.directory, 'access.yaml')];
   fs.writeFileSync(target, file);
-  await ctl('apply', '-f', target, '--adopt', '--yes');
+  await ctl('apply', '-f', target, '--adopt');
   assert.deepEqual(await read(), before);
 }
 
