@@ -209,6 +209,11 @@ impl Set {
             second_factor.or(current.sign_in.filter(|users| users.second_factor).map(|_| true));
         let mut sign_in = SetSignIn { members: self.sign_in, second_factor, ..SetSignIn::default() };
         for user in &self.user {
+            // Administrators of an organisation can't read users, but they can name members by address.
+            if user.contains('@') {
+                sign_in.users.push(user.trim().to_owned());
+                continue;
+            }
             let id = names::user(session, user).await?;
             let user: User = session.parse_exact(&session.call(GetUser(id)).await?)?;
             sign_in.users.push(user.email);

@@ -131,7 +131,12 @@ fn sign_in(call: &Call, id: ResourceId, wanted: &SetAccess) -> Result<Option<Opt
         return Ok(wanted.sign_in.as_ref().map(|_| None));
     };
     let org = &call.view().resource(id)?.org;
-    let user = |email: &String| user_of(call, org, email).map(|user| user.id);
+    // A request repeats the whole list, so users who are already in it can stay even if they are not members.
+    let named = call.state.access_of(id).sign_in.as_ref();
+    let user = |email: &String| match call.state.user_with_email(email) {
+        Some(user) if named.is_some_and(|named| named.users.contains(&user.id)) => Ok(user.id),
+        _ => user_of(call, org, email).map(|user| user.id),
+    };
     Ok(Some(Some(UsersSpec {
         members: *members,
         users: users.iter().map(user).collect::<Result<_, _>>()?,

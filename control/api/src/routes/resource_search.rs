@@ -51,11 +51,15 @@ async fn list(call: CallTo<GetResourceSummaries>) -> Reply<GetResourceSummaries>
         found.extend(wanted.contains(&state).then_some((state, resource)));
     }
     found.sort_unstable_by_key(|(state, resource)| (*state, resource.host.as_str()));
+    let page = found.iter().skip(offset).take(limit);
+    let hosts = page.clone().map(|(_, resource)| &resource.host);
+    let names: BTreeSet<HostName> =
+        hosts.flat_map(|host| [Some(host.clone()), wildcard_for(host)]).flatten().collect();
     let certificates = call.state.certificates().values();
     let certificates: Certificates<'_> = certificates
         .flat_map(|certificate| certificate.names.iter().map(move |name| (name, certificate)))
+        .filter(|(name, _)| names.contains(*name))
         .collect();
-    let page = found.iter().skip(offset).take(limit);
     let list = ResourceSummaryList {
         resources: page.map(|(_, resource)| summary(&call, resource, &effects, &certificates)).collect(),
         counts,
@@ -167,14 +171,17 @@ fn access_settings(state: &ClusterState, resource: &Resource) -> Vec<String> {
     settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()).collect()
 }
 
+fn wildcard_for(host: &HostName) -> Option<HostName> {
+    host.parent()?.wildcard().ok()
+}
+
 /// The edge prefers an exact name to a wildcard.
 fn certificate(
     state: &ClusterState,
     certificates: &Certificates<'_>,
     host: &HostName,
 ) -> Option<ServedCertificate> {
-    let certificate =
-        certificates.get(host).or_else(|| certificates.get(&host.parent()?.wildcard().ok()?))?;
+    let certificate = certificates.get(host).or_else(|| certificates.get(&wildcard_for(host)?))?;
     Some(ServedCertificate {
         certificate_id: certificate.id,
         state: certificate_status(state, &certificate.names, state.time()).kind,

@@ -10,7 +10,7 @@ use super::Access;
 use crate::dashboard::{
     api::invalid,
     form::{ChangeForm, CommandLine, Done, file},
-    pages::people::lifetime,
+    pages::{people::lifetime, resources::manifest_note},
 };
 
 /// The names of roles. Commands and files use them instead of IDs.
@@ -38,7 +38,11 @@ impl Access {
         let (for_command, for_file) = (shared.clone(), shared.clone());
         let (org, name) = (self.resource.org_id.clone(), self.resource.nice_id.clone());
         let object = file::Object::resource(&org, &name);
-        self.form(title, &PostAccess(self.resource.resource_id))
+        let mut form = self.form(title, &PostAccess(self.resource.resource_id));
+        if self.passes_tls() {
+            form = form.warning("The port tls is open, so access settings don't apply to HTTPS. To enforce them, close the port.");
+        }
+        form.introduction(manifest_note(&self.spec))
             .if_match(self.tag.clone())
             .notice("Access saved")
             .action(move |form| {

@@ -35,22 +35,31 @@ fn protecting(access: &Access, form: ChangeForm) -> ChangeForm {
     if !access.is_public() {
         return form;
     }
-    let form = form
-        .warning(format!("{} is no longer public. Other visitors and programs lose access.", access.host()));
+    let others = if access.passes_tls() { "" } else { " Other visitors and programs lose access." };
+    let form = form.warning(format!("{} is no longer public.{others}", access.host()));
     match &summary::shared_secrets(&access.settings)[..] {
-        [] => form,
+        stored if stored.is_empty() || access.org_needs_second_factor => form,
         stored => form.warning(format!("Stored secrets give access again: {}.", stored.join(", "))),
     }
 }
 
-/// The same for a method with only one factor.
-fn with_one_factor(access: &Access, form: ChangeForm) -> ChangeForm {
-    match access.settings.needs_second_factor {
-        true => {
-            form.warning(format!("This gives no access while {} requires a second factor.", access.host()))
-        }
-        false => protecting(access, form),
-    }
+/// The same for a method with only one factor. `effect` says who gets access if one factor is enough.
+fn with_one_factor(access: &Access, form: ChangeForm, effect: String) -> ChangeForm {
+    let blocked = |by: &str| format!("This gives no access while {by} requires a second factor.");
+    let form = match (access.org_needs_second_factor, access.settings.needs_second_factor) {
+        (true, _) => form.warning(blocked(access.resource.org_id.as_str())),
+        (false, true) => form.warning(blocked(access.host())),
+        (false, false) => form.consequence(effect),
+    };
+    protecting(access, form)
+}
+
+/// Returns the methods that give access again if the resource no longer requires a second factor.
+fn blocked_methods(access: &Access) -> Option<String> {
+    let mut methods = summary::shared_secrets(&access.settings);
+    methods.extend((!access.settings.guests.is_empty()).then_some("the codes of guests"));
+    let is_own = access.settings.needs_second_factor && !access.org_needs_second_factor;
+    (is_own && !methods.is_empty()).then(|| summary::join(&methods, "and"))
 }
 
 async fn people(ctx: PageContext) -> Prepared {
@@ -66,7 +75,7 @@ async fn people(ctx: PageContext) -> Prepared {
     let choices = (!roles.is_empty()).then(|| {
         Field::checks("signIn.roleIds", "People with these roles", &roles).errors_of("signIn.roles")
     });
-    let form = access
+    let mut form = access
         .change_with(format!("People who can open {}", access.host()), roles, Value::clone)
         .fields([Field::check("signIn.members", &format!("All members of {org}"))])
         .fields(choices)
@@ -77,6 +86,10 @@ async fn people(ctx: PageContext) -> Prepared {
         .filled_from(&access.settings)
         .consequence(format!("Everyone you select can open {} after signing in. So can administrators of {org} and of the cluster.", access.host()))
         .button("Save the people");
+    if let Some(methods) = blocked_methods(&access) {
+        form = form
+            .warning(format!("If you no longer require a second factor, visitors can use {methods} again."));
+    }
     Ok(protecting(&access, form))
 }
 
@@ -88,15 +101,15 @@ async fn guests(ctx: PageContext) -> Prepared {
             .hint("One per line. `*@example.org` stands for every address of this domain.")
             .required()])
         .filled_from(&access.settings)
-        .consequence(format!(
-            "Anyone who reads the mail of these addresses can open {} with a code, for 30 days at a time.",
-            access.host()
-        ))
         .button("Save the guests");
     if ctx.get(GetMailServer).await.is_ok_and(|server| server.host.is_none()) {
         form = form.warning(html! { "Guests get no codes until you " a href="/identity/mail/edit" { "add a mail server" } "." });
     }
-    Ok(with_one_factor(&access, form))
+    let effect = format!(
+        "Anyone who reads the mail of these addresses can open {} with a code, for 30 days at a time.",
+        access.host()
+    );
+    Ok(with_one_factor(&access, form, effect))
 }
 
 /// Returns the form for a secret that people share.
@@ -104,15 +117,12 @@ fn shared_secret(access: &Access, name: &str, is_set: bool, field: Field) -> Cha
     let mut form = access
         .change(format!("{} the {name} of {}", if is_set { "Change" } else { "Set" }, access.host()))
         .fields([field.required()])
-        .consequence(format!(
-            "Anyone with the {name} can open {}. Note it now: no page shows it again.",
-            access.host()
-        ))
+        .consequence(format!("Note the {name} now: no page shows it again."))
         .button(format!("Save the {name}"));
     if is_set {
         form = form.consequence(format!("Visitors who entered the previous {name} must enter the new one."));
     }
-    with_one_factor(access, form)
+    with_one_factor(access, form, format!("Anyone with the {name} can open {}.", access.host()))
 }
 
 async fn pin(ctx: PageContext) -> Prepared {
@@ -141,10 +151,10 @@ async fn basic(ctx: PageContext) -> Prepared {
                 .errors_of("basic")
                 .required(),
         ])
-        .consequence(format!("Browsers and programs with these credentials can open {}.", access.host()))
         .consequence("If the user exists, the previous password stops working.")
         .button("Save the user");
-    Ok(with_one_factor(&access, form))
+    let effect = format!("Browsers and programs with these credentials can open {}.", access.host());
+    Ok(with_one_factor(&access, form, effect))
 }
 
 async fn remove(ctx: PageContext) -> Prepared {
@@ -171,10 +181,12 @@ async fn remove(ctx: PageContext) -> Prepared {
             access.host(),
             if access.is_public() { "public" } else { "protected" }
         ));
-    if let Some(sign_in) = settings.sign_in.as_ref().filter(|_| request.get("signIn").is_some()) {
+    if request.get("signIn").is_some() {
         form = form.warning("This includes you, and all other administrators.");
-        if sign_in.second_factor {
-            form = form.warning("The resource no longer requires a second factor, so stored secrets and guests can give access again.");
+        if let Some(methods) = blocked_methods(&access) {
+            form = form.warning(format!(
+                "The resource no longer requires a second factor, so visitors can use {methods} again."
+            ));
         }
     }
     Ok(form.fixed(request))

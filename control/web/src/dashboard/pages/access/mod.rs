@@ -5,12 +5,13 @@ mod explain;
 mod keys;
 mod methods;
 mod rules;
-mod summary;
+pub(super) mod summary;
 
 use maud::{Markup, html};
+use pangolin_core::{ResourceId, model::ResourceSpec};
 use pangolin_wire::{
-    AccessMode, Resource, ResourceAccess,
-    endpoints::{Endpoint, GetAccess, GetAccessKeys},
+    AccessKey, AccessMode, Failure, Resource, ResourceAccess,
+    endpoints::{Endpoint, GetAccess, GetAccessKeys, GetOrgSignIn, PageQuery},
 };
 
 use super::{
@@ -38,6 +39,9 @@ struct Access {
     resource: Resource,
     settings: ResourceAccess,
     tag: Option<String>,
+    spec: ResourceSpec,
+    /// Unlike the field of `settings`, this is also set while the resource is public.
+    org_needs_second_factor: bool,
     /// The path of the tab.
     path: String,
     can_change: bool,
@@ -48,8 +52,18 @@ impl Access {
     async fn find(ctx: &PageContext) -> Result<Self, PageError> {
         let resource = resources::find(ctx).await?;
         let (settings, tag) = ctx.get_tagged(GetAccess(resource.resource_id)).await?;
+        let (spec, _) = resources::spec_of(ctx, resource.resource_id).await?;
+        let org_needs_second_factor = ctx.get(GetOrgSignIn(resource.org_id.clone())).await?.second_factor;
         let path = format!("{}/access", resources::path(&resource));
-        Ok(Self { can_change: ctx.can_change(Some(&resource.org_id)), resource, settings, tag, path })
+        Ok(Self {
+            can_change: ctx.can_change(Some(&resource.org_id)),
+            resource,
+            settings,
+            tag,
+            spec,
+            org_needs_second_factor,
+            path,
+        })
     }
 
     fn host(&self) -> &str {
@@ -58,6 +72,10 @@ impl Access {
 
     fn is_public(&self) -> bool {
         self.settings.access == AccessMode::Public
+    }
+
+    fn passes_tls(&self) -> bool {
+        resources::passes_tls(&self.resource)
     }
 
     /// Returns a form below the tab.
@@ -74,16 +92,36 @@ impl Access {
     }
 }
 
+/// Returns the share links and access tokens of a resource.
+pub(super) async fn all_keys(ctx: &PageContext, id: ResourceId) -> Result<Vec<AccessKey>, Failure> {
+    let (mut keys, mut cursor) = (Vec::new(), None);
+    loop {
+        let page = ctx.get_with(GetAccessKeys(id), PageQuery { cursor, ..PageQuery::default() }).await?;
+        keys.extend(page.access_keys);
+        cursor = page.pagination.next;
+        if cursor.is_none() {
+            return Ok(keys);
+        }
+    }
+}
+
+pub(super) fn has_valid_key(keys: &[AccessKey]) -> bool {
+    let now = crate::clock::now();
+    keys.iter().any(|key| key.expires_at.is_none_or(|at| at.0 > now))
+}
+
 async fn show(ctx: PageContext) -> Shown {
     let access = Access::find(&ctx).await?;
-    let keys = ctx.get(GetAccessKeys(access.resource.resource_id)).await?.access_keys;
-    let now = crate::clock::now();
-    let has_key = keys.iter().any(|key| key.expires_at.is_none_or(|at| at.0 > now));
+    let keys = all_keys(&ctx, access.resource.resource_id).await?;
+    let sentence = match access.passes_tls() {
+        true => "These settings don't apply to HTTPS while the port tls is open.".to_owned(),
+        false => summary::sentence(&access.settings, access.resource.org_id.as_str(), has_valid_key(&keys)),
+    };
     let main = html! {
         (resources::heading(&ctx, &access.resource))
         #live-access {
             .title.verdict {
-                p { (summary::sentence(&access.settings, access.resource.org_id.as_str(), has_key)) }
+                p { (sentence) }
                 @if access.can_change && access.is_public() { a.button href={ (access.path) "/people" } { "Protect" } }
                 @else if access.can_change { a.button href={ (access.path) "/public" } { "Make public" } }
             }

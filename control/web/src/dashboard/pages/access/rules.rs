@@ -11,6 +11,7 @@ use crate::dashboard::{
     content::PageError,
     context::PageContext,
     form::{ChangeForm, Field, Prepared},
+    pages::resources::manifest_note,
     routes::Routes,
 };
 
@@ -89,9 +90,9 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
         parsed => parsed.map_err(|_| "Enter a whole number".to_owned()),
     };
     let examples = html! { dl.facts.once { @for (name, example) in EXAMPLES { dt { (name) } dd { code { (example) } } } } };
-    let form = access
+    let mut form = access
         .change_with(title, RoleNames::new(), move |fields| request(fields, former))
-        .introduction(html! { details.once { summary { "Examples of conditions" } (examples) } })
+        .introduction(html! { (manifest_note(&access.spec)) details.once { summary { "Examples of conditions" } (examples) } })
         .fields([
             Field::text("conditions", "Conditions")
                 .value(conditions)
@@ -101,9 +102,13 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
             Field::radios("action", "Action", ACTIONS.map(|(action, _, label)| (action, label))).value(action).required(),
             Field::number("number", "Number").value(former.unwrap_or(next)).hint("The lowest number is checked first.").parsed(unused).required(),
         ])
-        .consequence("A rule that denies applies to everyone, including you. It also ends open connections.")
         .button("Save the rule")
         .notice("Rule saved");
+    if !access.passes_tls() {
+        form = form.consequence(
+            "A rule that denies applies to everyone, including you. It also ends open connections.",
+        );
+    }
     match access.is_public() && !access.settings.device {
         true => form
             .consequence(format!("{} is public, so \"Require sign-in\" also allows anyone.", access.host())),

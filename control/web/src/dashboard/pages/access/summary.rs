@@ -63,7 +63,7 @@ fn groups(settings: &ResourceAccess, org: &str, has_key: bool) -> Vec<String> {
 }
 
 /// Returns the summary of the settings. `has_key`: a share link or access token has not expired.
-pub(super) fn sentence(settings: &ResourceAccess, org: &str, has_key: bool) -> String {
+pub(in crate::dashboard) fn sentence(settings: &ResourceAccess, org: &str, has_key: bool) -> String {
     let has_rule = |action: &str| settings.rules.values().any(|rule| rule.starts_with(action));
     let (is_public, groups) = (settings.access == AccessMode::Public, groups(settings, org, has_key));
     let who = match (is_public, settings.device) {
@@ -95,6 +95,7 @@ fn the_sentence_names_everyone_with_access() {
             "Public: anyone can open it, unless a rule denies the request.",
         ),
         (json!({}), false, "No one can open it."),
+        (json!({ "pin": true, "needsSecondFactor": true }), false, "No one can open it."),
         (
             json!({ "rules": { "1": "allow path /a" } }),
             false,

@@ -62,12 +62,13 @@ fn read_memberships(chosen: &Value) -> Memberships {
 }
 
 /// Returns the organisations whose roles differ, with the new roles. None: the user is no longer a member.
+/// Removals are last: they need no recent sign-in, so they would succeed before an addition is refused.
 fn changes(before: &Memberships, chosen: &Value) -> Vec<(Slug, Option<Vec<RoleId>>)> {
     let after = read_memberships(chosen);
     let left: Vec<_> =
         before.keys().filter(|org| !after.contains_key(org)).map(|org| (org.clone(), None)).collect();
     let changed = after.into_iter().filter(|(org, roles)| before.get(org) != Some(roles));
-    left.into_iter().chain(changed.map(|(org, roles)| (org, Some(roles)))).collect()
+    changed.map(|(org, roles)| (org, Some(roles))).chain(left).collect()
 }
 
 async fn save_memberships(form: &Submission, user: UserId, before: &Memberships) -> Result<(), Failure> {
@@ -251,7 +252,7 @@ fn only_changed_memberships_are_sent() {
     for (chosen, expected) in [
         (json!(["lab/1", "lab/2", "shop"]), json!([])),
         (json!(["lab", "shop"]), json!([["lab", []]])),
-        (json!(["lab/1", "lab/2", "zoo/7"]), json!([["shop", null], ["zoo", [7]]])),
+        (json!(["lab/1", "lab/2", "zoo/7"]), json!([["zoo", [7]], ["shop", null]])),
         (json!(null), json!([["lab", null], ["shop", null]])),
     ] {
         assert_eq!(json!(changes(&before, &chosen)), expected, "{chosen}");

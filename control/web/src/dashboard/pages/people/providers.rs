@@ -5,7 +5,7 @@ use pangolin_core::Slug;
 use pangolin_wire::{
     Failure, IdentityProviderInfo, RoleOfClaim, RoleSummary,
     endpoints::{
-        DeleteIdentityProvider, GetIdentityProviders, GetOrgs, GetRoleSummaries, GetUser, PutIdentityProvider,
+        DeleteIdentityProvider, GetIdentityProviders, GetRoleSummaries, GetUser, PutIdentityProvider,
     },
 };
 use serde_json::{Value, json};
@@ -22,6 +22,7 @@ use crate::dashboard::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, CommandLine, Done, Field, Prepared},
+    pages::resources::readable_orgs,
     routes::Routes,
     text,
 };
@@ -135,7 +136,7 @@ async fn show(ctx: PageContext) -> Shown {
 }
 
 async fn fields(ctx: &PageContext, known: Option<&IdentityProviderInfo>) -> Result<Vec<Field>, Failure> {
-    let orgs = ctx.get(GetOrgs).await?.orgs.into_iter().map(|org| org.org_id);
+    let orgs = readable_orgs(ctx).await?.into_iter();
     let orgs =
         orgs.chain(known.and_then(|known| known.org_id.clone())).collect::<std::collections::BTreeSet<_>>();
     let orgs =
@@ -258,6 +259,7 @@ async fn edit(ctx: PageContext) -> Prepared {
             .fields(fields(&ctx, Some(&provider)).await?)
             .filled_from(&provider)
             .consequence("Another issuer ends all sessions from this provider, and its links to accounts.")
+.warning("If you remove a domain, its people immediately lose their sessions, roles and memberships from this provider.")
             .warning(TRUST);
     Ok(lockout(&ctx, &id)
         .await?
@@ -360,6 +362,8 @@ async fn remove_role(ctx: PageContext) -> Prepared {
         .fixed(json!({ "providerId": id, "roles": kept }))
         .dangerous()
         .consequence(format!("People with {claim} = {value} no longer get the role from {}.", provider.name))
+        .warning(format!("Everyone who has {name} from this provider loses it immediately. This can include you and other administrators."))
+        .consequence("People who also get it through another claim get it back when the provider next confirms them.")
         .button("Stop assigning the role")
         .notice("The role is no longer assigned");
     // `pangolinctl` can't remove the last one, so the form then shows the request.

@@ -4,7 +4,7 @@ use maud::html;
 use pangolin_core::Slug;
 use pangolin_wire::{
     Role, RoleDetails, RoleSummary,
-    endpoints::{DeleteRole, GetOrgs, GetRole, GetRoleSummaries, PostRole, PutRole},
+    endpoints::{DeleteRole, GetRole, GetRoleSummaries, PostRole, PutRole},
 };
 use serde_json::{Value, json};
 
@@ -15,6 +15,7 @@ use crate::dashboard::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared},
+    pages::resources::readable_orgs,
     routes::Routes,
     text,
 };
@@ -55,7 +56,7 @@ fn path(role: &Role) -> String {
 
 /// Returns the organisations whose objects the user can change.
 pub(super) async fn changeable_orgs(ctx: &PageContext) -> Result<Vec<Slug>, PageError> {
-    let orgs = ctx.get(GetOrgs).await?.orgs.into_iter().map(|org| org.org_id);
+    let orgs = readable_orgs(ctx).await?.into_iter();
     Ok(orgs.filter(|org| ctx.can_change(Some(org)) || !ctx.can_change_anything()).collect())
 }
 

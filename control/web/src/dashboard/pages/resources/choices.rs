@@ -14,8 +14,16 @@ const SITES_MAX: usize = 250;
 const ORGS_MAX: usize = 20;
 
 /// Returns the organisations that the user can read.
-pub(super) async fn readable_orgs(ctx: &PageContext) -> Result<Vec<Slug>, Failure> {
-    Ok(ctx.get(GetOrgs).await?.orgs.into_iter().map(|org| org.org_id).collect())
+pub(in crate::dashboard) async fn readable_orgs(ctx: &PageContext) -> Result<Vec<Slug>, Failure> {
+    let (mut orgs, mut cursor) = (Vec::new(), None);
+    loop {
+        let page = ctx.get_with(GetOrgs, PageQuery { cursor, ..PageQuery::default() }).await?;
+        orgs.extend(page.orgs.into_iter().map(|org| org.org_id));
+        cursor = page.pagination.next;
+        if cursor.is_none() {
+            return Ok(orgs);
+        }
+    }
 }
 
 /// Returns the organisations that the user can change.

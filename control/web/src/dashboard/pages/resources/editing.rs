@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use maud::html;
+use maud::{Markup, html};
 use pangolin_core::model::ResourceSpec;
 use pangolin_wire::{Resource, endpoints::Endpoint};
 use serde_json::Value;
@@ -13,6 +13,18 @@ use crate::dashboard::{
     context::PageContext,
     form::{ChangeForm, CommandLine, file::Object},
 };
+
+/// Says that `apply` can revert a change, if the resource belongs to a manifest.
+pub(in crate::dashboard) fn manifest_note(spec: &ResourceSpec) -> Markup {
+    html! {
+        @if let Some(name) = &spec.manifest {
+            p.note.warn {
+                "This resource belongs to the manifest " b { (name) } ". The next " code { "apply" }
+                " can revert this change, so also make it in your files."
+            }
+        }
+    }
+}
 
 /// The resource in the path of a form.
 pub(super) struct Edited {
@@ -38,18 +50,10 @@ impl Edited {
     ) -> ChangeForm {
         let (object, edit) =
             (Object::resource(&self.resource.org_id, &self.resource.nice_id), Arc::new(edit));
-        let note = html! {
-            @if let Some(name) = &self.spec.manifest {
-                p.note.warn {
-                    "This resource belongs to the manifest " b { (name) } ". The next " code { "apply" }
-                    " can revert this change, so also make it in your files."
-                }
-            }
-        };
         ChangeForm::new(title, endpoint)
             .below("Resources", "/resources")
             .below(self.resource.full_domain.as_str(), path(&self.resource))
-            .introduction(note)
+            .introduction(manifest_note(&self.spec))
             .file(move |ctx, body| {
                 let (object, edit) = (object.clone(), edit.clone());
                 async move { object.change(&ctx, |entry| edit(entry, &body)).await }

@@ -15,6 +15,8 @@ mod targets;
 
 use std::future::ready;
 
+pub(in crate::dashboard) use choices::readable_orgs;
+pub(in crate::dashboard) use editing::manifest_note;
 use maud::{Markup, html};
 use pangolin_core::{ResourceId, model::ResourceSpec};
 use pangolin_wire::{
@@ -66,9 +68,17 @@ pub(in crate::dashboard) async fn find(ctx: &PageContext) -> Result<Resource, Pa
 }
 
 /// Returns all settings of a resource, and their `ETag`.
-async fn spec_of(ctx: &PageContext, id: ResourceId) -> Result<(ResourceSpec, Option<String>), Failure> {
+pub(super) async fn spec_of(
+    ctx: &PageContext,
+    id: ResourceId,
+) -> Result<(ResourceSpec, Option<String>), Failure> {
     let (settings, tag) = ctx.get_tagged(GetResourceSettings(id)).await?;
     Ok((typed(settings)?, tag))
+}
+
+/// Returns whether nodes forward TLS connections without decrypting them. Access settings then don't apply to HTTPS.
+pub(super) fn passes_tls(resource: &Resource) -> bool {
+    resource.ports.iter().any(|port| port == "tls")
 }
 
 fn typed<T: DeserializeOwned>(settings: SettingsOf<T>) -> Result<T, Failure> {

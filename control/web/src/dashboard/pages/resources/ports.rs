@@ -12,7 +12,7 @@ use pangolin_wire::{
 };
 use serde_json::{Value, json};
 
-use super::{editing::Edited, path};
+use super::{editing::Edited, passes_tls, path};
 use crate::dashboard::{
     components::table,
     content::PageError,
@@ -107,6 +107,15 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                     form.consequence("Every node forwards the port to the targets with tcp:// or udp://.")
                 }
                 false => form.warning("The port only works after you add a target with tcp:// or udp://."),
+            };
+            let access = &edited.spec.access;
+            let is_restricted = !access.public || access.device || !access.rules.is_empty();
+            let form = match is_restricted && !passes_tls(&edited.resource) {
+                true => form.warning(format!(
+                    "If you open the port tls, HTTPS connections to {} skip its sign-in, device check and access rules.",
+                    edited.resource.full_domain
+                )),
+                false => form,
             };
             form.consequence("You must allow the port in the firewalls of all nodes.")
         }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use pangolin_core::Slug;
 use pangolin_wire::{
     Address, Code, Failure, Resource,
-    endpoints::{PutApplication, PutResource},
+    endpoints::{GetOrgSignIn, PutApplication, PutResource},
 };
 use serde_json::{Value, json};
 
@@ -101,6 +101,11 @@ async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Fa
     let site = chosen_site(&submission.ctx, &body["site"]).await?;
     if !site.enabled {
         return Err(invalid("site", format!("the site {} is disabled: enable it first", site.name)));
+    }
+    if body["access"] == "pin" && submission.ctx.get(GetOrgSignIn(site.org_id.clone())).await?.second_factor {
+        let reason =
+            format!("{} requires a second factor, so a PIN gives no access: choose its members", site.org_id);
+        return Err(invalid("access", reason));
     }
     let request = json!({
         "fullDomain": host,

@@ -9,10 +9,11 @@ use pangolin_wire::{
     endpoints::{DnsQuery, GetAccess, GetCertificate, GetDnsAnswer, GetTargets},
 };
 
-use super::{list::validity, path};
+use super::{list::validity, passes_tls, path};
 use crate::dashboard::{
-    components::{Tone, state, table, time},
+    components::{Tone, state, table, time, with_code},
     context::PageContext,
+    pages::access::{all_keys, has_valid_key, summary::sentence},
     text,
 };
 
@@ -23,11 +24,12 @@ pub(super) async fn route(
 ) -> Result<Markup, Failure> {
     let (access, targets) =
         (ctx.get(GetAccess(resource.resource_id)).await?, ctx.get(GetTargets(resource.resource_id)).await?);
+    let has_key = has_valid_key(&all_keys(ctx, resource.resource_id).await?);
     Ok(html! {
         ol.route #live-route {
             (dns(ctx, resource).await)
             (certificate(ctx, resource, summary).await)
-            (access_step(resource, &access))
+            (access_step(resource, &access, has_key))
             (targets_step(ctx, resource, summary, &targets.targets))
         }
     })
@@ -84,10 +86,6 @@ fn address_record(line: &str) -> Option<(u32, IpAddr)> {
     Some((words.nth(1)?.parse().ok()?, words.next_back()?.parse().ok()?))
 }
 
-fn passes_tls(resource: &Resource) -> bool {
-    resource.ports.iter().any(|port| port == "tls")
-}
-
 async fn certificate(ctx: &PageContext, resource: &Resource, summary: &ResourceSummary) -> Markup {
     if passes_tls(resource) {
         let content = html! { p { "Nodes forward TLS connections without decrypting them." } };
@@ -129,7 +127,7 @@ async fn certificate(ctx: &PageContext, resource: &Resource, summary: &ResourceS
     step(tone, &heading, Some(("Certificate", format!("/certificates/{}", served.certificate_id))), &content)
 }
 
-fn access_step(resource: &Resource, access: &ResourceAccess) -> Markup {
+fn access_step(resource: &Resource, access: &ResourceAccess, has_key: bool) -> Markup {
     let link = Some(("Access settings", format!("{}/access", path(resource))));
     let is_restricted = access.access == AccessMode::Protected || access.device || !access.rules.is_empty();
     if passes_tls(resource) {
@@ -138,41 +136,19 @@ fn access_step(resource: &Resource, access: &ResourceAccess) -> Markup {
             html! { p { "Only the allowed networks of the port " code { "tls" } " limit who can connect." } };
         return step(tone, "Access settings don't apply", link, &content);
     }
-    let mut ways = Vec::new();
-    if let Some(sign_in) = &access.sign_in {
-        ways.extend(sign_in.members.then(|| format!("members of {}", resource.org_id)));
-        ways.extend(sign_in.roles.iter().take(3).map(|role| format!("the role {role}")));
-        ways.extend((sign_in.roles.len() > 3).then(|| "more roles".to_owned()));
-        ways.extend((!sign_in.users.is_empty()).then(|| text::count(sign_in.users.len(), "user", "users")));
-        ways.extend(ways.is_empty().then(|| "administrators".to_owned()));
-    }
-    let others = [
-        (!access.guests.is_empty(), "guests with an email code"),
-        (access.pin, "anyone with the PIN"),
-        (access.password, "anyone with the password"),
-        (!access.basic.is_empty(), "anyone with Basic credentials"),
-    ];
-    ways.extend(others.into_iter().filter(|(is_set, _)| *is_set).map(|(_, way)| way.to_owned()));
-    let (heading, details) = match access.access {
-        AccessMode::Public if access.device => {
-            ("Only known devices have access", "Visitors don't sign in.".to_owned())
-        }
-        AccessMode::Public => ("Everyone has access", "Visitors don't sign in.".to_owned()),
-        AccessMode::Protected if ways.is_empty() => {
-            ("No one can sign in", "Share links and access tokens still work.".to_owned())
-        }
-        AccessMode::Protected => ("Visitors must sign in", format!("Access for {}.", ways.join(", "))),
+    let heading = match access.access {
+        AccessMode::Public if access.device => "Only known devices have access",
+        AccessMode::Public => "The resource is public",
+        AccessMode::Protected => "The resource is protected",
     };
     let content = html! {
         p {
-            (details)
-            @if access.device && access.access == AccessMode::Protected { " They also need a known device." }
-            @if !access.rules.is_empty() { " " (text::count(access.rules.len(), "rule is", "rules are")) " checked first." }
+            (sentence(access, resource.org_id.as_str(), has_key))
             @if is_restricted && !resource.ports.is_empty() { " This does not apply to the open ports." }
         }
+        @for warning in &access.warnings { p { (with_code(&text::sentence(warning))) } }
     };
-    let tone =
-        if access.access == AccessMode::Protected && ways.is_empty() { Tone::Warning } else { Tone::Good };
+    let tone = if access.warnings.is_empty() { Tone::Good } else { Tone::Warning };
     step(tone, heading, link, &content)
 }
 
