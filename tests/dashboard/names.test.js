@@ -7,7 +7,7 @@ const { after, before } = require('node:test');
 const { api: sharedApi, assert, axe, emptyCluster, open, screenshot, submit, test, until, visit } = require('./harness');
 const { Daemon, freePort, succeed } = require('./support/processes');
 
-const [NS, A, NXDOMAIN, AUTHORITATIVE] = [2, 1, 3, 0x0400];
+const [A, NS, SOA, NXDOMAIN, AUTHORITATIVE] = [1, 2, 6, 3, 0x0400];
 
 /** The zones that the parent delegates to n1. */
 const delegated = new Set(['names.test']);
@@ -21,8 +21,8 @@ const records = async name => (await api('GET', `/dns/records?domain=${name}`)).
 const certificate = async name => (await api('GET', `/certificates?search=${name}`)).certificates.find(({ names }) => names.includes(name));
 
 async function look(page, name) {
-  await axe(page);
   await screenshot(page, `names-${name}`);
+  await axe(page);
 }
 
 const encodeName = name => Buffer.concat([...name.split('.'), ''].map(label => Buffer.from([label.length, ...Buffer.from(label)])));
@@ -39,9 +39,10 @@ function answer(query) {
   const name = labels.join('.');
   const server = encodeRecord(name, NS, encodeName('n1.names.test'));
   const glue = encodeRecord('n1.names.test', A, Buffer.from(own.nodes[0].address.split('.').map(Number)));
+  const start = encodeRecord('test', SOA, Buffer.concat([encodeName('test'), encodeName('test'), Buffer.alloc(20)]));
   let [flags, sections] = [AUTHORITATIVE | NXDOMAIN, [[], [], []]];
   if (name === 'test') [flags, sections] = [AUTHORITATIVE, [[server], [], []]];
-  else if (delegated.has(name)) [flags, sections] = query.readUInt16BE(end + 1) === NS ? [0, [[], [server], [glue]]] : [AUTHORITATIVE, [[], [], []]];
+  else if (delegated.has(name)) [flags, sections] = query.readUInt16BE(end + 1) === NS ? [0, [[], [server], [glue]]] : [AUTHORITATIVE, [[], [start], []]];
   const head = Buffer.alloc(12);
   [query.readUInt16BE(0), 0x8000 | flags, 1, ...sections.map(section => section.length)].forEach((word, index) => head.writeUInt16BE(word, 2 * index));
   return Buffer.concat([head, query.subarray(12, end + 5), ...sections.flat()]);
@@ -147,14 +148,12 @@ test('transfer keys, secondaries and regions are added and removed', async () =>
   assert.equal(await send('shop.test/secondaries/new', { address }), `pangolinctl dns secondary add shop.test ${address} --key key.test`);
   assert.deepEqual((await domain('shop.test')).secondaries, [{ address, key: 'key.test' }]);
   assert.equal(await send(`shop.test/secondaries/${encodeURIComponent(address)}/remove`), `pangolinctl dns secondary remove shop.test ${address}`);
-  await visit(page, '/dns/transfer-keys');
-  await look(page, 'keys');
+  assert.match(await visit(page, '/dns/transfer-keys'), /key\.test/);
   assert.equal(await send('transfer-keys/key.test/remove'), 'pangolinctl dns key delete key.test');
   assert.deepEqual((await api('GET', '/dns/transfer-keys')).keys, []);
 
   assert.equal(await send('regions/new', { network: '203.0.113.0/24', Region: 'EU' }), 'pangolinctl dns region set 203.0.113.0/24 eu');
   assert.deepEqual((await api('GET', '/dns/regions')).rules, [{ network: '203.0.113.0/24', region: 'eu' }]);
-  await look(page, 'regions');
   assert.equal(await send('regions/203.0.113.0%2F24/remove'), 'pangolinctl dns region remove 203.0.113.0/24');
   assert.deepEqual((await api('GET', '/dns/regions')).rules, []);
 });

@@ -172,7 +172,7 @@ async fn show(ctx: PageContext) -> Shown {
     let (name, (tone, word)) = (label(&certificate), status(&certificate));
     let summary = html! {
         (state(tone, word, None))
-        @if certificate.state != CertificateStatus::Valid { " " (with_code(&text::sentence(&certificate.reason))) }
+        @if certificate.state != CertificateStatus::Valid { " · " (with_code(&text::sentence(&certificate.reason))) }
     };
     let can_change = forms::can_change(&ctx, &certificate).await;
     let buttons = html! {

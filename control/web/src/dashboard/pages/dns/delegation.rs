@@ -40,7 +40,7 @@ pub(super) fn show(ctx: &PageContext, name: &HostName, domain: Option<&DomainSta
         .stack id={ "live-delegation-" (name) } {
             @if let Some(domain) = domain {
                 p {
-                    (state_of(domain)) " " span.soft { (with_code(&text::sentence(&domain.delegation.reason))) }
+                    (state_of(domain)) span.soft { " · " (with_code(&text::sentence(&domain.delegation.reason))) }
                     @if domain.delegated_name == domain.zone && (domain.zone == domain.name || ctx.sees_cluster()) {
                         " " a href={ (path(&domain.zone)) "/check" } { "Check now" span.hidden { ": " (domain.zone) } }
                     }

@@ -132,7 +132,7 @@ async fn show(ctx: PageContext) -> Shown {
     let buttons = html! {
         a.button href=(text::address("/dns/query", &[("name", domain.name.as_str())])) { "Test a query" }
         @if ctx.can_change(domain.org_id.as_ref()) {
-            @if domain.domain_id.is_some() { a.button href={ (path) "/remove" } { "Remove" } }
+            @if domain.domain_id.is_some() { a.button href={ (path) "/remove" } { "Remove the domain" } }
             a.button.primary href={ (path) "/records/new" } { "Add a record" }
         }
     };

@@ -74,7 +74,7 @@ fn answer(reply: &DnsReply) -> Markup {
         _ => (Tone::Bad, ""),
     };
     html! {
-        p { (state(tone, &reply.rcode, None)) " " span.soft { (meaning) } }
+        p { (state(tone, &reply.rcode, None)) @if !meaning.is_empty() { span.soft { " · " (meaning) } } }
         @for (heading, records) in [("Answer", &reply.answer), ("Authority", &reply.authority), ("Additional", &reply.additional)] {
             @if !records.is_empty() { h2 { (heading) } (copy(&records.join("\n"))) }
         }

@@ -86,7 +86,7 @@ pub(super) async fn list(ctx: &PageContext, domain: &DomainStatus) -> Result<Mar
             }
             (search(ctx, "Name, type or value", &[], ""))
         }
-        (table("records", ["Name", "Type|whole", "Value|wide", "TTL|num", "Actions|actions"], rows, empty))
+        (table("records", ["Name", "Type|whole", "Value", "TTL|num", "Actions|actions"], rows, empty))
         (pager(ctx, list.pagination.total))
     };
     Ok(section("Records", files, content))
