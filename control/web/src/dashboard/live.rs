@@ -7,12 +7,15 @@ use std::{
     future::{Future, poll_fn},
     net::SocketAddr,
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
 use http::{Response, header, request::Parts};
-use pangolin_core::{NodeId, Revision, UserId};
+use pangolin_core::{Actor, NodeId, Revision, UserId, access::rights::Rights};
 use pangolin_edge::EdgeBody;
 use pangolin_wire::Code;
 use parking_lot::Mutex;
@@ -36,17 +39,21 @@ const TICK: Duration = Duration::from_millis(250);
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// Observations follow a change of the state, so a page is rendered once more after this time.
 const FOLLOW_UP: Duration = Duration::from_secs(1);
-/// Most streams of a node, and of one user on it.
+/// A page is outdated if its update is this late.
+const DELAY_MAX: Duration = Duration::from_secs(3);
+/// Changes update a page at most this many times in its interval. Expensive pages have long intervals.
+const UPDATES_PER_INTERVAL: u32 = 20;
+/// Most streams of a group, and of one user in it.
 const STREAMS_MAX: usize = 1000;
 const USER_STREAMS_MAX: usize = 200;
-/// All streams together use at most one part in this many of a core. With more open pages, updates are less frequent.
+/// The streams of a group use at most one part in this many of a core. With more open pages, updates are less frequent.
 const TIME_SHARE: u32 = 25;
 /// Unused time that streams can save. Half of it is reserved for changes of the state.
 const SAVED_MAX: Duration = Duration::from_secs(2);
 
 const SESSION_ENDED: &str = "Your session has ended. Reload the page to sign in.";
 
-/// The open streams of a node.
+/// A group of open streams. Users with rights for the cluster have their own, so that organisations can't delay their pages.
 #[derive(Default)]
 pub(super) struct Streams {
     open: Mutex<BTreeMap<UserId, usize>>,
@@ -77,11 +84,17 @@ struct Stream {
     at: String,
     /// The page with the updates. Empty: only the frame is updated.
     page: String,
+    sees_cluster: bool,
+    /// The last update has failed, or the next one is late.
+    is_outdated: AtomicBool,
 }
+
+/// Why a stream ends. Without a reason, the browser tries another node.
+type End = Option<&'static str>;
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        let mut open = self.dashboard.streams.open.lock();
+        let mut open = self.streams().open.lock();
         open.entry(self.session.0).and_modify(|count| *count -= 1);
         open.retain(|_, count| *count > 0);
     }
@@ -119,7 +132,8 @@ fn open(
         return Err("Only pages of the dashboard get updates.");
     }
     let session = session.ok_or(SESSION_ENDED)?;
-    let mut open = dashboard.streams.open.lock();
+    let sees_cluster = Rights::of(&dashboard.cluster.state(), &Actor::User(session.0)).cluster.is_some();
+    let mut open = dashboard.streams[usize::from(sees_cluster)].open.lock();
     if open.values().sum::<usize>() >= STREAMS_MAX || open.get(&session.0) >= Some(&USER_STREAMS_MAX) {
         return Err("No updates, because too many pages are open.");
     }
@@ -133,6 +147,8 @@ fn open(
         authority: text("host").unwrap_or_default().to_owned(),
         at,
         page,
+        sees_cluster,
+        is_outdated: AtomicBool::new(false),
     })
 }
 
@@ -141,20 +157,27 @@ fn end(reason: &str) -> Event {
 }
 
 impl Stream {
+    fn streams(&self) -> &Streams {
+        &self.dashboard.streams[usize::from(self.sees_cluster)]
+    }
+
     async fn run(self, sender: mpsc::Sender<Event>) {
         let heartbeats = async {
-            while sender.send(Event::default().data("alive")).await.is_ok() {
+            let word = || if self.is_outdated.load(Ordering::Relaxed) { "outdated" } else { "alive" };
+            while sender.send(Event::default().data(word())).await.is_ok() {
                 tokio::time::sleep(HEARTBEAT).await;
             }
         };
         let reason = tokio::select! {
             reason = self.send_updates(&sender) => reason,
-            reason = self.session_end() => reason,
-            () = heartbeats => return,
-            () = sender.closed() => return,
-            () = self.dashboard.shutdown.cancelled() => return,
+            reason = self.session_end() => Some(reason),
+            () = heartbeats => None,
+            () = sender.closed() => None,
+            () = self.dashboard.shutdown.cancelled() => None,
         };
-        let _ = sender.send_timeout(end(reason), HEARTBEAT).await;
+        if let Some(reason) = reason {
+            let _ = sender.send_timeout(end(reason), HEARTBEAT).await;
+        }
     }
 
     /// Waits until the session can no longer use the dashboard.
@@ -177,22 +200,22 @@ impl Stream {
     }
 
     /// Sends updates until there is a reason to stop.
-    async fn send_updates(&self, sender: &mpsc::Sender<Event>) -> &'static str {
-        let streams = &self.dashboard.streams;
-        let (mut sent, mut seen, mut due) = (String::new(), None, Instant::now());
+    async fn send_updates(&self, sender: &mpsc::Sender<Event>) -> End {
+        let (mut sent, mut seen, mut due, mut waiting_since) = (String::new(), None, Instant::now(), None);
         loop {
-            let (version, now) = (Some(self.version()), Instant::now());
+            let (version, now, mut pause) = (Some(self.version()), Instant::now(), TICK);
             let has_changed = version != seen;
-            if (has_changed || now >= due) && streams.has_time(has_changed, now) {
+            let is_needed = has_changed || now >= due;
+            if is_needed && self.streams().has_time(has_changed, now) {
                 let (rendered, used) = timed(Box::pin(self.render())).await;
-                streams.charge(used, Instant::now());
+                self.streams().charge(used, Instant::now());
                 let (html, refresh) = match rendered {
                     Ok(rendered) => rendered,
                     Err(reason) => return reason,
                 };
                 due = Instant::now()
                     + if has_changed && seen.is_some() { refresh.min(FOLLOW_UP) } else { refresh };
-                seen = version;
+                (seen, waiting_since, pause) = (version, None, TICK.max(refresh / UPDATES_PER_INTERVAL));
                 if html != sent {
                     // Browsers also end a line of an event at a carriage return.
                     let _ = sender
@@ -200,8 +223,10 @@ impl Stream {
                         .await;
                     sent = html;
                 }
+            } else if has_changed && now > *waiting_since.get_or_insert(now) + DELAY_MAX {
+                self.is_outdated.store(true, Ordering::Relaxed);
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -215,21 +240,25 @@ impl Stream {
     }
 
     /// Returns the page and the time until its next update, or why there are no more updates.
-    async fn render(&self) -> Result<(String, Duration), &'static str> {
+    async fn render(&self) -> Result<(String, Duration), End> {
         let ctx =
             PageContext::new(&self.dashboard, self.session, self.peer, &self.authority, &self.page).await;
-        let ctx = ctx.map_err(|_| "This node can't check your session. Reload the page.")?;
+        let ctx = ctx.map_err(|failure| (!failure.code.is_temporary()).then_some(SESSION_ENDED))?;
         let frame = Content::new("", maud::html! {});
-        let content = match &ctx.handler {
+        let (content, has_failed) = match &ctx.handler {
             Some(Handler::Page(_)) => match ctx.show().await {
-                Ok(content) => content,
-                Err(PageError::Api(failure)) if !matches!(failure.code, Code::NotFound | Code::Forbidden) => {
-                    frame
+                Ok(content) if content.live.as_deref() == Some("") => {
+                    return Err(Some("This page has no updates."));
                 }
-                Err(_) => return Err("This page has changed or was removed. Reload it."),
+                Ok(content) => (content, false),
+                Err(PageError::Api(failure)) if !matches!(failure.code, Code::NotFound | Code::Forbidden) => {
+                    (frame, true)
+                }
+                Err(_) => return Err(Some("This page has changed or was removed. Reload it.")),
             },
-            _ => frame,
+            _ => (frame, false),
         };
+        self.is_outdated.store(has_failed, Ordering::Relaxed);
         Ok((layout::body(&ctx, &self.at, &content, None).await.into_string(), content.refresh))
     }
 }

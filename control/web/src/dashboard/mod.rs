@@ -47,7 +47,8 @@ pub struct Dashboard {
     peers: Peers,
     api: CallApi,
     routes: Routes,
-    streams: live::Streams,
+    /// Those of users in organisations, and those of users with rights for the cluster.
+    streams: [live::Streams; 2],
     shutdown: CancellationToken,
 }
 
@@ -55,7 +56,7 @@ impl Dashboard {
     /// Prepares the pages. Live updates end with `shutdown`.
     #[must_use]
     pub fn new(cluster: Cluster, peers: Peers, api: CallApi, shutdown: CancellationToken) -> Self {
-        Self { cluster, peers, api, routes: pages::all(), streams: live::Streams::default(), shutdown }
+        Self { cluster, peers, api, routes: pages::all(), streams: Default::default(), shutdown }
     }
 
     /// Returns whether a request is for the dashboard. The first page of users without access to it lists their applications.

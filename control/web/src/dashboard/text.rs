@@ -69,8 +69,8 @@ pub(super) fn failure(failure: &Failure) -> String {
 /// Returns a number with commas between the thousands.
 pub(super) fn number(number: impl Display) -> String {
     let digits = number.to_string();
-    let with_comma = |(position, digit)| {
-        [(position > 0 && (digits.len() - position) % 3 == 0).then_some(','), Some(digit)]
+    let with_comma = |(position, digit): (usize, char)| {
+        [(position > 0 && (digits.len() - position).is_multiple_of(3)).then_some(','), Some(digit)]
     };
     digits.char_indices().flat_map(with_comma).flatten().collect()
 }

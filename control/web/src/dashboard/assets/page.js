@@ -146,8 +146,8 @@ function connect() {
   stream.addEventListener("message", ({ data }) => {
     lastMessage = new Date();
     expectMessage();
-    showBreak("");
     if (data.startsWith("<")) update(data);
+    else showBreak(data === "outdated" ? "This page might be outdated. Reload it." : "");
   });
   // The page does not reload, because it might show a secret or contain what the user has typed.
   stream.addEventListener("end", ({ data }) => {

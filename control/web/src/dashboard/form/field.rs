@@ -65,6 +65,15 @@ pub(super) fn text_of(value: &Value) -> String {
     }
 }
 
+/// Returns the texts of a field without the differences that browsers cause.
+pub(super) fn normal(texts: &[String]) -> BTreeSet<String> {
+    texts
+        .iter()
+        .map(|text| text.replace("\r\n", "\n").trim().to_owned())
+        .filter(|text| !text.is_empty())
+        .collect()
+}
+
 /// Returns the value at a path such as `a.b`, or null.
 pub(super) fn value_at<'a>(object: &'a Value, path: &str) -> &'a Value {
     path.split('.').fold(object, |object, name| &object[name])
@@ -241,14 +250,7 @@ impl Field {
 
     /// Whether the user has entered something else than the current value.
     pub(super) fn differs(&self, values: &Values) -> bool {
-        let normal = |texts: Vec<String>| -> BTreeSet<String> {
-            texts
-                .iter()
-                .map(|text| text.replace("\r\n", "\n").trim().to_owned())
-                .filter(|text| !text.is_empty())
-                .collect()
-        };
-        normal(values.all(&self.name)) != normal(self.initial())
+        normal(&values.all(&self.name)) != normal(&self.initial())
     }
 
     /// Returns the value for the request. None: the field is omitted. The error says what to enter.

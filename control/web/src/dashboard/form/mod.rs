@@ -2,6 +2,7 @@
 //! errors at their field, changes by someone else, repeated requests, and the same change as a command or a file.
 
 mod command;
+mod conflict;
 mod field;
 pub(super) mod file;
 mod submit;
@@ -54,6 +55,8 @@ pub(super) struct ChangeForm {
     /// Fields of the request that the user can't change.
     fixed: Value,
     tag: Option<String>,
+    /// What the form shows of the object outside its fields.
+    shown: Value,
     notice: String,
     action: Option<Action>,
     command: Option<Box<dyn Fn(CommandLine) -> CommandLine + Send + Sync>>,
@@ -78,6 +81,7 @@ impl ChangeForm {
             uri: endpoint.uri(&Default::default()),
             fixed: Value::Object(serde_json::Map::new()),
             tag: None,
+            shown: Value::Null,
             notice: "Saved".to_owned(),
             action: None,
             command: None,
@@ -151,6 +155,11 @@ impl ChangeForm {
     /// Refuses the change if any part of the object has changed. Without a tag, only the values of the fields are compared.
     pub(super) fn if_match(self, tag: Option<String>) -> Self {
         Self { tag, ..self }
+    }
+
+    /// Refuses the change if this value has changed. For objects without an `ETag`.
+    pub(super) fn if_unchanged(self, value: &impl Serialize) -> Self {
+        Self { shown: serde_json::to_value(value).unwrap_or_default(), ..self }
     }
 
     /// Sets what the next page says, in the past tense.

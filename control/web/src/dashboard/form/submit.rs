@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use maud::html;
@@ -11,12 +10,12 @@ use pangolin_wire::{BASE_PATH, Code, Failure, endpoints::Endpoint};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::{
     ChangeForm, CommandLine, Values,
     command::quote,
+    conflict::request_id,
     field::{set_value, text_of, value_at},
     view::{Attempt, Equivalents},
 };
@@ -35,7 +34,7 @@ use crate::{
 
 /// Hidden field: the ID of the request, so that a form that is sent twice makes its change once.
 pub(super) const REQUEST: &str = "_request";
-/// Hidden field: a digest of what the user has seen.
+/// Hidden field: digests of what the user has seen.
 pub(super) const SEEN: &str = "_seen";
 /// Hidden field: the outcome of the last attempt is unknown, so the object might already contain this change.
 pub(super) const AGAIN: &str = "_again";
@@ -51,8 +50,6 @@ pub(in crate::dashboard) enum Done {
     Go(String),
     /// A result that is shown only once.
     Show(Content),
-    /// A file, with its name.
-    Download(String, Bytes),
 }
 
 /// The valid values of a form, and the calls of the API that make its change.
@@ -64,6 +61,7 @@ pub(in crate::dashboard) struct Submission {
     call: (Method, String, bool),
     /// Only the first call has the condition, because it changes the object.
     tag: Mutex<Option<String>>,
+    /// The revision of the last change, and the warnings of all calls.
     results: Mutex<(Option<Revision>, Vec<String>)>,
 }
 
@@ -103,12 +101,13 @@ impl Submission {
         self.change(call).await
     }
 
-    /// The API combines the ID with the method, path and body, so all calls can have the same one.
+    /// The API combines the ID with the method and the path, so all calls can have the same one.
     async fn change<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T, Failure> {
         let if_match = self.tag.lock().take();
+        let is_dry_run = call.uri.contains("dryRun=true");
         let reply = self.ctx.call(ApiCall { id: Some(self.id), if_match, ..call }).await?;
         let mut results = self.results.lock();
-        results.0 = results.0.max(reply.revision());
+        results.0 = results.0.max(reply.revision().filter(|_| !is_dry_run));
         results.1.extend(reply.warnings());
         reply.data()
     }
@@ -135,15 +134,13 @@ pub(in crate::dashboard) async fn submit(ctx: &PageContext, values: Values) -> S
         let equivalents = Some(form.equivalents(ctx, &values, body).await);
         return Ok(form.show_attempt(ctx, &Attempt { equivalents, status: StatusCode::OK, ..attempt }));
     }
-    if values.text(SEEN) != form.digest() && values.bytes(AGAIN).is_empty() {
-        return Ok(
-            form.show_attempt(ctx, &Attempt { has_conflict: true, status: StatusCode::CONFLICT, ..attempt })
-        );
+    if values.text(SEEN) != form.seen() {
+        return Ok(form.show_conflict(ctx, &values));
     }
     let submission = Arc::new(Submission {
         ctx: ctx.clone(),
+        id: request_id(&values, &body),
         body,
-        id: Uuid::try_parse(&values.text(REQUEST)).unwrap_or_else(|_| Uuid::new_v4()),
         call: (form.declaration.method.clone(), form.uri.clone(), form.declaration.has_body),
         tag: Mutex::new(form.tag.clone()),
         results: Mutex::default(),
@@ -155,11 +152,11 @@ pub(in crate::dashboard) async fn submit(ctx: &PageContext, values: Values) -> S
     match result {
         Ok(done) => form.finish(done, std::mem::take(&mut *submission.results.lock())),
         Err(failure) if failure.code == Code::PreconditionFailed => {
-            let attempt = Attempt { has_conflict: true, status: StatusCode::CONFLICT, ..attempt };
-            Ok(prepare(ctx.clone()).await?.show_attempt(ctx, &attempt))
+            Ok(prepare(ctx.clone()).await?.show_conflict(ctx, &values))
         }
         Err(failure) => {
             attempt.status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST);
+            attempt.is_partly_saved = submission.results.lock().0.is_some();
             let field =
                 failure.field.as_ref().and_then(|path| form.fields.iter().find(|field| field.is_named(path)));
             match field {
@@ -190,11 +187,12 @@ impl ChangeForm {
         (body, errors)
     }
 
-    /// Changes when the object or the current value of a field changes, or when the path names another object.
-    pub(super) fn digest(&self) -> String {
-        let values: Vec<_> = self.fields.iter().map(|field| &field.value).collect();
-        let seen = serde_json::json!([self.uri, self.tag, values]).to_string();
-        BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(seen)[..12])
+    fn show_conflict(&self, ctx: &PageContext, sent: &Values) -> Content {
+        let values = Some(&self.merge(sent));
+        self.show_attempt(
+            ctx,
+            &Attempt { values, has_conflict: true, status: StatusCode::CONFLICT, ..Attempt::default() },
+        )
     }
 
     async fn equivalents(&self, ctx: &PageContext, values: &Values, mut body: Value) -> Equivalents {
@@ -238,7 +236,6 @@ impl ChangeForm {
             Done::Back => self.back().to_owned(),
             Done::Go(address) => address,
             Done::Show(content) => return Ok(Content { main: html! { (content.main) (notes) }, ..content }),
-            Done::Download(name, bytes) => return Err(PageError::download(&name, bytes)),
         };
         if warnings.is_empty() {
             let redirect = see_other(&next, Some(&Notice::new(&self.notice, revision).cookie()));

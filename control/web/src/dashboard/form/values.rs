@@ -18,7 +18,7 @@ const VALUES_MAX: usize = 5000;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The values of a form. A name can have several.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::dashboard) struct Values(BTreeMap<String, Vec<Bytes>>);
 
 impl Values {
@@ -63,6 +63,10 @@ impl Values {
             values.0.entry(name).or_default().push(value);
         }
         Ok(values)
+    }
+
+    pub(super) fn set(&mut self, name: &str, texts: Vec<String>) {
+        self.0.insert(name.to_owned(), texts.into_iter().map(Bytes::from).collect());
     }
 
     /// Returns the first value of a field. Missing fields are empty.

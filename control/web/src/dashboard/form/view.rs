@@ -31,6 +31,8 @@ pub(super) struct Attempt<'a> {
     pub(super) failure: Option<Failure>,
     /// Someone else has changed the object.
     pub(super) has_conflict: bool,
+    /// The form needs several calls, and a later one has failed.
+    pub(super) is_partly_saved: bool,
     pub(super) equivalents: Option<Equivalents>,
 }
 
@@ -88,10 +90,11 @@ impl ChangeForm {
         let sent = |name| attempt.values.map(|values| values.text(name)).filter(|text| !text.is_empty());
         let code = attempt.failure.as_ref().map(|failure| failure.code);
         let is_unknown = matches!(code, Some(Code::OutcomeUnknown | Code::NotVisibleYet))
-            || (code.is_some_and(Code::is_temporary) && sent(AGAIN).is_some());
+            || (code.is_none_or(|code| code.is_temporary() || code == Code::Forbidden)
+                && sent(AGAIN).is_some());
         // The API repeats its refusal for a known ID, so only an attempt with an unknown outcome keeps it.
         let request = sent(REQUEST).filter(|_| is_unknown).unwrap_or_else(|| Uuid::new_v4().to_string());
-        let seen = sent(SEEN).filter(|_| !attempt.has_conflict).unwrap_or_else(|| self.digest());
+        let seen = sent(SEEN).filter(|_| !attempt.has_conflict).unwrap_or_else(|| self.seen());
         let has_file = self.fields.iter().any(|field| matches!(field.input, Input::File));
         let prefix = if is_embedded {
             address.replace(|c: char| !c.is_ascii_alphanumeric(), "-")
@@ -131,16 +134,22 @@ impl ChangeForm {
     fn notes(&self, ctx: &PageContext, address: &str, is_embedded: bool, attempt: &Attempt<'_>) -> Markup {
         let is_recent =
             ctx.caller.session.as_ref().is_some_and(|session| session.recent_until.0 > crate::clock::now());
+        let is_retry = attempt.values.is_some_and(|values| !values.bytes(AGAIN).is_empty());
         let was_refused = attempt
             .failure
             .as_ref()
             .is_some_and(|failure| failure.reason.as_deref() == Some("needs_sign_in"));
         html! {
+            @if is_retry && !attempt.errors.is_empty() {
+                p.note.warn { "Your last attempt might have succeeded. " a href=(self.back()) { "Check the result" } " first." }
+            }
+            @if attempt.is_partly_saved { p.note.warn { "A part of this change was saved before the error." } }
             @if !self.is_allowed(ctx) {
                 p.note { "You can read this page, but only an administrator can make the change." }
             } @else if was_refused {
                 p.note.bad role="alert" {
-                    "Nothing was changed, because this needs a recent sign-in. "
+                    @if attempt.is_partly_saved { "The rest needs" } @else { "Nothing was changed, because this needs" }
+                    " a recent sign-in. "
                     a href=(ctx.dashboard.sign_in_address("/", true)) target="_blank" { "Sign in again in a new tab" }
                     ", then send this form again."
                 }
@@ -149,10 +158,15 @@ impl ChangeForm {
                     (with_code(&text::failure(failure)))
                     @if let Some(id) = failure.request_id.filter(|_| failure.status >= 500) { br; small { "Request " (id) } }
                 }
+            } @else if attempt.has_conflict && is_retry {
+                p.note.warn role="alert" {
+                    b { "This has changed, probably through your last attempt." }
+                    " Nothing else was saved. " a href=(self.back()) { "Check the result" } " before you send the form again."
+                }
             } @else if attempt.has_conflict {
                 p.note.warn role="alert" {
                     b { "Someone else has changed this while the form was open." }
-                    " Nothing was saved. Check the current values, and send the form again to replace them."
+                    " Nothing was saved. The form now has the current values, except where you have typed. Check it, and send it again."
                 }
             } @else if self.declaration.options.recent_sign_in && !is_recent {
                 p.note.warn {

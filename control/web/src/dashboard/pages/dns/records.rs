@@ -233,6 +233,7 @@ async fn remove(ctx: PageContext) -> Prepared {
     Ok(record_form(domain, title, &PostRecordRemove, |entry, _| *entry = Value::Null)
         .introduction(html! { .section.thin { (copy(&set.values.join("\n"))) } })
         .fixed(json!({ "name": set.name, "kind": set.kind }))
+        .if_unchanged(&set.values)
         .dangerous()
         .consequence(format!(
             "The nodes stop returning these values. Resolvers can still return them for {}.",

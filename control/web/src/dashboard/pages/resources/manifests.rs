@@ -122,8 +122,9 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
         .await
         .map_err(|failure| at_field(failure, source))?;
     let plan: AppliedManifest = reply.data()?;
-    let digest = BASE64_URL_SAFE_NO_PAD
-        .encode(Sha256::digest(json!([document, plan.etag, adopt, take_over, delete_many]).to_string()));
+    // The digest is part of an address. Without the session, a PIN in the document could be guessed from it.
+    let planned = json!([ctx.session.1.to_string(), document, plan.etag, adopt, take_over, delete_many]);
+    let digest = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(planned.to_string()));
     if plan.changed && ctx.query.get("plan") == digest {
         submission.send_to(endpoint, query, &document).await?;
         return Ok(Done::Back);

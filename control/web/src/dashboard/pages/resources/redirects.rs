@@ -143,6 +143,7 @@ pub(super) async fn remove(ctx: PageContext) -> Prepared {
             remove_entry,
         )
         .fixed(json!({ "path": redirect.path, "pathMatchType": redirect.path_match_type }))
+        .if_unchanged(&redirect)
         .dangerous()
         .consequence(format!("Requests for {} are no longer redirected to {}.", redirect.rule(), redirect.to))
         .button("Remove the redirect")

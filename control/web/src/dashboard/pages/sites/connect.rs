@@ -225,9 +225,9 @@ fn page(ctx: &PageContext, site: &Site, body: &Markup) -> Content {
 fn progress(ctx: &PageContext, list: &SiteSummaryList, replaces: bool) -> Markup {
     let Some(status) = list.sites.first() else { return html! {} };
     let site = &status.site;
-    let is_online = status.state == "online" && !(replaces && status.invited);
-    let has_connector =
-        is_online || (!status.connector_addresses.is_empty() && !(replaces && status.invited));
+    let is_current = !(replaces && status.invited);
+    let is_online = status.state == "online" && is_current;
+    let has_connector = is_online || (is_current && !status.connector_addresses.is_empty());
     let publish = match is_first_run(ctx) {
         true => setup::RESOURCE,
         false => "/resources/new",
