@@ -19,16 +19,8 @@ pub(super) struct Asset {
     compressed: Bytes,
 }
 
-pub(super) static STYLE: LazyLock<Asset> = LazyLock::new(|| {
-    let text = concat!(
-        include_str!("assets/style.css"),
-        include_str!("assets/resources.css"),
-        include_str!("assets/cluster.css"),
-        include_str!("assets/people.css"),
-        include_str!("assets/setup.css"),
-    );
-    Asset::new("style.css", "text/css; charset=utf-8", text)
-});
+pub(super) static STYLE: LazyLock<Asset> =
+    LazyLock::new(|| Asset::new("style.css", "text/css; charset=utf-8", include_str!("assets/style.css")));
 pub(super) static SCRIPT: LazyLock<Asset> =
     LazyLock::new(|| Asset::new("page.js", "text/javascript; charset=utf-8", include_str!("assets/page.js")));
 pub(super) static ICON: LazyLock<Asset> =

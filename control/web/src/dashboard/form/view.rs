@@ -209,7 +209,7 @@ fn show_field(field: &Field, id: &str, attempt: &Attempt<'_>) -> Markup {
     let differs = attempt.values.is_some_and(|values| field.differs(values));
     let notes = html! {
         @if let Some(error) = error { span.error { (with_code(error)) " " } }
-        @if differs && field.is_confidential() { b { "Enter this again. " } }
+        @if differs && field.is_confidential() { b { "This field was emptied. " } }
         @else if differs && attempt.has_conflict { b { "Current value: " (current_value(field)) ". " } }
         (with_code(&field.hint))
     };

@@ -4,11 +4,12 @@ use maud::{Markup, html};
 use pangolin_wire::{CreatedInvitation, CreatedProvisioningKey, CreatedSite, endpoints::GetInternalIssuer};
 
 use crate::dashboard::{
-    components::{copy, time, with_code},
+    components::{copy, with_code},
     content::{PageError, Shown},
     context::PageContext,
     form::quote,
     routes::Routes,
+    text,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -44,7 +45,7 @@ fn trust(is_internal: bool) -> (&'static str, &'static str, Markup) {
 }
 
 pub(super) fn with_invitation(CreatedInvitation { invitation, expires_at }: &CreatedInvitation) -> Markup {
-    let expiry = html! { p.soft { "The invitation works once, until " (time(*expires_at)) "." } };
+    let expiry = html! { p.soft { "The invitation works once, and expires in " (text::duration(expires_at.0.since(crate::clock::now()))) "." } };
     let invitation = quote(invitation);
     let volume = "--volume site:/var/lib/pangolin-connector";
     html! {

@@ -24,8 +24,6 @@ const BEAT: Duration = Duration::from_secs(1800);
 const BEATS: u32 = 48;
 /// Longer names of nodes are written vertically.
 const SHORT_NAME_MAX: usize = 4;
-/// A connector has tunnels to its home node, and by default to this many standbys.
-const STANDBY_TUNNELS: usize = 2;
 
 /// Requests per minute, by the ID of the site.
 pub(super) type RequestRates = BTreeMap<u64, u64>;
@@ -152,7 +150,7 @@ pub(super) fn stop(status: &SiteSummary, node: &TunnelNode) -> (&'static str, &'
     let (site, id) = (&status.site, node.node_id);
     let reaches = |node| status.tunnels.iter().any(|tunnel| tunnel.node_id == node);
     let has_standbys = site.connector.as_ref().is_some_and(|connector| connector.multi_homed);
-    let mut planned = site.home.iter().chain(site.standbys.iter().take(STANDBY_TUNNELS));
+    let mut planned = site.home.iter().chain(site.standbys.first());
     match (reaches(id), &site.local) {
         (true, Some(_)) => ("home", "direct connection"),
         (true, None) if site.home == Some(id) => ("home", "home node"),
@@ -161,6 +159,7 @@ pub(super) fn stop(status: &SiteSummary, node: &TunnelNode) -> (&'static str, &'
         (true, None) => ("", "standby"),
         (false, Some(nodes)) if site.enabled && nodes.contains(&id) => ("gone", "no connection"),
         (false, None) if status.state == "offline" => ("gone", "no tunnel"),
+        // Operators can limit the number of tunnels, so only the first standby must have one.
         (false, None) if status.state == "online" && has_standbys && planned.any(|node| *node == id) => {
             ("gone", "no tunnel")
         }
