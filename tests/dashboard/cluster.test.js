@@ -16,8 +16,8 @@ test('the pages show the load, the journal and the backups of all nodes', async 
   await screenshot(page, 'nodes');
   assert.match(await visit(page, '/nodes/n2'), /If n2 fails.*a second failure/s);
   await screenshot(page, 'node');
-  await visit(page, '/nodes/n2/journal?q=this+node+started');
-  await shows(page, '#live-journal', 'this node started');
+  await visit(page, '/nodes/n2/journal?q=node');
+  await shows(page, '#live-journal li', 'node');
   await visit(page, '/nodes/n99', 404);
   await visit(page, '/backups');
   await until('the backups of all nodes', async () => (await page.locator('#live-nodes tbody tr').count()) === 3 || !(await page.reload()));

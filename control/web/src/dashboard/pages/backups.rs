@@ -130,15 +130,16 @@ fn nodes(ctx: &PageContext, summaries: Option<&BackupSummaryList>, problems: &[P
         cells
     });
     let rows = summaries.iter().flat_map(|list| &list.nodes).map(row).chain(missing);
-    let columns = ["Node", "State", "Newest", "Oldest", "Last archived change", "Copies", "Size|num"];
+    let columns =
+        ["Node", "State", "Newest", "Oldest", "Last archived change", "Copies of its files", "Size|num"];
     table("nodes", columns, rows, "The nodes have not reported their backups in time.")
 }
 
 fn recovery(key: Option<&str>) -> Markup {
     let command = |command: &str| html! { code { "pangolinctl " (command) } };
     html! {
-        p { (with_code("You need the recovery key, and a copy of the backups. For copies, set `backup.second_dir` or `[backup.s3]` on the nodes, or "))
-            a href="/settings/postgres" { "connect Postgres" } "." }
+        p { (with_code("You need the recovery key, and a copy of the backups: set `backup.second_dir` or `[backup.s3]` on the nodes. A cluster that is "))
+            a href="/settings/postgres" { "connected to Postgres" } " can also be rebuilt from there." }
         (facts("recovery", [
             ("Recovery key", html! { @if let Some(key) = key { "fingerprint " span.code { (key) } } }),
             ("Replace the key", command("backup new-key")),

@@ -117,7 +117,7 @@ impl JoinProgress {
 
     fn summary(&self) -> Markup {
         html! {
-            @if let Some(one) = self.node() { (cells::name(one)) " has joined the cluster." }
+            @if let Some(one) = self.node() { a.node href=(super::path(&one.node)) { (one.node.name) } " has joined the cluster." }
             @else if self.token.used_by.is_some() { "The node that joined with this token has left the cluster." }
             @else if !is_open(&self.token) { "This token has expired. " a href="/nodes/add" { "Create a new one" } "." }
             @else if self.token.role == NodeRole::Witness { "You need a Linux host with the package pangolin-cluster, and open TCP port 7420." }
@@ -127,8 +127,10 @@ impl JoinProgress {
 
     fn steps(&self) -> Markup {
         let (token, node) = (&self.token, self.node());
-        let (serves, votes) =
-            (node.is_some_and(|one| one.serving == Some(true)), node.is_some_and(cells::votes));
+        let (serves, votes) = (
+            node.is_some_and(|one| one.serving == Some(true) && cells::is_up(one)),
+            node.is_some_and(cells::votes),
+        );
         let has_log = serves || votes || node.and_then(|one| one.lag).is_some_and(|lag| lag <= LAG_MAX);
         let nodes = self.all.nodes.len() + usize::from(node.is_none());
         let gets_vote = votes || token.replaces.is_some() || self.all.quorum.voters < wanted_voters(nodes);
@@ -164,7 +166,7 @@ impl JoinProgress {
             @if !gets_vote {
                 p.note {
                     "With " (nodes) " nodes, " (text::count(self.all.quorum.voters, "node votes", "nodes vote"))
-                    ". The new one stays a learner, and votes when a voter leaves or fails."
+                    ". The new one stays a learner until the cluster needs another voter."
                 }
             }
         }
