@@ -1,9 +1,13 @@
 //! One event in a list, with links to its objects.
 
 use maud::{Markup, html};
-use pangolin_wire::{Event, EventSubject};
+use pangolin_wire::{Event, EventSubject, Moment};
 
-use crate::dashboard::{components::time, context::PageContext, text};
+use crate::dashboard::{
+    components::{time, with_code},
+    context::PageContext,
+    text,
+};
 
 /// Most changes of an event that a list shows.
 const CHANGES_SHOWN: usize = 2;
@@ -29,8 +33,21 @@ pub(in crate::dashboard::pages) fn subject_address(
     })
 }
 
+/// Returns a text of the log without IDs, and with short times.
+pub(in crate::dashboard::pages) fn readable(text: &str) -> String {
+    let shorten = |word: &str| {
+        let value = word.trim_end_matches([',', ';', ':', '.', ')']);
+        let Some(Moment(at)) = value.parse().ok().filter(|_| value.ends_with('Z')) else {
+            return word.to_owned();
+        };
+        let (day, clock) = (text::time(at, crate::clock::now()), text::time(at, at));
+        word.replace(value, &if day == clock { clock } else { format!("{day} {clock}") })
+    };
+    without_ids(text).split(' ').map(shorten).collect::<Vec<_>>().join(" ").replace(" -> ", " → ")
+}
+
 /// Removes the IDs that follow names, as in `site acme/home (id 4)`.
-pub(in crate::dashboard::pages) fn without_ids(text: &str) -> String {
+fn without_ids(text: &str) -> String {
     let mut parts = text.split(" (id ");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |text, part| match part.split_once(')').filter(|(id, _)| id.parse::<u64>().is_ok()) {
@@ -50,8 +67,8 @@ pub(super) fn changes(ctx: &PageContext, event: &Event) -> Vec<Markup> {
             Some((before, &subject.name, subject_address(ctx, subject)?, after))
         });
         html! {
-            @if let Some((before, name, address, after)) = mention { (without_ids(before)) a href=(address) { (name) } (without_ids(after)) }
-            @else { (without_ids(change)) }
+            @if let Some((before, name, address, after)) = mention { (readable(before)) a href=(address) { (name) } (readable(after)) }
+            @else { (readable(change)) }
         }
     };
     event.what.split("; ").map(change).collect()
@@ -66,14 +83,15 @@ pub(in crate::dashboard::pages) fn cause(is_automatic: bool, actor: &str, reason
         _ if reason.is_empty() => format!("by {actor}"),
         (_, Some((_, address))) if is_request => format!("by {actor} from {address}"),
         _ if is_request => format!("by {actor}"),
-        (true, _) => format!("automatic: {}", without_ids(reason)),
-        (false, _) => format!("by {actor}: {}", without_ids(reason)),
+        (true, _) => format!("automatic: {}", readable(reason)),
+        (false, _) => format!("by {actor}: {}", readable(reason)),
     }
 }
 
 /// Whether an undo is worth trying. Only its preview knows whether the event has changed settings.
 pub(super) fn can_undo(ctx: &PageContext, event: &Event) -> bool {
-    !event.automatic && event.revision.is_some() && ctx.can_change(None)
+    let is_token = event.subjects.iter().all(|subject| subject.kind == "token");
+    !event.automatic && !is_token && ctx.can_change(None)
 }
 
 fn description(ctx: &PageContext, event: &Event) -> Markup {
@@ -84,7 +102,7 @@ fn description(ctx: &PageContext, event: &Event) -> Markup {
         p.cause {
             @if let Some(revision) = more { a href={ "/events/" (revision) } { "and more changes" } ", " }
             @if let Some(node) = &event.node { "observed by " (node) @if !event.reason.is_empty() { ": " (event.reason) } }
-            @else { (cause(event.automatic, &event.actor, &event.reason)) }
+            @else { (with_code(&cause(event.automatic, &event.actor, &event.reason))) }
         }
     }
 }
@@ -132,6 +150,7 @@ pub(super) fn full(ctx: &PageContext, event: &Event, others: &[Event]) -> Markup
 fn texts_of_the_log_are_shortened() {
     for (text, expected) in [
         (without_ids("site a/b (id 4) moves to n1 (id 1)"), "site a/b moves to n1"),
+        (readable("until 2001-02-03T04:05:06.000Z, a -> b"), "until 3 February 2001 04:05, a → b"),
         (without_ids("name (id x) -> (id "), "name (id x) -> (id "),
         (
             cause(false, "user ada@example.com", "PUT /org/lab from 192.0.2.1"),

@@ -5,7 +5,7 @@ mod undo;
 
 use std::collections::VecDeque;
 
-pub(super) use entry::{cause, subject_address, without_ids};
+pub(super) use entry::{cause, readable, subject_address};
 use maud::{Markup, html};
 use pangolin_core::Revision;
 use pangolin_wire::{
@@ -158,7 +158,7 @@ pub(super) fn older_pages(
             p.note.warn { "Older " (noun) " can't be read from Postgres: " (error) "." }
         }
         .row.pages {
-            span { @if let Some(since) = since { "No " (noun) " are missing since " (time(since)) "." } }
+            span { @if let Some(since) = since { "The list is complete since " (time(since)) "." } }
             @if ctx.filter("before").is_some() { a.button href=(ctx.address_with(&[("before", "")])) { "Newest " (noun) } }
             @if let Some(before) = before { a.button rel="next" href=(ctx.address_with(&[("before", &before)])) { "Older " (noun) } }
         }

@@ -59,12 +59,14 @@ async fn show(ctx: PageContext) -> Shown {
             @if list.application_count == 0 && ctx.can_change_anything() { (invitation()) }
         }
         .two {
-            (section("Nodes and sites", html! { span.legend { span.first { "home node, used first" } span { "standby" } } }, map))
-            (section("Traffic", html! { a href="/usage" { "last hour" } }, gauges))
-        }
-        .two {
-            (section("Recent events", html! { a href="/events" { "All events" } }, events))
-            (section("System", "", system))
+            div {
+                (section("Nodes and sites", html! { span.legend { span.first { "home node, used first" } span { "standby" } } }, map))
+                (section("Recent events", html! { a href="/events" { "All events" } }, events))
+            }
+            div {
+                (section("Traffic", html! { a href="/usage" { "last hour" } }, gauges))
+                (section("System", "", system))
+            }
         }
     };
     Ok(Content::new("Overview", main))

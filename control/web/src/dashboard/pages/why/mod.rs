@@ -10,7 +10,7 @@ use pangolin_wire::{
 };
 
 use super::{
-    events::{cause, without_ids},
+    events::{cause, readable},
     overview::{partial_note, signs},
 };
 use crate::dashboard::{
@@ -52,7 +52,7 @@ async fn show(ctx: PageContext) -> Shown {
         explanation => explanation?,
     };
     let Explanation { about, facts, verdict, problems, partial, .. } = explanation;
-    let (about, verdict) = (without_ids(&about), verdict.unwrap_or_default());
+    let (about, verdict) = (readable(&about), verdict.unwrap_or_default());
     let (state, reason) = split_verdict(&verdict);
     let heading = match about.strip_prefix("host ") {
         Some(host) => format!("{host} {state}"),
@@ -65,7 +65,7 @@ async fn show(ctx: PageContext) -> Shown {
     let (earlier, facts): (Vec<_>, Vec<_>) = facts.iter().partition(|fact| fact.text == EARLIER);
     let route = html! {
         ol.route.plain-route[state != "works"] { @for fact in facts {
-            li { h3 { (text::sentence(&without_ids(&fact.text)).trim_end_matches('.')) } (steps(&fact.steps)) }
+            li { p { b { (text::sentence(&readable(&fact.text)).trim_end_matches('.')) } } (steps(&fact.steps)) }
         } }
     };
     let summary =
@@ -116,13 +116,13 @@ fn steps(all: &[Step]) -> Markup {
         ul.because {
             @for (step, causes) in all.chunk_by(|_, next| next.depth > depth).filter_map(<[Step]>::split_first) {
                 li {
-                    @if let Some(what) = &step.what { (text::sentence(&without_ids(what))) " " }
+                    @if let Some(what) = &step.what { (text::sentence(&readable(what))) " " }
                     small {
                         @match (step.at, &step.actor) {
                             (Some(at), Some(actor)) => {
                                 @if let Some(revision) = step.revision.filter(|_| step.what.is_some()) { a href={ "/events/" (revision) } { (time(at)) } }
                                 @else { (time(at)) }
-                                ", " (cause(step.automatic == Some(true), actor, step.reason.as_deref().unwrap_or_default()))
+                                ", " (with_code(&cause(step.automatic == Some(true), actor, step.reason.as_deref().unwrap_or_default())))
                             },
                             _ => "A change that is no longer stored, or to which you don't have access",
                         }
