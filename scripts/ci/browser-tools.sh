@@ -5,8 +5,8 @@
 BROWSER_PACKAGES=(playwright-core@1.64.1 axe-core@4.14.1)
 browser_cache="${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}/dashboard"
 
-"$(dirname "${BASH_SOURCE[0]}")/install-tools.sh" chromium node npm
-if ! command -v chromium > /dev/null || ! command -v npm > /dev/null || [[ $(node -p 'parseInt(process.versions.node)') -lt 20 ]]; then
+"$(dirname "${BASH_SOURCE[0]}")/install-tools.sh" chromium-headless-shell node npm
+if ! command -v chromium-headless-shell > /dev/null || ! command -v npm > /dev/null || [[ $(node -p 'parseInt(process.versions.node)') -lt 20 ]]; then
     reason="this needs Chromium, npm and Node.js 20 or newer"
     [[ $EUID -ne 0 ]] || { echo "error: $reason" >&2; exit 1; }
     echo "skipped: $reason"

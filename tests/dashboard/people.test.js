@@ -94,7 +94,7 @@ test('a person is invited, gets roles, and is suspended, resumed and removed', a
   assert.equal((await submit(page, `${person}/edit`, { viewer: true })).command, 'pangolinctl user update pat@example.com --viewer true');
   await submit(page, `${role}/edit`, { viewers: true });
   assert.equal((await api('GET', role.replace('roles', 'role'))).viewers, true);
-  assert.match((await submit(page, `${person}/roles`, { memberships: ['acme'] })).command, /unassign .* lab\n.* acme --no-roles$/);
+  assert.match((await submit(page, `${person}/roles`, { memberships: ['acme'] })).command, /acme --no-roles\n.* unassign .* lab$/);
   await submit(page, `${person}/suspend`);
   const changed = await findUser('pat@');
   assert.deepEqual([changed.viewer, changed.suspended, changed.memberships.map(own => own.orgId)], [true, true, ['acme']]);

@@ -5,7 +5,8 @@ const { TIMEOUT_MS } = require('./processes');
 const { startProxy } = require('./proxy');
 
 const LAUNCH = {
-  executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
+  // This build of Chromium has no user interface, so it needs less CPU time for each page.
+  executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium-headless-shell',
   // Pages reach the cluster through a proxy. Chromium itself resolves no name, so nothing leaves this host.
   args: ['--host-resolver-rules=MAP localhost 127.0.0.1, MAP *.localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*'],
 };
