@@ -102,9 +102,9 @@ test('a form detects a change by someone else, and keeps what was typed', async 
 test('an error of the API appears at its field, which keeps its value', async () => {
   const { edit, readName } = await createSite('short');
   const [page, name] = [await open(), 'long '.repeat(200).trim()];
-  await submit(page, edit, { name, enabled: false }, { fails: true });
+  await submit(page, edit, { name, region: 'eu' }, { fails: true });
   const field = page.locator('[name=name][aria-invalid=true]:focus');
   assert.equal(await field.inputValue(), name);
   assert.ok(await page.innerText(`[id="${await field.getAttribute('aria-describedby')}"] .error`));
-  assert.deepEqual([await page.isChecked('[name=enabled]'), await readName()], [false, 'short']);
+  assert.deepEqual([await page.inputValue('[name=region]'), await readName()], ['eu', 'short']);
 });
