@@ -35,7 +35,11 @@ fn edit(state: &ClusterState, changes: &[(&Key, Value)]) -> Batch {
 fn difference(from: &ClusterState, to: &ClusterState) -> Batch {
     let mut batch = Batch::default();
     batch.restores = Some(Revision::default());
-    for change in from.spec_changes(to).filter(|change| !matches!(change.key, Key::Node(_))) {
+    for change in from.spec_changes(to) {
+        // A batch can change a node, but not add or remove one.
+        if matches!(change.key, Key::Node(_)) && change.before.zip(change.after).is_none() {
+            continue;
+        }
         match change.after {
             Some(spec) => batch.put(from, change.key.clone(), spec),
             None => batch.delete(from, change.key.clone()),
