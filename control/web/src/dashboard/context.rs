@@ -4,8 +4,8 @@ use std::{net::SocketAddr, ops::Deref, str::FromStr, sync::Arc};
 
 use pangolin_core::{Slug, access::rights::Right};
 use pangolin_wire::{
-    CallerInfo, Failure, ProblemList,
-    endpoints::{GetCaller, GetProblems},
+    CallerInfo, Failure, Org, ProblemList,
+    endpoints::{GetCaller, GetOrgs, GetProblems, PageQuery},
 };
 use tokio::sync::OnceCell;
 
@@ -115,6 +115,19 @@ impl PageContext {
     /// Whether the user can change the cluster, or any organisation.
     pub(super) fn can_change_anything(&self) -> bool {
         self.can_change(None) || self.caller.orgs.values().any(|right| *right == Right::Administer)
+    }
+
+    /// Returns all organisations that the user can read.
+    pub(super) async fn orgs(&self) -> Result<Vec<Org>, Failure> {
+        let (mut orgs, mut cursor) = (Vec::new(), None);
+        loop {
+            let page = self.get_with(GetOrgs, PageQuery { cursor, ..PageQuery::default() }).await?;
+            orgs.extend(page.orgs);
+            cursor = page.pagination.next;
+            if cursor.is_none() {
+                return Ok(orgs);
+            }
+        }
     }
 
     /// Returns the response to `GET /problems`, which the frame of every page needs, too.

@@ -5,8 +5,8 @@ use pangolin_core::{HostName, typed::short_name};
 use pangolin_wire::{
     AccessMode, DomainStatus, Failure,
     endpoints::{
-        DomainStatusQuery, GetDomainStatus, GetOrgs, GetResource, GetResourceSummaries, GetSiteSummaries,
-        GetWhy, ResourcesQuery, SitesQuery, WhyQuery,
+        DomainStatusQuery, GetDomainStatus, GetResource, GetResourceSummaries, GetSiteSummaries, GetWhy,
+        ResourcesQuery, SitesQuery, WhyQuery,
     },
 };
 use serde_json::json;
@@ -110,7 +110,7 @@ async fn domain(ctx: PageContext) -> Prepared {
     let zone =
         domains(&ctx).await?.into_iter().find(|domain| domain.domain_id.is_none()).map(|zone| zone.name);
     // Like `pangolinctl publish`, name the first organisation after the cluster, whose default name is this label.
-    let is_first = ctx.get(GetOrgs).await?.orgs.is_empty();
+    let is_first = ctx.orgs().await?.is_empty();
     let org = zone.as_ref().filter(|_| is_first).and_then(|zone| zone.as_str().split('.').next());
     let org = org.and_then(|label| short_name(label).ok());
     let introduction = html! {

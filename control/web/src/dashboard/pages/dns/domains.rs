@@ -3,7 +3,7 @@
 use pangolin_core::{Slug, typed};
 use pangolin_wire::{
     CreateOrg, Domain, Failure,
-    endpoints::{DeleteDomain, GetDomain, GetOrgs, GetRecordSearch, PutDomain, PutOrg},
+    endpoints::{DeleteDomain, GetDomain, GetRecordSearch, PutDomain, PutOrg},
 };
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ pub(super) fn routes(routes: &mut Routes) {
 
 /// Returns the form that adds a domain, and creates the first organisation if there is none. The caller adds the pages above it.
 pub(in crate::dashboard) async fn add_domain_form(ctx: PageContext) -> Prepared {
-    let mut orgs = ctx.get(GetOrgs).await?.orgs;
+    let mut orgs = ctx.orgs().await?;
     orgs.retain(|org| ctx.can_change(Some(&org.org_id)) || !ctx.can_change_anything());
     let chosen = orgs.iter().find(|org| org.org_id.as_str() == ctx.query.get("org")).or(orgs.first());
     let org: Slug =

@@ -7,7 +7,7 @@ use pangolin_core::Slug;
 use pangolin_wire::{
     CreatedDevice, Device, DeviceAuthorities, DeviceCertificate, Failure,
     endpoints::{
-        DeleteDevice, DeleteDeviceAuthorities, DevicesQuery, GetDeviceAuthorities, GetDevices, GetOrgs,
+        DeleteDevice, DeleteDeviceAuthorities, DevicesQuery, GetDeviceAuthorities, GetDevices,
         GetUserSummaries, PutDevice, PutDeviceAuthorities, PutRevokedDevice, UserSummariesQuery,
     },
 };
@@ -100,7 +100,7 @@ async fn issued(ctx: &PageContext) -> Result<Markup, Failure> {
 
 /// The authorities of the organisation that the query names, or of the first one.
 async fn authorities(ctx: &PageContext) -> Result<Markup, Failure> {
-    let orgs = ctx.get(GetOrgs).await?.orgs;
+    let orgs = ctx.orgs().await?;
     let chosen = orgs.iter().find(|org| org.org_id.as_str() == ctx.query.get("org")).or(orgs.first());
     let Some(chosen) = chosen else { return Ok(html! {}) };
     let DeviceAuthorities { org_id: org, authorities, revoked } =

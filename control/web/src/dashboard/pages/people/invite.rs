@@ -169,7 +169,10 @@ async fn add_person(form: Arc<Submission>) -> Result<Done, Failure> {
     let request =
         json!({ "email": form.body["email"], "name": name, "administrator": form.body["administrator"] });
     let user: User = form.send_body(&request).await.map_err(|failure| match failure.reason.as_deref() {
-        Some("exists") => Failure { field: Some("email".to_owned()), ..failure },
+        Some("exists") => crate::dashboard::api::invalid(
+            "email",
+            "this address has an account. To send a new link, open it under People",
+        ),
         _ => failure,
     })?;
     let (id, path) = (user.user_id, person::path(user.user_id));

@@ -3,7 +3,7 @@
 use pangolin_core::{HostName, Slug, typed::host_name};
 use pangolin_wire::{
     Failure, Site,
-    endpoints::{GetDomains, GetOrgs, GetSite, GetSiteByName, GetSites, PageQuery},
+    endpoints::{GetDomains, GetSite, GetSiteByName, GetSites, PageQuery},
 };
 
 use crate::dashboard::{api::invalid, context::PageContext, form::Field};
@@ -15,15 +15,7 @@ const ORGS_MAX: usize = 20;
 
 /// Returns the organisations that the user can read.
 pub(in crate::dashboard) async fn readable_orgs(ctx: &PageContext) -> Result<Vec<Slug>, Failure> {
-    let (mut orgs, mut cursor) = (Vec::new(), None);
-    loop {
-        let page = ctx.get_with(GetOrgs, PageQuery { cursor, ..PageQuery::default() }).await?;
-        orgs.extend(page.orgs.into_iter().map(|org| org.org_id));
-        cursor = page.pagination.next;
-        if cursor.is_none() {
-            return Ok(orgs);
-        }
-    }
+    Ok(ctx.orgs().await?.into_iter().map(|org| org.org_id).collect())
 }
 
 /// Returns the organisations that the user can change.

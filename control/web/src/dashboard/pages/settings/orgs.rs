@@ -3,10 +3,8 @@
 use maud::{Markup, html};
 use pangolin_core::{Slug, typed::short_name};
 use pangolin_wire::{
-    Failure, Org, OrgLimits,
-    endpoints::{
-        DeleteOrg, Endpoint, GetOrg, GetOrgLimits, GetOrgs, PageQuery, PostOrg, PostOrgLimits, PutOrg,
-    },
+    Org, OrgLimits,
+    endpoints::{DeleteOrg, Endpoint, GetOrg, GetOrgLimits, PostOrg, PostOrgLimits, PutOrg},
 };
 
 use super::tab;
@@ -26,20 +24,8 @@ fn path(org: &Slug) -> String {
     format!("/settings/orgs/{org}")
 }
 
-async fn all(ctx: &PageContext) -> Result<Vec<Org>, Failure> {
-    let (mut orgs, mut cursor) = (Vec::new(), None);
-    loop {
-        let page = ctx.get_with(GetOrgs, PageQuery { cursor, ..PageQuery::default() }).await?;
-        orgs.extend(page.orgs);
-        cursor = page.pagination.next;
-        if cursor.is_none() {
-            return Ok(orgs);
-        }
-    }
-}
-
 pub(super) async fn list(ctx: PageContext) -> Shown {
-    let orgs = all(&ctx).await?;
+    let orgs = ctx.orgs().await?;
     let content = if !ctx.sees_cluster() && orgs.len() <= WITH_USAGE_MAX {
         let mut sections = Vec::new();
         for org in &orgs {

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use maud::{Markup, html};
 use pangolin_wire::{
     Failure, ProvisioningKey,
-    endpoints::{
-        DeleteProvisioningKey, GetOrgs, GetProvisioningKey, GetProvisioningKeys, PutProvisioningKey,
-    },
+    endpoints::{DeleteProvisioningKey, GetProvisioningKey, GetProvisioningKeys, PutProvisioningKey},
 };
 
 use super::{
@@ -38,7 +36,7 @@ fn list_of(org: &str) -> String {
 }
 
 async fn list(ctx: PageContext) -> Shown {
-    let orgs = ctx.get(GetOrgs).await?.orgs;
+    let orgs = ctx.orgs().await?;
     let org = orgs
         .iter()
         .find(|org| org.org_id.as_str() == ctx.query.get("org"))

@@ -12,7 +12,7 @@ use maud::{Markup, html};
 use pangolin_core::Slug;
 use pangolin_wire::{
     Failure, Org, Site, SiteSummary, SiteSummaryList, TunnelNode,
-    endpoints::{GetOrgs, GetSiteByName, GetSiteSummaries, SitesQuery},
+    endpoints::{GetSiteByName, GetSiteSummaries, SitesQuery},
 };
 
 use crate::dashboard::{
@@ -144,7 +144,7 @@ pub(super) struct OrgChoice {
 impl OrgChoice {
     /// Viewers get all that they can read. Without any, the browser is sent to the first run.
     pub(super) async fn load(ctx: &PageContext) -> Result<Self, PageError> {
-        let mut all = ctx.get(GetOrgs).await?.orgs;
+        let mut all = ctx.orgs().await?;
         all.retain(|org| ctx.can_change(Some(&org.org_id)) || !ctx.can_change_anything());
         let wanted = all.iter().find(|org| org.org_id.as_str() == ctx.query.get("org"));
         let default =
