@@ -86,7 +86,8 @@ impl Browser {
         for _ in 0..REDIRECTS_MAX {
             let (page, location) = self.request(method, &url, form).await;
             let Some(location) = location else { return page };
-            (method, url, form) = ("GET", location, "");
+            let start = if location.starts_with('/') { origin(&url) } else { "" };
+            (method, url, form) = ("GET", format!("{start}{location}"), "");
         }
         panic!("too many redirects: {url}");
     }
