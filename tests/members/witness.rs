@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::lab::*;
 
-/// Memory limit of a witness, so that it can run on a very small host. It includes the code, which is much larger in debug builds.
-const WITNESS_MEMORY_MAX_KIB: u64 = if cfg!(debug_assertions) { 112 } else { 64 } * 1024;
+/// Memory limit of a witness, so that it can run on a very small host.
+const WITNESS_MEMORY_MAX_KIB: u64 = 64 * 1024;
 /// Position of the witness among the nodes.
 const WITNESS: usize = 2;
 
@@ -35,7 +35,9 @@ async fn leader(cluster: &Cluster, position: usize) -> Option<(String, ClusterSt
 
 fn resident_kib(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("its memory");
+    // The code of a debug build is several times as large as that of a release, so it does not count.
+    let field = if cfg!(debug_assertions) { "RssAnon:" } else { "VmRSS:" };
+    let line = status.lines().find(|line| line.starts_with(field)).expect("its memory");
     line.split_whitespace().nth(1).expect("a number").parse().expect("a number")
 }
 
