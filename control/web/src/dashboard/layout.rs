@@ -211,6 +211,7 @@ fn banner(ctx: &PageContext) -> Markup {
                 p.banner {
                     b { "Nothing can be changed right now." }
                     " This node has no contact to a leader, which needs a majority of the nodes. Pages show its last state."
+                    " People can't sign in, and DNS can still return nodes that have failed."
                 }
             }
         }

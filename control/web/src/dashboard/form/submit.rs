@@ -156,7 +156,8 @@ pub(in crate::dashboard) async fn submit(ctx: &PageContext, values: Values) -> S
         }
         Err(failure) => {
             attempt.status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST);
-            attempt.is_partly_saved = submission.results.lock().0.is_some();
+            // Errors without an ID come from the page, for example if a repeated request has returned no secret.
+            attempt.is_partly_saved = submission.results.lock().0.is_some() && failure.request_id.is_some();
             let field =
                 failure.field.as_ref().and_then(|path| form.fields.iter().find(|field| field.is_named(path)));
             match field {

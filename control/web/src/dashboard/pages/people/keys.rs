@@ -104,7 +104,7 @@ async fn create(ctx: PageContext) -> Prepared {
         .action(|form| async move {
             let CreatedApiKey { api_key, key } = form.send().await?;
             let key = key.ok_or_else(|| {
-                invalid("name", "this key was already created and shown: revoke it, and create another one")
+                invalid("name", "this key was already created, and can't be shown again. If you have not copied it, revoke it")
             })?;
             let endpoint = format!("https://{}{}", form.ctx.dashboard.control_host(), form.ctx.port);
             let advice = html! {

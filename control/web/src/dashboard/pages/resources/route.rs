@@ -165,6 +165,9 @@ fn targets_step(
         (0, _) if !resource.redirects.is_empty() => (Tone::Good, "Requests are only redirected".to_owned()),
         (0, _) => (Tone::Bad, "There is no target".to_owned()),
         (1, 0) => (Tone::Bad, "The target is not available".to_owned()),
+        (1, _) if targets[0].health_check.is_none() => {
+            (Tone::Good, "The target is used without a health check".to_owned())
+        }
         (1, _) => (Tone::Good, "The target is available".to_owned()),
         (all, 0) => (Tone::Bad, format!("None of {all} targets is available")),
         (all, _) => (
