@@ -54,6 +54,8 @@ pub(crate) struct ApiRequest {
     pub(crate) uuid: Uuid,
     pub(crate) id: RequestId,
     pub(crate) method: Method,
+    /// The client has sent the request below [`pangolin_wire::PANGOLIN_BASE_PATH`].
+    pub(crate) is_pangolin: bool,
     pub(crate) path: String,
     pub(crate) query: String,
     pub(crate) body: Bytes,

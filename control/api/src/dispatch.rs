@@ -11,6 +11,7 @@ use crate::{
     confirmation::wait_for_postgres,
     permission,
     route_table::{CallHandler, Encoded, Handler, Matched, RouteTable},
+    routes::pangolin,
     view::View,
 };
 
@@ -75,7 +76,10 @@ async fn call_handler(
         call.object.as_ref().filter(|object| request.method.is_safe() && call.view().can_change(object));
     let tag = shown.and_then(|object| call.state.tag(object));
     let is_dry_run = call.query_pairs().iter().any(|(name, value)| name == "dryRun" && value == "true");
-    let response = handler(call).await?;
+    let mut response = handler(call).await?;
+    if request.is_pangolin {
+        response.change_data(|data| pangolin::add_fields(app, declaration.name, data));
+    }
     if !request.method.is_safe() && declaration.options.waits_for_postgres && !is_dry_run {
         wait_for_postgres(app).await?;
     }

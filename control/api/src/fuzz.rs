@@ -46,6 +46,8 @@ pub fn bodies(bytes: &[u8]) {
         SetLocal,
         SetMembership,
         SetRegion,
+        SetResourceBasic,
+        SetResourceRule,
         SetSecondary,
         SetShare,
         SetSiteRegion,

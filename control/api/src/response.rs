@@ -5,6 +5,7 @@ use http::{HeaderValue, StatusCode, header};
 use pangolin_core::{Revision, record::Digest};
 use pangolin_wire::{Code, Envelope, Failure, REVISION_HEADER};
 use serde::Serialize;
+use serde_json::Value;
 use uuid::Uuid;
 use warp::reply::Response;
 
@@ -51,6 +52,15 @@ impl<T: Serialize> ApiResponse<T> {
         self
     }
 
+    /// Replaces the data. `convert` also returns more warnings.
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> (U, Vec<String>)) -> ApiResponse<U> {
+        let Self { revision, message, data, mut warnings, tag } = self;
+        let (data, mut more) = convert(data);
+        more.retain(|warning| !warnings.contains(warning));
+        warnings.extend(more);
+        ApiResponse { revision, message, data, warnings, tag }
+    }
+
     /// Encodes the response in its envelope.
     pub(crate) fn encode(self, status: u16) -> Result<EncodedResponse, ApiFailure> {
         let Self { revision, message, data, warnings, tag } = self;
@@ -76,6 +86,14 @@ impl EncodedResponse {
     /// A response without an envelope.
     pub(crate) fn bare(revision: Revision, body: Bytes) -> Self {
         Self { status: StatusCode::OK.as_u16(), body, revision, tag: None }
+    }
+
+    /// Changes the data in the envelope, if there is one.
+    pub(crate) fn change_data(&mut self, change: impl FnOnce(&mut Value)) {
+        let Ok(mut envelope) = serde_json::from_slice::<Value>(&self.body) else { return };
+        let Some(data) = envelope.get_mut("data") else { return };
+        change(data);
+        self.body = envelope.to_string().into();
     }
 
     /// Sets the `ETag`.

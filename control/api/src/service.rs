@@ -57,7 +57,7 @@ impl Api {
     }
 
     /// Handles a request.
-    pub async fn call<B>(&self, request: Request<B>, caller: Caller) -> Response<ResponseBody>
+    pub async fn call<B>(&self, request: Request<B>, mut caller: Caller) -> Response<ResponseBody>
     where
         B: http_body::Body + Send,
         B::Data: Buf + Send,
@@ -74,6 +74,16 @@ impl Api {
             Ok(None) => (Uuid::new_v4(), Ok(())),
             Err(failure) => (Uuid::new_v4(), Err(failure)),
         };
+        let is_pangolin = routes::pangolin::is_below_prefix(head.uri.path());
+        if is_pangolin && caller.credentials.session_key().is_some() {
+            caller.credentials = Credentials::Bearer;
+        }
+        let checked = checked.and_then(|()| {
+            if is_pangolin {
+                head.uri = routes::pangolin::native_uri(&head.uri)?;
+            }
+            Ok(())
+        });
         let result = async {
             checked?;
             let freshness = freshness(&head.headers)?;
@@ -98,6 +108,7 @@ impl Api {
                 uuid: request_id,
                 id,
                 method: head.method.clone(),
+                is_pangolin,
                 path: head.uri.path().to_owned(),
                 query: head.uri.query().unwrap_or_default().to_owned(),
                 body,

@@ -7,6 +7,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use pangolin_core::Revision;
 
 use crate::{
+    access::client::split_token_in_query,
     body::EdgeBody,
     context::EdgeContext,
     page,
@@ -92,7 +93,7 @@ pub(crate) fn pong() -> Response<EdgeBody> {
 fn location<B>(request: &Request<B>, host: &Host, https_port: u16) -> Result<HeaderValue, Refusal> {
     let name = &host.name;
     let port = if https_port == 443 { String::new() } else { format!(":{https_port}") };
-    let path = path_of(request.uri());
+    let path = split_token_in_query(request.uri()).map_or_else(|| path_of(request.uri()), |(_, rest)| rest);
     let path = if path.as_str().starts_with('/') { path.as_str() } else { "/" };
     HeaderValue::from_str(&format!("https://{name}{port}{path}")).map_err(|_| Refusal::BadTarget)
 }
@@ -105,6 +106,7 @@ mod tests {
     fn redirects_keep_host_path_and_query_and_add_the_port() {
         for (host, uri, port, expected) in [
             ("A.example:8080", "/x?y=1", 443, "https://a.example/x?y=1"),
+            ("a.example", "/x?p_token=id.secret&y=1", 443, "https://a.example/x?y=1"),
             ("a.example", "http://a.example/", 8443, "https://a.example:8443/"),
         ] {
             let request = Request::builder().uri(uri).header("host", host).body(()).expect("a request");

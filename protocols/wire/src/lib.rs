@@ -26,6 +26,7 @@ mod keyring;
 mod manifest;
 mod nodes;
 mod pages;
+mod pangolin;
 mod people;
 mod problems;
 mod requests;
@@ -68,6 +69,7 @@ pub use keyring::*;
 pub use manifest::*;
 pub use nodes::*;
 pub use pages::*;
+pub use pangolin::*;
 pub use pangolin_core::moment::Moment;
 pub use people::*;
 pub use problems::*;
@@ -88,6 +90,9 @@ pub use why::{Event, EventPage, EventSubject, Explanation, Fact, HistoryRange, S
 
 /// Prefix of every route.
 pub const BASE_PATH: &str = "/api/v1";
+
+/// Prefix below which the same routes behave like Pangolin's integration API.
+pub const PANGOLIN_BASE_PATH: &str = "/v1";
 
 /// Largest request body, in bytes. Normal requests are much smaller.
 pub const REQUEST_BODY_MAX: usize = 256 * 1024;

@@ -17,7 +17,7 @@ use pangolin_wire::{
     endpoints::{DeleteAccess, GetAccess, PostAccess, PutAccess},
 };
 
-use super::{access_people, access_rules};
+use super::{access_people, access_rules, pangolin};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -76,7 +76,7 @@ async fn remove(call: CallTo<DeleteAccess>) -> Reply<DeleteAccess> {
     respond(&call, &changed, id, &SetAccess { access: Some(AccessMode::Public), ..SetAccess::default() })
 }
 
-fn respond(
+pub(super) fn respond(
     call: &Call,
     changed: &AppliedChange,
     id: ResourceId,
@@ -146,7 +146,7 @@ fn sign_in(call: &Call, id: ResourceId, wanted: &SetAccess) -> Result<Option<Opt
 }
 
 /// Checks the request, and replaces its secrets with hashes, and its rules with the texts to store.
-async fn prepare(
+pub(super) async fn prepare(
     call: &Call,
     id: ResourceId,
     mut wanted: SetAccess,
@@ -219,7 +219,11 @@ fn adds_method(SetAccess { pin, password, basic, sign_in, guests, .. }: &SetAcce
 }
 
 /// Applies a request to settings. Its secrets are already hashes, and `users` are those that it names.
-fn apply_changes(wanted: &SetAccess, users: &Option<Option<UsersSpec>>, before: AccessSpec) -> AccessSpec {
+pub(super) fn apply_changes(
+    wanted: &SetAccess,
+    users: &Option<Option<UsersSpec>>,
+    before: AccessSpec,
+) -> AccessSpec {
     let mut after = before;
     after.public =
         wanted.access.map_or(after.public && !adds_method(wanted), |access| access == AccessMode::Public);
@@ -283,7 +287,18 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
     let settings = state.access_of(resource.id);
     let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
     warnings.extend(unprotected_ports(state, resource, |_| true));
-    let rules = || settings.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
+    let applies_rules = pangolin::applies_rules(settings);
+    if !applies_rules && settings.rules.len() > 1 {
+        warnings.push(format!(
+            "the rules of {0} have no effect, because rule 0 skips them: run `pangolinctl access set {0} --no-rule 0`, or set \
+             applyRules",
+            resource.host
+        ));
+    }
+    let rules = || {
+        let used = settings.rules.iter().filter(|_| applies_rules);
+        used.filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule))
+    };
     if settings.device {
         let allowed = rules().filter(|rule| rule.action == Some(Action::Allow));
         warnings.extend(

@@ -22,6 +22,7 @@ mod node;
 mod node_conditions;
 mod org;
 mod pages;
+pub(crate) mod pangolin;
 mod person;
 mod problems;
 mod requests;
@@ -79,6 +80,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         resource::routes,
         resource_search::routes,
         pages::routes,
+        pangolin::routes,
         target::routes,
         dns::routes,
         signing::routes,

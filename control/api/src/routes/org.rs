@@ -11,6 +11,7 @@ use pangolin_wire::{
     endpoints::{DeleteOrg, GetOrg, GetOrgLimits, GetOrgs, PostOrg, PostOrgLimits, PutOrg},
 };
 
+use super::pangolin;
 use crate::{
     call_to::{CallTo, Reply},
     response::ApiResponse,
@@ -28,7 +29,7 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn create(call: CallTo<PutOrg>) -> Reply<PutOrg> {
-    let CreateOrg { org_id, name } = call.body()?;
+    let (CreateOrg { org_id, name }, warning) = call.body_with(pangolin::new_org)?;
     let name = name.unwrap_or_else(|| org_id.to_string());
     let spec = OrgSpec { name, ..OrgSpec::default() };
     let changed = call.create_object(|_| Key::Org(org_id.clone()), spec.into()).await?;
@@ -37,7 +38,7 @@ async fn create(call: CallTo<PutOrg>) -> Reply<PutOrg> {
         _ => None,
     })?;
     let org = render(call.view_of(&changed).org(&id)?);
-    Ok(ApiResponse::new(changed.revision, format!("org {id} created"), org))
+    Ok(ApiResponse::new(changed.revision, format!("org {id} created"), org).with_warnings(warning.flatten()))
 }
 
 async fn list(call: CallTo<GetOrgs>) -> Reply<GetOrgs> {

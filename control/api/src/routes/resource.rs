@@ -14,7 +14,11 @@ use pangolin_wire::{
     },
 };
 
-use super::{access, target};
+use super::{
+    access,
+    pangolin::{self, ResourceChange},
+    settings, target,
+};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -37,8 +41,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn create(call: CallTo<PutResource>) -> Reply<PutResource> {
     let PutResource(org) = call.path();
-    let CreateResource { name, nice_id, full_domain, domain_id, subdomain, http, enabled, access } =
-        call.body()?;
+    let (CreateResource { name, nice_id, full_domain, domain_id, subdomain, http, enabled, access }, more) =
+        call.body_with(|fields| pangolin::new_resource(fields, &call.state, &org))?;
     if http == Some(false) {
         return Err(ApiFailure::invalid("invalid value false of http: only HTTP resources are supported")
             .field("http"));
@@ -47,7 +51,10 @@ async fn create(call: CallTo<PutResource>) -> Reply<PutResource> {
     let mut spec = ResourceSpec { nice_id, ..ResourceSpec::new(org, domain, host) };
     assign(&mut spec.name, &name);
     assign(&mut spec.enabled, &enabled);
-    if access != Some(AccessMode::Protected) {
+    if let Some(more) = &more {
+        more.apply(call.view(), &mut spec)?;
+    }
+    if access == Some(AccessMode::Public) || (access.is_none() && more.is_none()) {
         spec.access = AccessSpec::public();
     }
     let changed = call.create_object(|id| Key::Resource(ResourceId(id)), spec.into()).await?;
@@ -91,11 +98,13 @@ fn created(call: &Call, changed: &AppliedChange) -> Result<ApiResponse<Resource>
     let resource = render(&changed.state, call.view_of(changed).resource(id)?);
     let message = format!("resource {} created with id {id}", resource.full_domain);
     let warning = call.compare(changed).of_name(&resource.full_domain);
-    Ok(ApiResponse::new(changed.revision, message, resource).with_warnings(warning))
+    Ok(ApiResponse::new(changed.revision, message, resource)
+        .with_warnings(warning)
+        .with_more_warnings(changed.port_warnings.clone()))
 }
 
 /// The domain and the full name of a new resource.
-fn domain_and_host(
+pub(super) fn domain_and_host(
     view: View<'_>,
     org: &Slug,
     full: Option<HostName>,
@@ -166,19 +175,23 @@ async fn show(call: CallTo<GetResource>) -> Reply<GetResource> {
 
 async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     let PostResource(id) = call.path();
-    let UpdateResource { name, enabled, request_log } = call.body()?;
-    if name.is_none() && enabled.is_none() && request_log.is_none() {
+    let (UpdateResource { name, enabled, request_log }, more) = call.body_with(ResourceChange::read)?;
+    if name.is_none() && enabled.is_none() && request_log.is_none() && more.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set name, enabled or requestLog"));
     }
     let change = |resource: &mut ResourceSpec| {
         assign(&mut resource.name, &name);
         assign(&mut resource.enabled, &enabled);
         assign(&mut resource.request_log, &request_log);
+        more.as_ref().map_or(Ok(()), |more| more.apply(call.view(), resource))
     };
-    let changed = call.set(Key::Resource(id), change).await?;
+    let changed = call.update(Key::Resource(id), change).await?;
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
     let warning = call.compare(&changed).of_name(&resource.full_domain);
     let response = ApiResponse::new(changed.revision, format!("resource {id} updated"), resource);
+    if more.is_some() {
+        return Ok(response.with_warnings(settings::warnings(&call, &changed, id)));
+    }
     Ok(response.with_warnings(warning).with_more_warnings(changed.port_warnings))
 }
 

@@ -98,7 +98,7 @@ fn check_users(call: &Call, before: &Spec, after: &Spec) -> Result<(), ApiFailur
 }
 
 /// Warns about everything that a change of a resource has opened.
-fn warnings(call: &Call, changed: &AppliedChange, id: ResourceId) -> Vec<String> {
+pub(super) fn warnings(call: &Call, changed: &AppliedChange, id: ResourceId) -> Vec<String> {
     let (compared, key) = (call.compare(changed), Key::Resource(id));
     let resource = changed.state.resources().get(&id);
     let (Some(resource), Some(before), Some(after)) =

@@ -12,7 +12,10 @@ use pangolin_wire::{
     },
 };
 
-use super::credentials::{self, Credential, Secret};
+use super::{
+    credentials::{self, Credential, Secret},
+    pangolin,
+};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -37,7 +40,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn create(call: CallTo<PutSite>) -> Reply<PutSite> {
     let PutSite(org) = call.path();
-    let CreateSite { name, kind: _, nice_id, newt_id, secret, enabled } = call.body()?;
+    let (CreateSite { name, kind: _, nice_id, newt_id, secret, enabled }, _) =
+        call.body_with(pangolin::new_site)?;
     let Credential { id: connector_id, secret } = Credential::given_or_new(newt_id, secret, "newtId")?;
     let spec = SiteSpec {
         nice_id,
@@ -78,13 +82,15 @@ async fn show(call: CallTo<GetSite>) -> Reply<GetSite> {
 
 async fn update(call: CallTo<PostSite>) -> Reply<PostSite> {
     let PostSite(id) = call.path();
-    let UpdateSite { name, enabled } = call.body()?;
-    if name.is_none() && enabled.is_none() {
+    let (UpdateSite { name, enabled }, nice_id) = call.body_with(pangolin::site_change)?;
+    let nice_id = nice_id.flatten().map(Some);
+    if name.is_none() && enabled.is_none() && nice_id.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set name or enabled"));
     }
     let change = |site: &mut SiteSpec| {
         assign(&mut site.name, &name);
         assign(&mut site.enabled, &enabled);
+        assign(&mut site.nice_id, &nice_id);
     };
     let changed = call.set(Key::Site(id), change).await?;
     let site = render(&changed.state, call.view_of(&changed).site(id)?);

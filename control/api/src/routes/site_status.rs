@@ -117,6 +117,13 @@ async fn targets(call: CallTo<GetSiteTargets>) -> Reply<GetSiteTargets> {
     Ok(ApiResponse::new(state.revision(), format!("targets in site {site}"), list))
 }
 
+/// Returns the sites that are online.
+pub(super) fn online(situation: &Situation) -> BTreeSet<SiteId> {
+    let reports = SiteReports::of(situation);
+    let sites = situation.state.sites().values();
+    sites.filter(|site| reports.state_of(site) == "online").map(|site| site.id).collect()
+}
+
 /// What the nodes report about sites, prepared once for all of them.
 struct SiteReports<'a> {
     situation: &'a Situation,

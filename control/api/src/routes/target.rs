@@ -11,6 +11,7 @@ use pangolin_wire::{
 };
 use serde::Serialize;
 
+use super::pangolin;
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
@@ -29,7 +30,7 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn create(call: CallTo<PutTarget>) -> Reply<PutTarget> {
     let PutTarget(resource) = call.path();
-    let wanted = call.body()?;
+    let (wanted, _) = call.body_with(|fields| pangolin::target(fields, &call.state, resource, None))?;
     call.view().site(wanted.site_id)?;
     let usual = TargetSpec::new(resource, wanted.site_id, wanted.ip.clone(), wanted.port);
     let changed = call.create_object(|id| Key::Target(TargetId(id)), merged(&usual.into(), &wanted)?).await?;
@@ -60,7 +61,8 @@ async fn show(call: CallTo<GetTarget>) -> Reply<GetTarget> {
 
 async fn update(call: CallTo<PostTarget>) -> Reply<PostTarget> {
     let PostTarget(id) = call.path();
-    let update = call.body()?;
+    let (resource, before) = (call.view().target(id)?.resource, call.state.target_spec(id));
+    let (update, _) = call.body_with(|fields| pangolin::target(fields, &call.state, resource, before))?;
     if update == UpdateTarget::default() {
         return Err(ApiFailure::invalid(
             "nothing to change: set ip, port, method, enabled, healthCheck, weight, priority, path, pathMatchType, \

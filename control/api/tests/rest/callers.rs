@@ -41,7 +41,8 @@ impl TestCaller {
     /// Sends a request such as `GET /orgs`. Null is an empty body.
     pub(crate) async fn call(&self, server: &Server, line: &str, body: Value) -> TestResponse {
         let (method, path) = line.split_once(' ').expect("a method and a path");
-        let request = Request::builder().method(method).uri(format!("/api/v1{path}"));
+        let prefix = if path.starts_with("/v1/") { "" } else { "/api/v1" };
+        let request = Request::builder().method(method).uri(format!("{prefix}{path}"));
         let request = self.fields.iter().fold(request, |request, (name, value)| request.header(*name, value));
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let request = request.body(Full::new(Bytes::from(body))).expect("a request");

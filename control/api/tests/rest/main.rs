@@ -17,6 +17,7 @@ mod no_dns;
 mod no_keyring;
 mod one_node;
 mod openapi;
+mod pangolin;
 mod permissions;
 mod protocol;
 mod resources;

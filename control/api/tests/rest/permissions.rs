@@ -29,7 +29,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, OK, OK, OK, 404, 404, 404, 401],
         "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetSitePaths GetSiteTargets
         GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
-        GetResourceByName
+        GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
         GetAccessExplanation GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
         GetTargetSettings GetDeviceAuthorities",
@@ -39,6 +39,9 @@ const CASES: &[([u16; 8], &str)] = &[
         "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
         PutDomain DeleteDomain PutResource PostResource DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
         PostMaintenance
+        PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
+        PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
+        PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
         PutApplication GetObjectExport
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
@@ -77,6 +80,9 @@ const CASES: &[([u16; 8], &str)] = &[
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
+    PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
+    PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
+    PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
     PutIdentityProvider PutMailServer PutToken PutNodeReplacement PostRestore PostUndo PostRecoveryKey PostKeyringEscrow
     PutPostgres PutValkey PutSite PostSiteSecret PutInvitation PutProvisioningKey PutAccessKey PutAccess PostAccess
     DeleteAccess PostResourceSettings PutManifest PutTransferKey PostSecondary PostProxy PostUserResume PutUserToken

@@ -79,7 +79,8 @@ impl Dashboard {
         }
         let accept = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
         let wants_page = accept.is_some_and(|accept| accept.starts_with("text/html"));
-        let is_unknown_page = wants_page && !path.starts_with("/api/") && !AccountPages::serves(path);
+        let is_api = path.starts_with("/api/") || path.starts_with("/v1/");
+        let is_unknown_page = wants_page && !is_api && !AccountPages::serves(path);
         path == live::PATH || assets::serves(path) || self.routes.find(path).is_some() || is_unknown_page
     }
 

@@ -1,10 +1,17 @@
 //! Reads from a request the kind of client, its credentials, and the method that the service might use instead.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header, request::Parts};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header, request::Parts, uri::PathAndQuery,
+};
 use pangolin_core::access::RequestKind;
 
-use crate::{cookies::cookie_values, gate::TOKEN_PATH, headers::wanted_upgrade, request::path_of};
+use crate::{
+    cookies::cookie_values,
+    gate::{OWN_PATHS, TOKEN_PATH},
+    headers::wanted_upgrade,
+    request::path_of,
+};
 
 /// Prefix of all access cookies of the edge. With `__Host-`, browsers accept them only from this host.
 const OWN_COOKIES: &[u8] = b"__Host-pangolin";
@@ -18,6 +25,8 @@ const TOKEN: HeaderName = HeaderName::from_static("pangolin-access-token");
 /// The same with the names that Pangolin uses. There, the ID can have its own field.
 const PANGOLIN_TOKEN: HeaderName = HeaderName::from_static("p-access-token");
 const PANGOLIN_TOKEN_ID: HeaderName = HeaderName::from_static("p-access-token-id");
+/// Start of the query parameter with which Pangolin accepts a token.
+const TOKEN_PARAMETER: &str = "p_token=";
 
 /// Header fields with which a client asks the service to use another method.
 const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
@@ -136,6 +145,35 @@ pub(super) fn token(headers: &HeaderMap) -> Option<String> {
     })
 }
 
+/// Returns the first token in the query, and the path with the other parameters. None if there is no token parameter.
+pub(crate) fn split_token_in_query(uri: &Uri) -> Option<(String, PathAndQuery)> {
+    let query = uri.query()?;
+    let token = query.split('&').find_map(|pair| pair.strip_prefix(TOKEN_PARAMETER))?;
+    let others: Vec<&str> = query.split('&').filter(|pair| !pair.starts_with(TOKEN_PARAMETER)).collect();
+    let separator = if others.is_empty() { "" } else { "?" };
+    let rest = format!("{}{separator}{}", uri.path(), others.join("&")).parse();
+    // The dot is the only character of a token that some encoders replace.
+    let token = token.replace("%2E", ".").replace("%2e", ".");
+    Some((token, rest.unwrap_or_else(|_| PathAndQuery::from_static("/"))))
+}
+
+/// Removes the token parameters from the query, and returns the token.
+pub(super) fn take_token_in_query(head: &mut Parts) -> Option<String> {
+    let (token, rest) = split_token_in_query(&head.uri)?;
+    let mut parts = std::mem::take(&mut head.uri).into_parts();
+    parts.path_and_query = Some(rest);
+    head.uri = Uri::from_parts(parts).unwrap_or_default();
+    Some(token)
+}
+
+/// Returns whether the address of the previous page can contain a share link or a token.
+pub(super) fn has_key(referer: &HeaderValue) -> bool {
+    let referer = referer.as_bytes();
+    let mut parameters = referer.split(|byte| b"?&".contains(byte)).skip(1);
+    memchr::memmem::find(referer, OWN_PATHS.as_bytes()).is_some()
+        || parameters.any(|pair| pair.starts_with(TOKEN_PARAMETER.as_bytes()))
+}
+
 /// Removes an access token from the address and returns it: `/.pangolin/t/ID.SECRET/PATH` becomes `/PATH`. The service must
 /// not see it in the address of the previous page either.
 pub(super) fn take_token_in_address(head: &mut Parts) -> Option<String> {
@@ -175,6 +213,8 @@ pub(crate) fn fuzz(mut head: Parts) {
     let _ = method_override(&head.headers);
     let _ = basic(&head.headers);
     assert!(visits(&head.headers).count() <= VISITS_MAX);
+    let _ = take_token_in_query(&mut head);
+    assert!(take_token_in_query(&mut head).is_none());
     let _ = take_token_in_address(&mut head);
     let _ = take_token(&mut head.headers);
     assert!(take_token(&mut head.headers).is_none());
@@ -268,6 +308,22 @@ mod tests {
             head.uri = uri.parse().expect("an address");
             assert_eq!(take_token_in_address(&mut head).as_deref(), token, "{uri}");
             assert_eq!((head.uri.to_string(), head.headers.is_empty()), (rest.to_owned(), token.is_some()));
+        }
+    }
+
+    #[test]
+    fn access_tokens_are_taken_out_of_the_query() {
+        for (uri, token, rest) in [
+            ("/a?p_token=id.secret", Some("id.secret"), "/a"),
+            ("/a?b=%2F&p_token=id%2Esecret&c", Some("id.secret"), "/a?b=%2F&c"),
+            ("https://a.example/?p_token=a.b&p_token=c.d", Some("a.b"), "https://a.example/"),
+            ("/a?app_token=1&b=p_token=2", None, "/a?app_token=1&b=p_token=2"),
+        ] {
+            let mut head = head("GET", &[]);
+            head.uri = uri.parse().expect("an address");
+            assert_eq!(take_token_in_query(&mut head).as_deref(), token, "{uri}");
+            assert_eq!(head.uri.to_string(), rest);
+            assert_eq!(has_key(&HeaderValue::from_static(uri)), token.is_some(), "{uri}");
         }
     }
 

@@ -85,11 +85,10 @@ pub(crate) async fn admit(
 ) -> AccessOutcome {
     let (mut head, body) = request.into_parts();
     // The previous page can belong to another resource.
-    let has_key =
-        |referer: &HeaderValue| memchr::memmem::find(referer.as_bytes(), OWN_PATHS.as_bytes()).is_some();
-    if head.headers.get_all(header::REFERER).iter().any(has_key) {
+    if head.headers.get_all(header::REFERER).iter().any(client::has_key) {
         head.headers.remove(header::REFERER);
     }
+    let in_query = client::take_token_in_query(&mut head);
     let Some(control) = control else {
         let mut claims = Claims::of(&head, info);
         let in_field = client::token(&head.headers).and_then(|text| PersonalToken::read(&text));
@@ -109,6 +108,7 @@ pub(crate) async fn admit(
         return AccessOutcome::Respond(page::refusal(refusal.status(), &refusal.to_string()));
     };
     let (mut claims, basic) = read_claims((&*context.gate, control), &mut head, info).await;
+    claims.token = claims.token.take().or_else(|| in_query.map(|text| control.token(&text)));
     let visitor = claims.visitor(control, &host, info.request_id.to_str().unwrap_or_default());
     let is_own = is_own_path(claims.path.path());
     let client = if is_own { ClientKind::Page } else { claims.kind };

@@ -31,7 +31,7 @@ use pangolin_edge::{
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::lab::{Client, FullResponse, Lab, Target, TargetProtocol, empty, full, name, wait_until};
+use crate::lab::{Client, FullResponse, Lab, Target, TargetProtocol, empty, full, in_time, name, wait_until};
 
 pub(crate) const HOST: &str = "app.test.example";
 const OTHER: &str = "https://other.example";
@@ -375,6 +375,26 @@ async fn players_send_a_token_in_the_address() {
         assert!(!text.contains(SECRET), "{text}");
     }
     assert_eq!(target.hits(), 1);
+}
+
+#[tokio::test]
+async fn a_token_in_the_query_works_like_one_in_a_header() {
+    let (lab, target) = lab(settings()).await;
+    let requests = lab.edge.requests();
+    let mut client = lab.http2(HOST).await;
+    let cases =
+        [("aaaaaaaa", 200), ("pppppppp", 200), ("bbbbbbbb", 401), ("cccccccc", 401), ("llllllll", 401)];
+    for (id, status) in cases {
+        let path = format!("/movie.mp4?a=1&p_token={id}.{SECRET}&b=2");
+        let referer = format!("https://{HOST}{path}");
+        let answer = ask(&mut client, "GET", &path, &[PAGE, ("referer", &referer)]).await;
+        assert_eq!(answer.status, status, "{id}");
+        assert_eq!(answer.text().starts_with("t1\nGET /movie.mp4?a=1&b=2\n"), status == 200, "{answer:?}");
+        let entry = in_time(requests.receive()).await.remove(0).entry;
+        let seen = format!("{} {:?} {entry:?}", answer.text(), answer.headers);
+        assert!(!seen.contains(SECRET), "{seen}");
+    }
+    assert_eq!(target.hits(), 2);
 }
 
 #[tokio::test]

@@ -1,0 +1,292 @@
+//! Pangolin's routes for access rules. The number of a rule is both its priority and its ID.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use pangolin_core::{ResourceId, access::print_rule, model::AccessSpec};
+use pangolin_wire::{
+    Code, ResourceRule, ResourceRuleList, RuleAction, RuleMatch, SetAccess, SetResourceRule,
+    endpoints::{DeleteResourceRule, GetResourceRules, PostResourceRule, PutResourceRule},
+};
+
+use super::{fields::unsupported, methods::change};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+    routes::{access::apply_changes, access_rules},
+};
+
+/// The rule that stands for `applyRules: false`: it is checked first, and skips all others.
+const SKIP_RULES: &str = "0 pass";
+/// Pangolin's value for every country or autonomous system.
+const ALL: &str = "ALL";
+const ACTIONS: [(RuleAction, &str); 3] =
+    [(RuleAction::Accept, "allow"), (RuleAction::Drop, "deny"), (RuleAction::Pass, "pass")];
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(create);
+    routes.add(list);
+    routes.add(update);
+    routes.add(remove);
+}
+
+fn is_skip_rule(stored: &str) -> bool {
+    stored.starts_with('0')
+        && print_rule(stored).is_some_and(|(number, text)| format!("{number} {text}") == SKIP_RULES)
+}
+
+/// Returns the value of `applyRules`.
+pub(crate) fn applies_rules(access: &AccessSpec) -> bool {
+    !access.rules.iter().any(|rule| is_skip_rule(rule))
+}
+
+/// Sets `applyRules`.
+pub(super) fn switch(access: &mut AccessSpec, applies: bool) -> Result<(), ApiFailure> {
+    access.rules.retain(|rule| !is_skip_rule(rule));
+    if !applies {
+        if find(access, 0).is_ok() {
+            return Err(unsupported(
+                "applyRules",
+                "it needs the number 0: change the priority of rule 0 first",
+            ));
+        }
+        access.rules.insert(0, SKIP_RULES.to_owned());
+    }
+    Ok(())
+}
+
+/// Returns the numbers and texts of the rules that scripts see.
+fn rules_of(access: &AccessSpec) -> impl Iterator<Item = (u32, String)> {
+    access.rules.iter().filter(|rule| !is_skip_rule(rule)).filter_map(|rule| print_rule(rule))
+}
+
+fn find(access: &AccessSpec, id: u64) -> Result<(u32, String), ApiFailure> {
+    let found = rules_of(access).find(|(number, _)| u64::from(*number) == id);
+    found.ok_or_else(|| ApiFailure::new(Code::NotFound, format!("the resource has no rule {id}")))
+}
+
+async fn create(call: CallTo<PutResourceRule>) -> Reply<PutResourceRule> {
+    store(&call, call.path().0, None, &call.body()?).await
+}
+
+async fn list(call: CallTo<GetResourceRules>) -> Reply<GetResourceRules> {
+    let GetResourceRules(id) = call.path();
+    let rules: BTreeMap<u32, String> = rules_of(call.state.access_of(id)).collect();
+    let (rules, pagination) =
+        call.list(rules.into_iter(), |(number, _)| *number, |(number, text)| render(id, number, &text))?;
+    Ok(ApiResponse::new(
+        call.state.revision(),
+        format!("rules of resource {id}"),
+        ResourceRuleList { rules, pagination },
+    ))
+}
+
+async fn update(call: CallTo<PostResourceRule>) -> Reply<PostResourceRule> {
+    let (PostResourceRule(resource, id), wanted) = (call.path(), call.body()?);
+    if wanted == SetResourceRule::default() {
+        return Err(ApiFailure::invalid("nothing to change: set action, match, value, priority or enabled"));
+    }
+    store(&call, resource, Some(id), &wanted).await
+}
+
+async fn remove(call: CallTo<DeleteResourceRule>) -> Reply<DeleteResourceRule> {
+    let DeleteResourceRule(resource, id) = call.path();
+    let named = removal(Some(id));
+    let edit = |access: &mut AccessSpec| {
+        find(access, id)?;
+        *access = apply_changes(&named, &None, access.clone());
+        Ok(())
+    };
+    Ok(change(&call, resource, &named, edit).await?.map(|_| ((), Vec::new())))
+}
+
+/// Returns the request that removes a rule.
+fn removal(id: Option<u64>) -> SetAccess {
+    let number = id.and_then(|id| u32::try_from(id).ok());
+    SetAccess { rules: number.map(|number| (number, None)).into_iter().collect(), ..SetAccess::default() }
+}
+
+/// Creates a rule, or replaces the rule `id`.
+async fn store(
+    call: &Call,
+    resource: ResourceId,
+    id: Option<u64>,
+    wanted: &SetResourceRule,
+) -> Result<ApiResponse<ResourceRule>, ApiFailure> {
+    let named = removal(id);
+    let number =
+        wanted.priority.or_else(|| named.rules.keys().next().copied()).ok_or_else(|| missing("priority"))?;
+    let edit = |access: &mut AccessSpec| {
+        let before = id.map(|id| find(access, id)).transpose()?.map(|(_, text)| text);
+        let is_new_number = id != Some(number.into());
+        if is_new_number && number == 0 {
+            return Err(unsupported("priority", "use 1 or more"));
+        }
+        if is_new_number && find(access, number.into()).is_ok() {
+            let message = format!("another rule has the priority {number}: use one for each rule");
+            return Err(ApiFailure {
+                reason: Some("exists"),
+                ..ApiFailure::new(Code::Conflict, message).field("priority")
+            });
+        }
+        let mut changes = named.clone();
+        changes.rules.insert(number, Some(text_of(wanted, before.as_deref())?));
+        access_rules::prepare(&mut changes.rules, (&access.rules, true), call.state.feature_level())
+            .map_err(|failure| failure.field("value"))?;
+        *access = apply_changes(&changes, &None, access.clone());
+        Ok(())
+    };
+    let response = change(call, resource, &named, edit).await?;
+    Ok(response.map(|access| {
+        (render(resource, number, access.rules.get(&number).map_or("off", String::as_str)), access.warnings)
+    }))
+}
+
+fn missing(name: &str) -> ApiFailure {
+    ApiFailure::invalid(format!("missing field {name}")).field(name)
+}
+
+/// Splits the text of a rule into its action and its conditions.
+fn split(text: &str) -> (Option<RuleAction>, &str) {
+    let (word, conditions) = text.split_once(' ').unwrap_or((text, ""));
+    (ACTIONS.iter().find(|(_, known)| *known == word).map(|(action, _)| *action), conditions)
+}
+
+/// Returns the text of a rule after a request.
+fn text_of(wanted: &SetResourceRule, before: Option<&str>) -> Result<String, ApiFailure> {
+    let before = before.map(split);
+    let conditions = match before {
+        Some((_, conditions)) if wanted.kind.is_none() && wanted.value.is_none() => conditions.to_owned(),
+        _ => {
+            let (kind, value) = before.and_then(|(_, conditions)| match_of(conditions)).unzip();
+            let kind = wanted.kind.or(kind).ok_or_else(|| missing("match"))?;
+            condition(kind, &wanted.value.clone().or(value).ok_or_else(|| missing("value"))?)?
+        }
+    };
+    let mut word = "off";
+    if wanted.enabled.unwrap_or_else(|| before.is_none_or(|(action, _)| action.is_some())) {
+        let action = wanted.action.or_else(|| before?.0);
+        let action =
+            action.ok_or_else(|| missing("action").hint("A disabled rule does not keep its action."))?;
+        // In Pangolin, such a rule does not match an address with an unknown location.
+        if conditions.is_empty() && action != RuleAction::Drop {
+            return Err(unsupported("value", "ALL only works with DROP"));
+        }
+        word = ACTIONS.iter().find(|(known, _)| *known == action).map_or(word, |(_, word)| word);
+    }
+    Ok(format!("{word} {conditions}").trim_end().to_owned())
+}
+
+/// Converts a match and its value to a condition. The parser of rules checks the value.
+fn condition(kind: RuleMatch, value: &str) -> Result<String, ApiFailure> {
+    let values: Vec<&str> = value.split(',').map(str::trim).collect();
+    // A value must not become another part of the rule.
+    let is_word = |value: &&str| {
+        !value.is_empty()
+            && !value.contains(char::is_whitespace)
+            && (kind == RuleMatch::Path || !["and", "not"].contains(&value.to_lowercase().as_str()))
+    };
+    if !values.iter().all(is_word) || (values.len() > 1 && kind != RuleMatch::Method) {
+        return Err(unsupported(
+            "value",
+            "use one value without spaces or commas. In a path, write %20 and %2C",
+        ));
+    }
+    let value = values.join(",");
+    let upper = value.to_uppercase();
+    Ok(match kind {
+        RuleMatch::Country | RuleMatch::Asn if upper == ALL => String::new(),
+        RuleMatch::Asn if upper == "AS0" => String::new(),
+        RuleMatch::Ip if value.contains('/') => {
+            return Err(unsupported("value", "use the match CIDR for a network"));
+        }
+        RuleMatch::Path if value.contains('?') => {
+            return Err(unsupported("value", "rules don't see the query"));
+        }
+        RuleMatch::Ip | RuleMatch::Cidr => format!("net {value}"),
+        RuleMatch::Path => format!("path /{}", value.strip_prefix('/').unwrap_or(&value)),
+        RuleMatch::Country => format!("country {upper}"),
+        RuleMatch::CountryIsNot => format!("country not {upper}"),
+        RuleMatch::Asn => format!("asn {}", upper.strip_prefix("AS").unwrap_or(&upper)),
+        RuleMatch::Method => format!("method {upper}"),
+    })
+}
+
+/// The reverse of [`condition`]; none if Pangolin has no such condition.
+fn match_of(conditions: &str) -> Option<(RuleMatch, String)> {
+    Some(match conditions.split_whitespace().collect::<Vec<_>>()[..] {
+        [] => (RuleMatch::Country, ALL.to_owned()),
+        ["method", methods] => (RuleMatch::Method, methods.to_owned()),
+        [.., values] if values.contains(',') => return None,
+        ["net", network] => {
+            let (address, bits) = network.split_once('/')?;
+            match (address.parse().ok()?, bits) {
+                (IpAddr::V4(_), "32") | (IpAddr::V6(_), "128") => (RuleMatch::Ip, address.to_owned()),
+                _ => (RuleMatch::Cidr, network.to_owned()),
+            }
+        }
+        ["path", path] => (RuleMatch::Path, path.to_owned()),
+        ["country", code] => (RuleMatch::Country, code.to_owned()),
+        ["country", "not", code] => (RuleMatch::CountryIsNot, code.to_owned()),
+        ["asn", number] => (RuleMatch::Asn, format!("AS{number}")),
+        _ => return None,
+    })
+}
+
+fn render(resource_id: ResourceId, number: u32, text: &str) -> ResourceRule {
+    let (action, conditions) = split(text);
+    let (kind, value) = match_of(conditions).unzip();
+    let value = value.unwrap_or_else(|| conditions.to_owned());
+    ResourceRule {
+        rule_id: number,
+        resource_id,
+        action,
+        kind,
+        value,
+        priority: number,
+        enabled: action.is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_are_converted_in_both_directions() {
+        for (kind, value, text) in [
+            (RuleMatch::Ip, "192.0.2.7", "net 192.0.2.7/32"),
+            (RuleMatch::Cidr, "2001:db8::/32", "net 2001:db8::/32"),
+            (RuleMatch::Path, "/admin/*", "path /admin/*"),
+            (RuleMatch::Country, "DE", "country DE"),
+            (RuleMatch::Country, "ALL", ""),
+            (RuleMatch::CountryIsNot, "DE", "country not DE"),
+            (RuleMatch::Asn, "AS64496", "asn 64496"),
+            (RuleMatch::Method, "POST,PUT", "method POST,PUT"),
+        ] {
+            let rule = format!("1 deny {}", condition(kind, value).expect(value));
+            let (_, printed) = print_rule(&rule).expect(value);
+            assert_eq!(split(&printed).1, text);
+            assert_eq!(match_of(text), Some((kind, value.to_owned())));
+        }
+        for text in ["net not 10.0.0.0/8", "country DE,AT", "path /a and method GET", "device"] {
+            assert_eq!(match_of(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn values_cannot_change_the_meaning_of_a_rule() {
+        for (kind, value) in [
+            (RuleMatch::Path, "/a,/*"),
+            (RuleMatch::Path, "/a /*"),
+            (RuleMatch::Path, "/login?auto=0"),
+            (RuleMatch::Path, ""),
+            (RuleMatch::Method, "not,GET"),
+            (RuleMatch::Ip, "0.0.0.0/0"),
+        ] {
+            assert!(condition(kind, value).is_err(), "{value}");
+        }
+    }
+}
