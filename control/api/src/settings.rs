@@ -1,6 +1,9 @@
 //! Changes settings with batches.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+};
 
 use pangolin_core::{
     ClusterState, Refusal, RequestId, feature,
@@ -144,6 +147,23 @@ impl Call {
     pub(crate) async fn delete(&self, key: Key) -> Result<AppliedChange, ApiFailure> {
         let missing = || ApiFailure::not_found(&key.object());
         self.replace(&key, |state| state.spec(&key).map(|_| None).ok_or_else(missing)).await
+    }
+
+    /// Deletes an existing object together with others.
+    pub(crate) async fn delete_with(
+        &self,
+        key: &Key,
+        others: impl Fn(&ClusterState) -> BTreeSet<Key>,
+    ) -> Result<AppliedChange, ApiFailure> {
+        self.propose_from_latest(key, |state| {
+            state.spec(key).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
+            let mut batch = Batch::default();
+            for key in others(state).into_iter().chain([key.clone()]) {
+                batch.delete(state, key);
+            }
+            Ok(batch)
+        })
+        .await
     }
 
     /// Creates, changes or deletes an object. `wanted` returns its settings, or `None` if it must not exist.

@@ -5,6 +5,7 @@ mod access_explain;
 mod access_key;
 mod access_people;
 mod access_rules;
+mod access_warnings;
 mod account;
 mod alerts;
 mod backup;

@@ -63,8 +63,7 @@ async fn update(call: CallTo<PostOrg>) -> Reply<PostOrg> {
 
 async fn remove(call: CallTo<DeleteOrg>) -> Reply<DeleteOrg> {
     let DeleteOrg(id) = call.path();
-    let changed = call.delete(Key::Org(id.clone())).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("org {id} deleted")))
+    pangolin::delete(&call, Key::Org(id)).await
 }
 
 async fn limits(call: CallTo<GetOrgLimits>) -> Reply<GetOrgLimits> {

@@ -99,8 +99,7 @@ async fn update(call: CallTo<PostSite>) -> Reply<PostSite> {
 
 async fn remove(call: CallTo<DeleteSite>) -> Reply<DeleteSite> {
     let DeleteSite(id) = call.path();
-    let changed = call.delete(Key::Site(id)).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("site {id} deleted")))
+    pangolin::delete(&call, Key::Site(id)).await
 }
 
 async fn change_secret(call: CallTo<PostSiteSecret>) -> Reply<PostSiteSecret> {

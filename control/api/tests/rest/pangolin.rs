@@ -261,6 +261,34 @@ async fn fields_are_converted_or_refused() {
 }
 
 #[tokio::test]
+async fn deletions_include_the_objects_that_use_an_organisation_or_a_site() {
+    let server = Server::start().await;
+    let [lab, shop, _] = [
+        create_objects(&server, "lab").await,
+        create_objects(&server, "shop").await,
+        create_objects(&server, "club").await,
+    ];
+    let (lab, shop) = (lab.site.site.site_id, shop.site.site.site_id);
+    for (path, status, sites_resources_targets) in [
+        (format!("/site/{lab}"), 409, [3, 3, 3]),
+        (format!("/v1/site/{lab}?deleteResources=yes"), 400, [3, 3, 3]),
+        (format!("/v1/site/{lab}"), 200, [2, 3, 2]),
+        (format!("/v1/site/{shop}?deleteResources=true"), 200, [1, 2, 1]),
+        ("/org/club".to_owned(), 409, [1, 2, 1]),
+        ("/v1/org/club".to_owned(), 200, [0, 1, 0]),
+    ] {
+        let response = TestCaller::operator().call(&server, &format!("DELETE {path}"), Value::Null).await;
+        assert_eq!(response.status.as_u16(), status, "{path}: {}", response.body);
+        let state = server.cluster.state();
+        assert_eq!(
+            [state.sites().len(), state.resources().len(), state.targets().len()],
+            sites_resources_targets,
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn sessions_cannot_use_pangolins_fields() {
     let script = Script::start("/v1").await;
     let (resource, server) = (script.resource().await.replace("public-", ""), &script.server);

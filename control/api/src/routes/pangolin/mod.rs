@@ -3,6 +3,7 @@
 //! Requests below `/v1` use the same routes, permissions and writes as the others. Where both products have a route, its
 //! handler lets a function of this module convert the body. The routes that only Pangolin has change the access settings.
 
+mod deletion;
 mod fields;
 mod methods;
 mod people;
@@ -17,6 +18,7 @@ use pangolin_wire::{BASE_PATH, PANGOLIN_BASE_PATH, endpoints::Parameter};
 
 pub(crate) use self::responses::add_fields;
 pub(super) use self::{
+    deletion::delete,
     resource::{ResourceChange, new_resource},
     rules::applies_rules,
     site::{new_org, new_site, site_change},

@@ -226,6 +226,9 @@ impl ResourceChange {
             PortKind::Udp(number) => PortKind::Udp(self.port.unwrap_or(number)),
             PortKind::Tls => return Err(no_port()),
         };
+        if self.proxy_protocol.is_none() && self.proxy_version.is_some() && port.proxy_protocol.is_none() {
+            return Err(unsupported("proxyProtocolVersion", "send it together with proxyProtocol"));
+        }
         let version = self.proxy_version.or(port.proxy_protocol).unwrap_or(ProxyVersion::V1);
         port.proxy_protocol = self.proxy_protocol.unwrap_or(port.proxy_protocol.is_some()).then_some(version);
         spec.ports.insert(PortName(kind), port);

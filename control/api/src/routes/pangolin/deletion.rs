@@ -1,0 +1,46 @@
+//! Deletes organisations and sites. Below `/v1`, this includes the objects that use them, as in Pangolin.
+
+use std::collections::BTreeSet;
+
+use pangolin_core::{ClusterState, model::Key};
+use pangolin_wire::endpoints::Parameter;
+
+use crate::{call::Call, failure::ApiFailure, response::ApiResponse};
+
+/// Deletes an organisation or a site.
+pub(crate) async fn delete(call: &Call, key: Key) -> Result<ApiResponse<()>, ApiFailure> {
+    let message = format!("{} deleted", key.object());
+    if !call.request.is_pangolin {
+        return Ok(ApiResponse::without_data(call.delete(key).await?.revision, message));
+    }
+    let with_resources = match call.query_pairs().iter().rfind(|(name, _)| name == "deleteResources") {
+        Some((name, text)) => <bool as Parameter>::parse(name, text)?,
+        None => false,
+    };
+    let changed = call.delete_with(&key, |state| dependents(state, &key, with_resources)).await?;
+    let compared = call.compare(&changed);
+    let deleted =
+        call.state.resources().values().filter(|old| {
+            call.view().can_access(&old.org) && !changed.state.resources().contains_key(&old.id)
+        });
+    let warnings = deleted.filter_map(|old| compared.of_name(&old.host));
+    let warnings = warnings.chain(compared.deleted_record_sets(changed.revision));
+    Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warnings))
+}
+
+/// Returns the objects that prevent the deletion of an organisation or a site.
+fn dependents(state: &ClusterState, key: &Key, with_resources: bool) -> BTreeSet<Key> {
+    match key {
+        Key::Site(id) if with_resources => {
+            state.targets_at(*id).map(|target| Key::Resource(target.resource)).collect()
+        }
+        Key::Site(id) => state.targets_at(*id).map(|target| Key::Target(target.id)).collect(),
+        _ => {
+            let sites = state.sites().keys().copied().map(Key::Site);
+            let resources = state.resources().keys().copied().map(Key::Resource);
+            let domains = state.domains().keys().copied().map(Key::Domain);
+            let is_owned = |other: &Key| matches!(key, Key::Org(org) if state.owner(other) == Some(org));
+            sites.chain(resources).chain(domains).filter(is_owned).collect()
+        }
+    }
+}
