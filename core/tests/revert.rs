@@ -169,6 +169,7 @@ fn withdrawn_access_stays_withdrawn() {
         (&wiki, port(json!({ "allow": ["198.51.100.0/24"] }))),
         (&open, json!({ "access": { "public": false, "guests": ["one@example.org"] } })),
         (&open, json!({ "ports": { "tls": { "allow": ["192.0.2.0/24"] } } })),
+        (&open, json!({ "middlewares": ["crowdsec@file"] })),
         (&org, json!({ "secondFactor": true, "sessionLimitSeconds": 60 })),
         (&user, json!({ "administrator": false, "memberships": { "full": null } })),
         (&site, json!({ "enabled": false, "local": [1], "connectorSecret": null })),

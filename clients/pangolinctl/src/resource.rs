@@ -61,6 +61,10 @@ pub(crate) enum Verb {
         /// Whether its requests are logged. Usage is counted in any case
         #[arg(long, value_name = "true|false")]
         request_log: Option<bool>,
+        /// Let Traefik apply this middleware, such as crowdsec@file (can be repeated). Replaces all middlewares; '' removes
+        /// them
+        #[arg(long, value_name = "NAME")]
+        middleware: Option<Vec<String>>,
     },
     /// Choose how requests, connections and UDP flows are distributed among healthy targets
     Balance {
@@ -192,14 +196,17 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("ports", list(&resource.ports)),
                     ("request headers", fields(&resource.request_headers)),
                     ("response headers", fields(&resource.response_headers)),
+                    ("middlewares", list(&resource.middlewares)),
                     ("redirects", list(&resource.redirects.iter().map(redirect).collect::<Vec<_>>())),
                     ("created", print::moment(resource.created_at)),
                 ])
             })
         }
-        Verb::Update { resource, name, enabled, request_log } => {
+        Verb::Update { resource, name, enabled, request_log, middleware } => {
             let id = names::resource(session, &resource).await?;
-            let update = UpdateResource { name, enabled, request_log };
+            let middlewares =
+                middleware.map(|names| names.into_iter().filter(|name| !name.is_empty()).collect());
+            let update = UpdateResource { name, enabled, request_log, middlewares };
             session.done(&session.send(PostResource(id), &update).await?)
         }
         Verb::Balance { resource, balancing } => {

@@ -32,6 +32,16 @@ pub(super) fn check<'a>(
     Ok(())
 }
 
+/// Returns the middlewares of a resource that has some, with the host name to which they apply.
+fn middlewares(spec: Option<&Spec>) -> Option<(&HostName, &[String])> {
+    match spec? {
+        Spec::Resource(resource) if !resource.middlewares.is_empty() => {
+            Some((&resource.full_domain, &resource.middlewares))
+        }
+        _ => None,
+    }
+}
+
 fn check_change(
     state: &ClusterState,
     org: &Slug,
@@ -42,6 +52,10 @@ fn check_change(
         Some(needed) => Err((field, Fault::ClusterName(name.to_string(), needed.clone()))),
         None => Ok(()),
     };
+    // A resource could also lose its middlewares if another one replaced it under the same host name.
+    if middlewares(before) != middlewares(after) {
+        return Err(("middlewares", Fault::Forbidden));
+    }
     match (key, after) {
         (Key::Org(_), _) => match (state.get::<OrgSpec>(key), after) {
             (Some(old), Some(Spec::Org(new))) if old.limits != new.limits => {

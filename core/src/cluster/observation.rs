@@ -176,6 +176,8 @@ pub struct Report {
     pub alert_errors: BTreeMap<Slug, String>,
     /// Why it could not register accounts, by the [`Issuer::digest`] of the settings that it has used.
     pub account_errors: BTreeMap<Digest, String>,
+    /// Whether it can configure and reach the Traefik on its host, or why not. `None`: it uses no Traefik.
+    pub traefik: Option<Result<(), String>>,
 }
 
 /// Why a target fails.
@@ -262,6 +264,7 @@ impl Report {
             failing_targets: BTreeMap::new(),
             public_ports: BTreeMap::new(),
             delegations: BTreeMap::new(),
+            traefik: None,
             ..self
         }
     }

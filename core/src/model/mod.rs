@@ -49,7 +49,7 @@ pub use org::OrgSpec;
 pub use port::{PortName, PortSpec, ProxyVersion};
 pub use problem::{Fault, Problem};
 pub use provider::{MailCredentials, MailOAuth, MailSpec, ProviderSpec};
-pub use resource::{RedirectSpec, ResourceSpec};
+pub use resource::{RedirectSpec, ResourceSpec, is_traefik_name};
 pub use secret::{Der, STORED, Secret};
 pub use services::{Connection, PostgresSpec, ServiceKind, ValkeySpec};
 pub use shape::{FieldChange, Form, Shape};

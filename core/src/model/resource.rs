@@ -10,13 +10,26 @@ use super::{
     dns::AnswerPolicy,
     invalid::{Checked, at_most, fixed, in_field, refused, title},
     routing::{HeaderField, PATHS_MAX, PathMatch, PathRule, Redirect, header_fields},
-    traffic::{Balancing, PORTS_MAX},
+    traffic::{Balancing, PORTS_MAX, PortKind},
 };
 use crate::{
     id::DomainId,
     name::{HostName, Slug},
     typed::check_short_name,
 };
+
+/// Most middlewares of one resource.
+const MIDDLEWARES_MAX: usize = 16;
+/// Longest name of a middleware, provider or entry point of Traefik, in bytes.
+const TRAEFIK_NAME_MAX: usize = 100;
+
+/// Returns whether a text can name a middleware, provider or entry point. It then has no characters with a meaning in
+/// Traefik's files, which are Go templates.
+#[must_use]
+pub fn is_traefik_name(name: &str) -> bool {
+    (1..=TRAEFIK_NAME_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
 
 /// A service that is published under a host name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -65,6 +78,11 @@ pub struct ResourceSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
     pub maintenance: MaintenanceSpec,
+    /// Middlewares that the Traefik beside each node applies to its requests, in this order, such as `crowdsec@file`. Nodes
+    /// without Traefik then refuse its requests. Only administrators of the cluster can change them.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub middlewares: Vec<String>,
     /// The manifest to which the resource and its targets belong.
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
@@ -140,8 +158,31 @@ impl ResourceSpec {
             redirects: Vec::new(),
             request_log: true,
             maintenance: MaintenanceSpec::default(),
+            middlewares: Vec::new(),
             manifest: None,
         }
+    }
+
+    fn check_middlewares(&self) -> Checked {
+        const FIELD: &str = "middlewares";
+        at_most(FIELD, "middlewares", self.middlewares.len(), MIDDLEWARES_MAX)?;
+        for (position, name) in self.middlewares.iter().enumerate() {
+            if !name.splitn(2, '@').all(is_traefik_name) {
+                let reason = format!(
+                    "invalid middleware {name:?}: use NAME or NAME@PROVIDER, each with 1 to {TRAEFIK_NAME_MAX} letters, \
+                     digits, - _ ."
+                );
+                return Err(InvalidSetting::new(FIELD, reason));
+            }
+            if self.middlewares[..position].contains(name) {
+                return Err(InvalidSetting::new(FIELD, format!("the middleware {name} is named twice")));
+            }
+        }
+        if !self.middlewares.is_empty() && self.ports.contains_key(&PortName(PortKind::Tls)) {
+            let reason = "middlewares can't apply to the port tls, whose connections stay encrypted: use only one of them";
+            return Err(InvalidSetting::new(FIELD, reason));
+        }
+        Ok(())
     }
 
     fn prepare_redirects(&mut self) -> Checked {
@@ -181,6 +222,7 @@ impl Settings for ResourceSpec {
         self.request_headers = header_fields(&self.request_headers).map_err(refused("requestHeaders"))?;
         self.response_headers = header_fields(&self.response_headers).map_err(refused("responseHeaders"))?;
         self.maintenance.prepare().map_err(|error| error.within("maintenance"))?;
+        self.check_middlewares()?;
         self.prepare_redirects()
     }
 }

@@ -151,6 +151,8 @@ pub struct EdgePlan {
     pub unlogged: BTreeSet<ResourceId>,
     /// Resources that can show a maintenance page. The edge compares the times with its own clock.
     pub maintenance: BTreeMap<ResourceId, Arc<MaintenanceSpec>>,
+    /// Resources that are only served after Traefik has applied these middlewares.
+    pub middlewares: BTreeMap<ResourceId, Vec<String>>,
     /// The name and the logo on the pages of the edge.
     pub operator: Arc<Operator>,
 }
@@ -212,6 +214,11 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
             .filter(|(_, spec)| spec.maintenance.is_set())
             .map(|(id, spec)| (id, Arc::new(spec.maintenance.clone())))
             .collect(),
+        middlewares: state
+            .resource_specs()
+            .filter(|(_, spec)| !spec.middlewares.is_empty())
+            .map(|(id, spec)| (id, spec.middlewares.clone()))
+            .collect(),
         operator: Arc::new(state.cluster_spec().map(Operator::of).unwrap_or_default()),
         proxies: TrustedProxies(
             state.cluster_spec().into_iter().flat_map(|spec| spec.proxies.clone()).collect(),
@@ -226,6 +233,7 @@ pub fn is_restricted(state: &ClusterState, resource: ResourceId) -> bool {
     !access.public
         || access.device
         || !access.rules.is_empty()
+        || state.resource_spec(resource).is_some_and(|spec| !spec.middlewares.is_empty())
         || tls.is_some_and(|rules| !rules.allow.is_empty() || !rules.deny.is_empty())
 }
 

@@ -13,6 +13,7 @@ pub mod recorded;
 mod services;
 pub mod summary;
 pub mod tracker;
+mod traefik;
 pub mod what_if;
 
 use std::{
@@ -179,6 +180,8 @@ kinds! {
     Provider = "provider",
     /// Alerts can't be delivered.
     Alert = "alert",
+    /// A node can't use Traefik, or a resource can't be served through it.
+    Traefik = "traefik",
 }
 
 /// Something that is broken, or about to break.
@@ -265,6 +268,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         services::databases,
         services::sign_in,
         alerts::failing_channels,
+        traefik::nodes,
     ];
     let mut found: Vec<ClusterProblem> = checks.iter().flat_map(|check| check(situation)).collect();
     found.sort_by(|a, b| order(a).cmp(&order(b)));

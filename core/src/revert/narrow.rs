@@ -100,6 +100,10 @@ fn resource(resource: &mut ResourceSpec, now: &ResourceSpec, state: &ClusterStat
     let is_member =
         |id: &UserId| state.users().get(id).is_some_and(|user| user.memberships.contains_key(&now.org_id));
     access(&mut resource.access, &now.access, is_member);
+    // Any middleware might refuse requests. The port tls excludes them.
+    if !now.middlewares.is_empty() || now.ports.keys().any(|name| name.0 == PortKind::Tls) {
+        resource.middlewares.clone_from(&now.middlewares);
+    }
     resource.ports.retain(|name, _| now.ports.contains_key(name));
     for (name, current) in &now.ports {
         // Without the port tls, the edge itself serves the name, also to the networks that the port excludes.

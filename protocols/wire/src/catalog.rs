@@ -308,6 +308,9 @@ response! {
         /// Whether its requests are logged. Missing: the version of the node has no request log.
         #[serde(default)]
         request_log: bool,
+        /// The middlewares that Traefik applies to its requests.
+        #[serde(default)]
+        middlewares: Vec<String>,
         /// When visitors get the maintenance page.
         #[serde(default)]
         maintenance: crate::Maintenance,
@@ -568,6 +571,9 @@ request! {
         /// Off = its requests are counted, but not logged.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         request_log: Option<bool>,
+        /// Replaces the middlewares that Traefik applies to its requests. Only for administrators of the cluster.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        middlewares: Option<Vec<String>>,
     }
 
     /// Request body of `PUT /resource/{resourceId}/target`.

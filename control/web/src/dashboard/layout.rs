@@ -48,7 +48,7 @@ const fn entry(
 }
 
 const NODE_PROBLEMS: &[&str] =
-    &["quorum", "node", "node_connection", "blocked_port", "tunnel_firewall", "clock", "disk"];
+    &["quorum", "node", "node_connection", "blocked_port", "tunnel_firewall", "traefik", "clock", "disk"];
 
 const MENU: [MenuEntry; 11] = [
     MenuEntry {

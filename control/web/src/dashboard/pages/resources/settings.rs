@@ -43,6 +43,11 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
             Field::check("requestLog", "Record its requests in the request log")
                 .hint("Requests are counted in any case."),
         ])
+        .fields(ctx.can_change(None).then(|| {
+            Field::lines("middlewares", "Middlewares of Traefik").hint(
+                "One per line, such as `crowdsec@file`. Nodes without Traefik then refuse the requests.",
+            )
+        }))
         .filled_from(&edited.spec)
         .if_match(edited.tag.clone())
         .button("Save the settings")
@@ -50,9 +55,11 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
         .action(move |submission| async move {
             // Only the first request can be invalid.
             let body = &submission.body;
-            submission
-                .send_body::<Value>(&json!({ "name": body["name"], "requestLog": body["requestLog"] }))
-                .await?;
+            let mut update = json!({ "name": body["name"], "requestLog": body["requestLog"] });
+            if !body["middlewares"].is_null() {
+                update["middlewares"] = body["middlewares"].clone();
+            }
+            submission.send_body::<Value>(&update).await?;
             if body["balancing"] != balancing.as_str() {
                 submission.send_to(PostBalancing(id), (), &json!({ "balancing": body["balancing"] })).await?;
             }
@@ -63,11 +70,17 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
         })
         .command(move |command| {
             command
-                .if_changed(&["name", "requestLog"], |command| {
+                .if_changed(&["name", "requestLog", "middlewares"], |command| {
                     edited
                         .run(command, "resource update")
                         .option("--name", "name")
                         .option("--request-log", "requestLog")
+                        .if_changed(&["middlewares"], |command| {
+                            match command.value("middlewares") == &json!([]) {
+                                true => command.with("--middleware", ""),
+                                false => command.option("--middleware", "middlewares"),
+                            }
+                        })
                 })
                 .if_changed(&["balancing"], |command| {
                     edited.run(command, "resource balance").argument("balancing")

@@ -1,0 +1,57 @@
+//! Nodes that refuse requests because of the Traefik on their host, or because they have none.
+
+use super::{ClusterProblem, ProblemKind, Situation};
+use crate::{id::ResourceId, model::ResourceSpec, state::changes::Record as _};
+
+pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
+    let state = &situation.state;
+    let enabled_with = |is_meant: fn(&ResourceSpec) -> bool| -> Vec<ResourceId> {
+        state.resource_specs().filter(|(_, spec)| spec.enabled && is_meant(spec)).map(|(id, _)| id).collect()
+    };
+    let dependent = enabled_with(|spec| !spec.middlewares.is_empty());
+    let hosts = |resources: &[ResourceId]| {
+        let first = &state.resources().get(resources.first()?)?.host;
+        Some(match resources.len() - 1 {
+            0 => first.to_string(),
+            more => format!("{first} and {more} more"),
+        })
+    };
+    let serving =
+        || situation.reports().filter(|(_, report)| report.serving == Some(true) && !report.stopping);
+    let is_used = serving().any(|(_, report)| report.traefik.is_some());
+    let mut problems = Vec::new();
+    for (id, report) in serving() {
+        let Some(node) = state.nodes().get(&id) else { continue };
+        let name = &node.spec.name;
+        let texts = match (&report.traefik, hosts(&dependent)) {
+            (Some(Err(reason)), _) => (
+                format!("{name} can't use Traefik"),
+                reason.clone(),
+                "Remove the cause on that host. The node tries again every few seconds.".to_owned(),
+            ),
+            (None, Some(hosts)) => (
+                format!("{name} refuses the requests for {hosts}"),
+                "it has no Traefik that applies the middlewares".to_owned(),
+                format!(
+                    "Add the section [traefik] to the configuration of {name}, or remove the middlewares."
+                ),
+            ),
+            _ => continue,
+        };
+        let mut problem = ClusterProblem::warning(ProblemKind::Traefik, id, node.subject(state), texts);
+        if is_used { &mut problem.degrades } else { &mut problem.fails }.extend(&dependent);
+        problems.push(problem.critical_if(!dependent.is_empty()));
+    }
+    let with_devices = enabled_with(|spec| spec.access.device && !spec.middlewares.is_empty());
+    problems.extend(with_devices.iter().filter_map(|id| state.resources().get(id)).map(|resource| {
+        let texts = (
+            format!("{} refuses all requests", resource.host),
+            "it needs a known device, but Traefik terminates TLS for its middlewares".to_owned(),
+            "Remove the middlewares, or stop requiring a device.".to_owned(),
+        );
+        let key = format!("device:{}", resource.id);
+        let problem = ClusterProblem::warning(ProblemKind::Traefik, key, resource.subject(state), texts);
+        ClusterProblem { fails: vec![resource.id], ..problem }.critical_if(true)
+    }));
+    problems
+}
