@@ -5,6 +5,7 @@
 mod check;
 mod file;
 mod interfaces;
+mod traefik;
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -20,7 +21,9 @@ use pangolin_storage::{postgres::PostgresConfig, valkey::ValkeyConfig};
 use pangolin_tunnel::BackendChoice;
 use serde::{Deserialize, Serialize};
 
-use crate::{backup::BackupConfig, metrics::MetricsConfig, relay::local_targets::LocalTargets};
+use crate::{
+    backup::BackupConfig, metrics::MetricsConfig, relay::local_targets::LocalTargets, traefik::TraefikConfig,
+};
 
 /// Certificate authorities that a Debian host trusts (package ca-certificates).
 const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
@@ -112,6 +115,8 @@ pub struct Config {
     pub public_port: Option<u16>,
     /// Limits and timeouts of the edge.
     pub edge_limits: Limits,
+    /// The Traefik on this host, if the node uses one.
+    pub traefik: Option<TraefikConfig>,
     /// Addresses for DNS.
     pub dns: Vec<SocketAddr>,
     /// Databases in MaxMind's format with the locations of DNS clients and visitors.

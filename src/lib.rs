@@ -29,6 +29,7 @@ pub mod reports;
 pub mod seal;
 pub mod state_dir;
 pub mod tasks;
+pub mod traefik;
 pub mod traffic;
 
 /// Version of the program.

@@ -36,7 +36,7 @@ use tokio::{
     sync::watch,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 use watchdog::{notify_ready, watchdog};
 use witness::start_witness;
 
@@ -89,6 +89,7 @@ use crate::{
     },
     state_dir::{Member, StateDir, StateDirError},
     tasks::Tasks,
+    traefik::{TraefikFile, TraefikSync},
     traffic::Traffic,
 };
 
@@ -210,6 +211,11 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
     cluster.shutdown().await;
     tasks.end().await;
     if *left.borrow() {
+        if let Some(traefik) = &core.config.traefik
+            && let Err(reason) = TraefikFile::new(&traefik.directory, &core.config.name).remove()
+        {
+            warn!(reason, "failed to delete the file for Traefik, which contains private keys");
+        }
         let aside = state_dir.retire()?;
         info!(aside = %aside.display(), "the state of the node that left has been put aside");
     }
@@ -433,6 +439,16 @@ async fn start_layers(
     tasks.spawn("gate", gate.clone().run(shutdown.clone()));
     let host = ControlHost::new(control.clone(), &gate, api, &core.ctx, shutdown.clone());
     certify_addresses(&mut edge, core, &keyring.now(), first);
+    let traefik = match core.config.traefik.clone() {
+        Some(config) => Some(TraefikSync {
+            client: edge.bind_traefik(config.link.clone())?,
+            config,
+            node: core.config.name.clone(),
+            keyring: keyring.clone(),
+            plan: edge_plan.clone(),
+        }),
+        None => None,
+    };
     let (edge, edge_task) = edge.start(Arc::new(dialer), Arc::new(host), gate.clone());
     edge.keep_foreign_ports_in(core.config.state_dir.join("foreign-ports.json"));
     core.backend.edge.get_or_init(|| edge.clone());
@@ -466,6 +482,11 @@ async fn start_layers(
     tasks.spawn_traffic("layers", layers.run(shutdown.clone()));
     // Visitors are accepted after the first plan has been applied and the reports of the other nodes have arrived.
     reached.wait_for(|revision| *revision >= first.revision()).await?;
+    if let Some(traefik) = traefik {
+        core.ctx.findings.traefik.send_replace(Some(Ok(())));
+        let syncing = traefik.run(reached.clone(), core.ctx.findings.clone(), shutdown.clone());
+        tasks.spawn_traffic("traefik", syncing);
+    }
     let (serving, is_serving) = watch::channel(Some(false));
     // Before that, because the others might also be waiting for a report of this node.
     let reporter = Reporter {

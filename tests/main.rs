@@ -28,6 +28,7 @@ mod releases;
 mod secrecy;
 mod services;
 mod three_nodes;
+mod traefik;
 mod traffic;
 mod units;
 mod upgrade;

@@ -235,6 +235,9 @@ impl V1 {
         if https.is_empty() {
             return Err(bad("edge.https", "connectors and users need at least one address".into()));
         }
+        let public_port = self.edge.public_port.map(std::num::NonZeroU16::get);
+        let traefik = self.traefik.map(|section| section.check(&https, public_port)).transpose();
+        let traefik = traefik.map_err(|(key, reason)| bad(key, reason))?;
         let LocalTargetsSection { allow, deny } = self.local_targets;
         let local_targets = LocalTargets::new(allow, deny).map_err(|reason| bad("local_targets", reason))?;
         let backup = self.backup.check(&self.node.state_dir).map_err(|(key, reason)| bad(key, reason))?;
@@ -258,7 +261,8 @@ impl V1 {
             check_ports: self.node.check_ports.unwrap_or(true),
             https,
             http,
-            public_port: self.edge.public_port.map(std::num::NonZeroU16::get),
+            public_port,
+            traefik,
             edge_limits,
             dns,
             dns_regions,

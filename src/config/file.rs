@@ -12,7 +12,7 @@ use pangolin_core::Slug;
 use pangolin_tunnel::BackendChoice;
 use serde::{Deserialize, Serialize};
 
-use super::{Config, LogFormat, SYSTEM_AUTHORITIES, TimingChoice};
+use super::{Config, LogFormat, SYSTEM_AUTHORITIES, TimingChoice, traefik::TraefikSection};
 
 /// The content of the file, version 1.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,6 +36,7 @@ pub(super) struct V1 {
     pub(super) log: LogSection,
     #[serde(default)]
     pub(super) metrics: MetricsSection,
+    pub(super) traefik: Option<TraefikSection>,
     pub(super) postgres: Option<ServiceSection>,
     pub(super) valkey: Option<ServiceSection>,
 }
@@ -234,6 +235,7 @@ impl V1 {
             s3.region = Some(bucket.region.clone());
             s3.ca_file = Some(bucket.authorities.clone());
         }
+        self.traefik = config.traefik.as_ref().map(TraefikSection::of);
         self.log.filter = Some(config.log_filter.clone());
         self.metrics.listen = Some(config.metrics.listen.clone());
         self.metrics.per_resource = Some(config.metrics.per_resource);

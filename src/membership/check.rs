@@ -145,7 +145,12 @@ pub(crate) fn public_ports(config: &Config) -> BTreeMap<SocketAddr, String> {
             && !probe.is_peers()
             && config.public_addresses.contains(&probe.address.ip())
     };
-    probes.filter(is_public).map(|probe| (probe.address, probe.what)).collect()
+    // Visitors connect to Traefik instead of the edge. Its addresses are not known, so the first public one is assumed.
+    let in_front = config.traefik.as_ref().filter(|traefik| traefik.link.address.is_none());
+    let traefik = in_front.zip(config.public_addresses.first());
+    let traefik =
+        traefik.map(|(traefik, ip)| (SocketAddr::new(*ip, traefik.link.public_port), "https".to_owned()));
+    probes.filter(is_public).map(|probe| (probe.address, probe.what)).chain(traefik).collect()
 }
 
 /// The public addresses of a port. A socket for all IPv6 addresses also accepts IPv4. If the address of the socket is

@@ -26,6 +26,7 @@ pub struct Findings {
     pub delegations: Sender<BTreeMap<HostName, DelegationSeen>>,
     pub alert_errors: Sender<BTreeMap<Slug, String>>,
     pub account_errors: Sender<BTreeMap<Digest, String>>,
+    pub traefik: Sender<Option<Result<(), String>>>,
 }
 
 impl Findings {

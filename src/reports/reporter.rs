@@ -105,6 +105,7 @@ impl Reporter {
                 delegations: self.ctx.findings.delegations.borrow().clone(),
                 alert_errors: self.ctx.findings.alert_errors.borrow().clone(),
                 account_errors: self.ctx.findings.account_errors.borrow().clone(),
+                traefik: self.ctx.findings.traefik.borrow().clone(),
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);

@@ -1,6 +1,10 @@
 //! Accepts connections to the HTTP and HTTPS listeners.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use socket2::Socket;
 use tokio::{
@@ -13,13 +17,15 @@ use crate::{
     counters::bump,
     limits::Permit,
     listen::{ACCEPT_PAUSE, is_gone, prepare},
-    service,
+    service, traefik,
 };
 
 /// Protocol of a listener.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Scheme {
     Https,
+    /// Mutual TLS with Traefik.
+    Traefik,
     /// Redirects to this HTTPS port.
     Http {
         https_port: u16,
@@ -50,15 +56,24 @@ pub(crate) async fn accept(
     }
 }
 
-fn admit(context: &Arc<EdgeContext>, stream: TcpStream, peer: SocketAddr, scheme: Scheme) {
-    let permit = match context.snapshot.load().proxies.source(peer.ip()) {
-        None => context.limiter.admit(peer.ip()),
-        Some(_) => context.limiter.admit_proxy(peer.ip()),
+/// Returns the permit for a connection of a client or trusted proxy, or counts it as refused.
+pub(crate) fn admit_client(context: &EdgeContext, client: IpAddr) -> Option<Permit> {
+    let permit = match context.snapshot.load().proxies.source(client) {
+        None => context.limiter.admit(client),
+        Some(_) => context.limiter.admit_proxy(client),
     };
-    let Some(permit) = permit else {
+    if permit.is_none() {
         bump(&context.counters.refused_connections);
-        return;
+    }
+    permit
+}
+
+fn admit(context: &Arc<EdgeContext>, stream: TcpStream, peer: SocketAddr, scheme: Scheme) {
+    let permit = match scheme {
+        Scheme::Traefik => context.limiter.admit_proxy(peer.ip()),
+        Scheme::Https | Scheme::Http { .. } => admit_client(context, peer.ip()),
     };
+    let Some(permit) = permit else { return };
     prepare(&stream);
     let close = context.close.clone();
     let serving = serve(Arc::clone(context), stream, peer, scheme, permit);
@@ -79,6 +94,7 @@ async fn serve(
 ) {
     match scheme {
         Scheme::Https => Box::pin(service::serve_tls(context, stream, peer, permit)).await,
+        Scheme::Traefik => Box::pin(traefik::serve(context, stream, peer, permit)).await,
         Scheme::Http { https_port } => service::serve_plain(context, stream, https_port, permit).await,
     }
 }

@@ -21,6 +21,7 @@ use crate::{
     proofs::Proofs,
     request_log::RequestQueue,
     snapshot::Snapshot,
+    traefik::Traefik,
     upstream::Connector,
 };
 
@@ -44,6 +45,8 @@ pub(crate) struct EdgeContext {
     pub(crate) tls: Arc<ServerConfig>,
     /// Whether clients that send no server name get a certificate.
     pub(crate) has_own_certificate: bool,
+    /// The Traefik on this host, if the node uses one.
+    pub(crate) traefik: Option<Traefik>,
     /// Cancelled when the edge starts to accept clients.
     pub(crate) serving: CancellationToken,
     /// Cancelled when no new connections and requests are accepted. Active ones can finish.

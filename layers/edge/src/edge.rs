@@ -16,6 +16,7 @@ use pangolin_core::{
     model::traffic::PortKind,
     plan::{EdgePlan, Verification},
 };
+use pangolin_peer::keys::IssuedCertificate;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, server::NoServerSessionStorage};
 use socket2::Socket;
@@ -56,6 +57,7 @@ use crate::{
     resolver::Resolver,
     snapshot::{Pools, Snapshot},
     tickets::Tickets,
+    traefik::{Traefik, TraefikLink},
     upstream::{Connector, Protocol},
     upstream_tls::UpstreamTls,
 };
@@ -77,6 +79,7 @@ pub struct BoundEdge {
     tickets: Arc<Tickets>,
     snapshot: Arc<ArcSwap<Snapshot>>,
     upstream_tls: UpstreamTls,
+    traefik: Option<(Traefik, (SocketAddr, Socket))>,
 }
 
 /// Addresses on which an edge listens. If the configured port was 0, they contain the port that the system selected.
@@ -118,7 +121,20 @@ impl BoundEdge {
             tickets,
             snapshot,
             upstream_tls: UpstreamTls::new()?,
+            traefik: None,
         })
+    }
+
+    /// Binds the listener for Traefik. Returns the certificate with which Traefik must connect. The last one in its chain
+    /// has also issued the certificate of the listener.
+    ///
+    /// # Errors
+    /// The address can't be bound.
+    pub fn bind_traefik(&mut self, link: TraefikLink) -> Result<IssuedCertificate, EdgeError> {
+        let listener = (link.listen, listen::bind(link.listen)?);
+        let (traefik, certificate) = Traefik::new(link).map_err(EdgeError::Traefik)?;
+        self.traefik = Some((traefik, listener));
+        Ok(certificate)
     }
 
     /// Sets the certificate for clients that send no server name because they use an IP address. They only get the
@@ -149,6 +165,7 @@ impl BoundEdge {
         gate: Arc<dyn Gate>,
     ) -> (Edge, EdgeTask) {
         let limits = self.config.limits;
+        let (traefik, for_traefik) = self.traefik.unzip();
         let context = Arc::new(EdgeContext {
             snapshot: self.snapshot,
             proofs: Proofs::default(),
@@ -167,6 +184,7 @@ impl BoundEdge {
             node_header: self.node_header,
             tls: Arc::new(self.tls),
             has_own_certificate: self.has_own_certificate,
+            traefik,
             serving: CancellationToken::new(),
             stop: CancellationToken::new(),
             close: CancellationToken::new(),
@@ -180,7 +198,8 @@ impl BoundEdge {
             open_ports: OpenPorts::new(self.https.iter().map(|(address, _)| *address)),
             loaded: Mutex::default(),
         });
-        let task = EdgeTask { control: Arc::clone(&control), https: self.https, http: self.http };
+        let task =
+            EdgeTask { control: Arc::clone(&control), https: self.https, http: self.http, for_traefik };
         (Edge(control), task)
     }
 }
@@ -388,6 +407,7 @@ pub struct EdgeTask {
     control: Arc<Control>,
     https: Vec<(SocketAddr, Socket)>,
     http: Vec<(SocketAddr, Socket)>,
+    for_traefik: Option<(SocketAddr, Socket)>,
 }
 
 impl EdgeTask {
@@ -396,7 +416,7 @@ impl EdgeTask {
     /// # Errors
     /// Another program listens on the address.
     pub fn listen(&self) -> Result<(), EdgeError> {
-        let mut all = self.https.iter().chain(&self.http);
+        let mut all = self.https.iter().chain(&self.http).chain(&self.for_traefik);
         all.try_for_each(|(address, socket)| listen::listen(*address, socket))?;
         self.control.context.serving.cancel();
         Ok(())
@@ -410,12 +430,12 @@ impl EdgeTask {
     /// A listener ended unexpectedly.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), EdgeError> {
         self.listen()?;
-        let Self { control, https, http } = self;
+        let Self { control, https, http, for_traefik } = self;
         let context = &control.context;
         // If this future is dropped, everything must be closed, too.
         let _stop = context.stop.clone().drop_guard();
         let _close = context.close.clone().drop_guard();
-        let mut listeners = spawn_listeners(context, https, http);
+        let mut listeners = spawn_listeners(context, https, http, for_traefik);
         let mut watching = pin!(open::watch(context));
         let ended = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
@@ -455,14 +475,16 @@ fn spawn_listeners(
     context: &Arc<EdgeContext>,
     https: Vec<(SocketAddr, Socket)>,
     http: Vec<(SocketAddr, Socket)>,
+    for_traefik: Option<(SocketAddr, Socket)>,
 ) -> Listeners {
     let https_addresses: Vec<_> = https.iter().map(|(address, _)| *address).collect();
     let https = https.into_iter().map(|(address, listener)| (address, listener, Scheme::Https));
     let http = http.into_iter().map(|(address, listener)| {
         (address, listener, Scheme::Http { https_port: https_port(address, &https_addresses) })
     });
+    let for_traefik = for_traefik.map(|(address, listener)| (address, listener, Scheme::Traefik));
     let mut listeners = JoinSet::new();
-    for (address, listener, scheme) in https.chain(http) {
+    for (address, listener, scheme) in https.chain(http).chain(for_traefik) {
         let context = Arc::clone(context);
         listeners.spawn(async move { (address, accept::accept(context, listener, scheme).await) });
     }

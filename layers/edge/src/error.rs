@@ -51,6 +51,9 @@ pub enum EdgeError {
     /// The TLS library rejected its default settings.
     #[error("TLS cannot be set up: {0}")]
     Tls(#[from] rustls::Error),
+    /// The certificates for the connections of Traefik can't be created.
+    #[error("failed to create the certificates for Traefik: {0}")]
+    Traefik(String),
     /// The operating system returned no random bytes.
     #[error("failed to get random bytes for session ticket keys")]
     Random,

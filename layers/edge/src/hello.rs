@@ -4,6 +4,8 @@ use bytes::{Bytes, BytesMut};
 use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use crate::proofs;
+
 /// Maximum size of a ClientHello with its records, in bytes. Post-quantum keys need about 2 KiB, and the other parts
 /// are short.
 const HELLO_MAX: usize = 32 * 1024;
@@ -15,6 +17,8 @@ pub(crate) struct ClientHello {
     pub(crate) bytes: Bytes,
     /// The server name in lower case, if there is one.
     pub(crate) name: Option<String>,
+    /// Whether a certificate authority validates the name.
+    pub(crate) is_challenge: bool,
 }
 
 impl ClientHello {
@@ -35,7 +39,9 @@ impl ClientHello {
             }
             if let Some(accepted) = acceptor.accept().ok()? {
                 let name = accepted.client_hello().server_name().map(str::to_ascii_lowercase);
-                return Some(Self { bytes: bytes.freeze(), name });
+                let is_challenge =
+                    accepted.client_hello().alpn().is_some_and(|all| all.eq([proofs::PROTOCOL]));
+                return Some(Self { bytes: bytes.freeze(), name, is_challenge });
             }
         }
     }

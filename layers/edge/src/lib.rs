@@ -58,6 +58,8 @@ mod service;
 mod snapshot;
 mod sticky;
 mod tickets;
+pub mod traefik;
+mod transport;
 mod upgrade;
 mod upstream;
 mod upstream_connection;

@@ -57,7 +57,7 @@ pub struct PageInfo<'a> {
 /// Returns the HTML of a page.
 pub type RenderPage = fn(page: &Page, info: PageInfo<'_>) -> String;
 
-const fn page(status: StatusCode, title: &'static str, text: &'static str) -> Page {
+pub(crate) const fn page(status: StatusCode, title: &'static str, text: &'static str) -> Page {
     Page { status, title, text: Cow::Borrowed(text), command: None, kind: PageKind::Other }
 }
 

@@ -42,8 +42,10 @@ pub(crate) fn answer<B>(
             return response;
         }
         let snapshot = context.snapshot.load();
+        let is_of_traefik =
+            context.traefik.as_ref().is_some_and(|traefik| traefik.has_host(&snapshot, &host.name));
         // Before the first plan, all names are unknown.
-        if snapshot.revision != Revision::default() && !snapshot.knows(&host.name) {
+        if snapshot.revision != Revision::default() && !snapshot.knows(&host.name) && !is_of_traefik {
             return page::response(context, &page::NOT_PUBLISHED, id);
         }
     }

@@ -15,7 +15,7 @@ use crate::body::EdgeBody;
 /// Authorities request the token below this path.
 const PATH: &str = "/.well-known/acme-challenge/";
 /// The only protocol that an authority offers in its handshake.
-const PROTOCOL: &[u8] = b"acme-tls/1";
+pub(crate) const PROTOCOL: &[u8] = b"acme-tls/1";
 
 /// The answers to the open challenge of a name.
 #[derive(Clone, Debug)]

@@ -27,7 +27,7 @@ use tokio::{
     net::TcpStream,
     time::{sleep, timeout, timeout_at},
 };
-use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::task::TaskTracker;
 
 use crate::{
@@ -51,6 +51,8 @@ use crate::{
     request::{Host, host_of},
     request_log::Trace,
     snapshot::Port,
+    traefik::{self, Origin},
+    transport::{ClientTls, Transport},
 };
 
 /// Fatal TLS alert `unrecognized_name` (RFC 6066 §3), sent instead of a ServerHello.
@@ -70,6 +72,7 @@ const BUFFER: usize = 64 * 1024;
 struct ClientConnection {
     context: Arc<EdgeContext>,
     peer: SocketAddr,
+    origin: Origin,
     fields: ClientFields,
     /// Server name of the TLS handshake.
     name: Box<str>,
@@ -88,7 +91,6 @@ pub(crate) async fn serve_tls(
     mut peer: SocketAddr,
     mut permit: Permit,
 ) {
-    let accepted = Instant::now();
     let source = context.snapshot.load().proxies.source(peer.ip());
     if source == Some(ClientSource::ProxyProtocol) {
         let header = timeout(context.limits.handshake_timeout, client_address::read(&mut stream)).await;
@@ -105,32 +107,57 @@ pub(crate) async fn serve_tls(
             (peer, permit) = (client, own);
         }
     }
-    let (stream, was_asked) = match accept_tls(&context, stream, peer).await {
-        HandshakeOutcome::Decrypted { stream, was_asked } => (stream, was_asked),
+    Box::pin(serve_transport(context, Transport::Tcp(stream), peer, permit)).await;
+}
+
+/// Serves the TLS connection of a client, or passes it on.
+pub(crate) async fn serve_transport(
+    context: Arc<EdgeContext>,
+    stream: Transport,
+    peer: SocketAddr,
+    permit: Permit,
+) {
+    let origin = if matches!(stream, Transport::Tcp(_)) { Origin::Direct } else { Origin::Passthrough };
+    let outcome = accept_tls(&context, stream, peer).await;
+    match outcome {
+        HandshakeOutcome::Decrypted { stream, was_asked } => {
+            Box::pin(serve_http(context, stream, (peer, permit), origin, was_asked)).await;
+        }
+        HandshakeOutcome::Traefik { stream, address } => {
+            // Requests on these connections come back from Traefik, so the shutdown waits for them there.
+            context.background.clone().spawn(async move {
+                let _permit = permit;
+                context.close.run_until_cancelled(traefik::pass(&context, stream, peer, address)).await;
+            });
+        }
         HandshakeOutcome::Passthrough { port, port_permit, incoming } => {
             // These connections can last for days, so they must not delay the shutdown.
             context.background.clone().spawn(async move {
                 let _permits = (port_permit, permit);
                 proxy_connection(&context, &port, incoming).await;
             });
-            return;
         }
-        HandshakeOutcome::Refused => {
-            bump(&context.counters.refused_connections);
-            return;
-        }
-        HandshakeOutcome::Empty => return,
-        HandshakeOutcome::Failed => {
-            bump(&context.counters.failed_handshakes);
-            return;
-        }
-    };
+        HandshakeOutcome::Refused => bump(&context.counters.refused_connections),
+        HandshakeOutcome::Empty => {}
+        HandshakeOutcome::Failed => bump(&context.counters.failed_handshakes),
+    }
+}
+
+/// Serves the requests on a TLS connection. `was_asked`: its handshake has asked for the certificate of a device.
+pub(crate) async fn serve_http(
+    context: Arc<EdgeContext>,
+    stream: Box<ClientTls>,
+    (peer, permit): (SocketAddr, Permit),
+    origin: Origin,
+    was_asked: bool,
+) {
     let session = stream.get_ref().1;
     let h2 = session.alpn_protocol() == Some(b"h2");
     let name = session.server_name().unwrap_or_default().into();
-    let activity = Arc::new(Activity::new(accepted));
+    let activity = Arc::new(Activity::new(Instant::now()));
     let client = Arc::new(ClientConnection {
         peer,
+        origin,
         fields: ClientFields::new(peer),
         name,
         was_asked,
@@ -140,7 +167,11 @@ pub(crate) async fn serve_tls(
         owner: Arc::default(),
         context: Arc::clone(&context),
     });
-    let io = TokioIo::new(ClientStream::new(stream, |tls| tls.get_ref().0.inner(), Arc::clone(&activity)));
+    let io = TokioIo::new(ClientStream::new(
+        stream,
+        |tls| tls.get_ref().0.inner().socket(),
+        Arc::clone(&activity),
+    ));
     let service = service_fn(move |request| {
         let client = Arc::clone(&client);
         async move {
@@ -216,7 +247,7 @@ fn http1_builder(context: &EdgeContext) -> http1::Builder {
 /// Result of the TLS handshake on an HTTPS address.
 enum HandshakeOutcome {
     Decrypted {
-        stream: Box<TlsStream<PrefixedStream<TcpStream>>>,
+        stream: Box<ClientTls>,
         /// Whether the edge has asked for a certificate.
         was_asked: bool,
     },
@@ -226,6 +257,11 @@ enum HandshakeOutcome {
         port_permit: Permit,
         incoming: IncomingConnection,
     },
+    /// Traefik gets the connection without decryption.
+    Traefik {
+        stream: PrefixedStream<Transport>,
+        address: SocketAddr,
+    },
     /// TLS passthrough, but the client is not allowed, or there are too many connections.
     Refused,
     /// No request follows: another node has tested the port, or an authority has validated a name.
@@ -233,18 +269,22 @@ enum HandshakeOutcome {
     Failed,
 }
 
-/// Completes the TLS handshake, unless the server name belongs to a port with TLS passthrough.
-async fn accept_tls(context: &EdgeContext, mut stream: TcpStream, peer: SocketAddr) -> HandshakeOutcome {
+/// Completes the TLS handshake, unless the server name belongs to a port with TLS passthrough, or to Traefik.
+async fn accept_tls(context: &EdgeContext, mut stream: Transport, peer: SocketAddr) -> HandshakeOutcome {
     let deadline = tokio::time::Instant::now() + context.limits.handshake_timeout;
-    if matches!(timeout_at(deadline, stream.peek(&mut [0])).await, Ok(Ok(0))) {
+    if let Transport::Tcp(socket) = &stream
+        && matches!(timeout_at(deadline, socket.peek(&mut [0])).await, Ok(Ok(0)))
+    {
         return HandshakeOutcome::Empty;
     }
     let mut prefix = Bytes::new();
-    if context.snapshot.load().passes_tls() {
+    // A connection that comes from Traefik never returns to it.
+    let traefik = context.traefik.as_ref().filter(|_| matches!(stream, Transport::Tcp(_)));
+    if traefik.is_some() || context.snapshot.load().passes_tls() {
         let Ok(Some(hello)) = timeout_at(deadline, ClientHello::read(&mut stream)).await else {
             return HandshakeOutcome::Failed;
         };
-        let port = hello.name.and_then(|name| context.snapshot.load().tls(&name).cloned());
+        let port = hello.name.as_ref().and_then(|name| context.snapshot.load().tls(name).cloned());
         if let Some(port) = port {
             let Some(port_permit) = port.admit(peer.ip()) else {
                 Trace::refuse_connection(context, &port, peer.ip());
@@ -256,6 +296,9 @@ async fn accept_tls(context: &EdgeContext, mut stream: TcpStream, peer: SocketAd
                 incoming: IncomingConnection::with_prefix(stream, peer, hello.bytes),
             };
         }
+        if let Some(address) = traefik.and_then(|traefik| traefik.address_for(context, &hello)) {
+            return HandshakeOutcome::Traefik { stream: PrefixedStream::new(hello.bytes, stream), address };
+        }
         prefix = hello.bytes;
     }
     handshake(context, PrefixedStream::new(prefix, stream), deadline)
@@ -266,7 +309,7 @@ async fn accept_tls(context: &EdgeContext, mut stream: TcpStream, peer: SocketAd
 /// Completes the TLS handshake if there is a certificate for the server name.
 async fn handshake(
     context: &EdgeContext,
-    stream: PrefixedStream<TcpStream>,
+    stream: PrefixedStream<Transport>,
     deadline: tokio::time::Instant,
 ) -> Option<HandshakeOutcome> {
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream);
@@ -378,6 +421,12 @@ impl ClientConnection {
                 return finish(page::refusal(refusal.status(), &refusal.to_string()));
             }
         };
+        if let Some(traefik) = &self.context.traefik
+            && self.origin == Origin::Traefik
+            && traefik::is_plain_http(request.headers())
+        {
+            return finish(plain::answer(&self.context, &request, traefik.link.public_port, &id));
+        }
         if self.name.is_empty()
             && let Some(response) = plain::own_page(&self.context, &request, &host, &id)
         {
@@ -437,8 +486,22 @@ impl ClientConnection {
                 let subject = (resource, resource.is_none_or(|id| snapshot.is_logged(id)));
                 Arc::new(Trace::of_request(&self.context, (number, &request), (&host.name, client), subject))
             });
-            if host.name != *self.name && !snapshot.certificates.shared_by(&self.name, &host.name) {
+            let is_direct = self.origin != Origin::Traefik;
+            if is_direct
+                && host.name != *self.name
+                && !snapshot.certificates.shared_by(&self.name, &host.name)
+            {
                 return Err(page::MISDIRECTED.into());
+            }
+            let connection = (self.origin, &*self.name);
+            if let Err(page) =
+                traefik::check_request((&self.context, &snapshot), connection, &host.name, request.headers())
+            {
+                // The connection might be older than the middlewares. A new one leads to Traefik.
+                if is_direct && host.name == *self.name {
+                    self.activity.retire();
+                }
+                return Err(page.into());
             }
             match traced.as_ref() {
                 Some(trace) => {
@@ -523,6 +586,9 @@ impl ClientConnection {
 
     /// Returns the client of a request that a trusted proxy has forwarded.
     fn forwarded(&self, proxies: &TrustedProxies, headers: &HeaderMap) -> Option<IpAddr> {
+        if self.origin == Origin::Traefik {
+            return Some(traefik::forwarded_client(proxies, headers));
+        }
         let proxy = self.peer.ip();
         if proxies.source(proxy) != Some(ClientSource::XForwardedFor) {
             return None;

@@ -27,6 +27,7 @@ use crate::{
     pool::TargetPool,
     ports::state::{PortState, PortStates},
     routing::{RequestChanges, SetFields},
+    traefik::middlewares_value,
 };
 
 /// Targets and settings for the requests to one host, or the connections to one port.
@@ -195,12 +196,31 @@ pub(crate) struct Snapshot {
     unlogged: BTreeSet<ResourceId>,
     pub(crate) maintenance: BTreeMap<ResourceId, Arc<MaintenanceSpec>>,
     pub(crate) operator: Arc<Operator>,
+    /// The [`middlewares_value`] of each resource with middlewares.
+    middlewares: BTreeMap<ResourceId, String>,
 }
 
 impl Snapshot {
     /// Returns the route for a lower-case host name: its own, or that of the wildcard one level up.
     pub(crate) fn route(&self, name: &str) -> Option<&Arc<Route>> {
         self.routes.find(name)
+    }
+
+    /// Returns whether a lower-case name has a route that is not that of a wildcard.
+    pub(crate) fn has_own_route(&self, name: &str) -> bool {
+        self.routes.is_exact(name)
+    }
+
+    pub(crate) fn is_control_host(&self, name: &str) -> bool {
+        self.control_host.as_deref() == Some(name)
+    }
+
+    /// Returns the [`middlewares_value`] that requests for a lower-case name need, if its resource has middlewares.
+    pub(crate) fn middlewares_of(&self, name: &str) -> Option<&str> {
+        if self.middlewares.is_empty() || self.is_control_host(name) {
+            return None;
+        }
+        self.middlewares.get(&self.route(name)?.resource).map(String::as_str)
     }
 
     /// Returns whether a TLS handshake for a lower-case name can succeed, now or when its certificate exists.
@@ -244,6 +264,7 @@ impl Snapshot {
             unlogged: plan.unlogged.clone(),
             maintenance: plan.maintenance.clone(),
             operator: Arc::clone(&plan.operator),
+            middlewares: plan.middlewares.iter().map(|(id, names)| (*id, middlewares_value(names))).collect(),
             ..Self::default()
         };
         for (host, planned) in &plan.routes {

@@ -112,10 +112,10 @@ impl ClientChain {
 
 /// Accepts clients without a certificate, and with any certificate whose key they have.
 #[derive(Debug)]
-struct AnyCertificate {
+pub(crate) struct AnyCertificate {
     /// Browsers offer only the certificates of these issuers.
-    issuers: Vec<DistinguishedName>,
-    algorithms: WebPkiSupportedAlgorithms,
+    pub(crate) issuers: Vec<DistinguishedName>,
+    pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientCertVerifier for AnyCertificate {

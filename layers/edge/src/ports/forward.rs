@@ -134,7 +134,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for MonitoredStream<'_, S> {
 
 /// How copying ended.
 #[derive(Debug)]
-pub(super) enum CopyEnd {
+pub(crate) enum CopyEnd {
     /// Both sides have closed the connection.
     Done,
     /// No data for the allowed time.
@@ -143,7 +143,7 @@ pub(super) enum CopyEnd {
 }
 
 /// Copies bytes until one of these ends. Also returns whether the target has sent any.
-pub(super) async fn copy_until_idle(
+pub(crate) async fn copy_until_idle(
     client: impl AsyncRead + AsyncWrite + Unpin,
     target: impl AsyncRead + AsyncWrite + Unpin,
     idle: Duration,

@@ -15,9 +15,6 @@ mod target_search;
 mod tcp;
 mod udp;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use proxy_header::encode as encode_proxy_header;
-
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
@@ -26,9 +23,10 @@ use std::{
 };
 
 use foreign::ForeignPorts;
-pub(crate) use forward::PrefixedStream;
+pub(crate) use forward::{PrefixedStream, copy_until_idle};
 use pangolin_core::{model::traffic::PortKind, plan::EdgePlan};
 use parking_lot::Mutex;
+pub(crate) use proxy_header::encode as encode_proxy_header;
 use state::{PortState, PortStates};
 pub(crate) use tcp::{IncomingConnection, proxy_connection};
 use tokio::sync::watch;

@@ -21,6 +21,7 @@ use crate::{
     pool::TargetPool,
     request_log::{CountedStream, Trace},
     snapshot::Port,
+    transport::Transport,
     upstream::Protocol,
 };
 
@@ -33,7 +34,7 @@ const GREETING: usize = 16 * 1024;
 
 /// A connection from a client.
 pub(crate) struct IncomingConnection {
-    stream: TcpStream,
+    stream: Transport,
     peer: SocketAddr,
     /// Bytes that were already read from it.
     prefix: Bytes,
@@ -41,11 +42,11 @@ pub(crate) struct IncomingConnection {
 
 impl IncomingConnection {
     pub(crate) fn new(stream: TcpStream, peer: SocketAddr) -> Self {
-        Self { stream, peer, prefix: Bytes::new() }
+        Self { stream: Transport::Tcp(stream), peer, prefix: Bytes::new() }
     }
 
     /// Creates a connection from which some bytes were already read. The target gets them first.
-    pub(crate) fn with_prefix(stream: TcpStream, peer: SocketAddr, prefix: Bytes) -> Self {
+    pub(crate) fn with_prefix(stream: Transport, peer: SocketAddr, prefix: Bytes) -> Self {
         Self { stream, peer, prefix }
     }
 }
@@ -64,7 +65,7 @@ pub(crate) async fn proxy_connection(context: &EdgeContext, port: &Port, incomin
 async fn proxy_to_end(context: &EdgeContext, port: &Port, incoming: IncomingConnection) {
     let IncomingConnection { stream, peer, prefix } = incoming;
     let header = port.rules.proxy_protocol.and_then(|version| {
-        let local = stream.local_addr().ok()?;
+        let local = stream.socket().local_addr().ok()?;
         Some(proxy_header::encode(version, peer, local))
     });
     let trace = Trace::of_port(context, port, peer.ip());
@@ -72,7 +73,7 @@ async fn proxy_to_end(context: &EdgeContext, port: &Port, incoming: IncomingConn
         connect_target((context, &trace), port, peer, header.as_deref().unwrap_or_default()).await
     else {
         // With a reset, the client detects the failure. A normal close would look like an empty response.
-        let _ = stream.set_zero_linger();
+        let _ = stream.socket().set_zero_linger();
         return;
     };
     let ConnectedTarget { io, greeting, pool } = reached;

@@ -1,0 +1,110 @@
+//! Keeps the routes and certificates of this node in a file for the Traefik on its host.
+//!
+//! It is one file that contains the certificates itself. So Traefik never reads half of a change, and notices each renewal.
+
+mod document;
+mod file;
+
+use std::{
+    convert::Infallible,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use arc_swap::ArcSwap;
+use pangolin_core::{
+    Revision, Slug,
+    plan::{EdgePlan, PlannedCertificate},
+};
+use pangolin_edge::traefik::TraefikLink;
+use pangolin_peer::keys::IssuedCertificate;
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+pub use self::file::TraefikFile;
+use crate::{keys::Keys, membership::check::reaches, pace::rest_after, reports::findings::Findings, seal};
+
+/// Time between two checks of the file and of Traefik's port, if the plan does not change.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The section `[traefik]` of the configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TraefikConfig {
+    /// The directory that Traefik's file provider watches.
+    pub directory: PathBuf,
+    /// Name of Traefik's entry point for HTTPS.
+    pub entry_point: String,
+    /// Name of its entry point for plain HTTP, if it gets the requests for the cluster's names.
+    pub http_entry_point: Option<String>,
+    /// How the edge and Traefik reach each other.
+    pub link: TraefikLink,
+}
+
+/// Writes the file after each change of the plan.
+pub struct TraefikSync {
+    /// The configuration.
+    pub config: TraefikConfig,
+    /// Name of this node.
+    pub node: Slug,
+    /// The certificate with which Traefik connects to the edge.
+    pub client: IssuedCertificate,
+    /// Decrypts private keys.
+    pub keyring: Keys,
+    /// The plan that the edge has applied.
+    pub plan: Arc<ArcSwap<EdgePlan>>,
+}
+
+impl TraefikSync {
+    /// Runs until shutdown. `reached` changes with each plan.
+    ///
+    /// # Errors
+    /// None. Errors are reported as problems of the node.
+    pub async fn run(
+        self,
+        mut reached: watch::Receiver<Revision>,
+        findings: Findings,
+        shutdown: CancellationToken,
+    ) -> Result<(), Infallible> {
+        let sync = Arc::new(self);
+        let writing = async {
+            loop {
+                reached.borrow_and_update();
+                let (began, writer) = (Instant::now(), Arc::clone(&sync));
+                let written = spawn_blocking(move || writer.write()).await;
+                let rest = rest_after(began.elapsed());
+                let mut result = written.unwrap_or_else(|error| Err(error.to_string()));
+                if let Some(address) = sync.config.link.address.filter(|_| result.is_ok())
+                    && let Some(reason) = reaches(address).await
+                {
+                    result = Err(format!("cannot connect to Traefik at {address}: {reason}"));
+                }
+                let before = findings.traefik.send_replace(Some(result.clone()));
+                if let Err(reason) = &result
+                    && before.as_ref() != Some(&result)
+                {
+                    warn!(reason, "failed to use Traefik; it might not serve the current names");
+                }
+                sleep(rest).await;
+                tokio::select! {
+                    Ok(()) = reached.changed() => {}
+                    () = sleep(INTERVAL) => {}
+                }
+            }
+        };
+        shutdown.run_until_cancelled(writing).await;
+        Ok(())
+    }
+
+    fn write(&self) -> Result<(), String> {
+        let (plan, keyring) = (self.plan.load_full(), self.keyring.now());
+        let open = |certificate: &PlannedCertificate| {
+            let key = keyring.open(&certificate.key, &seal::certificate(&certificate.names));
+            key.map_err(|error| format!("cannot decrypt the key of certificate {}: {error}", certificate.id))
+        };
+        let document = document::build(&self.config, &plan, &self.client, &open)?;
+        // JSON is also YAML. Indented, it has no two braces in a row, which would begin an action of a Go template.
+        TraefikFile::new(&self.config.directory, &self.node).replace(&format!("{document:#}\n"))
+    }
+}

@@ -1,0 +1,229 @@
+//! Three nodes beside a real Traefik, which has the public port on two hosts and is behind the node on one.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use pangolin_chaos::{
+    cluster::{Cluster, START_TIMEOUT},
+    https::Https,
+    process::Process,
+    site::{ORG, Site},
+};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    net::{TcpSocket, TcpStream},
+};
+
+use crate::hosts::{TIMEOUT, free_port, pangolinctl, stable_leader_options, wait_for};
+
+/// The node that has the public port itself. It runs during the whole test.
+const NODE_IN_FRONT: usize = 1;
+const VISITOR: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);
+const PASSWORD: &str = "correct horse battery staple";
+
+fn find_traefik() -> Option<PathBuf> {
+    std::env::var_os("TRAEFIK_BIN").map(PathBuf::from).or_else(|| {
+        let path = std::env::var_os("PATH")?;
+        std::env::split_paths(&path).map(|dir| dir.join("traefik")).find(|program| program.is_file())
+    })
+}
+
+/// The Traefik on the host of a node.
+struct Traefik {
+    process: Process,
+    directory: PathBuf,
+    /// The node's listener for it.
+    listener: SocketAddr,
+}
+
+/// Starts Traefik with a route and a middleware of its own, and adds it to the configuration of the node.
+fn start_traefik(program: &Path, cluster: &Cluster, position: usize) -> Traefik {
+    let node = &cluster.nodes[position];
+    let (own_host, directory) = (own_host(cluster), cluster.dir().join(format!("traefik-{}", node.name)));
+    let own = json!({ "http": {
+        "routers": { "own": { "rule": format!("Host(`{own_host}`)"), "service": "ping@internal", "tls": {} } },
+        "middlewares": { "mark": { "headers": { "customResponseHeaders": { "x-mark": "yes" } } } },
+    } });
+    std::fs::create_dir(&directory).expect("created");
+    std::fs::write(directory.join("own.yml"), format!("{own:#}")).expect("written");
+
+    let [listener, https, http] = [(); 3].map(|()| SocketAddr::new(node.address, free_port(cluster)));
+    let mut config = std::fs::read_to_string(node.config()).expect("read");
+    config += &format!("\n[traefik]\ndirectory = {directory:?}\nlisten = \"{listener}\"\n");
+    let mut command = Command::new(program);
+    if position == NODE_IN_FRONT {
+        config += &format!("address = \"{https}\"\nhosts = [\"{own_host}\"]\n");
+        command.arg(format!("--entrypoints.websecure.address={https}"));
+        command.arg("--entrypoints.websecure.proxyProtocol.trustedIPs=127.0.0.0/8");
+    } else {
+        let public_port = node.https().port();
+        config = config
+            .replace(
+                &format!("[\"{}\"]", node.https()),
+                &format!("[\"{https}\"]\npublic_port = {public_port}"),
+            )
+            .replace(&format!("[\"{}\"]", node.http()), &format!("[\"{http}\"]"));
+        command.arg(format!("--entrypoints.websecure.address={}", node.https()));
+        command.arg(format!("--entrypoints.web.address={}", node.http()));
+    }
+    std::fs::write(node.config(), config).expect("written");
+    command.arg(format!("--providers.file.directory={}", directory.display())).args([
+        "--providers.providersThrottleDuration=100ms",
+        "--ping.manualRouting=true",
+        "--global.checkNewVersion=false",
+        "--global.sendAnonymousUsage=false",
+    ]);
+    let process =
+        Process::spawn("traefik", command, &directory.with_extension("log")).expect("Traefik starts");
+    Traefik { process, directory, listener }
+}
+
+fn own_host(cluster: &Cluster) -> String {
+    format!("own.{}", cluster.options.zone)
+}
+
+fn ctl(cluster: &Cluster, words: &[&str]) -> String {
+    let words = [&["--org", ORG, "--timeout", "60s"][..], words].concat();
+    pangolinctl(cluster, NODE_IN_FRONT, &words).ok("pangolinctl").expect("it succeeds").stdout
+}
+
+/// Sends one request with more header `fields`, and returns the response in lower case.
+async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str, fields: &str) -> String {
+    let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{fields}\r\n");
+    let mut response = Vec::new();
+    if stream.write_all(request.as_bytes()).await.is_ok() && stream.flush().await.is_ok() {
+        let _ = stream.read_to_end(&mut response).await;
+    }
+    String::from_utf8_lossy(&response).to_lowercase()
+}
+
+/// Waits until the response at an address contains all these texts, and returns it.
+async fn expect(https: &Https, at: SocketAddr, (host, fields): (&str, &str), texts: &[&str]) -> String {
+    wait_for(&format!("{host} at {at} returns {texts:?}"), || async {
+        let response = exchange(https.connect(at, host).await.ok()?, host, fields).await;
+        texts.iter().all(|text| response.contains(text)).then_some(response)
+    })
+    .await
+}
+
+async fn certificate(https: &Https, at: SocketAddr, host: &str) -> Option<Vec<u8>> {
+    Some(https.connect(at, host).await.ok()?.get_ref().1.peer_certificates()?.first()?.to_vec())
+}
+
+#[tokio::test]
+#[expect(clippy::print_stdout, reason = "a skipped test says so")]
+async fn traefik_applies_middlewares_in_both_arrangements() {
+    let Some(program) = find_traefik() else {
+        println!("skipped: traefik is not installed (set TRAEFIK_BIN, or add it to PATH)");
+        return;
+    };
+    let mut cluster = Cluster::prepare(stable_leader_options(3)).expect("configuration files");
+    let mut traefiks = vec![start_traefik(&program, &cluster, 0), start_traefik(&program, &cluster, 1)];
+    cluster.init().await.expect("a cluster");
+    for position in [1, 2] {
+        cluster.join(position).await.expect("joined");
+    }
+    cluster.wait_until_healthy(START_TIMEOUT).await.expect("healthy");
+    Site::create_org(&cluster).await.expect("an organisation and a domain");
+    let mut site = Site::publish(&cluster, "lab", "hello", None).await.expect("a site");
+    site.wait_for_tunnels(&cluster, START_TIMEOUT).await.expect("tunnels");
+    let https = cluster.https_client().await.expect("the authority");
+    let public: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.https()).collect();
+    let (host, marked) = (site.host.as_str(), ["http/1.1 200", "x-backend: hello", "x-mark: yes"]);
+
+    // The third node has no Traefik yet, so it refuses the resource.
+    ctl(&cluster, &["resource", "update", host, "--middleware", "mark@file"]);
+    expect(&https, public[2], (host, ""), &["http/1.1 503", "has no traefik"]).await;
+    let problem = format!("n3 refuses the requests for {host}");
+    wait_for(&problem, || async { ctl(&cluster, &["problems"]).contains(&problem).then_some(()) }).await;
+    cluster.nodes[2].terminate(TIMEOUT).expect("it stops");
+    traefiks.push(start_traefik(&program, &cluster, 2));
+    cluster.nodes[2].start_ready().await.expect("the node starts");
+
+    for (at, traefik) in public.iter().copied().zip(&traefiks) {
+        expect(&https, at, (host, ""), &marked).await;
+        assert_eq!(https.websocket(at, host, "a word", TIMEOUT).await.expect("an echo"), "a word");
+        expect(&https, at, (host, "Authorization: NTLM TlRM\r\n"), &["http/1.1 403", "ntlm and negotiate"])
+            .await;
+        check_addresses_and_names(&cluster, &https, at, host).await;
+        check_listener(traefik).await;
+    }
+    let redirect =
+        exchange(TcpStream::connect(cluster.nodes[0].http()).await.expect("connected"), host, "").await;
+    assert!(redirect.contains(&format!("location: https://{host}:{}/", public[0].port())), "{redirect}");
+
+    // A Traefik that keeps its previous configuration does not serve the resource without its new middlewares.
+    let broken = traefiks[0].directory.join("broken.yml");
+    std::fs::write(&broken, "http: [").expect("written");
+    ctl(&cluster, &["resource", "update", host, "--middleware", "mark"]);
+    let forged = (host, "X-Pangolin-Middlewares: [mark]\r\n");
+    expect(&https, public[0], forged, &["http/1.1 503", "middlewares were not applied"]).await;
+    std::fs::remove_file(broken).expect("removed");
+
+    let password = cluster.dir().join("password");
+    std::fs::write(&password, PASSWORD).expect("written");
+    let password = password.to_str().expect("text");
+    ctl(&cluster, &["access", "set", host, "--no-public", "--basic", "ada", "--basic-file", password]);
+    let credentials = format!("Authorization: Basic {}\r\n", STANDARD.encode(format!("ada:{PASSWORD}")));
+    let before = certificate(&https, public[0], host).await.expect("a certificate");
+    ctl(&cluster, &["cert", "renew", host]);
+    for at in public.iter().copied() {
+        let refusal = expect(&https, at, (host, ""), &["http/1.1 401", "x-mark: yes"]).await;
+        assert!(!refusal.contains("x-backend"), "{refusal}");
+        expect(&https, at, (host, &credentials), &marked).await;
+        wait_for("Traefik serves the renewed certificate", || async {
+            certificate(&https, at, host).await.filter(|served| *served != before)
+        })
+        .await;
+    }
+
+    cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
+    cluster.nodes[0].kill();
+    traefiks[0].process.kill();
+    for at in &public[1..] {
+        expect(&https, *at, (host, &credentials), &marked).await;
+    }
+
+    ctl(&cluster, &["access", "set", host, "--device"]);
+    for at in &public[1..] {
+        expect(&https, *at, (host, &credentials), &["http/1.1 421", "traefik does not pass on"]).await;
+    }
+}
+
+/// Checks the address of the visitor, Traefik's own route, and the control host. One certificate contains all these names.
+async fn check_addresses_and_names(cluster: &Cluster, https: &Https, at: SocketAddr, host: &str) {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind((VISITOR, 0).into()).expect("bound");
+    let page = https.get_on(socket.connect(at).await.expect("connected"), host, "/headers", TIMEOUT).await;
+    let fields: Value = serde_json::from_slice(&page.expect("a page").body).expect("JSON");
+    assert_eq!(fields["x-forwarded-for"], VISITOR.to_string(), "at {at}");
+    assert!(fields["x-pangolin-middlewares"].is_null(), "{fields}");
+
+    let own = expect(https, at, (&own_host(cluster), ""), &["http/1.1 200"]).await;
+    assert!(!own.contains("x-pangolin-node"), "{own}");
+
+    let control = format!("control.{}", cluster.options.zone);
+    let pong = https.get(at, &control, "/ping", TIMEOUT).await.expect("a response");
+    assert_eq!(pong.text(), "pong\n");
+    // The node terminates this connection, so the middlewares would not apply.
+    let reused = exchange(https.connect(at, &control).await.expect("connected"), host, "").await;
+    assert!(reused.starts_with("http/1.1 421"), "{reused}");
+}
+
+/// Checks that the node's listener does not respond without Traefik's certificate.
+async fn check_listener(traefik: &Traefik) {
+    let file = std::fs::read_to_string(traefik.directory.join("pangolin-cluster.yml")).expect("read");
+    let document: Value = serde_json::from_str(file.split_once('\n').expect("a comment").1).expect("JSON");
+    let transport = &document["http"]["serversTransports"]["pangolin-cluster"];
+    let name = transport["serverName"].as_str().expect("a name");
+    let client = Https::trusting(transport["rootCAs"][0].as_str().expect("PEM")).expect("an authority");
+    assert_eq!(
+        exchange(client.connect(traefik.listener, name).await.expect("connected"), name, "").await,
+        ""
+    );
+}
