@@ -7,6 +7,7 @@ use pangolin_raft::Cluster;
 
 use crate::{
     clock,
+    databases::Trackers,
     membership::JoinChecks,
     relay::dropped::DropCounts,
     reports::{Reports, findings::Findings},
@@ -31,6 +32,8 @@ pub struct NodeContext {
     pub findings: Findings,
     /// The checks of joining hosts that it has handled.
     pub join_checks: JoinChecks,
+    /// What it knows about the agents of databases, as the leader.
+    pub trackers: Trackers,
 }
 
 impl NodeContext {

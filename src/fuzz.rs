@@ -116,6 +116,7 @@ pub fn between_nodes(bytes: &[u8]) {
     requests::fuzz(bytes);
     history::fuzz(bytes);
     crate::bus::fuzz(bytes);
+    crate::databases::fuzz(bytes);
     crate::traffic::fuzz(bytes);
     let _ = serde_json::from_slice::<pangolin_core::model::Connection>(bytes);
     endpoints::fuzz(bytes);

@@ -9,6 +9,7 @@ pub mod config;
 pub mod connectors;
 pub mod context;
 mod control_host;
+pub mod databases;
 pub mod durable;
 pub mod export;
 #[cfg(any(test, fuzzing))]

@@ -53,6 +53,7 @@ use crate::{
     connectors::{control::ConnectorBackend, endpoints::EndpointsFile, moves::TunnelMoves},
     context::NodeContext,
     control_host::ControlHost,
+    databases::{self, Databases},
     durable::DurableData,
     export::{self, Connections},
     health::{
@@ -266,6 +267,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         sign_in_health: Default::default(),
         findings: Default::default(),
         join_checks: Default::default(),
+        trackers: Default::default(),
     };
     let connections =
         Connections::new(&config, cluster.clone(), journal.clone(), keyring.clone(), tasks.traffic().clone());
@@ -298,6 +300,15 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     let delegation = DelegationWatch::new(&config);
     let leader_tasks =
         Arc::new(LeaderTasks::new(ctx.clone(), keyring.clone(), own_proofs.clone(), delegation, timing));
+    let lease_s = match config.timing {
+        TimingChoice::Lan => 10,
+        TimingChoice::Wan => 20,
+    };
+    let databases = Databases { ctx: ctx.clone(), lease_s };
+    peers.serve(Service::Databases, Arc::new(databases.clone()));
+    tasks.spawn("databases", databases.clone().run(shutdown.clone()));
+    let agents = databases::socket::bind(&config.runtime_dir)?;
+    tasks.spawn("agents", databases::socket::run(agents, databases.clone(), shutdown.clone()));
     let (left_tx, left) = watch::channel(false);
     let stopping = CancellationToken::new();
     let backend = ApiBackend {
@@ -308,6 +319,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         backups: backups.clone(),
         durable,
         connections,
+        databases,
         bus: Arc::default(),
         edge,
         zones: Zones::new(&ctx, keyring.clone(), config.dns_resolvers.clone()),

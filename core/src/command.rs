@@ -18,6 +18,7 @@ use crate::{
     alerts::AlertsChange,
     certificates::CertificatesChange,
     cluster::{keyring::KeyringChange, node_authority::AuthorityChange, tunnels::TunnelsChange},
+    database::DatabaseChange,
     feature::{self, FeatureLevel},
     id::{CertificateId, Epoch, NodeId, RequestId, Revision, SiteId, TokenId, UserId},
     legacy::{
@@ -308,6 +309,8 @@ pub enum Body {
     Problems(Box<ProblemsChange>),
     /// The leader is about to send alerts to a channel, or has sent them.
     Alerts(Box<AlertsChange>),
+    /// The record of a supervised database was replaced.
+    Database(Box<DatabaseChange>),
 }
 
 impl Body {
@@ -372,6 +375,7 @@ impl Body {
             Self::Devices(change) => change.name(),
             Self::Problems(_) => "Problems",
             Self::Alerts(_) => "Alerts",
+            Self::Database(_) => "Database",
             Self::Batch(_) => "Batch",
             Self::StagedBatch { .. } => "StagedBatch",
         }
@@ -392,7 +396,9 @@ impl Body {
             | Self::Account(_)
             | Self::NodeAuthority(_)
             | Self::Identity(_) => feature::SECOND,
-            Self::People(_) | Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) => feature::THIRD,
+            Self::People(_) | Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => {
+                feature::THIRD
+            }
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

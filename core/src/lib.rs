@@ -16,6 +16,7 @@ pub mod certificates;
 pub mod cluster;
 pub mod codec;
 pub mod command;
+pub mod database;
 pub mod error_text;
 pub mod feature;
 #[cfg(any(test, fuzzing))]

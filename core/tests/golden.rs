@@ -34,6 +34,7 @@ use pangolin_core::{
     },
     codec,
     command::{LineageBegun, UpgradeChange},
+    database::DatabaseChange,
     id::{ClientId, SessionId},
     legacy::{
         commands::{CatalogChange, LimitsSet, RoutingChange, TrafficChange},
@@ -100,6 +101,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::Devices(_)
         | Body::Problems(_)
         | Body::Alerts(_)
+        | Body::Database(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -160,7 +162,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 142;
+const VARIANTS: usize = 143;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -231,7 +233,42 @@ fn all_commands() -> Vec<Command> {
     list.push(command(at, Body::Alerts(Box::new(AlertsChange { channel: slug("ops"), before, after }))));
     let (added, removed) = (vec![host("*.demo.test"), host("a.demo.test")], vec![host("b.demo.test")]);
     list.push(command(at, Body::Certificates(Box::new(CertificatesChange::DirectNames { added, removed }))));
+    list.push(command(at, Body::Database(Box::new(database()))));
     list
+}
+
+fn database() -> DatabaseChange {
+    use pangolin_core::database::*;
+    let contact = Contact { name: slug("n1"), address: ([192, 0, 2, 1], 7421).into(), key: Digest([7; 32]) };
+    let start = EpochStart {
+        epoch: 2,
+        primary: slug("n1"),
+        parent: 1,
+        position: 4096,
+        at: Timestamp(5),
+        end: Some("why it ends".to_owned()),
+        cause: "why it began".to_owned(),
+        is_forced: false,
+        has_served: true,
+    };
+    let record = Database {
+        adopted: Timestamp(3),
+        version: 9,
+        identity: "7001".to_owned(),
+        epoch: 2,
+        primary: NodeId(1),
+        phase: Phase::Detaching { to: Some(NodeId(2)), is_forced: true },
+        lease_s: 10,
+        pause: Pause::Ending(8),
+        durability: Durability::Require,
+        members: [(NodeId(1), Member { contact, has_server: true, copies: 4 })].into(),
+        synchronous: [NodeId(2)].into(),
+        synchronous_since: 6,
+        candidates: [NodeId(2), NodeId(3)].into(),
+        history: vec![start],
+        account: Some("verifier".to_owned()),
+    };
+    DatabaseChange { kind: Kind::Postgres, before: None, after: Some(record) }
 }
 
 fn problems() -> ProblemsChange {

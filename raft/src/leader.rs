@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use openraft::{
-    ChangeMembers, EmptyNode, Precondition,
+    ChangeMembers, EmptyNode, Precondition, ReadPolicy,
     async_runtime::watch::WatchReceiver as _,
     errors::{ClientWriteError, RaftError as OpenraftError},
 };
@@ -73,6 +73,24 @@ impl Leader<'_> {
             }
             retry.pause(deadline).await;
         }
+    }
+
+    /// Has a majority confirm this term after the call began, and waits until the state contains all that was committed
+    /// before. Unlike [`Cluster::read_barrier`], this never relies on a clock.
+    ///
+    /// # Errors
+    /// The term has ended, or no majority responds.
+    pub async fn confirm(&self) -> Result<(), String> {
+        let confirming = async {
+            let read = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
+            let index = read.map_err(|error| error.to_string())?.0.index();
+            let mut state = self.inner.state.clone();
+            let is_applied = state.wait_for(|state| state.revision().index >= index).await.is_ok();
+            (is_applied && self.is_current()).then_some(()).ok_or_else(|| "the leader is changing".to_owned())
+        };
+        timeout(PROPOSE_DEADLINE, confirming)
+            .await
+            .map_err(|_| "no majority of the voters responded in time")?
     }
 
     /// All voters.

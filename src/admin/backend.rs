@@ -89,6 +89,8 @@ pub struct ApiBackend {
     pub durable: DurableData,
     /// Connections to Postgres and Valkey.
     pub connections: Connections,
+    /// Failover of Postgres and Valkey.
+    pub databases: crate::databases::Databases,
     /// The live state. Set when the layers start.
     pub bus: Arc<OnceLock<Arc<Bus>>>,
     /// The edge. Set when the layers start.

@@ -25,6 +25,7 @@ mod secret;
 mod snapshot;
 mod space;
 mod state_dir;
+pub mod supervised;
 pub mod valkey;
 
 pub use connection::TestFailure;

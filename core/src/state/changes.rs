@@ -4,6 +4,7 @@
 
 mod access;
 mod accounts;
+mod databases;
 mod devices;
 mod dns;
 mod issuance;
@@ -82,6 +83,7 @@ impl ClusterState {
         changes.limits();
         changes.devices();
         changes.problems();
+        changes.databases();
         changes.found
     }
 

@@ -90,4 +90,5 @@ sections! {
     68 problems
     69 alerts
     70 direct_names
+    71 databases
 }

@@ -60,6 +60,7 @@ impl ClusterState {
         self.forget_holders();
         self.continue_authority_replacement();
         self.tidy_tunnels();
+        self.recover_databases();
         // The upgrade was about nodes that are gone.
         self.upgrade = None;
         Ok(Some(Object::Node(begun.node)))

@@ -9,6 +9,7 @@ mod alerts;
 mod batch;
 mod certificates;
 pub(crate) mod changes;
+mod databases;
 mod decisions;
 mod devices;
 pub(crate) mod dns;
@@ -76,6 +77,7 @@ use crate::{
     },
     codec::CodecError,
     command::{Actor, Body, Cause, Command, Fence},
+    database::{Database, Kind},
     feature::FeatureLevel,
     id::{
         CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
@@ -152,6 +154,7 @@ pub struct ClusterState {
     problems: RecordedProblems,
     alerts: OrdMap<Slug, ChannelProgress>,
     direct_names: OrdSet<HostName>,
+    databases: OrdMap<Kind, Database>,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
     /// Derived from the records.
@@ -223,6 +226,8 @@ impl ClusterState {
         /// Names that lead to the nodes without a delegation, and have their own certificates. Also the wildcards of their
         /// domains, which authorities can't validate.
         direct_names: OrdSet<HostName>;
+        /// The databases whose primary the cluster chooses.
+        databases: OrdMap<Kind, Database>;
     }
 
     /// Returns the limits of an organisation.
@@ -491,6 +496,7 @@ impl ClusterState {
                 Ok(None)
             }
             Body::Alerts(change) => self.change_alerts(change),
+            Body::Database(change) => self.change_database(change),
             Body::Batch(batch) => self.apply_batch(batch),
             Body::StagedBatch { digest, .. } => self.apply_batch(&self.staged_batch(*digest)?),
         }

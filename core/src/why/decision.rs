@@ -167,6 +167,13 @@ pub enum ChangeKind {
         /// What was wrong.
         summary: String,
     },
+    /// The primary or the standbys of a database have changed.
+    Database {
+        /// The database.
+        kind: crate::database::Kind,
+        /// What has changed.
+        text: String,
+    },
 }
 
 /// A changed value. Secrets have empty texts.
@@ -214,6 +221,8 @@ pub enum Aspect {
     Use,
     /// Start and end of problems.
     Problem,
+    /// Supervised databases.
+    Database,
 }
 
 impl ChangeKind {
@@ -231,6 +240,7 @@ impl ChangeKind {
             Self::Leads { .. } | Self::Handed { .. } => Aspect::Leadership,
             Self::Used(_) => Aspect::Use,
             Self::ProblemStarted { .. } | Self::ProblemEnded { .. } => Aspect::Problem,
+            Self::Database { .. } => Aspect::Database,
         }
     }
 
@@ -429,6 +439,7 @@ impl Change {
             }
             (ChangeKind::ProblemStarted { summary, cause }, _) => write!(f, "problem: {summary} ({cause})"),
             (ChangeKind::ProblemEnded { summary }, _) => write!(f, "resolved: {summary}"),
+            (ChangeKind::Database { text, .. }, _) => f.write_str(text),
         }
     }
 }

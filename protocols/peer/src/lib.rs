@@ -26,6 +26,7 @@ mod link;
 mod listener;
 mod new_members;
 mod peers;
+pub mod pinned;
 mod service;
 mod shared;
 mod socket;

@@ -38,11 +38,13 @@ pub enum Service {
     Bus = 13,
     /// The request log, the usage and the load of a node.
     Traffic = 14,
+    /// Reports of the agents of databases, and operations on them.
+    Databases = 15,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -57,6 +59,7 @@ impl Service {
         Self::Connection,
         Self::Bus,
         Self::Traffic,
+        Self::Databases,
     ];
 
     /// The service with this number.
@@ -72,10 +75,16 @@ impl Service {
     }
 
     /// Whether witnesses can use it. Their changes are limited to their own record ([`Self::Propose`]), and their
-    /// requests to the leader to their own certificate and removal ([`Self::Admin`]).
+    /// requests to the leader to their own certificate, their removal and the status.
     pub(crate) fn is_open_to_witnesses(self) -> bool {
         match self {
-            Self::Raft | Self::Snapshot | Self::Propose | Self::Report | Self::Status | Self::Admin => true,
+            Self::Raft
+            | Self::Snapshot
+            | Self::Propose
+            | Self::Report
+            | Self::Status
+            | Self::Admin
+            | Self::Databases => true,
             Self::Relay
             | Self::Txt
             | Self::Datagrams
@@ -115,7 +124,7 @@ mod tests {
     #[test]
     fn service_numbers_do_not_change() {
         let numbers: Vec<u8> = Service::ALL.into_iter().map(|service| service as u8).collect();
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
         assert!(Service::ALL.into_iter().all(|s| Service::from_number(s as u8) == Some(s)));
         assert_eq!(Service::from_number(0), None);
     }

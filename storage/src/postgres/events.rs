@@ -101,6 +101,7 @@ fn action(what: &ChangeKind) -> &'static str {
         ChangeKind::Restored { .. } => "restored",
         ChangeKind::ProblemStarted { .. } => "problem_started",
         ChangeKind::ProblemEnded { .. } => "problem_ended",
+        ChangeKind::Database { .. } => "database_changed",
     }
 }
 

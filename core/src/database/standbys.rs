@@ -1,0 +1,122 @@
+//! Which hosts are members, and for which standbys commits wait.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use super::{Contact, Database, Durability, Hosts, Member, Reports, report::Replication};
+use crate::{NodeId, Timestamp, record::AdminState};
+
+/// A failover needs the answers of all candidates, so there are few.
+const SYNCHRONOUS_MAX: usize = 2;
+/// How long a standby must follow before commits wait for it.
+const STEADY: Duration = Duration::from_secs(1);
+/// Most bytes that a standby can be behind when commits start to wait for it.
+const BEHIND_MAX: u64 = 16 << 20;
+
+/// The progress of the standbys, from the reports of the primary.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress(BTreeMap<NodeId, Stream>);
+
+#[derive(Clone, Copy, Debug)]
+struct Stream {
+    position: Option<u64>,
+    /// Since when it has been streaming.
+    since: Timestamp,
+    /// When it last had all data, or received some.
+    moved: Timestamp,
+}
+
+impl Progress {
+    /// Notes a report of the primary. A standby only counts while its agent reports, because a failover needs that too.
+    pub(super) fn note(
+        &mut self,
+        record: &Database,
+        primary: &Replication,
+        reports: &Reports,
+        now: Timestamp,
+    ) {
+        self.0.retain(|node, _| record.has_server(*node));
+        for node in record.standbys() {
+            let position = primary.streams.get(&node).copied().filter(|_| reports.contains_key(&node));
+            let stream = self.0.entry(node).or_insert(Stream { position: None, since: now, moved: now });
+            if position.is_some_and(|at| at >= primary.position || Some(at) > stream.position) {
+                stream.moved = now;
+            }
+            if position.is_none() || stream.position.is_none() {
+                stream.since = now;
+            }
+            stream.position = position;
+        }
+    }
+
+    /// Returns the standbys for which commits should wait. `at` is the time of the primary's report, so that a lost primary
+    /// does not look like lost standbys.
+    pub(super) fn synchronous(
+        &self,
+        (record, primary): (&Database, &Replication),
+        (hosts, reports): (&Hosts, &Reports),
+        at: Timestamp,
+    ) -> BTreeSet<NodeId> {
+        let is_fit = |node: &NodeId| {
+            let is_copied = |report: &super::Report| {
+                record.members.get(node).is_some_and(|member| member.copies == report.claims.copies)
+            };
+            hosts.get(node).is_some_and(|host| host.admin != AdminState::Leaving)
+                && reports
+                    .get(node)
+                    .is_none_or(|it| is_copied(it) && it.all_findings().all(|it| !it.is_blocking))
+                && self.0.get(node).is_some_and(|stream| at.since(stream.moved) < record.lease_share(50))
+        };
+        let has_caught_up = |node: &NodeId| {
+            self.0.get(node).is_some_and(|stream| {
+                at.since(stream.since) >= STEADY
+                    && at.since(stream.moved) < STEADY
+                    && stream.position.is_some_and(|position| position + BEHIND_MAX >= primary.position)
+            })
+        };
+        let kept = record.synchronous.iter().copied().filter(is_fit);
+        let added = record
+            .standbys()
+            .filter(|it| !record.synchronous.contains(it) && is_fit(it) && has_caught_up(it));
+        let wanted: BTreeSet<NodeId> = kept.chain(added).take(SYNCHRONOUS_MAX).collect();
+        match wanted.is_empty() && record.durability == Durability::Require {
+            // Commits wait anyway, and these standbys keep all that were acknowledged.
+            true => record.synchronous.iter().copied().filter(|node| record.has_server(*node)).collect(),
+            false => wanted,
+        }
+    }
+}
+
+/// Returns the record in which commits wait for `wanted`. Until the primary confirms this, they might wait for the earlier
+/// standbys or the new ones, so both are candidates. If they might not wait at all, there are no candidates.
+pub(super) fn with_synchronous(record: &Database, wanted: BTreeSet<NodeId>) -> Database {
+    let mut next = record.next();
+    next.candidates = match wanted.is_empty() || record.candidates.is_empty() {
+        true => BTreeSet::new(),
+        false => &record.candidates | &wanted,
+    };
+    (next.synchronous, next.synchronous_since) = (wanted, next.version);
+    next
+}
+
+/// Returns the members for the current nodes and agents. A new host gets a standby only if its server has no data.
+pub(super) fn members(
+    record: &Database,
+    (hosts, reports): (&Hosts, &Reports),
+    contacts: &BTreeMap<NodeId, Contact>,
+) -> BTreeMap<NodeId, Member> {
+    let mut members = record.members.clone();
+    members.retain(|node, _| hosts.contains_key(node) || *node == record.primary);
+    for (node, report) in reports.iter().filter(|(node, _)| hosts.contains_key(node)) {
+        let Some(contact) = contacts.get(node).cloned() else { continue };
+        let is_empty = report.facts.as_ref().is_some_and(|facts| facts.contents.is_none())
+            && report.all_findings().all(|finding| !finding.is_blocking);
+        let has_server =
+            *node == record.primary || (report.server.is_some() && (record.has_server(*node) || is_empty));
+        let copies = members.get(node).map_or(0, |member| member.copies);
+        members.insert(*node, Member { contact, has_server, copies });
+    }
+    members
+}

@@ -1,0 +1,17 @@
+//! Changes of supervised databases.
+
+use super::Changes;
+use crate::{
+    database::{Kind, describe},
+    why::decision::{ChangeKind, Subject},
+};
+
+impl Changes<'_> {
+    pub(super) fn databases(&mut self) {
+        for kind in Kind::ALL {
+            for text in describe(kind, self.before.databases.get(&kind), self.after.databases.get(&kind)) {
+                self.push(Subject::cluster(), ChangeKind::Database { kind, text });
+            }
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The records of supervised databases.
+
+use super::{Applied, ClusterState};
+use crate::{
+    database::{DatabaseChange, Kind},
+    outcome::{Object, Refusal},
+};
+
+impl ClusterState {
+    pub(super) fn change_database(&mut self, change: &DatabaseChange) -> Applied {
+        if self.databases.get(&change.kind).map(|record| record.version) != change.before {
+            return Err(Refusal::Changed(Object::Cluster));
+        }
+        match &change.after {
+            Some(record) => self.databases.insert(change.kind, record.clone()),
+            None => self.databases.remove(&change.kind),
+        };
+        Ok(None)
+    }
+
+    pub(super) fn recover_databases(&mut self) {
+        for kind in Kind::ALL {
+            if let Some(record) = self.databases.get_mut(&kind) {
+                *record = record.after_recovery();
+            }
+        }
+    }
+}

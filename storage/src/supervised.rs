@@ -1,0 +1,97 @@
+//! Connections of `pangolin-agent` to the Postgres or Valkey on its own host. They have no timeouts: the agent sets them.
+
+use std::path::Path;
+
+use pangolin_core::error_text::error_text;
+use redis::{AsyncConnectionConfig, IntoConnectionInfo as _, aio::MultiplexedConnection};
+use tokio_postgres::{NoTls, SimpleQueryMessage};
+
+/// The values of a row as text. `NULL` is empty.
+pub type Row = Vec<String>;
+
+/// A connection to Postgres through its Unix socket. It ends when this is dropped.
+pub struct LocalPostgres(tokio_postgres::Client, tokio::task::AbortHandle);
+
+impl LocalPostgres {
+    /// Connects to the database `postgres`. Commits of this connection don't wait for standbys.
+    ///
+    /// # Errors
+    /// The message of the server or the system.
+    pub async fn connect(socket_dir: &Path, port: u16, user: &str) -> Result<Self, String> {
+        let mut config = tokio_postgres::Config::new();
+        config
+            .host_path(socket_dir)
+            .port(port)
+            .user(user)
+            .dbname("postgres")
+            .application_name("pangolin-agent");
+        // Settings of the operator or of the database's owner must not affect a superuser's statements.
+        config.options(
+            "-c synchronous_commit=local -c search_path=pg_catalog -c default_transaction_read_only=off \
+             -c default_transaction_isolation=read\\ committed -c statement_timeout=0 -c idle_session_timeout=0 \
+             -c standard_conforming_strings=on -c log_statement=none -c log_min_duration_statement=-1",
+        );
+        let (client, connection) = config.connect(NoTls).await.map_err(|error| error_text(&error))?;
+        Ok(Self(client, tokio::spawn(connection).abort_handle()))
+    }
+
+    /// Runs statements, and returns all their rows.
+    ///
+    /// # Errors
+    /// The message of the server or the system.
+    pub async fn query(&self, statements: &str) -> Result<Vec<Row>, String> {
+        let messages = self.0.simple_query(statements).await.map_err(|error| error_text(&error))?;
+        let rows = messages.iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => {
+                Some((0..row.len()).map(|column| row.get(column).unwrap_or_default().to_owned()).collect())
+            }
+            _ => None,
+        });
+        Ok(rows.collect())
+    }
+}
+
+impl Drop for LocalPostgres {
+    fn drop(&mut self) {
+        self.1.abort();
+    }
+}
+
+/// A connection to Valkey or Redis on 127.0.0.1.
+#[derive(Clone)]
+pub struct LocalValkey(MultiplexedConnection);
+
+impl LocalValkey {
+    /// Connects as the default user.
+    ///
+    /// # Errors
+    /// The message of the server or the system.
+    pub async fn connect(port: u16, password: Option<&str>) -> Result<Self, String> {
+        let connecting = async {
+            let client = redis::Client::open(("127.0.0.1", port).into_connection_info()?)?;
+            let patient = AsyncConnectionConfig::new().set_response_timeout(None);
+            client.get_multiplexed_async_connection_with_config(&patient).await
+        };
+        let connection = Self(connecting.await.map_err(|error| error.to_string())?);
+        if let Some(password) = password {
+            connection.command(&["AUTH", password]).await?;
+        }
+        Ok(connection)
+    }
+
+    /// Runs a command, and returns the texts of its response.
+    ///
+    /// # Errors
+    /// The message of the server or the system.
+    pub async fn command(&self, words: &[&str]) -> Result<Vec<String>, String> {
+        let response = redis::Cmd::new().arg(words).query_async(&mut self.0.clone()).await;
+        let texts = match response.map_err(|error| error.to_string())? {
+            redis::Value::Array(values) => values,
+            value => vec![value],
+        };
+        texts
+            .into_iter()
+            .map(|value| redis::from_redis_value(value).map_err(|error| error.to_string()))
+            .collect()
+    }
+}
