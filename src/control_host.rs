@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Request, Response, header};
+use http::{HeaderValue, Request, Response, StatusCode, header, uri::Authority};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use pangolin_api::{Api, Caller, Credentials};
@@ -13,6 +13,7 @@ use pangolin_pages::{
     dashboard::{CallApi, Dashboard},
     gate::NodeGate,
 };
+use pangolin_raft::Cluster;
 use pangolin_tunnel::control::{ControlService, RemoteAddress};
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,7 @@ pub(crate) struct ControlHost {
     accounts: Arc<AccountPages>,
     dashboard: Arc<Dashboard>,
     api: Api,
+    cluster: Cluster,
 }
 
 impl ControlHost {
@@ -44,11 +46,34 @@ impl ControlHost {
             for_pages(api.clone()),
             shutdown,
         ));
-        Self { control, accounts: Arc::new(AccountPages::new(gate)), dashboard, api }
+        Self {
+            control,
+            accounts: Arc::new(AccountPages::new(gate)),
+            dashboard,
+            api,
+            cluster: ctx.cluster.clone(),
+        }
+    }
+
+    /// Returns the address of the control host, if a request is for one of its aliases.
+    fn instead_of_alias(&self, request: &Request<Incoming>) -> Option<HeaderValue> {
+        let field = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
+        let (authority, state) = (request.uri().authority().cloned().or_else(field)?, self.cluster.state());
+        let host = authority.host().trim_end_matches('.');
+        state.control_aliases().find(|alias| alias.as_str().eq_ignore_ascii_case(host))?;
+        let port = authority.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
+        format!("https://{}{port}/", state.settings()?.control_host).parse().ok()
     }
 
     async fn respond(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<EdgeBody> {
         let has_key = request.headers().contains_key(header::AUTHORIZATION);
+        // Cookies and passkeys belong to one name, so browsers must use the control host itself.
+        if !has_key && let Some(location) = self.instead_of_alias(&request) {
+            let mut response = Response::new(EdgeBody::new(Full::<bytes::Bytes>::default()));
+            *response.status_mut() = StatusCode::FOUND;
+            response.headers_mut().insert(header::LOCATION, location);
+            return response;
+        }
         let session = match has_key && request.uri().path().starts_with(pangolin_wire::BASE_PATH) {
             true => None,
             false => self.accounts.session_of(request.headers(), peer).await,

@@ -127,6 +127,7 @@ pub fn pem_file(bytes: &[u8]) {
 /// Parses names and IDs. The text form of the result must be the same again.
 pub fn names(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let _ = crate::access::imported::check_imported_hash(text);
     if let Ok(name) = text.parse::<HostName>() {
         assert_eq!(name.to_string().parse(), Ok(name));
     }

@@ -384,6 +384,14 @@ fn keys_of_organisations_stay_within_them() {
         (users("joe@example.com"), Some("org full has no user")),
         (users("nobody@example.com"), Some("org full has no user")),
         (json!({ "sites": { "new": { "local": ["n1"] } } }), Some("only administrators of the cluster")),
+        (
+            json!({ "sites": { "new": { "credentials": { "secret": { "hash": "" } } } } }),
+            Some("can import hashes"),
+        ),
+        (
+            json!({ "resources": { "open": { "access": { "pin": { "hash": "" } } } } }),
+            Some("can import hashes"),
+        ),
         (json!({ "domains": { "other.example": {} } }), Some("an administrator of the cluster can add it")),
         (json!({ "domains": { "demo.test": foreign } }), Some("another organisation")),
         (json!({ "resources": { "open": { "targets": [target("home", 80)] } } }), Some("no site")),
@@ -405,6 +413,8 @@ fn settings(state: &ClusterState) -> Vec<String> {
     let is_included = |key: &Key| kinds.contains(&key.kind()) && state.owner(key) == Some(&slug("full"));
     let text = |(key, spec): (&Key, &Spec)| {
         let mut json = spec.without_secrets();
+        // A new secret replaces the imported one.
+        json["importedSecret"] = Value::Null;
         key.kind().shape().visit_references(&mut json, &mut |_, other, id| {
             *id = state.name_of(&other).into();
             true

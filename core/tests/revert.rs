@@ -93,7 +93,11 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
     let options = ["user localCredentials", "user viewer"];
     let rights =
         [&["user administrator", options[0], "user memberships.full", options[1]][..], &options].concat();
-    let lost = [&rights[..], &["API key", "site connectorSecret", "resource access.signIn.users"]].concat();
+    let lost = [
+        &rights[..],
+        &["API key", "site connectorSecret", "site importedSecret", "resource access.signIn.users"],
+    ]
+    .concat();
     let (state, withheld) = undone(&empty, &full, &empty);
     assert_eq!(differences(&state, &full), lost);
     assert_eq!(withheld.len(), 5, "{withheld:?}");

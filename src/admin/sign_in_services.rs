@@ -35,11 +35,15 @@ fn unusable(id: &Slug, reason: &str) -> ApiFailure {
 
 impl IdentityPort for ApiBackend {
     fn encrypt(&self, place: &SealedPlace, secret: &str) -> Result<Sealed, ApiFailure> {
+        self.encrypt_bytes(place, secret.as_bytes())
+    }
+
+    fn encrypt_bytes(&self, place: &SealedPlace, secret: &[u8]) -> Result<Sealed, ApiFailure> {
         let keyring = require_keys(self.keyring.as_ref())?.now();
         let internal = |reason: String| ApiFailure::internal(reason);
         let aad =
             seal::place(&self.ctx.cluster.state(), place).ok_or_else(|| internal("unknown place".into()))?;
-        keyring.seal(secret.as_bytes(), &aad).map_err(|error| internal(error.to_string()))
+        keyring.seal(secret, &aad).map_err(|error| internal(error.to_string()))
     }
 
     fn check_provider<'a>(

@@ -76,6 +76,14 @@ impl SiteControl for ConnectorBackend {
         principal::site_of_credentials(&self.ctx.cluster.state(), connector_id, secret).map(|site| site.id)
     }
 
+    fn accept_imported<'a>(
+        &'a self,
+        connector_id: &'a str,
+        secret: &'a str,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(super::imported::accept(&self.ctx, connector_id, secret))
+    }
+
     fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.ctx.cluster.catch_up(self.ctx.cluster.state().revision()).await;

@@ -2,4 +2,5 @@
 
 pub mod control;
 pub mod endpoints;
+mod imported;
 pub mod moves;

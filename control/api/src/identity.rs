@@ -22,6 +22,14 @@ pub trait IdentityPort: Send + Sync {
     /// This node has no keys.
     fn encrypt(&self, place: &SealedPlace, secret: &str) -> Result<Sealed, ApiFailure>;
 
+    /// Like [`Self::encrypt`], for a secret that is no text.
+    ///
+    /// # Errors
+    /// This node has no keys.
+    fn encrypt_bytes(&self, _place: &SealedPlace, _secret: &[u8]) -> Result<Sealed, ApiFailure> {
+        Err(ApiFailure::internal("this node can't encrypt secrets"))
+    }
+
     /// Reads the configuration and keys of a provider, and tests the client secret.
     ///
     /// # Errors

@@ -69,6 +69,10 @@ fn check_change(
         (Key::RecordSet(name, kind), _) => check_name("", name, Some(*kind)),
         (_, Some(Spec::Site(new))) => {
             let old = if let Some(Spec::Site(old)) = before { old.local.as_ref() } else { None };
+            let hash = if let Some(Spec::Site(old)) = before { old.imported_secret.as_ref() } else { None };
+            if new.imported_secret.as_ref().is_some_and(|new| Some(new) != hash) {
+                return Err(("importedSecret", Fault::Forbidden));
+            }
             if old == new.local.as_ref() { Ok(()) } else { Err(("local", Fault::Forbidden)) }
         }
         (_, Some(Spec::Domain(new))) => {

@@ -8,6 +8,7 @@ pub mod credential_list;
 mod credentials;
 pub mod device;
 pub mod identity;
+pub mod imported;
 mod parse;
 mod path;
 pub mod people;

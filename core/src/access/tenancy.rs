@@ -406,7 +406,11 @@ impl OwnNames {
             state.nodes().values().filter_map(|node| settings.zone.child(node.spec.name.as_str()).ok());
         let domains = state.domains().values().map(|domain| &domain.name).filter(|name| name.is_within(host));
         Self {
-            names: [settings.zone.clone(), host.clone()].into_iter().chain(nodes).collect(),
+            names: [settings.zone.clone(), host.clone()]
+                .into_iter()
+                .chain(nodes)
+                .chain(state.control_aliases().cloned())
+                .collect(),
             control: (state.feature_level() >= feature::THIRD)
                 .then(|| (host.clone(), domains.cloned().collect())),
         }

@@ -95,7 +95,7 @@ pub(crate) fn uses_certificate(state: &ClusterState, resource: &Resource) -> boo
 pub(crate) fn web_names(state: &ClusterState) -> impl Iterator<Item = &HostName> {
     let resources = state.resources().values().rev().filter(|resource| uses_certificate(state, resource));
     let control_host = state.settings().map(|settings| &settings.control_host);
-    control_host.into_iter().chain(resources.map(|resource| &resource.host))
+    control_host.into_iter().chain(state.control_aliases()).chain(resources.map(|resource| &resource.host))
 }
 
 /// Names in certificates, to find out quickly whether one of them covers a host.
@@ -146,6 +146,7 @@ pub fn direct_names_change(delegations: &Delegations<'_>, now: Timestamp) -> Opt
     let recent = CoveredNames::of(state, |c, _| is_direct(state, &c.names) && now.since(c.not_before) < KEPT);
     let is_published = |name: &HostName| {
         state.settings().is_some_and(|settings| settings.control_host == *name)
+            || state.control_aliases().any(|alias| alias == name)
             // A disabled resource keeps its certificate, because authorities limit repeated ones.
             || state.resource_for(name).is_some_and(|resource| resource.host == *name)
     };

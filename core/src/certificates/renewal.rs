@@ -153,7 +153,7 @@ pub fn certificates_wanted(state: &ClusterState) -> Vec<Vec<HostName>> {
         wanted.insert(vec![wildcard, zone.clone()]);
     }
     let hosts = state.resources().values().filter(|resource| resource.enabled).map(|resource| &resource.host);
-    for host in std::iter::once(&settings.control_host).chain(hosts) {
+    for host in std::iter::once(&settings.control_host).chain(state.control_aliases()).chain(hosts) {
         let parent = host.as_str().split_once('.').map(|(_, parent)| parent);
         if !parent.is_some_and(|parent| with_wildcard.contains(parent)) && covered.insert(host) {
             with_wildcard.extend(parent.filter(|_| host.is_wildcard()));

@@ -102,7 +102,11 @@ pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<Strin
             _ => {}
         }
         match new {
-            Some(Spec::Site(site)) if site.connector_secret.is_none() && site.local.is_none() => {
+            Some(Spec::Site(site))
+                if site.connector_secret.is_none()
+                    && site.imported_secret.is_none()
+                    && site.local.is_none() =>
+            {
                 let (org, name) = (&site.org_id, name());
                 warnings.push(format!(
                     "site {name} has no secret yet: to create one, run `pangolinctl site secret {org}/{name}`"

@@ -15,7 +15,7 @@ pub(super) fn derived_from(kind: Kind, setting: &str) -> Option<&'static str> {
         (Kind::Resource, "fullDomain" | "domainId") => "host",
         (Kind::Target, "method" | "ip" | "port") => "url",
         (Kind::Site, "connectorId") => "credentials.id",
-        (Kind::Site, "connectorSecret") => "credentials.secret",
+        (Kind::Site, "connectorSecret" | "importedSecret") => "credentials.secret",
         _ => return None,
     })
 }

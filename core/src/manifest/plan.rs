@@ -264,6 +264,7 @@ impl Planner<'_> {
         let known = self.state.get::<SiteSpec>(&Key::Site(id)).map(|site| site.connector_id.clone());
         let derived = json!({
             "orgId": self.manifest.org, "niceId": name, "name": name, "connectorSecret": crate::model::STORED,
+            "importedSecret": crate::model::STORED,
             "connectorId": known.unwrap_or_else(|| self.resolver.services.connector_id()),
         });
         self.resolver.ids.insert((Kind::Site, name.to_string()), id.0);

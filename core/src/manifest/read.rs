@@ -210,7 +210,8 @@ impl Reader {
             entry.settings.insert("connectorId".to_owned(), self.confidential(id, &join(&path, "id"))?);
         }
         if let Some(secret) = credentials.get("secret") {
-            entry.settings.insert("connectorSecret".to_owned(), self.secret(secret, &join(&path, "secret"))?);
+            let setting = if secret["hash"].is_string() { "importedSecret" } else { "connectorSecret" };
+            entry.settings.insert(setting.to_owned(), self.secret(secret, &join(&path, "secret"))?);
         }
         named(entry, name, fields, Vec::new())
     }
@@ -330,7 +331,8 @@ impl Reader {
     }
 
     fn secret(&mut self, value: &Value, path: &str) -> Result<Value> {
-        if value == STORED {
+        let is_hash = value.as_object().is_some_and(|fields| fields.len() == 1) && value["hash"].is_string();
+        if value == STORED || is_hash {
             return Ok(value.clone());
         }
         let reason = format!("files must not contain secrets: use {{env: NAME}}, {{file: PATH}} or {STORED}");

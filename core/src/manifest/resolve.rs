@@ -10,7 +10,10 @@ use super::{
     invalid, join,
 };
 use crate::{
-    access::principal::{self, Principal},
+    access::{
+        imported::check_imported_hash,
+        principal::{self, Principal},
+    },
     model::{Form, InvalidSetting, Key, Kind, STORED, Shape, Spec},
     name::{HostName, Slug},
     record::{RecordData, RecordKind},
@@ -160,9 +163,21 @@ impl Resolver<'_> {
     fn secret(&self, value: &Value, old: &Value, place: Place<'_>) -> Result<Value> {
         let kind = match place.setting {
             "pin" => SecretKind::Pin,
-            "connectorSecret" => SecretKind::Connector,
+            "connectorSecret" | "importedSecret" => SecretKind::Connector,
             _ => SecretKind::Password,
         };
+        if let Some(hash) = value["hash"].as_str() {
+            if !self.principal.is_administrator() {
+                return Err(invalid(place.path, "only administrators of the cluster can import hashes"));
+            }
+            check_imported_hash(hash).map_err(|reason| invalid(place.path, reason))?;
+            // A repeated import must not reset a secret that was changed since. That of a site is another setting.
+            return Ok(if old.is_null() || kind == SecretKind::Connector {
+                hash.into()
+            } else {
+                old.clone()
+            });
+        }
         let Some(secret) = value["value"].as_str() else {
             // A site can get its secret later. A resource must not silently lose a way to sign in.
             if old.is_null() && kind != SecretKind::Connector {

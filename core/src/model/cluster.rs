@@ -1,6 +1,6 @@
 //! Settings of the whole cluster, and of its nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 use schemars::JsonSchema;
@@ -15,13 +15,15 @@ use super::{
 };
 use crate::{
     cluster::tunnels::WEIGHT_MAX,
-    name::Slug,
+    name::{HostName, Slug},
     record::Autopilot,
     state::{DOWN_TIME_MIN_S, STABLE_MAX_MS},
 };
 
 /// Longest retention of requests, in days: ten years.
 const REQUEST_DAYS_MAX: u32 = 3650;
+/// Most additional control hosts.
+const CONTROL_ALIASES_MAX: usize = 16;
 
 /// Settings of the cluster that can change after `init`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -52,6 +54,9 @@ pub struct ClusterSpec {
     // It is marked as confidential only to keep it out of the history.
     #[schemars(extend("x-level" = 3, "x-confidential" = true))]
     pub logo: Option<String>,
+    /// Additional names of the control host, for connectors and API keys.
+    #[schemars(length(max = CONTROL_ALIASES_MAX), extend("x-level" = 3))]
+    pub control_aliases: BTreeSet<HostName>,
 }
 
 impl Default for ClusterSpec {
@@ -65,6 +70,7 @@ impl Default for ClusterSpec {
             request_log_rows: 10_000_000,
             operator_name: None,
             logo: None,
+            control_aliases: BTreeSet::new(),
         }
     }
 }
@@ -90,6 +96,18 @@ impl Settings for ClusterSpec {
         }
         if let Some(logo) = &mut self.logo {
             *logo = Logo::decode(logo)?.data_url();
+        }
+        at_most(
+            "controlAliases",
+            "aliases of the control host",
+            self.control_aliases.len(),
+            CONTROL_ALIASES_MAX,
+        )?;
+        if let Some(name) = self.control_aliases.iter().find(|name| name.is_wildcard()) {
+            return Err(InvalidSetting::new(
+                "controlAliases",
+                format!("invalid alias {name}: use a name without *"),
+            ));
         }
         at_most("proxies", "networks of proxies", self.proxies.len(), PROXIES_MAX)?;
         self.proxies.keys().try_for_each(check_proxy).map_err(refused("proxies"))?;

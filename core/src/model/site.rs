@@ -40,6 +40,10 @@ pub struct SiteSpec {
     /// SHA-256 of the secret half. Null: no connector can sign in.
     #[serde(default)]
     pub connector_secret: Option<Secret<Digest>>,
+    /// Argon2id hash of the secret half, from an import. It counts only until the site has `connectorSecret`.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub imported_secret: Option<Secret<String>>,
     /// The manifest to which the site belongs.
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
@@ -59,6 +63,7 @@ impl SiteSpec {
             local: None,
             connector_id,
             connector_secret: None,
+            imported_secret: None,
             manifest: None,
         }
     }
@@ -71,6 +76,12 @@ impl Settings for SiteSpec {
             self.nice_id.as_ref().filter(|_| before.is_none_or(|old| old.nice_id != self.nice_id))
         {
             check_short_name("site", name).map_err(in_field("niceId"))?;
+        }
+        // A secret that was replaced must not work again when its successor is removed.
+        if before.is_some_and(|old| {
+            *old != *self && (old.connector_secret.is_some() || self.connector_secret.is_some())
+        }) {
+            self.imported_secret = None;
         }
         let id = &self.connector_id;
         if id.len() != CONNECTOR_ID_LEN || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {

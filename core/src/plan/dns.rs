@@ -286,7 +286,8 @@ impl ZoneContext<'_> {
 fn published(state: &ClusterState) -> impl Iterator<Item = (&HostName, Option<ResourceId>)> {
     let control = state.settings().map(|settings| (&settings.control_host, None));
     let enabled = state.resources().values().filter(|resource| resource.enabled);
-    control.into_iter().chain(enabled.map(|resource| (&resource.host, Some(resource.id))))
+    let aliases = state.control_aliases().map(|alias| (alias, None));
+    control.into_iter().chain(aliases).chain(enabled.map(|resource| (&resource.host, Some(resource.id))))
 }
 
 /// Returns the nodes for NS records, up or down. Leaving nodes are included only if there are no others.

@@ -130,6 +130,8 @@ pub struct PlannedCertificate {
 pub struct EdgePlan {
     /// Host name of the API and the control channel of connectors.
     pub control_host: Option<HostName>,
+    /// Additional names of the control host.
+    pub control_aliases: Vec<HostName>,
     /// Routes of enabled resources by host name. A wildcard matches one label. A name that a wildcard must not match has
     /// an empty route.
     pub routes: BTreeMap<HostName, Route>,
@@ -201,6 +203,7 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
         .collect();
     EdgePlan {
         control_host: state.settings().map(|settings| settings.control_host.clone()),
+        control_aliases: state.control_aliases().cloned().collect(),
         routes,
         certificates,
         proofs: edge_proofs(state.issuance()),

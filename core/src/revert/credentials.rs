@@ -97,6 +97,9 @@ impl Filter<'_> {
             (None, Some((id, secret))) => (id.clone(), Some(Secret(*secret))),
             (None, None) => (site.connector_id.clone(), None),
         };
+        if set_aside.is_none() || current.is_some() {
+            site.imported_secret = current.and_then(|current| current.imported_secret.clone());
+        }
         let listed = current.and_then(|current| current.local.as_ref());
         if let Some(nodes) = site.local.as_mut().filter(|nodes| !nodes.is_empty()) {
             nodes.retain(|id| {

@@ -290,7 +290,8 @@ impl ClusterState {
             let node = self.nodes.values().find(|node| label == Some(node.spec.name.as_str()));
             let holder = node
                 .map(|node| Key::Node(node.id))
-                .or((settings.control_host == *host).then_some(Key::Cluster));
+                .or((settings.control_host == *host || self.control_aliases().any(|alias| alias == host))
+                    .then_some(Key::Cluster));
             if let Some(by) = holder {
                 return Err(Problem::new(key, "fullDomain", Fault::Taken(host.to_string(), by)));
             }

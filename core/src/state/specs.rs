@@ -55,6 +55,11 @@ impl ClusterState {
         self.get(&Key::Cluster)
     }
 
+    /// Returns the additional names of the control host.
+    pub fn control_aliases(&self) -> impl Iterator<Item = &crate::name::HostName> {
+        self.cluster_spec().into_iter().flat_map(|spec| &spec.control_aliases)
+    }
+
     /// Returns the resources that an operator has put into maintenance for this time.
     pub fn in_maintenance(&self, now: Timestamp) -> impl Iterator<Item = ResourceId> {
         self.resource_specs().filter(move |(_, spec)| spec.maintenance.is_active(now)).map(|(id, _)| id)

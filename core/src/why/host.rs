@@ -27,7 +27,8 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
         let text = "not in a zone of this cluster: DNS answers REFUSED, and the edge does not serve it";
         return Explanation { about, owner, facts: vec![history.fact(text, [])] };
     };
-    let control = state.settings().is_some_and(|settings| settings.control_host == *name);
+    let control = state.settings().is_some_and(|settings| settings.control_host == *name)
+        || state.control_aliases().any(|alias| alias == name);
     let resource = resource(history, name);
     let owner = resource.map(|resource| resource.org.clone()).or(owner);
     let mut facts = Vec::new();

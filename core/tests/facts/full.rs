@@ -49,6 +49,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             json!({
                 "autopilot": { "stableMs": 1, "exchangeAfterS": null, "removeAfterS": 600 },
                 "proxies": { "192.0.2.0/24": "proxy-protocol" }, "regions": { "198.51.100.0/24": "eu" },
+                "controlAliases": ["old.demo.test"],
                 "nearestNode": true, "requestLogDays": 30, "requestLogRows": 1000,
                 "operatorName": "Full Ltd", "logo": "data:image/png;base64,iVBORw0KGgo=",
             }),
@@ -79,6 +80,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             json!({
                 "orgId": "full", "niceId": "rack", "name": "The rack", "enabled": false, "region": "eu", "local": [1],
                 "connectorId": "fullfullfullful", "connectorSecret": digest, "manifest": "all",
+                "importedSecret": "$argon2id$imported",
             }),
         ),
         (

@@ -322,7 +322,7 @@ async fn handshake(
         Some(name) => {
             let (snapshot, name) = (context.snapshot.load(), name.to_ascii_lowercase());
             // A wildcard never serves the control host.
-            let route = snapshot.route(&name).filter(|_| snapshot.control_host.as_deref() != Some(&name));
+            let route = snapshot.route(&name).filter(|_| !snapshot.is_control_host(&name));
             (
                 snapshot.certificates.find(&name).is_some(),
                 route.and_then(|route| route.devices()?.tls(&context.tls)),
@@ -478,7 +478,7 @@ impl ClientConnection {
             let snapshot = self.context.snapshot.load();
             forwarded = self.forwarded(&snapshot.proxies, request.headers());
             client = forwarded.unwrap_or_else(|| self.peer.ip());
-            let is_control = snapshot.control_host.as_deref() == Some(&host.name);
+            let is_control = snapshot.is_control_host(&host.name);
             let route = snapshot.route(&host.name);
             *traced = (!is_control).then(|| {
                 // The route of a withheld name has no resource.

@@ -185,6 +185,7 @@ impl<T> ByName<T> {
 pub(crate) struct Snapshot {
     pub(crate) revision: Revision,
     pub(crate) control_host: Option<Box<str>>,
+    control_aliases: Vec<Box<str>>,
     routes: ByName<Arc<Route>>,
     /// Open ports of the node, by number.
     pub(crate) ports: BTreeMap<PortKind, Arc<Port>>,
@@ -211,8 +212,9 @@ impl Snapshot {
         self.routes.is_exact(name)
     }
 
+    /// Returns whether a lower-case name is the control host, or one of its aliases.
     pub(crate) fn is_control_host(&self, name: &str) -> bool {
-        self.control_host.as_deref() == Some(name)
+        self.control_host.iter().chain(&self.control_aliases).any(|own| **own == *name)
     }
 
     /// Returns the [`middlewares_value`] that requests for a lower-case name need, if its resource has middlewares.
@@ -225,7 +227,7 @@ impl Snapshot {
 
     /// Returns whether a TLS handshake for a lower-case name can succeed, now or when its certificate exists.
     pub(crate) fn knows(&self, name: &str) -> bool {
-        let own = self.control_host.as_deref() == Some(name);
+        let own = self.is_control_host(name);
         own || self.certificates.find(name).is_some()
             || self.routes.find(name).is_some()
             || self.tls.find(name).is_some()
@@ -244,7 +246,7 @@ impl Snapshot {
     /// Returns the port with TLS passthrough for a lower-case server name. A wildcard does not apply to names with
     /// their own route, and never to the control host.
     pub(crate) fn tls(&self, name: &str) -> Option<&Arc<Port>> {
-        let own = self.control_host.as_deref() == Some(name);
+        let own = self.is_control_host(name);
         self.tls.find(name).filter(|_| !own && (self.tls.is_exact(name) || !self.routes.is_exact(name)))
     }
 
@@ -259,6 +261,7 @@ impl Snapshot {
         let mut snapshot = Self {
             revision,
             control_host: plan.control_host.as_ref().map(|host| host.as_str().into()),
+            control_aliases: plan.control_aliases.iter().map(|host| host.as_str().into()).collect(),
             certificates,
             proxies: plan.proxies.clone(),
             unlogged: plan.unlogged.clone(),

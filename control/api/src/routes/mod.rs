@@ -16,6 +16,7 @@ mod device;
 mod dns;
 mod domain;
 mod identity;
+mod import;
 mod key;
 mod keyring;
 mod manifest;
@@ -102,6 +103,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         alerts::routes,
         device::routes,
         identity::routes,
+        import::routes,
         manifest::routes,
         services::routes,
         settings::routes,

@@ -60,6 +60,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
         GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetAlertChannels GetAccountLinks GetDevices GetUserDevices GetRequestRetention
+        GetControlAliases
         GetNodeLoads",
     ),
     (
@@ -71,6 +72,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PutAdministratorLink DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser PutIdentityProvider
         DeleteIdentityProvider PutMailServer DeleteMailServer PostMailTest PostSecondary PostRegion PutTransferKey
         DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
+        PutImportedUser PostControlAliases
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
         PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PostNearestNode",
     ),
@@ -79,6 +81,7 @@ const CASES: &[([u16; 8], &str)] = &[
 
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
+    PutImportedUser
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
     PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove

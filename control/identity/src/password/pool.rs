@@ -29,6 +29,8 @@ pub enum Caller {
     Network(IpAddr),
     /// Clients of the API that change the organisation with this ID.
     Organisation(String),
+    /// All connectors whose secret has an imported hash.
+    Connectors,
 }
 
 type Job = Box<dyn FnOnce() + Send>;

@@ -86,6 +86,18 @@ pub trait SiteControl: Send + Sync + 'static {
     /// cheap: a lookup and a fast hash, compared in constant time.
     fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SiteId>;
 
+    /// If the site has only an imported hash, and this secret matches it, stores the secret for [`Self::sign_in`].
+    ///
+    /// # Errors
+    /// The secret can't be checked or stored now.
+    fn accept_imported<'a>(
+        &'a self,
+        _connector_id: &'a str,
+        _secret: &'a str,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Waits for a short time until this node has applied everything that other nodes acknowledged before this call.
     /// Called before unknown credentials are rejected, because another node might have just created them. The load on
     /// the cluster does not depend on the number of callers.

@@ -325,6 +325,11 @@ impl ControlService {
         let mut signed_in = sign_in();
         if signed_in.is_none() {
             self.site_control.catch_up().await;
+            if let Err(reason) =
+                self.site_control.accept_imported(&credentials.newt_id, &credentials.secret).await
+            {
+                return error_response(StatusCode::SERVICE_UNAVAILABLE, &reason);
+            }
             signed_in = sign_in();
         }
         let Some((site, credential)) = signed_in else {

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use pangolin_core::{model::routing::ClientSource, typed::network};
+use pangolin_core::{
+    model::routing::ClientSource,
+    typed::{host_name, network},
+};
 use pangolin_wire::{
     KeyStatus, KeyUse, KeyringStatus, Proxy,
     endpoints::{
-        Endpoint, GetAutopilot, GetKeyring, GetNearestNode, GetProxies, GetSettings, PostAutopilot,
-        PostNearestNode, PostProxy, PostProxyRemove,
+        Endpoint, GetAutopilot, GetControlAliases, GetKeyring, GetNearestNode, GetProxies, GetSettings,
+        PostAutopilot, PostControlAliases, PostNearestNode, PostProxy, PostProxyRemove,
     },
 };
 use serde_json::json;
@@ -31,9 +34,18 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     let (proxies, keyring) = (ctx.get(GetProxies).await?.proxies, ctx.get(GetKeyring).await?);
     let code = |text: String| html! { span.code { (text) } };
     let nearest = if ctx.get(GetNearestNode).await?.enabled { "on" } else { "off" };
+    let aliases = ctx.get(GetControlAliases).await?.aliases;
+    let aliases = html! {
+        @for alias in aliases.iter().map(ToString::to_string) {
+            span.code { (alias) } " "
+            (action(&ctx, "Remove", &alias, &text::address(&format!("{PATH}/remove-alias"), &[("name", &alias)]))) " "
+        }
+        (action(&ctx, "Add", "an alias of the control host", &format!("{PATH}/add-alias")))
+    };
     let names = [
         ("Zone", code(settings.zone.to_string())),
         ("Control host", code(settings.control_host.to_string())),
+        ("Aliases", aliases),
         ("Tunnel network", code(settings.tunnel_network.to_string())),
         ("TTL of addresses", html! { (text::count(settings.ttl, "second", "seconds")) }),
         (
@@ -172,6 +184,34 @@ pub(super) async fn nearest(ctx: PageContext) -> Prepared {
         .button("Save the setting")
         .notice("Setting saved")
         .command(|command| command.run("dns nearest").flag("on", "enabled", true).flag("off", "enabled", false)))
+}
+
+pub(super) fn add_alias() -> ChangeForm {
+    let name = Field::text("add", "Host name")
+        .required()
+        .parsed(|text| {
+            host_name(text).map(|name| vec![name]).map_err(|error| text::sentence(&error.to_string()))
+        })
+        .hint("It must be in a domain of the cluster.");
+    form("Add an alias of the control host", &PostControlAliases)
+        .fields([name])
+        .consequence(
+            "Connectors and API keys can use this name. Browsers are redirected to the control host.",
+        )
+        .button("Add the alias")
+        .notice("Alias added")
+        .command(|command| command.run("control-alias add").argument("add"))
+}
+
+pub(super) async fn remove_alias(ctx: PageContext) -> Prepared {
+    let (aliases, name) = (ctx.get(GetControlAliases).await?.aliases, ctx.query.get("name"));
+    let alias = aliases.iter().find(|alias| alias.as_str() == name).ok_or(PageError::NotFound)?;
+    Ok(form(format!("Remove the alias {alias}"), &PostControlAliases)
+        .fixed(json!({ "remove": [alias] }))
+        .warning("Connectors that use this name can no longer connect.")
+        .dangerous()
+        .notice("Alias removed")
+        .command(|command| command.run("control-alias remove").argument("remove")))
 }
 
 fn source(source: ClientSource) -> &'static str {

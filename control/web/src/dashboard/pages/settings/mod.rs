@@ -51,6 +51,8 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/settings/cluster", cluster::show);
     routes.form("/settings/cluster/autopilot", cluster::autopilot);
     routes.form("/settings/cluster/nearest", cluster::nearest);
+    routes.form("/settings/cluster/add-alias", |_| std::future::ready(Ok(cluster::add_alias())));
+    routes.form("/settings/cluster/remove-alias", cluster::remove_alias);
     routes.form("/settings/cluster/trust-proxy", |_| std::future::ready(Ok(cluster::trust_proxy())));
     routes.form("/settings/cluster/remove-proxy", cluster::remove_proxy);
 }
