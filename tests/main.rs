@@ -13,6 +13,7 @@ mod cases;
 mod datagrams;
 mod dns;
 mod hosts;
+mod import;
 mod issuance;
 mod keyring;
 mod locations;

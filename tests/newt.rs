@@ -45,7 +45,7 @@ const IDLE_TIME: Duration = Duration::from_secs(9);
 const HEAD_MAX: usize = 16 << 10;
 
 /// Returns the path of the program, or prints why the test is skipped.
-fn program() -> Option<PathBuf> {
+pub(crate) fn program() -> Option<PathBuf> {
     let program = std::env::var_os("NEWT_BIN").map(PathBuf::from);
     match &program {
         None => println!("skipped: NEWT_BIN is not set"),
@@ -56,7 +56,7 @@ fn program() -> Option<PathBuf> {
 
 /// A proxy that forwards the requests of a Newt over TLS to the first node that accepts a connection. A Newt can't use the
 /// control host directly, because the resolver of the system does not know a cluster on loopback addresses.
-struct ControlHost {
+pub(crate) struct ControlHost {
     nodes: Vec<SocketAddr>,
     name: String,
     tls: TlsConnector,
@@ -66,6 +66,11 @@ impl ControlHost {
     /// Starts the proxy. Returns its address for plain HTTP.
     async fn start(cluster: &Cluster) -> SocketAddr {
         let authority = cluster.authority().await.expect("the authority");
+        Self::start_as(cluster, format!("control.{}", cluster.options.zone), &authority).await
+    }
+
+    /// Starts a proxy that uses this name of the control host, and trusts these certificates.
+    pub(crate) async fn start_as(cluster: &Cluster, name: String, authority: &str) -> SocketAddr {
         let mut roots = rustls::RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(authority.as_bytes()) {
             roots.add(certificate.expect("a certificate")).expect("trusted");
@@ -78,7 +83,7 @@ impl ControlHost {
             .with_no_client_auth();
         let host = Arc::new(Self {
             nodes: cluster.nodes.iter().map(pangolin_chaos::cluster::Node::https).collect(),
-            name: format!("control.{}", cluster.options.zone),
+            name,
             tls: TlsConnector::from(Arc::new(config)),
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -122,7 +127,12 @@ impl ControlHost {
 }
 
 /// Starts a Newt with these environment variables.
-fn start(program: &Path, cluster: &Cluster, control: SocketAddr, settings: &[(&str, &str)]) -> Process {
+pub(crate) fn start(
+    program: &Path,
+    cluster: &Cluster,
+    control: SocketAddr,
+    settings: &[(&str, &str)],
+) -> Process {
     let mut command = Command::new(program);
     command.env("PANGOLIN_ENDPOINT", format!("http://{control}")).env("HOME", cluster.dir());
     command.envs(settings.iter().copied()).current_dir(cluster.dir());
@@ -130,7 +140,7 @@ fn start(program: &Path, cluster: &Cluster, control: SocketAddr, settings: &[(&s
 }
 
 /// Starts three nodes, and creates a site whose connector a Newt replaces.
-async fn start_cluster() -> (Cluster, Site) {
+pub(crate) async fn start_cluster() -> (Cluster, Site) {
     let options = Options::for_test().expect("addresses and ports");
     let cluster = Cluster::start(options).await.expect("a cluster of three nodes");
     Site::create_org(&cluster).await.expect("an organisation and a domain");

@@ -202,6 +202,14 @@ test('the retention, trusted proxies, and the name and logo are changed', async 
   assert.equal((await submit(page, '/settings/cluster/remove-proxy', {}, { here: true })).command, 'pangolinctl proxy remove 198.51.100.0/24');
   assert.ok(!(await isTrusted()));
 
+  const alias = `former.${(await api('GET', '/cluster/settings')).zone}`;
+  assert.equal((await submit(page, '/settings/cluster/add-alias', { 'Host name': alias })).command, `pangolinctl control-alias add ${alias}`);
+  assert.deepEqual((await api('GET', '/control-aliases')).aliases, [alias]);
+  await page.getByRole('link', { name: `Remove ${alias}` }).click();
+  await page.waitForURL(/remove-alias/);
+  assert.equal((await submit(page, '/settings/cluster/remove-alias', {}, { here: true })).command, `pangolinctl control-alias remove ${alias}`);
+  assert.deepEqual((await api('GET', '/control-aliases')).aliases, []);
+
   const [path, before] = ['/settings/branding/edit', await api('GET', '/branding')];
   assert.match((await submit(page, path, { Logo: 'no image' }, { fails: true })).error, /PNG, JPEG/);
   const logo = '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 2 2"><circle cx="1" cy="1" r="1" fill="teal"/></svg>';

@@ -81,6 +81,9 @@ pub(crate) enum Command {
     Export(manifest::Export),
     /// Create, change and delete objects so that they match a manifest
     Apply(manifest::Apply),
+    /// Move from Pangolin: convert its database or its blueprints
+    #[command(subcommand)]
+    Import(crate::import::Verb),
     /// Show what one node has observed and done
     Journal(journal::Journal),
     /// Explain the state of a name, site, certificate or node
@@ -195,6 +198,9 @@ pub(crate) enum Command {
     /// Manage trusted proxies and CDNs in front of the cluster
     #[command(subcommand)]
     Proxy(proxy::Verb),
+    /// Manage additional names of the control host
+    #[command(subcommand)]
+    ControlAlias(crate::control_alias::Verb),
     /// Manage certificates and their issuers
     #[command(subcommand)]
     Cert(cert::Verb),

@@ -11,6 +11,7 @@ mod backup;
 mod branding;
 mod cert;
 mod confirm;
+mod control_alias;
 mod delegation;
 mod device;
 mod dns;
@@ -18,6 +19,7 @@ mod domain;
 mod escape;
 mod events;
 mod failure;
+mod import;
 mod journal;
 mod key;
 mod keyring;
@@ -117,6 +119,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Export(args) => manifest::export(session, args).await,
         Command::Apply(args) => manifest::apply(session, args).await,
         Command::Manifest(verb) => manifest::run(session, verb).await,
+        Command::Import(verb) => import::run(session, verb).await,
         Command::Journal(args) => journal::run(session, &args).await,
         Command::Why(args) => why::run(session, &args).await,
         Command::WhatIf(args) => what_if::run(session, &args).await,
@@ -151,6 +154,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Target(verb) => target::run(session, verb).await,
         Command::Port(verb) => port::run(session, verb).await,
         Command::Proxy(verb) => proxy::run(session, verb).await,
+        Command::ControlAlias(verb) => control_alias::run(session, verb).await,
         Command::Cert(verb) => cert::run(session, verb).await,
         Command::Whoami => whoami::run(session).await,
         Command::Key(verb) => key::run(session, verb).await,

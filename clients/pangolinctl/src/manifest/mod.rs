@@ -1,6 +1,7 @@
 //! `pangolinctl export`, `apply` and `manifest`.
 
 mod files;
+mod imported;
 mod node;
 
 use std::{path::PathBuf, time::Duration};
@@ -16,6 +17,7 @@ use pangolin_wire::{
 };
 
 use self::files::Files;
+pub(crate) use self::imported::ImportedManifest;
 use crate::{confirm::Confirmation, failure::Failure, names, print, session::Session};
 
 /// Time for one attempt to apply a manifest. The node hashes each of its PINs and passwords.

@@ -1,0 +1,24 @@
+//! `pangolinctl import`: converts the configuration of Pangolin.
+
+mod apply;
+mod credentials;
+mod pangolin;
+
+use clap::Subcommand;
+
+use crate::{failure::Failure, session::Session};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Verb {
+    /// Convert the database of a Pangolin installation to manifests, credentials and a report. Changes nothing
+    Pangolin(pangolin::Args),
+    /// Create the organisations, users, sites, resources and certificates that `import pangolin` has written
+    Apply(apply::Args),
+}
+
+pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
+    match verb {
+        Verb::Pangolin(args) => pangolin::run(session, &args),
+        Verb::Apply(args) => Box::pin(apply::run(session, &args)).await,
+    }
+}

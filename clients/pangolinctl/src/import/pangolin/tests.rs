@@ -1,0 +1,144 @@
+//! Conversions of small databases.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+fn hash(salt: &str) -> String {
+    format!("$argon2id$v=19$m=19456,t=2,p=1${}A${}", salt.repeat(21), "A".repeat(43))
+}
+
+/// Converts an installation with one public resource. `resource` changes its columns, and `tables` replace others.
+fn convert(resource: &Value, tables: &Value) -> Import {
+    let mut dump = json!({
+        "orgs": [{ "orgId": "my_lab", "name": "Lab" }],
+        "domains": [{ "domainId": "d", "baseDomain": "example.com" }],
+        "orgDomains": [{ "orgId": "my_lab", "domainId": "d" }],
+        "sites": [{ "siteId": 1, "orgId": "my_lab", "niceId": "home", "type": "newt" }],
+        "resources": [{ "resourceId": 1, "orgId": "my_lab", "niceId": "wiki", "fullDomain": "wiki.example.com", "sso": false }],
+        "targets": [{ "targetId": 1, "resourceId": 1, "siteId": 1, "ip": "10.0.0.5", "port": 80 }],
+        "roles": [{ "roleId": 1, "orgId": "my_lab", "name": "Admin", "isAdmin": false }],
+        "resourcePincode": [], "resourcePassword": [], "resourceRules": [],
+        "resourcePolicyPincode": [], "resourcePolicyPassword": [], "resourcePolicyRules": [],
+    });
+    for (column, value) in resource.as_object().expect("columns") {
+        dump["resources"][0][column] = value.clone();
+    }
+    for (table, rows) in tables.as_object().expect("tables") {
+        dump[table] = rows.clone();
+    }
+    dump.as_object_mut().expect("tables").retain(|_, rows| !rows.is_null());
+    let args = Args {
+        database: None,
+        postgres: None,
+        to: PathBuf::new(),
+        old_name: vec!["old.example.com".parse().expect("a name")],
+        acme: None,
+        domain_per_name: false,
+        ignore: vec!["resources.colour".to_owned()],
+    };
+    let import = Import::of(&serde_json::from_value(dump).expect("a dump"), &args).expect("converted");
+    for manifest in import.manifests.values() {
+        pangolin_core::manifest::Manifest::read(manifest).map(drop).expect("a valid manifest");
+    }
+    import
+}
+
+fn wiki(import: &Import) -> &Value {
+    &import.manifests.values().next().expect("a manifest")["resources"]["wiki"]
+}
+
+fn rule(owner: &str, priority: u32, action: &str, kind: &str, value: &str) -> Value {
+    json!({ owner: 1, "priority": priority, "action": action, "match": kind, "value": value })
+}
+
+#[test]
+fn a_resource_whose_protection_is_lost_is_not_published() {
+    let regex = json!([{ "resourceId": 1, "siteId": 1, "ip": "a", "port": 1, "path": "^/a", "pathMatchType": "regex" }]);
+    for (resource, tables, reason) in [
+        (json!({ "blockAccess": 1 }), json!({}), "blocks all access"),
+        (json!({ "mtlsEnabled": true }), json!({}), "client certificates"),
+        (json!({ "status": "pending" }), json!({}), "not approved"),
+        (json!({ "resourcePolicyId": 7 }), json!({}), "policy is missing"),
+        (json!({ "emailWhitelistEnabled": 1 }), json!({}), "is empty"),
+        (json!({ "needsBadge": 1 }), json!({}), "--ignore resources.needsBadge"),
+        (json!({}), json!({ "resourceBadges": [{ "resourceId": 1 }] }), "--ignore resourceBadges"),
+        (json!({}), json!({ "resourcePincode": null }), "resourcePincode is missing"),
+        (json!({}), json!({ "resourceHeaderAuth": [{ "resourceId": 1 }] }), "Basic credentials"),
+        (
+            json!({}),
+            json!({ "resourcePassword": [{ "resourceId": 1, "passwordHash": "$2b$" }] }),
+            "its password",
+        ),
+        (json!({}), json!({ "targets": regex }), "regex"),
+        (
+            json!({ "applyRules": 1 }),
+            json!({ "resourceRules": [rule("resourceId", 1, "DROP", "MOON", "x")] }),
+            "MOON",
+        ),
+    ] {
+        let import = convert(&resource, &tables);
+        assert_eq!(
+            (&wiki(&import)["enabled"], &wiki(&import)["access"]),
+            (&json!(false), &Value::Null),
+            "{reason}"
+        );
+        let report = import.report.to_string();
+        assert!(report.contains("not published (1)") && report.contains(reason), "{report}");
+    }
+    let import = convert(&json!({ "colour": "red", "needsBadge": 0 }), &json!({}));
+    assert_eq!(wiki(&import)["access"], json!({ "public": true }));
+}
+
+#[test]
+fn the_shared_policy_replaces_the_own_one_and_follows_the_rules_of_the_resource() {
+    let tables = json!({
+        "resourcePolicies": [{ "resourcePolicyId": 1, "sso": 1, "applyRules": 1 }, { "resourcePolicyId": 2, "sso": 0 }],
+        "resourcePolicyPincode": [{ "resourcePolicyId": 2, "pincodeHash": hash("B") }],
+        "resourcePolicyPassword": [{ "resourcePolicyId": 1, "passwordHash": hash("C") }],
+        "resourcePassword": [{ "resourceId": 1, "passwordHash": hash("D") }],
+        "rolePolicies": [{ "resourcePolicyId": 1, "roleId": 1 }],
+        "resourceRules": [rule("resourceId", 9, "DROP", "PATH", "/b"), rule("resourceId", 8, "PASS", "PATH", "/a")],
+        "resourcePolicyRules": [rule("resourcePolicyId", 1, "ACCEPT", "IP", "192.0.2.7")],
+    });
+    let import = convert(&json!({ "resourcePolicyId": 1, "defaultResourcePolicyId": 2 }), &tables);
+    let access = json!({ "password": "stored", "sign_in": { "roles": ["1 Admin"], "users": [] } });
+    assert_eq!(wiki(&import)["access"], access);
+    assert_eq!(wiki(&import)["rules"], json!(["pass path /a", "deny path /b", "allow net 192.0.2.7"]));
+    let hashes: Vec<&String> = import.credentials.orgs.values().flat_map(|org| org.hashes.values()).collect();
+    assert_eq!(hashes, [&hash("C")]);
+}
+
+#[test]
+fn the_schema_of_an_early_version_is_read() {
+    let user = |id: &str, secret: &str| json!({ "id": id, "email": format!("{id}@example.com"), "passwordHash": hash("B"), "twoFactorEnabled": 1, "twoFactorSecret": secret });
+    let member = |id: &str| json!({ "userId": id, "orgId": "my_lab", "roleId": 1 });
+    let tables = json!({
+        "targets": [{ "resourceId": 1, "ip": "fd00::5", "port": 53 }],
+        "user": [user("ada", &"0a".repeat(20)), user("bob", "encrypted"), user("eve", "")],
+        "userOrgs": [member("ada"), member("bob")],
+    });
+    let import = convert(&json!({ "siteId": 1, "http": 0, "protocol": "udp", "proxyPort": 5353 }), &tables);
+    assert_eq!(wiki(&import)["host"], "udp-5353.example.com");
+    assert_eq!(wiki(&import)["targets"], json!([{ "site": "home", "url": "udp://[fd00::5]:53" }]));
+    assert!(wiki(&import)["ports"]["5353/udp"].is_object());
+    let users =
+        import.credentials.users.iter().map(|user| (user.email.as_str(), user.password_hash.is_some()));
+    assert_eq!(users.collect::<Vec<_>>(), [("ada@example.com", true), ("bob@example.com", false)]);
+}
+
+#[test]
+fn organisations_that_share_a_domain_get_one_for_each_name() {
+    let resource = |id: u32, org: &str, host: &str| json!({ "resourceId": id, "orgId": org, "niceId": format!("r{id}"), "fullDomain": host, "sso": 0 });
+    let tables = json!({
+        "orgs": [{ "orgId": "a" }, { "orgId": "b" }],
+        "resources": [resource(2, "a", "example.com"), resource(3, "a", "a.example.com"), resource(4, "b", "*.b.example.com")],
+    });
+    let import = convert(&json!({}), &tables);
+    let domains: Vec<&Value> = import.manifests.values().map(|manifest| &manifest["domains"]).collect();
+    assert_eq!(
+        domains,
+        [&json!({ "a.example.com": {}, "old.example.com": {} }), &json!({ "b.example.com": {} })]
+    );
+    assert!(import.report.to_string().contains("resource a/r2: example.com overlaps with b.example.com"));
+}
