@@ -35,7 +35,8 @@ pub(super) fn build(
 ) -> Result<Value, String> {
     let mut document = services(config, client);
     let tls_ports = plan.ports.iter().filter(|port| port.kind == PortKind::Tls).map(|port| &port.host);
-    let passed: BTreeSet<&HostName> = tls_ports.chain(&plan.control_host).chain(&plan.control_aliases).collect();
+    let passed: BTreeSet<&HostName> =
+        tls_ports.chain(&plan.control_host).chain(&plan.control_aliases).collect();
     let challenged: BTreeSet<&HostName> = plan.proofs.iter().map(|proof| &proof.name).collect();
     let hosts: BTreeSet<&HostName> = plan.routes.keys().chain(passed.union(&challenged).copied()).collect();
     for host in hosts {
