@@ -34,6 +34,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &["pangolin-core", "pangolin-wire", "pangolin-identity", "pangolin-storage", "pangolin-raft"],
     ),
     ("pangolin-connector", &["pangolin-core", "pangolin-http", "pangolin-wire", "pangolin-tunnel"]),
+    ("pangolin-agent", &["pangolin-core", "pangolin-peer", "pangolin-storage"]),
     ("pangolinctl", &["pangolin-core", "pangolin-wire"]),
     // Its simulator creates nodes from the parts of a real one.
     (

@@ -70,6 +70,7 @@ impl PinnedTls {
     /// The handshake fails.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(PinnedStream, Digest)> {
         socket::tune(&stream)?;
+        allow_slow_readers(&stream)?;
         let stream = self.acceptor.accept(stream).await?;
         let key = key_of(stream.get_ref().1)?;
         Ok((stream.into(), key))
@@ -81,12 +82,18 @@ impl PinnedTls {
     /// The connection or the handshake fails, or the other side has another key.
     pub async fn connect(&self, address: SocketAddr, key: Digest) -> io::Result<PinnedStream> {
         let stream = socket::connect(address, SocketAddr::from(([0, 0, 0, 0], 0))).await?;
+        allow_slow_readers(&stream)?;
         let stream = self.connector.connect(ServerName::from(address.ip()), stream).await?;
         match key_of(stream.get_ref().1)? == key {
             true => Ok(stream.into()),
             false => Err(io::Error::other(format!("the agent at {address} has an unknown key"))),
         }
     }
+}
+
+/// The timeout for unacknowledged data also ends connections whose receiver does not read, as a client of a database might.
+fn allow_slow_readers(stream: &TcpStream) -> io::Result<()> {
+    socket2::SockRef::from(stream).set_tcp_user_timeout(None)
 }
 
 fn key_of(connection: &CommonState) -> io::Result<Digest> {

@@ -1,0 +1,225 @@
+//! The steps of an agent for Postgres.
+
+mod data;
+pub(crate) mod facts;
+mod replication;
+mod settings;
+pub(crate) mod start;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, anyhow};
+use pangolin_core::{
+    NodeId, Timestamp,
+    database::{Database, report::Server},
+};
+use pangolin_storage::supervised::{LocalPostgres, Row};
+use tokio::time::timeout;
+
+use self::{replication::Confirmation, settings::NO_STANDBY};
+use crate::{config::PostgresConfig, files, host::Host, processes, supervise::Driver};
+
+/// How long a statement can take. After two of them, a primary counts as stuck.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time between test commits, and between updates of the slots.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The order matters: after the stream has ended, the positions are final. The received position is null until the server has
+/// replayed its own log, and asks for more.
+const STATE: &str = "
+    SELECT pg_is_in_recovery(), EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming');
+    SELECT pg_last_wal_receive_lsn() - '0/0', pg_last_wal_replay_lsn() - '0/0',
+        to_char(pg_last_xact_replay_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS\"Z\"'),
+        now() - pg_last_xact_replay_timestamp() < '10 s'";
+
+/// The Postgres of this host.
+pub(crate) struct Postgres {
+    host: Arc<Host>,
+    config: PostgresConfig,
+    /// With the system identifier.
+    connection: Option<(LocalPostgres, String)>,
+    was_primary: bool,
+    committed: Timestamp,
+    /// The version of the record for which the slots were updated, and when.
+    slots_updated: (u64, Timestamp),
+    confirmation: Confirmation,
+}
+
+/// Returns the name of the superuser, which is that of the agent's user.
+pub(crate) fn user() -> anyhow::Result<String> {
+    Ok(nix::unistd::User::from_uid(nix::unistd::geteuid())?
+        .context("the user of the agent has no name")?
+        .name)
+}
+
+/// Returns the name of a standby and of its slot.
+pub(crate) fn standby_name(node: NodeId) -> String {
+    format!("pangolin_{node}")
+}
+
+async fn connect(config: &PostgresConfig) -> anyhow::Result<LocalPostgres> {
+    LocalPostgres::connect(&config.socket_dir, config.port, &user()?).await.map_err(anyhow::Error::msg)
+}
+
+/// Waits for a checkpoint, on a connection of its own.
+pub(crate) async fn checkpoint(config: PostgresConfig) -> anyhow::Result<()> {
+    connect(&config).await?.query("CHECKPOINT").await.map(drop).map_err(anyhow::Error::msg)
+}
+
+/// Returns a value of a result. It is empty for `NULL`, or if there is no such row.
+fn value(rows: &[Row], row: usize, column: usize) -> &str {
+    rows.get(row).and_then(|row| row.get(column)).map_or("", String::as_str)
+}
+
+impl Postgres {
+    pub(crate) fn new(host: Arc<Host>, config: PostgresConfig) -> Self {
+        let (committed, slots_updated, confirmation) = Default::default();
+        Self { host, config, connection: None, was_primary: false, committed, slots_updated, confirmation }
+    }
+
+    /// Runs statements on the connection of the last observation, so never on a server that has restarted since then.
+    async fn query(&self, statements: &str) -> anyhow::Result<Vec<Row>> {
+        let (connection, _) = self.connection.as_ref().context("Postgres does not respond")?;
+        let rows = timeout(QUERY_TIMEOUT, connection.query(statements)).await;
+        rows.context("Postgres does not respond")?.map_err(|error| anyhow!("Postgres: {error}"))
+    }
+
+    async fn read_state(&mut self, record: Option<&Database>) -> anyhow::Result<(Server, Option<String>)> {
+        if self.connection.is_none() {
+            let connection =
+                timeout(QUERY_TIMEOUT, connect(&self.config)).await.context("Postgres does not respond")?;
+            self.connection = Some((connection.context("cannot connect to Postgres")?, String::new()));
+        }
+        if self.connection.as_ref().is_some_and(|(_, identity)| identity.is_empty()) {
+            let rows = self.query("SELECT system_identifier FROM pg_control_system()").await?;
+            self.connection.iter_mut().for_each(|(_, identity)| *identity = value(&rows, 0, 0).to_owned());
+        }
+        let rows = self.query(STATE).await?;
+        if record
+            .zip(self.connection.as_ref())
+            .is_some_and(|(record, (_, identity))| record.identity != *identity)
+        {
+            return Ok((Server::Foreign, None));
+        }
+        self.was_primary = value(&rows, 0, 0) == "f";
+        if self.was_primary {
+            let mut fault = None;
+            if record.is_some() && files::now().since(self.committed) >= COMMIT_INTERVAL {
+                // This needs no table, and waits for the disk.
+                match self.query("SELECT pg_logical_emit_message(true, 'pangolin', ''::text)").await {
+                    Ok(_) => self.committed = files::now(),
+                    Err(error) => fault = Some(format!("a test commit has failed: {error:#}")),
+                }
+            }
+            return Ok((Server::Primary { can_commit: fault.is_none() }, fault));
+        }
+        let [received, replayed] = [0, 1].map(|column| value(&rows, 1, column).parse::<u64>().ok());
+        let is_streaming = value(&rows, 0, 1) == "t";
+        self.host.update(|state| {
+            state.is_current = is_streaming && (replayed >= received || value(&rows, 1, 3) == "t");
+            state.report.last_commit = Some(value(&rows, 1, 2).to_owned()).filter(|time| !time.is_empty());
+        });
+        Ok((Server::Standby { position: received.and(received.max(replayed)), is_streaming }, None))
+    }
+
+    /// Writes the settings, and has the server read them if they have changed.
+    async fn configure(&self, synchronous: &str) -> anyhow::Result<()> {
+        let node = self.host.read(|state| state.agent.node);
+        if tokio::task::block_in_place(|| {
+            settings::write(&self.host.config, &self.config, node, synchronous)
+        })? {
+            self.query("SELECT pg_reload_conf()").await?;
+        }
+        Ok(())
+    }
+}
+
+impl Driver for Postgres {
+    async fn observe(&mut self, record: Option<&Database>) -> (Server, Option<String>) {
+        let error = match self.read_state(record).await {
+            Ok(observed) => return observed,
+            Err(error) => error,
+        };
+        // A server that is only slow must not get more and more connections.
+        if !error.is::<tokio::time::error::Elapsed>() {
+            self.connection = None;
+        }
+        self.host.update(|state| state.is_current = false);
+        let data_dir = &self.config.data_dir;
+        let has_restarted = self.was_primary && data_dir.join("standby.signal").exists();
+        if data_dir.join("PG_VERSION").try_exists().is_ok_and(|exists| !exists) {
+            (Server::Foreign, Some(format!("{} contains no data", data_dir.display())))
+        } else if has_restarted || processes::postmaster(data_dir).is_none() {
+            self.was_primary = false;
+            (Server::Stopped, Some("Postgres does not run".to_owned()))
+        } else {
+            (Server::Silent, Some(format!("{error:#}")))
+        }
+    }
+
+    async fn fence(&mut self) -> anyhow::Result<()> {
+        (self.connection, self.was_primary) = (None, false);
+        data::stop_immediately(&self.config.data_dir).await;
+        // The start check does this too, but somebody might start the server without it. The disk might be full.
+        let _ = std::fs::File::create(self.config.data_dir.join("standby.signal"));
+        Ok(())
+    }
+
+    async fn promote(&mut self) -> anyhow::Result<()> {
+        self.configure(NO_STANDBY).await?;
+        self.confirmation = Confirmation::default();
+        self.query("SELECT pg_promote(true, 1) WHERE pg_is_in_recovery()").await.map(drop)
+    }
+
+    async fn serve(&mut self, record: &Database) -> anyhow::Result<()> {
+        let served = self.update_replication(record).await;
+        if served.is_err() {
+            self.host.update(|state| state.report.replication = None);
+        }
+        served?;
+        self.create_account(record)
+            .await
+            .context("failed to create the role and the database for the cluster")
+    }
+
+    async fn hand_over(&mut self) -> anyhow::Result<()> {
+        // Clients continue during this checkpoint, and the one of the shutdown is then short. It can continue after a timeout.
+        let _ = self.query("CHECKPOINT").await;
+        self.connection = None;
+        self.host.update(|state| {
+            state.agent.observe(Server::Primary { can_commit: true }, files::now());
+            state.agent.observe(Server::Silent, files::now());
+        });
+        data::stop_cleanly(&self.config.data_dir).await;
+        self.host.update(|state| state.agent.observe(Server::Stopped, files::now()));
+        Ok(())
+    }
+
+    async fn follow(&mut self, record: &Database) -> anyhow::Result<()> {
+        if self.connection.is_none() {
+            return Ok(());
+        }
+        self.configure(NO_STANDBY).await?;
+        self.advance_slots(record).await
+    }
+
+    async fn rewind(&mut self, record: &Database) -> anyhow::Result<bool> {
+        self.connection = None;
+        data::rewind(&self.host, &self.config, record).await
+    }
+
+    async fn copy(&mut self, _: &Database) -> anyhow::Result<()> {
+        (self.connection, self.was_primary) = (None, false);
+        data::copy(&self.host, &self.config).await
+    }
+
+    async fn release(&mut self) -> anyhow::Result<()> {
+        data::move_work_aside(&self.config).await?;
+        settings::remove(&self.config)?;
+        if self.connection.is_some() {
+            self.query("SELECT pg_reload_conf()").await?;
+            self.update_slots(&[].into()).await?;
+        }
+        Ok(())
+    }
+}
