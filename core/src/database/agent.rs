@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Database, Pause, Phase, Reply,
+    choice::has_lost_data,
     report::{Claims, Replication, Resignation, Server},
 };
 use crate::{NodeId, Timestamp};
@@ -169,6 +170,10 @@ impl Agent {
         self.server = server;
         match server {
             Server::Primary { .. } => self.writable = Writable::Possibly,
+            // It can start as a primary at any time, so only an observation after the next save counts.
+            _ if self.writable != Writable::Possibly && !self.saved.starts_as_standby() => {
+                self.writable = Writable::Unknown;
+            }
             Server::Stopped | Server::Standby { .. } if self.writable == Writable::Unknown => {
                 self.writable = Writable::No;
             }
@@ -332,12 +337,15 @@ impl Agent {
         let is_chosen = self.saved.data.is_some() && self.saved.data == record.start().map(|it| it.parent);
         match (record.phase, self.server) {
             _ if !self.has_lease(now) => Step::Wait,
+            (_, Server::Standby { position, .. }) if has_lost_data(record, position) => Step::Wait,
             (Phase::Promoting, _) if is_chosen => Step::Save(Box::new(Saved {
                 data: Some(record.epoch),
                 rewound_in: None,
                 ..self.saved.clone()
             })),
-            (Phase::Promoting, Server::Standby { .. }) if self.saved.data == Some(record.epoch) => {
+            (Phase::Promoting, Server::Standby { position: Some(_), .. })
+                if self.saved.data == Some(record.epoch) =>
+            {
                 Step::Promote
             }
             (Phase::Serving, Server::Primary { .. }) => Step::Serve,
@@ -347,8 +355,10 @@ impl Agent {
     }
 
     fn step_of_standby(&self, record: &Database) -> Step {
-        let oldest =
-            self.replication.as_ref().filter(|it| it.epoch == record.epoch).map_or(0, |it| it.oldest);
+        let replication = self.replication.as_ref().filter(|it| it.epoch == record.epoch);
+        let oldest = replication.map_or(0, |it| it.oldest);
+        let is_cut_off = replication.is_some_and(|it| !it.streams.contains_key(&self.node))
+            && record.start().is_some_and(|start| start.position < oldest);
         let is_requested = record.members.get(&self.node).is_some_and(|it| it.copies != self.saved.copies);
         let save = |data| Step::Save(Box::new(Saved { data, rewound_in: None, ..self.saved.clone() }));
         let step = match (self.saved.data, self.server) {
@@ -359,6 +369,8 @@ impl Agent {
             }
             (data, server) if data == Some(record.epoch) => match server {
                 Server::Standby { is_streaming: true, .. } if self.saved.rewound_in.is_some() => save(data),
+                // After a rewind, it needs the log before it can respond, and the primary no longer keeps that for it.
+                Server::Silent if self.saved.rewound_in == data && is_cut_off => Step::Copy,
                 _ => Step::Follow,
             },
             (Some(data), Server::Standby { position: Some(position), is_streaming: false }) => {

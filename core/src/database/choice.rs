@@ -7,6 +7,8 @@ use crate::NodeId;
 
 /// A Valkey primary sends a `PING` of this length to its replicas, also while writes are paused.
 const VALKEY_PING: u64 = 14;
+/// The highest position of a Valkey that has restarted.
+const VALKEY_RESTARTED: u64 = 1;
 
 /// A node that has detached from the current epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,13 @@ pub fn missing_candidates(record: &Database, detached: &[Detached]) -> BTreeSet<
     record.candidates.iter().copied().filter(|node| !has_answered(node)).collect()
 }
 
+/// Returns whether the chosen primary has lost the data for which it was chosen, as Valkey does when it restarts.
+pub(super) fn has_lost_data(record: &Database, position: Option<u64>) -> bool {
+    let chosen = record.start().map_or(0, |start| start.position);
+    record.phase == super::Phase::Promoting
+        && position.is_some_and(|now| now <= VALKEY_RESTARTED && now < chosen)
+}
+
 /// Returns the nodes that can be promoted without an operator, the best one first. For Postgres, each has every
 /// acknowledged commit.
 #[must_use]
@@ -47,9 +56,20 @@ pub fn eligible(kind: Kind, record: &Database, detached: &[Detached]) -> Vec<Det
     };
     let of_candidates = newest(&|node| record.candidates.contains(&node));
     let are_all_known = missing_candidates(record, detached).is_empty();
+    let has_restarted = kind == Kind::Valkey
+        && detached.iter().any(|it| it.node == record.primary && it.position <= VALKEY_RESTARTED);
+    let are_members_known = missing_candidates(record, detached).iter().all(|node| !record.has_server(*node));
+    let rank = |it: &Detached| (it.position.min(VALKEY_RESTARTED + 1), it.data, it.position);
     let is_eligible = |it: &&Detached| {
         let is_primary = it.node == record.primary;
         match kind {
+            // The data of an earlier epoch is better than none. Before the primary has served, any standby might have it.
+            _ if has_restarted && are_members_known => {
+                let have_all_answered =
+                    record.standbys().all(|node| detached.iter().any(|it| it.node == node));
+                detached.iter().all(|other| rank(other) <= rank(it))
+                    && (it.position > 0 || start.position == 0 || start.has_served || have_all_answered)
+            }
             // The primary has acknowledged nothing, so any node is as good if it has the same data.
             _ if !start.has_served && it.data == start.parent => it.position >= start.position,
             _ if it.data != record.epoch => false,

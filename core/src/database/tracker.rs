@@ -197,6 +197,13 @@ impl Tracker {
                 None if now.since(self.renewed) >= record.lease_share(SILENT_PERCENT) => {
                     format!("the agent on {primary} has not renewed its lease")
                 }
+                None if choice::has_lost_data(
+                    record,
+                    reports.get(&record.primary).and_then(Report::position),
+                ) =>
+                {
+                    format!("{kind} on {primary} has restarted, and lost its data")
+                }
                 None if record.phase != Phase::Serving && waited >= STEP_MAX => {
                     format!("{kind} on {primary} has not changed its role within {} s", STEP_MAX.as_secs())
                 }
