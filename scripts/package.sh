@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the Debian packages pangolin-cluster, pangolin-connector and pangolin-chaos, archives for other Linux systems and for
-# containers, and their checksums. See docs/downloads.md.
+# Builds the Debian packages pangolin-cluster, pangolin-connector, pangolin-agent and pangolin-chaos, archives for other Linux
+# systems and for containers, and their checksums. See docs/downloads.md.
 #
 #     package.sh [--profile PROFILE] [--target TARGET] [--out DIR] [--minimal | --all] [--no-build]
 #
@@ -10,7 +10,7 @@
 #                         host's needs `rustup target add TARGET` and, for aarch64, gcc-aarch64-linux-gnu and qemu-user
 #     --out DIR           directory for the files (default: target/debian)
 #     --minimal           write only the packages pangolin-cluster and pangolin-connector (the default with --profile dev)
-#     --all               also write the package pangolin-chaos and the archives (the default with other profiles)
+#     --all               also write the other two packages and the archives (the default with other profiles)
 #     --no-build          use the programs that are already built
 #
 # The last lines are the paths of the files. Needs Debian's dpkg-dev and ca-certificates, and installs cargo-deb into a cache if
@@ -38,8 +38,8 @@ while [[ $# -gt 0 ]]; do
 done
 [[ $profile != dev ]] || is_minimal="${is_minimal:-true}"
 is_minimal="${is_minimal:-false}"
-chaos=()
-$is_minimal || chaos=(--package pangolin-chaos)
+others=()
+$is_minimal || others=(pangolin-agent pangolin-chaos)
 
 # The commands that run programs of the target, and those that build them.
 run=() cc=cc strip=strip foreign=()
@@ -76,7 +76,7 @@ else
     # Messages of panics name source files, without the directories of this host.
     export RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
     $is_built || cargo build --locked "${foreign[@]}" --profile "$profile" --bins --package pangolin-node --package pangolinctl \
-        "${chaos[@]}"
+        "${others[@]/#/--package=}"
     $is_built || ./scripts/packaging/static.sh --profile "$profile" --target "$target" --out "$connector"
 fi
 
@@ -85,7 +85,9 @@ stage="$(mktemp -d "$build/package.XXXXXX")"
 trap 'rm -rf "$stage"' EXIT
 files="$stage/$target/release"
 mkdir -p "$files/man" "$files/completions" "$out"
-for program in "$programs/pangolind" "$programs/pangolinctl" "$connector"; do
+with_manual=("$programs/pangolind" "$programs/pangolinctl" "$connector")
+$is_minimal || with_manual+=("$programs/pangolin-agent")
+for program in "${with_manual[@]}"; do
     "$strip" -o "$files/${program##*/}" "$program"
     (cd "$files/man" && "${run[@]}" "$files/${program##*/}" man)
 done
@@ -96,13 +98,13 @@ for shell in bash zsh fish; do
 done
 
 # Most licences of the libraries require that their text is distributed with the programs.
-libraries="$(cargo tree --locked --package pangolin-node --package pangolinctl --package pangolin-connector "${chaos[@]}" \
+libraries="$(cargo tree --locked --package pangolin-node --package pangolinctl --package pangolin-connector "${others[@]/#/--package=}" \
     --target "$target" --edges normal --prefix none --format '{p}' | awk 'NF && !/\// { print $1 "-" substr($2, 2) }' | sort -u)"
 mapfile -t libraries <<< "$libraries"
 (cd "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*crates.io* && find "${libraries[@]}" -maxdepth 1 -type f \
     -iregex '.*/\(licen[cs]e\|copying\|notice\)[^/]*' -exec tail -v -n +1 {} +) | gzip -9n > "$files/third-party-licences.gz"
 
-for package in pangolin-node pangolin-connector "${chaos[@]:1}"; do
+for package in pangolin-node pangolin-connector "${others[@]}"; do
     path="$(CARGO_TARGET_DIR="$stage" cargo deb --quiet --locked --no-build --no-strip --target "$target" --package "$package" \
         --compress-system "${compression[@]}" --output "$out")"
     echo "$path"

@@ -4,7 +4,12 @@
 
 use std::{path::Path, process::Command};
 
-const UNITS: [&str; 2] = ["pangolin.service", "pangolin-connector.service"];
+const UNITS: [&str; 4] = [
+    "pangolin.service",
+    "pangolin-connector.service",
+    "pangolin-agent@.service",
+    "pangolin-agent-guard@.service",
+];
 
 /// Returns the messages of `systemd-analyze verify` about these units, or `None` if it is not installed.
 fn verify(units: &[(&str, String)]) -> Option<String> {
@@ -18,7 +23,8 @@ fn verify(units: &[(&str, String)]) -> Option<String> {
     let text =
         [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
     // Ignore messages about other units of the host, to which these refer.
-    let ours = |line: &&str| units.iter().any(|(name, _)| line.contains(name));
+    // Those about a template can name an instance.
+    let ours = |line: &&str| units.iter().any(|(name, _)| line.contains(&name.replace("@.service", "@")));
     let messages: Vec<&str> = text.lines().filter(ours).collect();
     Some(if messages.is_empty() && !output.status.success() {
         output.status.to_string()

@@ -7,7 +7,8 @@
 #
 #     --release        build and test the release packages (default: packages of the programs in target/debug)
 #     --packages DIR   test the packages in this folder
-#     --stories LIST   run these files of install-test/stories (default: addresses,delegation). The others: nginx, caddy, downloads
+#     --stories LIST   run these files of install-test/stories (default: addresses,delegation). The others: nginx, caddy, downloads,
+#                      databases
 #     --verbose        print the output of each command
 #
 # A story fails if a command fails, if README.md needs more commands than allowed, or if a certificate or a page takes too long.
@@ -23,7 +24,7 @@ while [[ $# -gt 0 ]]; do
         --packages) packages="$2"; shift 2 ;;
         --stories) stories="$2"; shift 2 ;;
         --verbose) VERBOSE=true; shift ;;
-        -h | --help) sed -n '2,14s/^# \{0,1\}//p' "$0"; exit 0 ;;
+        -h | --help) sed -n '2,15s/^# \{0,1\}//p' "$0"; exit 0 ;;
         *) echo "error: unknown option $1; see --help" >&2; exit 2 ;;
     esac
 done
@@ -53,6 +54,11 @@ fi
 if [[ $stories =~ downloads ]]; then
     BASE_WITH_CONTAINERS="$(./scripts/ci/install-test/base-root.sh \
         docker.io,docker-cli,docker-buildx,docker-compose,podman,podman-compose,crun,nftables trixie)"
+fi
+if [[ $stories =~ databases ]]; then
+    BASE_WITH_DATABASES="$(./scripts/ci/install-test/base-root.sh postgresql,redis-server,ufw,procps)"
+fi
+if [[ $stories =~ downloads|databases ]]; then
     build+=(--all)
 else
     build+=(--minimal)
@@ -65,7 +71,7 @@ fi
 PACKAGES="$(realpath "$packages")"
 WORK="$(mktemp -d)"
 CGROUP="pangolin-install-test.$$"
-export BASE BASE_WITH_UFW BASE_WITH_WEB_SERVERS BASE_WITH_CONTAINERS PACKAGES WORK CGROUP
+export BASE BASE_WITH_UFW BASE_WITH_WEB_SERVERS BASE_WITH_CONTAINERS BASE_WITH_DATABASES PACKAGES WORK CGROUP
 
 # remove_cgroups: cgroups remain after the namespaces are gone. They can be removed after the last process has ended.
 remove_cgroups() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Converts a Debian package into an archive for other systems, in the same directory, and prints its path. The archive contains
-# the files of the package, a script that installs them, and all that a container image needs.
+# the files of the package, a script that installs them, and for a node or a connector all that a container image needs.
 #
 #     archive.sh PACKAGE CC      CC is the C compiler that has linked the programs. It knows their libraries
 set -euo pipefail
@@ -15,7 +15,22 @@ root="$stage/$base"
 
 dpkg-deb --extract "$package" "$root"
 install -m 755 "$here/archive/install.sh" "$root"
-install -m 644 "$here/container/$name"/* "$here/../../LICENSE" "$root"
+install -m 644 "$here/../../LICENSE" "$root"
+
+# pack: writes the archive, and prints its path.
+pack() {
+    local archive
+    archive="$(dirname "$package")/$base.tar.gz"
+    tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$archive" --directory "$stage" "$base"
+    echo "$archive"
+}
+
+# The agent must see the processes of the database, so it has no image.
+if [[ $name == pangolin-agent ]]; then
+    pack
+    exit
+fi
+install -m 644 "$here/container/$name"/* "$root"
 if [[ $name == pangolin-cluster ]]; then
     # With these two names, the links of the README work.
     install -m 644 "$here/../../README.md" "$root"
@@ -38,6 +53,4 @@ for licence in "${licences[@]}"; do
     install -D -m 644 "/usr/share/doc/$licence/copyright" "$root/image/usr/share/doc/$licence/copyright"
 done
 
-archive="$(dirname "$package")/$base.tar.gz"
-tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$archive" --directory "$stage" "$base"
-echo "$archive"
+pack

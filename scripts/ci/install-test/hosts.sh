@@ -50,10 +50,19 @@ power_off() {
     unset "SYSTEMD[$1]"
 }
 
+# power_on HOST ADDRESS ROOT: starts it again with its files. It must not be behind a router.
+power_on() {
+    # The first process can't enter a cgroup in which systemd has enabled controllers.
+    until find "$WORK/cgroup/$CGROUP/$1" -depth -type d -exec rmdir {} + 2> /dev/null; do sleep 0.1; done
+    ip route replace "$2" dev "$1"
+    boot "$1" "$3"
+}
+
 # journals: prints the log of the product's units on each host.
 journals() {
     for host in "${!SYSTEMD[@]}"; do
         echo "--- journal of $host"
-        on "$host" 'systemctl --failed --no-legend; journalctl --no-pager --lines 100 --unit "pangolin*" --unit nginx --unit caddy' 2> /dev/null || true
+        on "$host" 'systemctl --failed --no-legend; journalctl --no-pager --lines 100 --unit "pangolin*" --unit nginx --unit caddy \
+            --unit "postgresql@*" --unit redis-server' 2> /dev/null || true
     done
 }

@@ -52,7 +52,7 @@ run() {
     local host="$1" command="$2" status=0 output began="$EPOCHREALTIME"
     command="${command/TOKEN/"${3:-}"}"
     command="${command/INVITATION/"${3:-}"}"
-    for package in pangolin-cluster pangolin-connector; do
+    for package in pangolin-cluster pangolin-connector pangolin-agent; do
         command="$(sed -E "s/${package}_[^ ]+\.deb/$(cd "$PACKAGES" && echo "$package"_*.deb)/" <<< "$command")"
     done
     output="$(mktemp "$WORK/output.XXXXXX")"

@@ -20,6 +20,9 @@ cd "$(dirname "$0")"
 if [ -e usr/bin/pangolind ]; then
     name=pangolin-cluster unit=pangolin program=pangolind data='/etc/pangolin /var/lib/pangolin'
     next="\`sudo pangolinctl init --zone ZONE\` creates a cluster, and \`sudo pangolinctl join TOKEN\` joins one."
+elif [ -e usr/bin/pangolin-agent ]; then
+    name=pangolin-agent unit=$name program=$name data=
+    next="\`sudo pangolin-agent enable postgres\` or \`valkey\` starts an agent."
 else
     name=pangolin-connector unit=$name program=$name data="/etc/$name /var/lib/$name /var/lib/private/$name"
     next="\`sudo pangolin-connector install INVITATION\` connects this site."
@@ -35,11 +38,19 @@ fi
 
 if [ "$*" = --remove ]; then
     [ -e "$list" ] || fail "$name was not installed from an archive: $list is missing"
+    if [ "$name" = pangolin-agent ]; then
+        # The first round fails for a supervised database, before any change.
+        for option in --dry-run ''; do
+            for kind in postgres valkey; do
+                [ ! -e "/etc/$name/$kind.toml" ] || "/usr/bin/$name" disable "$kind" ${option:+"$option"}
+            done
+        done
+    fi
     [ ! -e "/usr/lib/systemd/system/$unit.service" ] || systemctl disable --now --quiet "$unit"
     xargs rm -f < "$list"
     rm -rf "/usr/share/doc/$name" "$list"
     systemctl daemon-reload
-    echo "Removed $name. To delete its configuration and data: sudo rm -rf $data"
+    echo "Removed $name.${data:+ To delete its configuration and data: sudo rm -rf $data}"
     exit 0
 fi
 
@@ -67,6 +78,13 @@ if [ "$name" = pangolin-cluster ]; then
     install -d -m 755 /etc/pangolin
 fi
 systemctl daemon-reload
+if [ "$name" = pangolin-agent ]; then
+    # One after the other, so that one of them always watches the lease.
+    systemctl try-restart 'pangolin-agent-guard@*.service'
+    systemctl try-restart 'pangolin-agent@*.service'
+    "$is_upgrade" && echo "Installed $version, and restarted the agents that run." || echo "Installed $version. Next: $next"
+    exit 0
+fi
 # The operator might have disabled the service since the first installation.
 "$is_upgrade" || systemctl enable --quiet "$unit"
 if systemctl is-active --quiet "$unit"; then

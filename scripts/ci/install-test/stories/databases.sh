@@ -1,0 +1,141 @@
+# shellcheck shell=bash disable=SC2016,SC2034  # The hosts expand the commands, and ../story.sh uses the variables.
+# The commands of docs/database-failover.md on three hosts with Debian's Postgres and Redis: adoption, switchover, loss of the
+# primary, restarts, upgrade and removal. Sourced by ../story.sh.
+
+FAILOVER_SECONDS=20
+PSQL='PGPASSWORD=secret PGCONNECT_TIMEOUT=25 timeout 30 psql -qAt -h 127.0.0.1 -U app app'
+ADMIN='cd /; sudo -u postgres psql -qAt -v ON_ERROR_STOP=1'
+ROWS=0
+
+# state KIND HOST EXPRESSION: prints the value of a Python expression, in which `s` is the status and `m` its members by name.
+state() {
+    on "$2" "pangolinctl $1 status -o json" |
+        python3 -c 'import json, sys; s = json.load(sys.stdin); m = {it["node"]: it for it in s["members"]}; print(eval(sys.argv[1]))' "$3"
+}
+
+# wait_for_standbys KIND: waits until there is a primary, and both other hosts can replace it.
+wait_for_standbys() {
+    local end=$((SECONDS + 120))
+    until [[ $(state "$1" n3 's["phase"], sum(it["role"] == "standby" and it["streaming"] and it["canBePromoted"] for it in m.values())' \
+        2> /dev/null) == "('serving', 2)" ]]; do
+        ((SECONDS < end)) || fail "$1 has no two standbys: $(on n3 "pangolinctl $1 status" 2>&1)"
+        sleep 0.5
+    done
+}
+
+# write HOST: inserts the next row through the port of this host, and checks that all earlier ones exist.
+write() {
+    ROWS=$((ROWS + 1))
+    wait_on "$1" "$PSQL -p 7432 -c 'INSERT INTO numbers VALUES ($ROWS) ON CONFLICT DO NOTHING'"
+    run "$1" "$PSQL -p 7432 -c 'SELECT count(*) FROM numbers' | grep -x $ROWS"
+}
+
+# refused HOST COMMAND TEXT: the command must fail with this text.
+refused() {
+    run "$1" "! $2 > refusal 2>&1 && grep '$3' refusal || { cat refusal; false; }"
+}
+
+# server_pids HOST: those of Postgres and Redis.
+server_pids() {
+    on "$1" 'systemctl show --value --property MainPID "postgresql@*" redis-server'
+}
+
+start_internet < <(address_records "${ADDRESSES[n1]}")
+BASE_WITH_UFW="$BASE_WITH_DATABASES" boot_with_ufw n1 "a host with ufw"
+for host in n2 n3; do boot "$host" "$BASE_WITH_DATABASES"; done
+# The Postgres of n3 remains a clone of that of n1, as with hosts from one image.
+run n2 'v=$(ls /etc/postgresql) && pg_dropcluster --stop $v main && pg_createcluster --start $v main'
+run n1 "$ADMIN -c \"CREATE ROLE app LOGIN PASSWORD 'secret'\" -c 'CREATE DATABASE app OWNER app'"
+wait_on n1 "$PSQL -c 'CREATE TABLE numbers (n int PRIMARY KEY); INSERT INTO numbers VALUES ($((++ROWS)))'"
+run n1 "redis-cli set before adoption | grep OK"
+pids="$(server_pids n1)"
+
+run n1 "apt-get install --yes ./pangolin-agent_0.deb"
+refused n1 "pangolin-agent enable postgres" "this host has no node"
+run_all "first host" n1
+mapfile -t tokens < <(printed "pangolinctl join")
+run_all "each further host" n2 "${tokens[0]}"
+run_all "each further host" n3 "${tokens[1]}"
+wait_on n2 "pangolinctl status --details | grep -q '3 of 3 voters up'"
+
+MANUAL=docs/database-failover.md
+for host in n1 n2 n3; do
+    run_all "each database host" "$host"
+    run_all "each host with Valkey" "$host"
+done
+mapfile -t rules < <(grep -hoE 'sudo ufw allow 742./tcp' "$WORK"/output.*)
+[[ ${#rules[@]} -eq 2 ]] || fail "enable printed ${#rules[@]} rules for ufw"
+for rule in "${rules[@]}"; do run n1 "$rule"; done
+for kind in postgres valkey; do wait_on n2 "pangolinctl $kind check > check 2>&1"; done
+# Nobody can answer a question here.
+while read -r command; do run n2 "${command/adopt/adopt --yes}"; done < <(
+    commands "one database host" "$MANUAL"
+    commands "one host with Valkey" "$MANUAL"
+)
+for kind in postgres valkey; do wait_for_standbys "$kind"; done
+write n3
+wait_on n2 "$PSQL -p 7433 -c 'SELECT pg_is_in_recovery(), count(*) FROM numbers' | grep -qx 't|$ROWS'"
+run n3 "redis-cli -p 7479 get before | grep -x adoption"
+
+epoch="$(state postgres n1 's["epoch"]')"
+run n1 "echo '# an edit' >> /etc/pangolin-agent/postgres.toml && pangolin-agent enable postgres && grep 'an edit' /etc/pangolin-agent/*"
+run n1 'pid() { systemctl show --property MainPID pangolin-agent@postgres; }; old=$(pid); dpkg -i pangolin-agent_0.deb && test $(pid) != $old'
+write n2
+[[ $(server_pids n1) == "$pids" && $(state postgres n1 's["epoch"]') == "$epoch" ]] || fail "a server on n1 was restarted"
+echo "Adoption and an upgrade of the agent restart no server."
+
+for kind in postgres valkey; do
+    wait_for_standbys "$kind"
+    run n1 "pangolinctl $kind switchover --to n2"
+    wait_for_standbys "$kind"
+    [[ $(state "$kind" n1 's["primary"]') == n2 ]] || fail "n2 is not the primary of $kind"
+done
+write n1
+run n1 "printf 'set after switchover\nwait 2 5000\n' | redis-cli -p 7479 | grep -x 2"
+
+began="$EPOCHREALTIME"
+power_off n2 "${ADDRESSES[n2]}"
+# A connection that was forwarded before the loss was detected can hang until the next primary is chosen.
+write n3
+postgres_seconds="$(seconds_since "$began")"
+wait_on n3 "timeout 25 redis-cli -p 7479 set after failover | grep -qx OK"
+[[ $(tenths_since "$began") -le $((10 * FAILOVER_SECONDS)) ]] ||
+    fail "writes work again after $postgres_seconds s (Postgres) and $(seconds_since "$began") s (both)"
+echo "The primary is powered off: Postgres accepts writes $postgres_seconds s later."
+power_on n2 "${ADDRESSES[n2]}" "$BASE_WITH_DATABASES"
+for kind in postgres valkey; do wait_for_standbys "$kind"; done
+wait_on n2 "$PSQL -c 'SELECT pg_is_in_recovery(), count(*) FROM numbers' | grep -qx 't|$ROWS'"
+wait_on n2 "redis-cli get after | grep -qx failover && redis-cli role | grep -qx slave"
+echo "It returns as a standby."
+
+for pair in postgres:postgresql valkey:redis-server; do
+    run "$(state "${pair%:*}" n1 's["primary"]')" "systemctl restart ${pair#*:}"
+    write n2
+    wait_on n2 "redis-cli -p 7479 set ${pair%:*} restarted | grep -qx OK"
+    wait_for_standbys "${pair%:*}"
+done
+run n2 "redis-cli -p 7479 get before | grep -x adoption"
+refused n2 "apt-get remove --yes pangolin-agent" "the cluster supervises"
+refused n2 "pangolin-agent disable valkey" "the cluster supervises"
+run n2 "systemctl is-active pangolin-agent{,-guard}@{postgres,valkey} | grep -cx active | grep -x 4"
+
+# A primary whose agent is removed by force must not accept writes.
+forced="$(state postgres n1 's["primary"]')"
+[[ $forced == n1 ]] && other=n2 || other=n1
+run "$forced" "pangolin-agent disable postgres --force && systemctl restart postgresql"
+wait_on "$forced" "$PSQL -c 'SELECT pg_is_in_recovery()' | grep -qx t"
+write "$other"
+
+primary="$(state postgres "$other" 's["primary"]')" valkey_primary="$(state valkey "$other" 's["primary"]')"
+for kind in postgres valkey; do run "$other" "pangolinctl $kind release --yes"; done
+for host in n1 n2 n3; do
+    for kind in postgres valkey; do wait_on "$host" "pangolin-agent disable $kind --dry-run 2> refusal"; done
+    run "$host" "pangolin-agent disable postgres && apt-get remove --yes pangolin-agent"
+    run "$host" '! find /etc/{systemd,redis} /etc/pangolin* /var/lib/{,private/}pangolin* /run/pangolin* 2> /dev/null | grep pangolin-agent'
+    run "$host" '! grep pangolin /etc/redis/redis.conf'
+done
+run "$primary" "systemctl restart postgresql"
+wait_on "$primary" "$PSQL -c 'INSERT INTO numbers VALUES (0) ON CONFLICT DO NOTHING' -c 'SELECT count(*) FROM numbers' | grep -qx $((ROWS + 1))"
+run "$valkey_primary" "systemctl restart redis-server && redis-cli set after removal | grep OK"
+echo "After release and removal, the last primaries accept writes."
+echo "{\"failover_seconds\":$postgres_seconds,\"seconds\":$SECONDS,\"ok\":true}"
