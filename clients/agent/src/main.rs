@@ -11,6 +11,7 @@ mod guard;
 mod host;
 mod postgres;
 mod processes;
+mod setup;
 mod supervise;
 mod valkey;
 
@@ -30,6 +31,10 @@ use crate::{
 #[derive(Debug, Parser)]
 #[command(name = "pangolin-agent", version)]
 enum Action {
+    /// Configure and start the agent on this host, as root. The database is not restarted
+    Enable(setup::Enable),
+    /// Stop the agent on this host, and remove its settings. No data is deleted
+    Disable(setup::Disable),
     /// Supervise the server of this host, and open the local ports. The service runs this
     Run(Service),
     /// Kill the server if its lease has ended, also if the agent hangs. A second service runs this
@@ -92,8 +97,15 @@ fn main() -> ExitCode {
     }
 }
 
+/// Prints a line. A closed output must not interrupt a change of the host.
+fn print_line(line: &str) {
+    let _ = writeln!(std::io::stdout(), "{line}");
+}
+
 fn act(action: Action) -> anyhow::Result<()> {
     match action {
+        Action::Enable(options) => setup::enable(options),
+        Action::Disable(options) => setup::disable(options),
         Action::Run(service) => {
             let config = service.config()?;
             // The server has the same user, but must not get the agent's access to the node by tracing it.

@@ -79,14 +79,18 @@ pub(super) fn check_root_and_systemd() -> anyhow::Result<()> {
 /// Checks that a data node runs on this host.
 pub(super) fn check_node() -> anyhow::Result<()> {
     let bytes = fs::read(NODE_CONFIG).map_err(|error| {
-        anyhow!("this host has no node ({NODE_CONFIG}: {error}): first run pangolinctl init or pangolinctl join")
+        anyhow!(
+            "this host has no node ({NODE_CONFIG}: {error}): first run pangolinctl init or pangolinctl join"
+        )
     })?;
     let config: Option<toml::Table> = toml::from_str(&decode_text(&bytes)?).ok();
     let name = config.as_ref().and_then(|config| config.get("node")?.get("name")?.as_str());
-    let name = name.with_context(|| format!("cannot read node.name in {NODE_CONFIG}: run pangolind config"))?;
+    let name =
+        name.with_context(|| format!("cannot read node.name in {NODE_CONFIG}: run pangolind config"))?;
     let mut command = Command::new("pangolinctl");
     command.env_remove("PANGOLIN_ENDPOINT").args(["node", "show", name, "--output", "json"]);
-    let node = output(&mut command).context("the node of this host must be running: see pangolinctl status")?;
+    let node =
+        output(&mut command).context("the node of this host must be running: see pangolinctl status")?;
     let node: serde_json::Value = serde_json::from_str(&node)?;
     ensure!(node["role"] != "witness", "{name} is a witness, which can't have an agent: use a data node");
     ensure!(
@@ -103,7 +107,9 @@ pub(super) fn firewall_advice(port: u16) -> Option<String> {
         format!("sudo ufw allow {port}/tcp")
     } else {
         output(Command::new("firewall-cmd").arg("--state")).ok()?;
-        format!("sudo firewall-cmd --permanent --add-port={port}/tcp && sudo firewall-cmd --add-port={port}/tcp")
+        format!(
+            "sudo firewall-cmd --permanent --add-port={port}/tcp && sudo firewall-cmd --add-port={port}/tcp"
+        )
     };
     Some(format!("A firewall is active. The other nodes must reach TCP port {port}: {command}"))
 }
@@ -143,7 +149,7 @@ pub(super) fn ignore_missing(result: io::Result<()>, path: &Path) -> anyhow::Res
 }
 
 pub(super) fn remove_with_empty_parent(path: &Path) -> anyhow::Result<()> {
-    ignore_missing(fs::remove_file(path), path)?;
+    crate::files::remove(path)?;
     // This fails if it has other files.
     let _ = path.parent().map(fs::remove_dir);
     Ok(())

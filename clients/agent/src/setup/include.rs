@@ -16,10 +16,15 @@ pub(super) fn add(config: &ValkeyConfig) -> anyhow::Result<()> {
     edit(config, true)
 }
 
-/// Removes the line, and then the file.
+/// Removes the line, and then the file, unless they keep a former replica read-only.
 pub(super) fn remove(config: &ValkeyConfig) -> anyhow::Result<()> {
+    if fs::read_to_string(&config.include_file).is_ok_and(|text| text.contains("replicaof")) {
+        let file = config.include_file.display();
+        crate::print_line(&format!("The server stays read-only. To end this, empty {file}, and restart it."));
+        return Ok(());
+    }
     edit(config, false)?;
-    host::ignore_missing(fs::remove_file(&config.include_file), &config.include_file)
+    crate::files::remove(&config.include_file)
 }
 
 fn edit(config: &ValkeyConfig, is_included: bool) -> anyhow::Result<()> {

@@ -16,8 +16,9 @@ use pangolin_core::{database::Kind, decode_text};
 
 use self::{host::systemctl, server::Server};
 use crate::{
-    config::{Config, ConfigFile, ServerConfig, default_path},
-    print_line,
+    KindName,
+    config::{Config, ConfigFile, PostgresConfig, ServerConfig, default_path},
+    files, print_line,
 };
 
 const HEADER: &str = "# The keys are in /usr/share/doc/pangolin-agent/database-failover.md.\n\
@@ -26,9 +27,8 @@ const HEADER: &str = "# The keys are in /usr/share/doc/pangolin-agent/database-f
 /// Options of `enable`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Enable {
-    /// postgres, or valkey (also for Redis)
-    #[arg(value_parser = parse_kind)]
-    kind: Kind,
+    /// The database. Use valkey also for Redis
+    kind: KindName,
     /// The server, if this host has several: a cluster such as 15/main, or valkey-server or redis-server
     server: Option<String>,
     /// Only open the ports for clients, on a host without this database
@@ -42,9 +42,8 @@ pub(crate) struct Enable {
 /// Options of `disable`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Disable {
-    /// postgres, or valkey (also for Redis)
-    #[arg(value_parser = parse_kind)]
-    kind: Kind,
+    /// The database. Use valkey also for Redis
+    kind: KindName,
     /// Continue if the cluster supervises the server. It is stopped, and is read-only after its next start
     #[arg(long)]
     force: bool,
@@ -53,12 +52,9 @@ pub(crate) struct Disable {
     dry_run: bool,
 }
 
-fn parse_kind(text: &str) -> Result<Kind, &'static str> {
-    Kind::ALL.into_iter().find(|kind| kind.command() == text).ok_or("use postgres or valkey")
-}
-
 /// Configures and starts the agent. The database is not restarted.
 pub(crate) fn enable(Enable { kind, server, ports_only, listen }: Enable) -> anyhow::Result<()> {
+    let kind = Kind::from(kind);
     let (command, path) = (kind.command(), default_path(kind));
     host::check_root_and_systemd()?;
     host::check_node()?;
@@ -70,7 +66,7 @@ pub(crate) fn enable(Enable { kind, server, ports_only, listen }: Enable) -> any
     let old_name = old_config.as_ref().and_then(|it| it.server.as_ref()).map(server::name).transpose()?;
     let found = (!ports_only).then(|| server::find(kind, server.or_else(|| old_name.clone()))).transpose()?;
 
-    let file = merge(old_file.clone().unwrap_or_default(), found.clone(), listen);
+    let file = merge(old_file.clone().unwrap_or_default(), found, listen);
     let (config, default) = (Config::new(kind, file.clone())?, Config::new(kind, ConfigFile::default())?);
     ensure!(
         (&config.state_dir, &config.runtime_dir) == (&default.state_dir, &default.runtime_dir),
@@ -112,33 +108,28 @@ pub(crate) fn enable(Enable { kind, server, ports_only, listen }: Enable) -> any
         Some(server) => format!("The agent runs for {kind} {}, as {}.", server.name, server.owner.user),
         None => format!("The agent runs, and only opens the ports of {kind}."),
     });
-    if found.is_some_and(|found| merge(ConfigFile::default(), Some(found), Vec::new()).ports() != file.ports())
-    {
-        print_line(&format!("Warning: {} has another port than the server. Check it.", path.display()));
-    }
     if let Some(advice) = host::firewall_advice(config.peer_listen.port()) {
         print_line(&advice);
     }
-    print_line(&match crate::files::read_saved(&config)?.record {
+    print_line(&match files::read_saved(&config)?.record {
         Some(_) => format!("Next: sudo pangolinctl {command} status"),
-        None => format!("Next: enable the agent on the other nodes, then run: sudo pangolinctl {command} adopt"),
+        None => {
+            format!("Next: enable the agent on the other nodes, then run: sudo pangolinctl {command} adopt")
+        }
     });
     Ok(())
 }
 
-impl ConfigFile {
-    /// Returns the ports of the servers.
-    fn ports(&self) -> [Option<u16>; 2] {
-        [self.postgres.as_ref().map(|it| it.port), self.valkey.as_ref().map(|it| it.port)]
-    }
-}
-
-/// Returns the file with this server and these addresses. An existing section for the same server is kept.
+/// Returns the file with this server and these addresses. An existing section for the same server is kept,
+/// except for the values that Postgres itself reports.
 fn merge(mut file: ConfigFile, found: Option<ServerConfig>, listen: Vec<IpAddr>) -> ConfigFile {
     match found {
         None => (file.postgres, file.valkey) = (None, None),
         Some(ServerConfig::Postgres(new)) => {
-            file.postgres = file.postgres.filter(|old| old.config_file == new.config_file).or(Some(new));
+            file.postgres = Some(match file.postgres.filter(|old| old.config_file == new.config_file) {
+                Some(old) => PostgresConfig { bin_dir: old.bin_dir, include_dir: old.include_dir, ..new },
+                None => new,
+            });
         }
         Some(ServerConfig::Valkey(new)) => {
             file.valkey = file.valkey.filter(|old| old.config_file == new.config_file).or(Some(new));
@@ -156,6 +147,7 @@ fn merge(mut file: ConfigFile, found: Option<ServerConfig>, listen: Vec<IpAddr>)
 /// Stops the agent, and removes all that [`enable`] has added.
 pub(crate) fn disable(Disable { kind, force, dry_run }: Disable) -> anyhow::Result<()> {
     host::check_root_and_systemd()?;
+    let kind = Kind::from(kind);
     let path = default_path(kind);
     if !path.exists() {
         print_line(&format!("The agent for {kind} is not enabled."));
@@ -176,7 +168,7 @@ pub(crate) fn disable(Disable { kind, force, dry_run }: Disable) -> anyhow::Resu
 
 fn check_unsupervised(config: &Config) -> anyhow::Result<()> {
     let (kind, command) = (config.kind, config.kind.command());
-    let saved = crate::files::read_saved(config)?;
+    let saved = files::read_saved(config)?;
     let Some(record) = saved.supervised() else { return Ok(()) };
     let name = record.name(saved.node);
     bail!(
@@ -211,9 +203,15 @@ fn remove(config: &Config, is_supervised: bool) -> anyhow::Result<()> {
     }
     systemctl(&["daemon-reload"])?;
     for parent in ["/var/lib", "/var/lib/private", "/run", "/run/private"] {
-        // systemd uses `private` for a service without a permanent user. This call follows no symbolic link.
+        // systemd uses `private` for a service without a permanent user. The removals follow no symbolic link in it.
         let dir = Path::new(parent).join(format!("pangolin-agent-{}", kind.command()));
-        host::ignore_missing(fs::remove_dir_all(&dir), &dir)?;
+        let kept = files::kept(&dir, &["aside-".to_owned()]);
+        if kept.is_empty() {
+            host::ignore_missing(fs::remove_dir_all(&dir), &dir)?;
+        } else {
+            ["record.json", "key"].iter().try_for_each(|name| files::remove(&dir.join(name)))?;
+            print_line(&format!("Data that was moved aside remains in {}.", dir.display()));
+        }
     }
     host::remove_with_empty_parent(&default_path(kind))
 }
@@ -233,7 +231,12 @@ mod tests {
             (&edited, &found, None, &edited),
             (&edited, &other, None, &other),
             (&edited, "", None, ""),
-            ("primary_port = 1", "", Some("10.0.0.1"), "primary_port = 1\nlisten = ['127.0.0.1', '10.0.0.1']"),
+            (
+                "primary_port = 1",
+                "",
+                Some("10.0.0.1"),
+                "primary_port = 1\nlisten = ['127.0.0.1', '10.0.0.1']",
+            ),
             ("listen = ['10.0.0.1']", "", Some("10.0.0.1"), "listen = ['10.0.0.1']"),
         ] {
             let parse = |text| toml::from_str::<ConfigFile>(text).unwrap();

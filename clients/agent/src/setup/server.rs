@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use pangolin_core::database::Kind;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::host::{self, Owner, output, systemctl};
 use crate::config::{PostgresConfig, ServerConfig, ValkeyConfig};
@@ -42,13 +43,17 @@ pub(super) fn name(config: &ServerConfig) -> anyhow::Result<String> {
     let name = match config {
         ServerConfig::Postgres(_) => {
             let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._".contains(letter);
-            let name = file.strip_prefix("/etc/postgresql/").and_then(|it| it.strip_suffix("/postgresql.conf"));
+            let name =
+                file.strip_prefix("/etc/postgresql/").and_then(|it| it.strip_suffix("/postgresql.conf"));
             // systemd's unit of a cluster does not work with a hyphen either.
             name.filter(|name| name.chars().all(is_plain) && name.matches('/').count() == 1)
         }
-        ServerConfig::Valkey(_) => VALKEY_SERVERS.iter().find(|(_, path)| *path == file).map(|(name, _)| *name),
+        ServerConfig::Valkey(_) => {
+            VALKEY_SERVERS.iter().find(|(_, path)| *path == file).map(|(name, _)| *name)
+        }
     };
-    let name = name.with_context(|| format!("no service of Debian's packages uses the configuration {file}"))?;
+    let name =
+        name.with_context(|| format!("no service of Debian's packages uses the configuration {file}"))?;
     Ok(name.to_owned())
 }
 
@@ -70,9 +75,16 @@ pub(super) fn find(kind: Kind, wanted: Option<String>) -> anyhow::Result<ServerC
 }
 
 /// Returns the server with this name, or the only one.
-fn choose<T>(kind: Kind, mut servers: Vec<(String, T)>, wanted: Option<String>) -> anyhow::Result<(String, T)> {
+fn choose<T>(
+    kind: Kind,
+    mut servers: Vec<(String, T)>,
+    wanted: Option<String>,
+) -> anyhow::Result<(String, T)> {
     let names = servers.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
-    ensure!(!servers.is_empty(), "this host has no {kind} from Debian's packages: install it, or add --ports-only");
+    ensure!(
+        !servers.is_empty(),
+        "this host has no {kind} from Debian's packages: install it, or add --ports-only"
+    );
     let Some(wanted) = wanted else {
         ensure!(servers.len() == 1, "this host has several servers: add one of {names} to the command");
         return Ok(servers.remove(0));
@@ -86,7 +98,9 @@ fn find_postgres(wanted: Option<String>) -> anyhow::Result<PostgresConfig> {
     let list = is_installed.then(|| output(Command::new("pg_lsclusters").arg("--no-header"))).transpose()?;
     let list = list.unwrap_or_default();
     let clusters = list.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [version, name, port, _, user, ..] => Some((format!("{version}/{name}"), [version, name, port, user])),
+        [version, name, port, _, user, ..] => {
+            Some((format!("{version}/{name}"), [version, name, port, user]))
+        }
         _ => None,
     });
     let (name, [version, cluster, port, user]) = choose(Kind::Postgres, clusters.collect(), wanted)?;
@@ -109,8 +123,9 @@ fn find_postgres(wanted: Option<String>) -> anyhow::Result<PostgresConfig> {
         Ok(PostgresConfig {
             bin_dir: format!("/usr/lib/postgresql/{version}/bin").into(),
             data_dir: fs::canonicalize(&data_dir).with_context(|| format!("cannot read {data_dir}"))?,
-            include_dir: include_dir
-                .with_context(|| format!("add include_dir = 'conf.d' to the end of {}", config_file.display()))?,
+            include_dir: include_dir.with_context(|| {
+                format!("add include_dir = 'conf.d' to the end of {}", config_file.display())
+            })?,
             config_file: config_file.clone(),
             socket_dir: socket_dir.context("add a directory to unix_socket_directories")?.into(),
             port: port.parse().with_context(|| format!("Postgres {name} has the invalid port {port:?}"))?,
@@ -194,15 +209,9 @@ impl Server {
                     );
                     vec![parent(data_dir), include_dir.clone()]
                 }
-                ServerConfig::Valkey(ValkeyConfig { config_file, include_file, .. }) => {
-                    let text = read(config_file)?;
-                    let dir = last_value(&text, "dir");
-                    let dir = dir.with_context(|| format!("set dir in {}", config_file.display()))?;
-                    vec![dir.into(), parent(include_file)]
-                }
+                ServerConfig::Valkey(valkey) => vec![parent(&valkey.include_file)],
             };
             for dir in &dirs {
-                use rustix::fs::{Access, AtFlags, CWD, accessat};
                 if let Err(error) = accessat(CWD, dir, Access::WRITE_OK, AtFlags::EACCESS) {
                     bail!("cannot write to {}: {error}; make this user its owner", dir.display());
                 }
@@ -232,7 +241,7 @@ impl Server {
                 if data_dir.exists() {
                     host::replace(&signal, b"", 0o600)?;
                 }
-                Ok(format!("delete {} and the agent's file in {}", signal.display(), include_dir.display()))
+                Ok(format!("delete {} and {}/zz-pangolin.conf", signal.display(), include_dir.display()))
             }
             ServerConfig::Valkey(ValkeyConfig { include_file, .. }) => {
                 // Nothing listens on port 0.

@@ -131,9 +131,10 @@ for kind in postgres valkey; do run "$other" "pangolinctl $kind release --yes"; 
 for host in n1 n2 n3; do
     for kind in postgres valkey; do wait_on "$host" "pangolin-agent disable $kind --dry-run 2> refusal"; done
     run "$host" "pangolin-agent disable postgres && apt-get remove --yes pangolin-agent"
-    run "$host" '! find /etc/{systemd,redis} /etc/pangolin* /var/lib/{,private/}pangolin* /run/pangolin* 2> /dev/null | grep pangolin-agent'
-    run "$host" '! grep pangolin /etc/redis/redis.conf'
+    run "$host" '! find /etc/systemd /etc/pangolin* /run/pangolin* /var/lib/pangolin*/record.json 2> /dev/null | grep pangolin-agent'
+    [[ $host == "$valkey_primary" ]] || run "$host" "systemctl restart redis-server && redis-cli set after removal | grep READONLY"
 done
+run "$valkey_primary" '! grep -r pangolin /etc/redis'
 run "$primary" "systemctl restart postgresql"
 wait_on "$primary" "$PSQL -c 'INSERT INTO numbers VALUES (0) ON CONFLICT DO NOTHING' -c 'SELECT count(*) FROM numbers' | grep -qx $((ROWS + 1))"
 run "$valkey_primary" "systemctl restart redis-server && redis-cli set after removal | grep OK"
