@@ -1,0 +1,49 @@
+//! Runs of the simulator.
+
+use pangolin_core::database::Kind;
+
+use crate::world::{Bug, Violation, World};
+
+const SEEDS: u64 = 200;
+
+fn assert_no_violation(run: fn(&mut World) -> Result<(), Violation>, kind: Kind) {
+    for seed in 0..SEEDS {
+        let mut world = World::new(kind, seed, Bug::None);
+        let result = run(&mut world);
+        assert_eq!(result, Ok(()), "{kind}, seed {seed}:\n{}", world.describe());
+    }
+}
+
+#[test]
+fn postgres_keeps_its_commits_and_one_primary() {
+    assert_no_violation(World::run_with_faults, Kind::Postgres);
+}
+
+#[test]
+fn valkey_keeps_one_primary() {
+    assert_no_violation(World::run_with_faults, Kind::Valkey);
+}
+
+#[test]
+fn writes_work_within_20_s_after_the_loss_of_the_primary() {
+    for kind in Kind::ALL {
+        assert_no_violation(World::run_with_lost_primary, kind);
+    }
+}
+
+#[test]
+fn a_failover_during_a_pause_stops_the_primary_first() {
+    assert_no_violation(World::run_with_paused_failovers, Kind::Postgres);
+}
+
+#[test]
+fn the_simulator_finds_planted_bugs() {
+    for (bug, violation) in [
+        (Bug::PromoteEarly, Violation::TwoWritableServers),
+        (Bug::DetachWithoutStoring, Violation::LostCommit),
+        (Bug::CandidatesFirst, Violation::LostCommit),
+    ] {
+        let finds = |seed| World::new(Kind::Postgres, seed, bug).run_with_faults() == Err(violation);
+        assert!((0..SEEDS * 5).any(finds), "{bug:?} was not found");
+    }
+}
