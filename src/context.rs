@@ -1,6 +1,13 @@
 //! Data that most tasks of a node need.
 
-use pangolin_core::{NodeId, problems::Situation, record::NodeRole};
+use std::collections::BTreeMap;
+
+use pangolin_core::{
+    ClusterState, NodeId,
+    database::{self, Kind, overview::DatabaseStatus},
+    problems::Situation,
+    record::NodeRole,
+};
 use pangolin_pages::health::SignInHealth;
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
@@ -43,6 +50,7 @@ impl NodeContext {
         let (state, raft) = (self.cluster.state(), self.cluster.status());
         Situation {
             clocks: state.nodes().keys().filter_map(|id| Some((*id, self.reports.clock_of(*id)?))).collect(),
+            agents: self.agent_reports(&state),
             state: (*state).clone(),
             seen: self.reports.snapshot(),
             now: clock::steady(),
@@ -51,6 +59,23 @@ impl NodeContext {
             has_leader: raft.has_leader_contact(),
             voters: raft.voters,
         }
+    }
+
+    /// Returns the reports about the supervised databases, if this node is the leader.
+    fn agent_reports(&self, state: &ClusterState) -> BTreeMap<Kind, database::Reports> {
+        let of = |kind: &Kind| Some((*kind, self.trackers.reports(self.cluster.lead()?.term(), *kind)?));
+        state.databases().keys().filter_map(of).collect()
+    }
+
+    /// Returns what this node knows about the supervised databases, without a request to another node.
+    #[must_use]
+    pub fn databases(&self, state: &ClusterState) -> Vec<DatabaseStatus> {
+        let agents = self.agent_reports(state);
+        let status = |(kind, record): (&Kind, &database::Database)| {
+            let reports = agents.get(kind).ok_or("only an established leader has them");
+            DatabaseStatus::new(*kind, record, &database::hosts(state), reports)
+        };
+        state.databases().iter().map(status).collect()
     }
 
     /// Whether a node is a witness, which only votes.

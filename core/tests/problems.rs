@@ -3,6 +3,9 @@
 #[allow(dead_code, reason = "each test file uses only a part of the sample data")]
 mod facts;
 
+#[path = "problems/databases.rs"]
+mod databases;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use facts::{admitted, applied, beginning, command, spec, token};
@@ -37,6 +40,7 @@ struct Lab {
     reports: BTreeMap<NodeId, Report>,
     clocks: [i64; 3],
     has_leader: bool,
+    agents: BTreeMap<pangolin_core::database::Kind, pangolin_core::database::Reports>,
 }
 
 impl Lab {
@@ -47,6 +51,7 @@ impl Lab {
             reports: BTreeMap::new(),
             clocks: [0; 3],
             has_leader: true,
+            agents: BTreeMap::new(),
         };
         lab.apply(Body::TokenCreated(Box::new(token(3, Timestamp(u64::MAX)))));
         lab.apply(admitted(3, spec("n3", 3)));
@@ -121,6 +126,7 @@ impl Lab {
         let mut seen = Observations::default();
         self.reports.iter().for_each(|(node, report)| seen.insert(*node, NOW, report.clone()));
         problems(&Situation {
+            agents: self.agents.clone(),
             state: self.state.clone(),
             seen,
             now: NOW,

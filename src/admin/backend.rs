@@ -18,6 +18,7 @@ use pangolin_core::{
     access::rules_to_review,
     certificates::untrusted,
     cluster::{decide::remarks, observation::ConnectorSeen},
+    database::{Kind, Reports, operation::Operation},
     id::SessionId,
     model::{AlertChannelSpec, Connection, traffic::PortKind},
     problems::{self, ClusterProblem, ProblemKind, summary::Overview},
@@ -149,6 +150,7 @@ impl ApiBackend {
         status.remarks.extend(problems::remarks(&situation));
         status.remarks.extend(untrusted(&state, state.time()));
         status.services = self.service_connections(&state, seen, now);
+        status.databases = self.ctx.databases(&state);
         if let Some(bus) = self.bus.get() {
             bus.add_sites(&mut status.sites);
         }
@@ -253,6 +255,26 @@ impl NodePort for ApiBackend {
 
     fn situation(&self) -> pangolin_core::problems::Situation {
         self.ctx.situation()
+    }
+
+    fn database_reports(&self, kind: Kind) -> BoxFuture<'_, Result<Reports, String>> {
+        Box::pin(self.databases.reports(kind))
+    }
+
+    fn operate_database(
+        &self,
+        kind: Kind,
+        operation: Operation,
+        cause: Cause,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(async move {
+            let outcome = self.databases.operate(kind, operation, cause).await?;
+            outcome.map_err(|reason| ApiFailure::new(Code::Conflict, reason))
+        })
+    }
+
+    fn scram_verifier(&self, password: &str) -> Result<String, ApiFailure> {
+        Ok(super::scram::verifier(password, &pangolin_wire::random_bytes::<16>()))
     }
 
     fn accepts_changes(&self) -> bool {

@@ -10,6 +10,7 @@ mod leadership;
 mod members;
 pub mod new_members;
 pub mod requests;
+mod scram;
 pub mod services;
 mod sign_in_services;
 pub mod socket;

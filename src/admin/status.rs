@@ -115,6 +115,7 @@ pub(super) fn cluster_status(
         remarks: notes.clone(),
         notes: Some(notes),
         services: Vec::new(),
+        databases: Vec::new(),
         partial: None,
     })
 }

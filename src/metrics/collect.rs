@@ -12,7 +12,7 @@ use pangolin_core::{
 };
 use pangolin_raft::{RaftStatus, ServerState};
 use pangolin_storage::DiskSpace;
-use pangolin_wire::QuorumStatus;
+use pangolin_wire::{DatabaseStatus, QuorumStatus};
 
 use super::{page::Page, traffic::Traffic};
 
@@ -37,6 +37,7 @@ pub(super) struct Snapshot<'a> {
     pub(super) peers: Vec<PeerSeen>,
     /// Whether Postgres and Valkey work, if they are configured.
     pub(super) services: Vec<(&'static str, bool)>,
+    pub(super) databases: Vec<DatabaseStatus>,
     pub(super) traffic: Option<Traffic>,
 }
 
@@ -47,6 +48,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>) -> Result<Vec<u8>, prometheus::Error
     raft(&page, snapshot)?;
     cluster(&page, snapshot)?;
     certificates(&page, snapshot)?;
+    super::databases::add_to(&page, &snapshot.databases)?;
     if let Some(traffic) = &snapshot.traffic {
         traffic.add_to(&page, snapshot.state)?;
     }

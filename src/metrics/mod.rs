@@ -4,6 +4,7 @@
 //! metrics.
 
 mod collect;
+mod databases;
 mod page;
 mod requests;
 mod traffic;
@@ -299,14 +300,25 @@ impl Sources {
         for seen in self.connections.seen() {
             *services.entry(seen.kind.name()).or_insert(true) &= seen.up.is_some_and(|(up, _)| up);
         }
-        let services = services.into_iter().collect();
+        let (services, databases) = (services.into_iter().collect(), self.ctx.databases(&state));
         // On a blocking thread, because this takes a while with many certificates.
         let text = move || {
             let now = clock::now();
             let state = &state;
             let peers = others;
-            let snapshot =
-                Snapshot { node, now, started, state, raft, disk, in_contact, peers, services, traffic };
+            let snapshot = Snapshot {
+                node,
+                now,
+                started,
+                state,
+                raft,
+                disk,
+                in_contact,
+                peers,
+                services,
+                databases,
+                traffic,
+            };
             collect::text(&snapshot).map_err(|error| error.to_string())
         };
         tokio::task::spawn_blocking(text).await.map_err(|error| error.to_string())?

@@ -9,9 +9,12 @@ use clap::{
 use pangolin_core::{Slug, typed::short_name};
 
 use crate::{
-    access, alert, autopilot, backup, branding, cert, device, dns, domain, events, failure::Failure, journal,
-    key, keyring, leader, mail, manifest, node, org, port, provider, provisioning_key, proxy, publish,
-    resource, revert, role, service, site, status, target, token, upgrade, user, why,
+    access, alert, autopilot, backup, branding, cert,
+    database::{PostgresVerb, ValkeyVerb},
+    device, dns, domain, events,
+    failure::Failure,
+    journal, key, keyring, leader, mail, manifest, node, org, port, provider, provisioning_key, proxy,
+    publish, resource, revert, role, service, site, status, target, token, upgrade, user, why,
 };
 
 #[derive(Debug, Parser)]
@@ -162,12 +165,12 @@ pub(crate) enum Command {
     /// Manage the channels that get alerts about problems: mail and webhooks
     #[command(subcommand)]
     Alert(alert::Verb),
-    /// Connect the cluster to Postgres, which holds its durable data
+    /// Connect the cluster to Postgres, which holds its durable data, and manage its failover
     #[command(subcommand)]
-    Postgres(service::Verb<service::PostgresOptions>),
-    /// Connect the cluster to Valkey or Redis, which carries its live state
+    Postgres(PostgresVerb),
+    /// Connect the cluster to Valkey or Redis, which carries its live state, and manage its failover
     #[command(subcommand)]
-    Valkey(service::Verb<service::ValkeyOptions>),
+    Valkey(ValkeyVerb),
     /// Manage the roles of an organisation
     #[command(subcommand)]
     Role(role::Verb),
@@ -280,8 +283,8 @@ pub(crate) fn parse() -> Result<Cli, Failure> {
     // The local socket needs no certificate, so this option can only be meant for the service.
     if is_typed("ca_file")
         && (cli.global.socket.is_some() || cli.global.endpoint.is_none())
-        && let Command::Postgres(service::Verb::Connect { server, .. })
-        | Command::Valkey(service::Verb::Connect { server, .. }) = &mut cli.command
+        && let Command::Postgres(PostgresVerb::Connection(service::Verb::Connect { server, .. }))
+        | Command::Valkey(ValkeyVerb::Connection(service::Verb::Connect { server, .. })) = &mut cli.command
     {
         if server.roots.is_some() {
             return Err(Failure::usage("--roots and --ca-file have the same meaning here: use one of them"));

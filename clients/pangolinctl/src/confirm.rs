@@ -18,6 +18,11 @@ pub(crate) struct Confirmation {
 }
 
 impl Confirmation {
+    /// For commands that define `--yes` themselves.
+    pub(crate) fn new(yes: bool) -> Self {
+        Self { yes }
+    }
+
     /// Whether `--yes` was given.
     pub(crate) fn is_given(&self) -> bool {
         self.yes
@@ -44,16 +49,29 @@ impl Confirmation {
         if self.yes || !is_interactive() {
             return Ok(());
         }
-        let statement = escape::line(statement);
-        let mut stderr = io::stderr().lock();
-        // If this fails, reading the answer fails, too.
-        let _ = write!(stderr, "{statement} Continue? [y/N] ");
-        let mut answer = String::new();
-        let read = io::stdin().lock().take(ANSWER_MAX).read_line(&mut answer);
-        match (read, answer.trim().to_lowercase().as_str()) {
-            (Ok(_), "y" | "yes") => Ok(()),
-            _ => Err(Failure::new("not confirmed: nothing was changed").code("not_confirmed")),
-        }
+        prompt(&format!("{statement} Continue? [y/N] "), |answer| {
+            matches!(answer.to_lowercase().as_str(), "y" | "yes")
+        })
+    }
+}
+
+/// Asks for the name of the cluster before data is lost.
+///
+/// # Errors
+/// The answer is another text.
+pub(crate) fn ask_for_name(statement: &str, cluster: &str) -> Result<(), Failure> {
+    prompt(&format!("{statement} To continue, type the name of the cluster ({cluster}): "), |answer| {
+        answer == cluster
+    })
+}
+
+fn prompt(question: &str, confirms: impl FnOnce(&str) -> bool) -> Result<(), Failure> {
+    // If this fails, reading the answer fails, too.
+    let _ = write!(io::stderr().lock(), "{}", escape::line(question));
+    let mut answer = String::new();
+    match io::stdin().lock().take(ANSWER_MAX).read_line(&mut answer) {
+        Ok(_) if confirms(answer.trim()) => Ok(()),
+        _ => Err(Failure::new("not confirmed: nothing was changed").code("not_confirmed")),
     }
 }
 

@@ -12,6 +12,7 @@ mod branding;
 mod cert;
 mod confirm;
 mod control_alias;
+mod database;
 mod delegation;
 mod device;
 mod dns;
@@ -143,8 +144,8 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Alert(verb) => alert::run(session, verb).await,
         Command::Mail(verb) => mail::run(session, verb).await,
         Command::Branding(verb) => branding::run(session, verb).await,
-        Command::Postgres(verb) => service::postgres(session, verb).await,
-        Command::Valkey(verb) => service::valkey(session, verb).await,
+        Command::Postgres(verb) => database::postgres(session, verb).await,
+        Command::Valkey(verb) => database::valkey(session, verb).await,
         Command::Role(verb) => role::run(session, verb).await,
         Command::Site(verb) => site::run(session, verb).await,
         Command::Dns(verb) => dns::run(session, verb).await,

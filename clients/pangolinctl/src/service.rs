@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use pangolin_core::model::ServiceKind;
+use pangolin_core::{database::Kind, model::ServiceKind};
 use pangolin_wire::{
     ConnectService, ServiceAtNode, ServiceConnection, ServiceList,
     endpoints::{DeletePostgres, DeleteValkey, GetPostgres, GetValkey, PutPostgres, PutValkey},
@@ -12,6 +12,7 @@ use pangolin_wire::{
 use crate::{
     cert::pem,
     confirm::{Confirmation, is_interactive},
+    database::show::with_connections,
     escape,
     failure::Failure,
     print::{self, cell, or_dash, state},
@@ -28,7 +29,7 @@ pub(crate) enum Verb<Options: Args> {
         #[command(flatten)]
         options: Options,
     },
-    /// Show the connection of each node, with the lag and the last error
+    /// Show the primary and the standbys, and the connection of each node with its last error
     Status,
     /// Stop using the service. Its data is not deleted
     Disconnect(Confirmation),
@@ -63,7 +64,9 @@ pub(crate) async fn postgres(session: &Session, verb: Verb<PostgresOptions>) -> 
             session.done(&session.send(PutPostgres, &request).await?)
         }
         Verb::Status => {
-            session.show(&session.call(GetPostgres).await?, |list| details(ServiceKind::Postgres, &list))
+            let answer = session.call(GetPostgres).await?;
+            with_connections(session, Kind::Postgres, answer, |list| details(ServiceKind::Postgres, list))
+                .await
         }
         Verb::Disconnect(confirmation) => {
             confirmation.ask("disconnect the cluster from Postgres")?;
@@ -76,7 +79,8 @@ pub(crate) async fn valkey(session: &Session, verb: Verb<ValkeyOptions>) -> Resu
     match verb {
         Verb::Connect { server, .. } => session.done(&session.send(PutValkey, &server.request()?).await?),
         Verb::Status => {
-            session.show(&session.call(GetValkey).await?, |list| details(ServiceKind::Valkey, &list))
+            let answer = session.call(GetValkey).await?;
+            with_connections(session, Kind::Valkey, answer, |list| details(ServiceKind::Valkey, list)).await
         }
         Verb::Disconnect(confirmation) => {
             confirmation.ask("disconnect the cluster from Valkey")?;

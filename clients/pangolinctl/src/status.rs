@@ -109,6 +109,7 @@ fn human(status: &ClusterStatus, list: Option<&ProblemList>, details: bool) -> S
     if !status.sites.is_empty() {
         parts.push(if details { site_details(&status.sites, &name) } else { sites(&status.sites, &name) });
     }
+    parts.extend(status.databases.iter().map(crate::database::show::section));
     let services = status
         .services
         .iter()

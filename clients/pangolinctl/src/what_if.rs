@@ -98,6 +98,9 @@ fn loss_lines(loss: &LossForecast) -> Vec<String> {
         add("changes", &risk.reason);
         add("  remedy", &risk.remedy);
     }
+    for database in &loss.databases {
+        add("database", &database.summary);
+    }
     for outage in &loss.outages {
         add(&outage.effect, &name_list(&outage.names, outage.name_count));
         add("  because", &outage.reason);

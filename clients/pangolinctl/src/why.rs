@@ -16,6 +16,7 @@ use crate::{escape, events, failure::Failure, print, problems, session::Session}
   pangolinctl why acme/home             where the tunnel of a site ends
   pangolinctl why n2                    why a node is up or down, in service or not
   pangolinctl why cert example.com      the certificate for a name
+  pangolinctl why postgres              why a node is the primary of a supervised Postgres; also valkey
   pangolinctl why REQUEST_ID            what happened to a request; error pages show its ID
   pangolinctl why node 3                host, site, cert or node selects the kind of object
 

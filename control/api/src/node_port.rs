@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
     cluster::observation::ConnectorSeen,
+    database::{Kind, Reports, operation::Operation},
     id::SessionId,
     model::{AlertChannelSpec, Connection, traffic::PortKind},
     problems::summary::Overview,
@@ -144,6 +145,29 @@ pub trait NodePort: Send + Sync + 'static {
     /// Tests a connection to Postgres or Valkey from every node that responds. Returns warnings.
     fn test_connection(&self, _connection: Connection) -> BoxFuture<'_, Result<Vec<String>, ApiFailure>> {
         Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node can't connect to other services")) })
+    }
+
+    /// Returns the recent reports of the agents of a database, or why the leader has not sent them.
+    fn database_reports(&self, _kind: Kind) -> BoxFuture<'_, Result<Reports, String>> {
+        Box::pin(async { Ok(Reports::new()) })
+    }
+
+    /// Has the leader run an operation on a database.
+    fn operate_database(
+        &self,
+        _kind: Kind,
+        _operation: Operation,
+        _cause: Cause,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node supervises no databases")) })
+    }
+
+    /// Returns the form in which Postgres stores a password.
+    ///
+    /// # Errors
+    /// This node supervises no databases.
+    fn scram_verifier(&self, _password: &str) -> Result<String, ApiFailure> {
+        Err(ApiFailure::new(Code::Conflict, "this node supervises no databases"))
     }
 
     /// Asks all data nodes whether other programs use these ports, before they are opened.

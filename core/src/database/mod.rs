@@ -7,7 +7,9 @@
 pub mod agent;
 pub mod check;
 pub mod choice;
+pub mod forecast;
 pub mod operation;
+pub mod overview;
 pub mod report;
 mod standbys;
 pub mod tracker;

@@ -7,6 +7,7 @@ pub mod alerts;
 mod applications;
 mod certificates;
 mod clocks;
+mod databases;
 mod delegation;
 mod nodes;
 pub mod recorded;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::principal::Principal,
     cluster::observation::{Observations, Report},
+    database::{self, Reports},
     id::{NodeId, ResourceId},
     state::ClusterState,
     time::Timestamp,
@@ -55,6 +57,8 @@ pub struct Situation {
     pub has_leader: bool,
     /// How many milliseconds the wall clock of each node is ahead of `now`.
     pub clocks: BTreeMap<NodeId, i64>,
+    /// The reports of the agents of supervised databases. Only the leader has them.
+    pub agents: BTreeMap<database::Kind, Reports>,
 }
 
 impl Situation {
@@ -182,6 +186,8 @@ kinds! {
     Alert = "alert",
     /// A node can't use Traefik, or a resource can't be served through it.
     Traefik = "traefik",
+    /// A supervised database has no primary, or its standbys could not replace it.
+    Database = "database",
 }
 
 /// Something that is broken, or about to break.
@@ -269,6 +275,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         services::sign_in,
         alerts::failing_channels,
         traefik::nodes,
+        databases::supervised,
     ];
     let mut found: Vec<ClusterProblem> = checks.iter().flat_map(|check| check(situation)).collect();
     found.sort_by(|a, b| order(a).cmp(&order(b)));

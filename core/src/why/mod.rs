@@ -5,6 +5,7 @@
 
 mod about;
 mod certificate;
+mod database;
 pub mod decision;
 mod history;
 mod host;
@@ -15,6 +16,7 @@ mod text;
 use std::sync::Arc;
 
 pub use about::{About, FindError, Kind};
+pub use database::database;
 
 use crate::{
     access::principal::Principal, command::Cause, id::Revision, name::Slug, state::ClusterState,

@@ -98,6 +98,9 @@ pub struct ClusterStatus {
     /// Connections to Postgres and Valkey.
     #[serde(default)]
     pub services: Vec<ServiceConnection>,
+    /// The databases whose primary the cluster chooses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub databases: Vec<crate::DatabaseStatus>,
     /// Why this is only the view of one node; none = the view of the leader.
     #[serde(default)]
     pub partial: Option<String>,
@@ -608,6 +611,7 @@ mod tests {
             upgrade: None,
             remarks: vec![],
             services: Vec::new(),
+            databases: Vec::new(),
             partial: None,
         };
         let text = serde_json::to_string(&status).expect("JSON");

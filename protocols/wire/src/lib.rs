@@ -16,6 +16,7 @@ mod certificate;
 pub mod client;
 mod cluster;
 mod credential;
+mod databases;
 mod device;
 mod dns;
 pub mod endpoints;
@@ -61,6 +62,7 @@ pub use credential::{
     CREDENTIAL_ID_LEN, SECRET_LEN, SECRET_MAX, check_secret, random_bytes, random_id, random_personal_token,
     random_secret,
 };
+pub use databases::*;
 pub use device::*;
 pub use dns::*;
 pub use envelope::{Code, Envelope, Failure, PAGE_MAX, Pagination};

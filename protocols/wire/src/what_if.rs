@@ -50,6 +50,9 @@ response! {
         outages: Vec<Outage>,
         /// Number of all outages.
         outage_count: usize,
+        /// What happens to each supervised database, if nodes are lost.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        databases: Vec<crate::DatabaseForecast>,
     }
 
     /// Names that a loss affects for the same reason.

@@ -236,6 +236,7 @@ mod tests {
             remarks: vec![],
             notes: None,
             services: Vec::new(),
+            databases: Vec::new(),
             partial: None,
         }
     }

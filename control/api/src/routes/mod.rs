@@ -12,6 +12,7 @@ mod backup;
 mod certificate;
 mod cluster;
 mod credentials;
+mod databases;
 mod device;
 mod dns;
 mod domain;
@@ -106,6 +107,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         import::routes,
         manifest::routes,
         services::routes,
+        databases::routes,
         settings::routes,
     ];
     for add_routes in modules {

@@ -92,7 +92,7 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
     Ok(ApiResponse::new(state.revision(), "problems", list))
 }
 
-fn shown(call: &Call, problem: &ClusterProblem) -> Problem {
+pub(super) fn shown(call: &Call, problem: &ClusterProblem) -> Problem {
     Problem::new(problem, &call.state, |org| call.principal.can_read(org))
 }
 

@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use pangolin_core::{
     ClusterState, NodeId, Object, Revision, SiteId, Slug,
+    database::forecast::forecast as database_forecast,
     problems::{
         Situation,
         what_if::{self, Affected, Dependencies, Effect, Forecast, Loss},
@@ -12,7 +13,7 @@ use pangolin_core::{
     why::{About, FindError, Kind},
 };
 use pangolin_wire::{
-    AffectedName, Code, LossForecast, Outage, Risk, WhatIf,
+    AffectedName, Code, DatabaseForecast, LossForecast, Outage, Risk, WhatIf,
     endpoints::{GetWhatIf, WhatIfQuery},
 };
 use tokio::sync::OnceCell;
@@ -196,9 +197,20 @@ fn render_loss(
         summary: format!("Without {subject}: {names}, and changes {changes}."),
         down_count,
         changes_stop: changes_stop.map(render_risk),
+        databases: databases(situation, loss),
         outage_count: outages.len(),
         outages: outages.into_iter().take(outages_max).map(render_outage).collect(),
     }
+}
+
+fn databases(situation: &Situation, loss: &Loss) -> Vec<DatabaseForecast> {
+    let lost = situation.nodes_of(loss);
+    let runs = |node: NodeId| !lost.contains(&node) && situation.responds(node);
+    let is_removed = |node: &NodeId| *loss == Loss::Removal(*node);
+    let voters = || situation.voters.iter().filter(|node| !is_removed(node));
+    let affected = situation.state.databases().iter().filter(|_| !lost.is_empty());
+    let has_quorum = || voters().filter(|node| runs(**node)).count() > voters().count() / 2;
+    affected.map(|(kind, record)| database_forecast(*kind, record, runs, has_quorum())).collect()
 }
 
 fn render_risk(what_if::Risk { reason, remedy }: what_if::Risk) -> Risk {

@@ -10,10 +10,11 @@ use futures_util::future::join_all;
 use pangolin_core::{
     ClusterState, NodeId, Revision, SiteId,
     cluster::observation::ConnectorSeen,
-    why::{About, Fact, FindError, Kind},
+    database,
+    why::{self, About, Fact, FindError, Kind},
 };
 use pangolin_wire::{
-    Code, Event, EventPage, Explanation,
+    Code, DatabasePhase, Event, EventPage, Explanation,
     endpoints::{EventsQuery, GetEvents, GetWhy, WhyQuery},
 };
 use tokio::time::{Instant, timeout_at};
@@ -45,6 +46,13 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     if let Some(id) = request::request_id(&call, &name).filter(|_| kind.is_none()) {
         return request::explain(&call, id).await;
     }
+    let is_supervised = |found: &database::Kind| call.state.databases().contains_key(found);
+    if let Some(found) = database::Kind::named(&name).filter(is_supervised)
+        && kind.is_none()
+        && call.principal.can_read_cluster()
+    {
+        return Ok(explain_database(&call, found).await);
+    }
     let kind = kind.map(|kind| kind_of(&kind)).transpose()?;
     let mut history = History::new(&call, &call.state);
     let (about, explanation) = history.explain(kind, &name).await.map_err(not_found)?;
@@ -66,6 +74,22 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     let explanation =
         Explanation { verdict: Some(text), problems, partial, history: Some(history.range), ..explanation };
     Ok(ApiResponse::new(call.state.revision(), format!("why {}", explanation.about), explanation))
+}
+
+async fn explain_database(call: &Call, kind: database::Kind) -> ApiResponse<Explanation> {
+    let status = super::databases::status(call, kind).await;
+    let facts = Explanation::new(&why::database(&call.state, &status));
+    let (prefix, (all, _)) = (format!("database:{}:", kind.command()), call.app.node.problems().await);
+    let own = all.problems.iter().filter(|problem| problem.id.starts_with(&prefix));
+    let problems = own.map(|problem| super::problems::shown(call, problem)).collect();
+    let state = match status.phase {
+        _ if status.partial.is_some() => "has an unknown state",
+        Some(DatabasePhase::Serving) => "works",
+        _ => "accepts no writes",
+    };
+    let verdict = Some(format!("{state}: {}", status.summary));
+    let explanation = Explanation { problems, verdict, partial: status.partial, ..facts };
+    ApiResponse::new(call.state.revision(), format!("why {kind}"), explanation)
 }
 
 /// The sites that belong to the subject of the question.

@@ -139,6 +139,7 @@ async fn new_settings_and_manifests_wait_for_the_end_of_the_upgrade() {
             "/target/5/settings",
             json!({ "path": "/a", "rewritePath": "/", "restorePrefix": true }),
         ),
+        (Method::POST, "/database/postgres/adopt", json!({})),
         // No command of level 2 changes both.
         (Method::POST, "/resource/4/settings", json!({ "name": "App", "balancing": "cookie" })),
     ] {

@@ -61,7 +61,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetAlertChannels GetAccountLinks GetDevices GetUserDevices GetRequestRetention
         GetControlAliases
-        GetNodeLoads",
+        GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover",
     ),
     (
         [OK, 403, 403, 403, 403, 403, 403, 401],
@@ -74,7 +74,9 @@ const CASES: &[([u16; 8], &str)] = &[
         DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
         PutImportedUser PostControlAliases
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
-        PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PostNearestNode",
+        PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PostNearestNode
+        PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause PostDatabaseResume PostDatabaseRebuild
+        PostDatabaseRelease PostDatabaseSettings",
     ),
     ([403, 403, 403, 403, 403, 403, 403, 401], "PutNodeService"),
 ];
@@ -89,7 +91,7 @@ const RECENT_SIGN_IN: &str = "
     PutIdentityProvider PutMailServer PutToken PutNodeReplacement PostRestore PostUndo PostRecoveryKey PostKeyringEscrow
     PutPostgres PutValkey PutSite PostSiteSecret PutInvitation PutProvisioningKey PutAccessKey PutAccess PostAccess
     DeleteAccess PostResourceSettings PutManifest PutTransferKey PostSecondary PostProxy PostUserResume PutUserToken
-    DeleteUserCredential PutDevice PutDeviceAuthorities PutAlertChannel PutApplication DeleteNode";
+    DeleteUserCredential PutDevice PutDeviceAuthorities PutAlertChannel PutApplication DeleteNode PostDatabaseAdopt";
 
 fn is_in(list: &str, route: &Declaration) -> bool {
     list.split_whitespace().any(|name| name == route.name)
@@ -130,6 +132,7 @@ impl Lab {
         let (host, resource) = (format!("{name}.lab.example.org"), &self.resource);
         let (path, body) = match parameter {
             "orgId" => return "lab".into(),
+            "database" => return "postgres".into(),
             "niceId" => return "home".into(),
             "zone" => return "lab.example.org".into(),
             "siteId" => ("/org/lab/site".to_owned(), json!({ "name": name })),

@@ -270,6 +270,7 @@ impl NodePort for OneNode {
                 remarks: vec![],
                 notes: None,
                 services: Vec::new(),
+                databases: Vec::new(),
                 partial: None,
             })
         })
@@ -278,6 +279,7 @@ impl NodePort for OneNode {
     fn situation(&self) -> pangolin_core::problems::Situation {
         let state = ClusterState::clone(&self.cluster.state());
         pangolin_core::problems::Situation {
+            agents: Default::default(),
             now: state.time(),
             clock: state.time(),
             state,

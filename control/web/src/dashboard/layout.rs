@@ -74,7 +74,7 @@ const MENU: [MenuEntry; 11] = [
     entry("Requests", &["/requests", "/usage"], &[]),
     MenuEntry { needs_cluster: true, ..entry("Backups", &["/backups"], &["backup"]) },
     entry("People", &["/people", "/roles", "/keys", "/devices", "/identity"], &["mail", "provider"]),
-    entry("Settings", &["/settings"], &["postgres", "valkey", "alert"]),
+    entry("Settings", &["/settings"], &["postgres", "valkey", "database", "alert"]),
 ];
 
 /// Returns the response for the result of a page.

@@ -161,6 +161,8 @@ pub(super) async fn forecast(
             loss.changes_stop
                 .map(|risk| Warning(format!("{condition} changes stop: {}. {}", risk.reason, risk.remedy))),
         );
+        let databases = loss.databases.iter().filter(|it| it.effect != pangolin_wire::DatabaseEffect::Stays);
+        found.extend(databases.map(|database| Warning(format!("{condition} {}.", database.summary))));
         found.extend(loss.outages.iter().take(SHOWN_MAX).map(|outage| of_outage(outage, condition)));
         if loss.outage_count > SHOWN_MAX {
             found.push(Warning(format!(

@@ -3,6 +3,7 @@
 mod alerts;
 mod branding;
 mod cluster;
+mod failover;
 mod orgs;
 mod services;
 
@@ -46,6 +47,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/settings/valkey", |ctx| services::show(ctx, Valkey));
     routes.form("/settings/valkey/connect", |ctx| services::connect(ctx, Valkey));
     routes.form("/settings/valkey/disconnect", |ctx| services::disconnect(ctx, Valkey));
+    routes.form("/settings/switchover/{database}/{node}", failover::switchover);
     routes.page("/settings/branding", branding::show);
     routes.form("/settings/branding/edit", branding::edit);
     routes.page("/settings/cluster", cluster::show);
@@ -59,7 +61,11 @@ pub(super) fn routes(routes: &mut Routes) {
 
 /// Returns a tab with the problems of these kinds. Only administrators of the cluster see the buttons.
 async fn tab(ctx: &PageContext, name: &str, kinds: &[&str], buttons: Markup, content: Markup) -> Content {
-    let problems = problems(ctx, |problem| kinds.contains(&problem.kind.as_str())).await;
+    let problems = problems(ctx, |problem| {
+        let is_of_database = |kind: &&str| problem.id.starts_with(&format!("database:{kind}:"));
+        kinds.contains(&problem.kind.as_str()) || kinds.iter().any(is_of_database)
+    })
+    .await;
     let summary = if ctx.sees_cluster() {
         "These settings apply to all nodes."
     } else {

@@ -1,16 +1,19 @@
 //! The connections to Postgres and Valkey.
 
 use maud::{Markup, html};
-use pangolin_core::model::ServiceKind::{self, Postgres, Valkey};
+use pangolin_core::{
+    database::Kind,
+    model::ServiceKind::{self, Postgres, Valkey},
+};
 use pangolin_wire::{
     Failure, ServiceAtNode, ServiceConnection,
     endpoints::{
-        DeletePostgres, DeleteValkey, GetPostgres, GetRequestRetention, GetValkey, PostRequestRetention,
-        PutPostgres, PutValkey,
+        DeletePostgres, DeleteValkey, GetDatabase, GetPostgres, GetRequestRetention, GetValkey,
+        PostRequestRetention, PutPostgres, PutValkey,
     },
 };
 
-use super::{action, tab};
+use super::{action, failover, tab};
 use crate::dashboard::{
     components::{Tone, facts, node, section, state, table, time},
     content::Shown,
@@ -49,6 +52,7 @@ async fn stored(ctx: &PageContext, kind: ServiceKind) -> Result<Option<ServiceCo
 pub(super) async fn show(ctx: PageContext, kind: ServiceKind) -> Shown {
     let (connections, path) = (connections(&ctx, kind).await?, path(kind));
     let retention = if kind == Postgres { Some(ctx.get(GetRequestRetention).await?) } else { None };
+    let database = ctx.get(GetDatabase(if kind == Postgres { Kind::Postgres } else { Kind::Valkey })).await?;
     let buttons = html! {
         @if connections.iter().any(|connection| !connection.from_file) {
             a.button href={ (path) "/connect" } { "Change the connection" }
@@ -57,6 +61,7 @@ pub(super) async fn show(ctx: PageContext, kind: ServiceKind) -> Shown {
     };
     let content = html! {
         .filters { p.soft { (purpose(kind)) } }
+        (failover::members(&ctx, &database))
         #live-connections {
             @for (position, connection) in connections.iter().enumerate() { (details(&ctx, position, connection)) }
             @if connections.is_empty() { p { (state(Tone::Off, "not connected", None)) } p.soft { "The cluster also works without " (kind) "." } }

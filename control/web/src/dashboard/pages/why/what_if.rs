@@ -107,6 +107,11 @@ fn outages(loss: &LossForecast) -> Markup {
             @if let Some(risk) = &loss.changes_stop {
                 li { h2 { "Changes stop" } div { p { (text::sentence(&risk.reason)) } (remedy(&risk.remedy)) } }
             }
+            @for database in loss.databases.iter().filter(|it| it.effect != pangolin_wire::DatabaseEffect::Stays) {
+                li.warn[database.effect == pangolin_wire::DatabaseEffect::FailsOver] {
+                    h2 { (database.kind) } div { p { (text::sentence(&database.summary)) } }
+                }
+            }
             @for outage in &loss.outages {
                 @let is_down = outage.effect == "down";
                 li.warn[!is_down] {

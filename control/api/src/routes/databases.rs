@@ -1,0 +1,216 @@
+//! Failover of Postgres and Valkey.
+
+use std::ops::RangeInclusive;
+
+use pangolin_core::{
+    ClusterState, NodeId, Object,
+    database::{
+        Kind, Reports,
+        check::check,
+        choice::possible_loss,
+        hosts,
+        operation::{Operation, is_failover_safe},
+    },
+    feature,
+};
+use pangolin_raft::ProposeError;
+use pangolin_wire::{
+    AdoptDatabase, Code, DatabaseCheck, DatabaseFailover, DatabaseFinding, DatabaseStatus,
+    DatabaseSwitchover, FailoverLoss, ReplacedData,
+    endpoints::{
+        GetDatabase, GetDatabaseCheck, GetDatabaseFailover, PostDatabaseAdopt, PostDatabaseFailover,
+        PostDatabasePause, PostDatabaseRebuild, PostDatabaseRelease, PostDatabaseResume,
+        PostDatabaseSettings, PostDatabaseSwitchover,
+    },
+};
+
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
+
+/// Length of a password. Its verifier is in the log and in backups, so it must be too long to guess.
+const PASSWORD_LENGTH: RangeInclusive<usize> = 24..=128;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(show);
+    routes.add(check_hosts);
+    routes.add(adopt);
+    routes.add(switchover);
+    routes.add(loss);
+    routes.add(failover);
+    routes.add(pause);
+    routes.add(resume);
+    routes.add(rebuild);
+    routes.add(release);
+    routes.add(settings);
+}
+
+/// Returns the state of a database. Without a leader, it contains what this node knows.
+pub(super) async fn status(call: &Call, kind: Kind) -> DatabaseStatus {
+    if !call.state.databases().contains_key(&kind) {
+        return DatabaseStatus::unsupervised(kind);
+    }
+    let reports = call.app.node.database_reports(kind).await;
+    let state = call.app.cluster.state();
+    match state.databases().get(&kind) {
+        Some(record) => {
+            DatabaseStatus::new(kind, record, &hosts(&state), reports.as_ref().map_err(String::as_str))
+        }
+        None => DatabaseStatus::unsupervised(kind),
+    }
+}
+
+async fn show(call: CallTo<GetDatabase>) -> Reply<GetDatabase> {
+    let status = status(&call, call.path().0).await;
+    Ok(ApiResponse::new(call.state.revision(), status.summary.clone(), status))
+}
+
+/// Nodes of earlier versions know nothing about agents.
+fn require_level(state: &ClusterState) -> Result<(), ApiFailure> {
+    let (needed, committed) = (feature::THIRD, state.feature_level());
+    match needed > committed {
+        true => Err(ProposeError::Level { what: "the failover of a database", needed, committed }.into()),
+        false => Ok(()),
+    }
+}
+
+fn require_node(call: &Call, node: Option<NodeId>) -> Result<(), ApiFailure> {
+    match node.filter(|node| !call.state.nodes().contains_key(node)) {
+        Some(unknown) => Err(ApiFailure::not_found(&Object::Node(unknown))),
+        None => Ok(()),
+    }
+}
+
+async fn reports(call: &Call, kind: Kind, node: Option<NodeId>) -> Result<Reports, ApiFailure> {
+    require_level(&call.state)?;
+    require_node(call, node)?;
+    call.app.node.database_reports(kind).await.map_err(|reason| {
+        ApiFailure::new(Code::Behind, format!("the reports of the agents are not available: {reason}"))
+    })
+}
+
+async fn check_hosts(call: CallTo<GetDatabaseCheck>) -> Reply<GetDatabaseCheck> {
+    let (kind, primary, state) = (call.path().0, call.query()?.primary, &call.state);
+    let (reports, hosts) = (reports(&call, kind, primary).await?, hosts(state));
+    let record = state.databases().get(&kind);
+    let checked = check(kind, &hosts, &reports, primary.or(record.map(|record| record.primary)));
+    let name = |node: &NodeId| state.node_name(*node).to_string();
+    let replaced = checked.replaced.iter().filter(|_| record.is_none());
+    let found = DatabaseCheck {
+        supervised: record.is_some(),
+        primary: checked.primary.as_ref().map(name),
+        standbys: checked.standbys.iter().map(name).collect(),
+        replaced: replaced
+            .map(|(node, contents)| ReplacedData {
+                node_id: *node,
+                node: name(node),
+                contents: contents.clone(),
+            })
+            .collect(),
+        without_agent: hosts.keys().filter(|node| !reports.contains_key(node)).map(name).collect(),
+        findings: checked.findings.iter().map(DatabaseFinding::from).collect(),
+    };
+    Ok(ApiResponse::new(state.revision(), format!("check of {kind}"), found))
+}
+
+async fn loss(call: CallTo<GetDatabaseFailover>) -> Reply<GetDatabaseFailover> {
+    let (kind, to) = (call.path().0, call.query()?.to);
+    let (reports, command) = (reports(&call, kind, Some(to)).await?, kind.command());
+    let conflict = |message: String| ApiFailure::new(Code::Conflict, message);
+    let record = call.state.databases().get(&kind).ok_or_else(|| {
+        conflict(format!("the cluster does not supervise {kind}: run pangolinctl {command} adopt"))
+    })?;
+    let is_primary = record.is_primary(to);
+    if !is_primary && (!record.has_server(to) || reports.get(&to).and_then(|it| it.position()).is_none()) {
+        let name = call.state.node_name(to);
+        return Err(conflict(format!("{name} has no running standby: see pangolinctl {command} status")));
+    }
+    let is_safe = is_primary || is_failover_safe(kind, record, &reports, to);
+    let found = FailoverLoss { possible_loss: (!is_safe).then(|| possible_loss(kind, record, &reports, to)) };
+    Ok(ApiResponse::new(call.state.revision(), "what a failover might lose", found))
+}
+
+async fn operate(
+    call: &Call,
+    kind: Kind,
+    operation: Operation,
+    message: String,
+) -> Result<ApiResponse<()>, ApiFailure> {
+    require_level(&call.state)?;
+    call.app.node.operate_database(kind, operation, call.cause()).await?;
+    Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message))
+}
+
+async fn adopt(call: CallTo<PostDatabaseAdopt>) -> Reply<PostDatabaseAdopt> {
+    let (kind, AdoptDatabase { primary, replace, password }) = (call.path().0, call.body()?);
+    replace.iter().chain(&primary).try_for_each(|node| require_node(&call, Some(*node)))?;
+    let invalid = |message: &str| Err(ApiFailure::invalid(message).field("password"));
+    let account = match password {
+        None => None,
+        Some(_) if kind != Kind::Postgres => {
+            return invalid("only Postgres gets an account: omit the password");
+        }
+        Some(text)
+            if PASSWORD_LENGTH.contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric()) =>
+        {
+            Some(call.app.node.scram_verifier(&text)?)
+        }
+        Some(_) => return invalid("invalid password: use 24 to 128 random letters and digits"),
+    };
+    operate(&call, kind, Operation::Adopt { primary, replace, account }, format!("{kind} is adopted")).await
+}
+
+async fn switchover(call: CallTo<PostDatabaseSwitchover>) -> Reply<PostDatabaseSwitchover> {
+    let (kind, DatabaseSwitchover { to, epoch }) = (call.path().0, call.body()?);
+    require_node(&call, to)?;
+    operate(&call, kind, Operation::Switchover { to, epoch }, format!("the switchover of {kind} has started"))
+        .await
+}
+
+async fn failover(call: CallTo<PostDatabaseFailover>) -> Reply<PostDatabaseFailover> {
+    let (kind, DatabaseFailover { to, accept_data_loss }) = (call.path().0, call.body()?);
+    require_node(&call, Some(to))?;
+    let message = format!("the failover of {kind} has started");
+    operate(&call, kind, Operation::Failover { to, accept_data_loss }, message).await
+}
+
+async fn pause(call: CallTo<PostDatabasePause>) -> Reply<PostDatabasePause> {
+    let kind = call.path().0;
+    operate(&call, kind, Operation::Pause, format!("failovers of {kind} are paused")).await
+}
+
+async fn resume(call: CallTo<PostDatabaseResume>) -> Reply<PostDatabaseResume> {
+    let kind = call.path().0;
+    operate(&call, kind, Operation::Resume, format!("failovers of {kind} are resumed")).await
+}
+
+async fn rebuild(call: CallTo<PostDatabaseRebuild>) -> Reply<PostDatabaseRebuild> {
+    let (kind, node) = (call.path().0, call.body()?.node);
+    require_node(&call, Some(node))?;
+    let message = format!("{} gets a new copy of {kind}", call.state.node_name(node));
+    operate(&call, kind, Operation::Rebuild(node), message).await
+}
+
+async fn release(call: CallTo<PostDatabaseRelease>) -> Reply<PostDatabaseRelease> {
+    let (kind, node) = (call.path().0, call.body()?.node);
+    require_node(&call, node)?;
+    let message = match node {
+        Some(node) => format!("{} is no longer a standby of {kind}", call.state.node_name(node)),
+        None => format!("the cluster no longer supervises {kind}"),
+    };
+    operate(&call, kind, Operation::Release(node), message).await
+}
+
+async fn settings(call: CallTo<PostDatabaseSettings>) -> Reply<PostDatabaseSettings> {
+    let (kind, durability) = (call.path().0, call.body()?.durability);
+    if kind != Kind::Postgres {
+        let message = "only Postgres has this setting: the replication of Valkey is asynchronous";
+        return Err(ApiFailure::invalid(message).field("durability"));
+    }
+    operate(&call, kind, Operation::SetDurability(durability), format!("the durability of {kind} is set"))
+        .await
+}
