@@ -8,6 +8,7 @@ mod alerts;
 mod architecture;
 mod backups;
 mod bad_input;
+mod blueprints;
 mod bucket;
 mod cases;
 mod datagrams;

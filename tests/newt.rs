@@ -166,12 +166,23 @@ async fn wait_until_served(https: &Https, at: SocketAddr, site: &Site, newt: &Pr
 
 /// Starts a Newt with the credentials of the site.
 async fn start_for(program: &Path, cluster: &Cluster, site: &Site) -> Process {
+    start_with(program, cluster, site, &[]).await
+}
+
+/// Does the same with more environment variables.
+pub(crate) async fn start_with(
+    program: &Path,
+    cluster: &Cluster,
+    site: &Site,
+    more: &[(&str, &str)],
+) -> Process {
     let client = cluster.nodes[0].client();
     let known: wire::Site = client.get(&format!("/site/{}", site.id)).await.expect("the site");
     let secret = std::fs::read_to_string(cluster.dir().join(format!("secret-{}", known.nice_id)));
     let secret = secret.expect("the secret");
     let control = ControlHost::start(cluster).await;
-    start(program, cluster, control, &[("NEWT_ID", known.newt_id.as_str()), ("NEWT_SECRET", secret.trim())])
+    let credentials = [("NEWT_ID", known.newt_id.as_str()), ("NEWT_SECRET", secret.trim())];
+    start(program, cluster, control, &[&credentials[..], more].concat())
 }
 
 /// Waits until tunnel and control socket are at different nodes. Returns the position of the node with the tunnel.

@@ -32,6 +32,17 @@ pub fn command(bytes: &[u8]) {
     }
 }
 
+/// Converts a blueprint or a list of containers, as connectors send them.
+pub fn blueprint(bytes: &[u8]) {
+    let defaults = crate::blueprint::Defaults::default();
+    if let Ok(document) = serde_json::from_slice(bytes) {
+        let _ = crate::blueprint::convert(&document, defaults);
+    }
+    if let Ok(containers) = serde_json::from_slice::<Vec<_>>(bytes) {
+        let _ = crate::blueprint::convert_labels(&containers, defaults);
+    }
+}
+
 /// Decodes an outcome, as in responses of the leader.
 pub fn outcome(bytes: &[u8]) {
     let _ = codec::decode::<Outcome>(bytes, codec::COMMAND_MAX);
@@ -183,6 +194,7 @@ mod tests {
                 catalog(bytes);
                 grown(bytes);
                 pem_file(bytes);
+                blueprint(bytes);
             }
         }
 

@@ -12,6 +12,7 @@
 
 pub mod access;
 pub mod alerts;
+pub mod blueprint;
 pub mod certificates;
 pub mod cluster;
 pub mod codec;

@@ -6,7 +6,7 @@ mod facts;
 use std::cell::Cell;
 
 use facts::{
-    full::{commit, find, full_cluster, put, small_cluster},
+    full::{commit, find, put, small_cluster},
     slug,
 };
 use pangolin_core::{
@@ -49,6 +49,20 @@ impl Services for Counter {
     fn record(&self, _: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, String> {
         RecordData::from_printed(kind, value).ok_or_else(|| "invalid value".to_owned())
     }
+}
+
+/// Returns the cluster with all settings, except those that record what sites have published. Documents don't have them.
+fn full_cluster() -> ClusterState {
+    let (mut state, mut batch) = (facts::full::full_cluster(), Batch::default());
+    for (key, field) in [
+        (find(&state, Kind::Site, "rack"), "blueprintWarnings"),
+        (find(&state, Kind::Resource, "wiki"), "origin"),
+    ] {
+        let spec = state.spec(&key).expect("there").merged(&json!({ field: null })).expect("valid");
+        batch.put(&state, key, &spec);
+    }
+    commit(&mut state, batch).expect("accepted");
+    state
 }
 
 const NONE: PlanOptions = PlanOptions { adopt: false, take_over: false, delete_many: false };

@@ -12,9 +12,11 @@ use pangolin_core::{
     record::{Digest, TunnelKey},
 };
 use pangolin_raft::Proposal;
-use pangolin_tunnel::control::{ProvisionError, Provisioned, RegisterError, SiteControl};
+use pangolin_tunnel::control::{
+    Declared, ProvisionError, Provisioned, RegisterError, SiteControl, messages::BlueprintResult,
+};
 use pangolin_wire::{Issuer, check_secret, random_id, random_secret};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use zeroize::Zeroizing;
 
 use crate::{clock, context::NodeContext};
@@ -224,6 +226,19 @@ impl SiteControl for ConnectorBackend {
 
     fn plan(&self) -> watch::Receiver<Arc<TunnelPlan>> {
         self.plan.clone()
+    }
+
+    fn allows_blueprints(&self, site: SiteId) -> bool {
+        pangolin_core::blueprint::permission(&self.ctx.cluster.state(), site).is_some()
+    }
+
+    fn publish(
+        &self,
+        site: SiteId,
+        declared: watch::Receiver<Declared>,
+        results: mpsc::Sender<BlueprintResult>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(super::blueprints::publish(self.ctx.clone(), site, declared, results))
     }
 
     fn node(&self) -> NodeId {

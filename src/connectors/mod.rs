@@ -1,5 +1,6 @@
 //! Connectors: their requests to this node, moves of their tunnels, and their saved addresses.
 
+mod blueprints;
 pub mod control;
 pub mod endpoints;
 mod imported;

@@ -1,5 +1,6 @@
 //! Tasks of the leader. They start with its term and are dropped at its end.
 
+mod blueprints;
 mod certificates;
 pub mod delegation;
 mod distance;
@@ -106,6 +107,7 @@ impl LeaderTasks {
                     self.delegation_loop(),
                     self.issuance_loop(keyring),
                     self.keyring_loop(keyring),
+                    Box::pin(self.blueprints_loop()),
                 );
             }
             // A witness is the leader only until a data node can replace it.

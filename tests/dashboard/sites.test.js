@@ -48,6 +48,13 @@ test('a site can be changed without JavaScript', async () => {
   assert.match((await submit(page, '/sites/lab/shed/edit', { Region: '' })).command, /region shed --org lab --none$/);
   assert.equal((await siteOf('shed')).region, null);
 
+  const allowed = await submit(page, '/sites/lab/shed/blueprints', { Domains: 'apps.example.com', Ports: '2222/tcp' });
+  assert.match(allowed.command, /site blueprints shed --org lab --allow apps.example.com --port 2222\/tcp --grace 60s$/);
+  assert.deepEqual((await siteOf('shed')).blueprints.domains, ['apps.example.com']);
+  assert.match(await visit(page, '/sites/lab/shed'), /apps.example.com and names below, only with a sign-in/);
+  assert.match((await submit(page, '/sites/lab/shed/blueprints', { Domains: '' })).command, /--off$/);
+  assert.equal((await siteOf('shed')).blueprints, undefined);
+
   await submit(page, '/sites/lab/shed/disable');
   assert.equal((await siteOf('shed')).enabled, false);
   await submit(page, '/sites/lab/shed/enable');

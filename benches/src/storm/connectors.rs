@@ -71,6 +71,7 @@ pub(crate) fn run(options: &ConnectorsOptions) -> Result<()> {
                 backend: SiteBackend::InProcess,
                 health_file: None,
                 status_file: None,
+                blueprints: pangolin_connector::blueprints::Sources::default(),
             };
             connectors.spawn(pangolin_connector::run(connector, CancellationToken::new()));
             tokio::time::sleep(START_INTERVAL).await;

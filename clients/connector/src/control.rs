@@ -98,6 +98,10 @@ pub(crate) struct Control {
     pub(crate) desired: watch::Sender<DesiredState>,
     pub(crate) healths: watch::Receiver<Healths>,
     pub(crate) distances: watch::Receiver<Distances>,
+    /// The latest message with the blueprint file.
+    pub(crate) blueprint: watch::Receiver<Option<FromConnector>>,
+    /// The latest message with the containers.
+    pub(crate) containers: watch::Receiver<Option<FromConnector>>,
     pub(crate) status: watch::Sender<Status>,
     /// Notified when a tunnel has failed, because its node might also have the control socket.
     pub(crate) tunnel_lost: Arc<Notify>,
@@ -266,6 +270,8 @@ impl<'a> ControlSession<'a> {
             timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
         self.control.healths.mark_changed();
+        self.control.blueprint.mark_changed();
+        self.control.containers.mark_changed();
         if self.connected
             && let Err(reason) = self.register().await
         {
@@ -296,6 +302,14 @@ impl<'a> ControlSession<'a> {
                 }
                 _ = register.tick(), if !connected => self.register().await,
                 () = sleep_until(distances_check), if connected => self.send_distances().await,
+                Ok(()) = self.control.blueprint.changed(), if connected => {
+                    let latest = self.control.blueprint.borrow_and_update().clone();
+                    self.send_if_any(latest).await
+                }
+                Ok(()) = self.control.containers.changed(), if connected => {
+                    let latest = self.control.containers.borrow_and_update().clone();
+                    self.send_if_any(latest).await
+                }
                 changed = self.control.healths.changed(), if connected => match changed {
                     Ok(()) => {
                         sleep(HEALTH_DEBOUNCE).await;
@@ -370,6 +384,13 @@ impl<'a> ControlSession<'a> {
             FromNode::Terminate(_) => tracing::warn!(
                 "the cluster closed the tunnels of this site: it was deleted or disabled, or has new credentials"
             ),
+            FromNode::FetchContainers(_) => self.control.containers.mark_changed(),
+            FromNode::BlueprintResult(result) if result.success => {
+                tracing::info!(result = result.message, "the cluster applied the blueprint");
+            }
+            FromNode::BlueprintResult(result) => {
+                tracing::warn!(reason = result.message, "the cluster did not apply the whole blueprint");
+            }
             FromNode::HealthRequest(_) => return self.send_health().await,
             _ => {}
         }
@@ -434,6 +455,11 @@ impl<'a> ControlSession<'a> {
         let ping_results = ping_results(&distances);
         self.reported = distances;
         self.send_message(FromConnector::Distances(messages::Distances { ping_results })).await
+    }
+
+    async fn send_if_any(&mut self, message: Option<FromConnector>) -> Result<(), String> {
+        let Some(message) = message else { return Ok(()) };
+        self.send_message(message).await
     }
 
     async fn send_message(&mut self, message: FromConnector) -> Result<(), String> {

@@ -74,6 +74,7 @@ impl DesiredState {
             | FromNode::ExitNodes(_)
             | FromNode::HealthRequest(_)
             | FromNode::BlueprintResult(_)
+            | FromNode::FetchContainers(_)
             | FromNode::Refused(_)
             | FromNode::Connectors(_) => {}
         }

@@ -1,7 +1,7 @@
 //! Fuzz targets for all decoders of responses and messages from nodes, and of this program's files. Compiled only for
 //! fuzzing and tests. The tests run each target with random bytes.
 
-use crate::{desired, endpoint::Endpoint, options, provision, sign_in, status};
+use crate::{blueprints, desired, endpoint::Endpoint, options, provision, sign_in, status};
 
 /// Sign-in responses and messages of the control channel.
 pub fn from_nodes(bytes: &[u8]) {
@@ -9,9 +9,10 @@ pub fn from_nodes(bytes: &[u8]) {
     desired::fuzz(bytes);
 }
 
-/// Configuration, credentials and status files, and endpoints.
+/// Configuration, credentials and status files, blueprints, Docker's responses, and endpoints.
 pub fn files(bytes: &[u8]) {
     provision::fuzz(bytes);
+    let _ = (blueprints::parse_file(bytes), blueprints::parse_containers(bytes));
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     options::fuzz(text);
     status::fuzz(text);

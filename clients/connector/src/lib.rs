@@ -5,11 +5,13 @@
 //! - `tunnels` keeps WireGuard tunnels to several nodes ([`choice`]) and forwards their connections to the targets.
 //! - [`over_tls`] sends WireGuard datagrams over TLS if the network blocks UDP.
 //! - [`checks`] runs the health checks.
+//! - [`blueprints`] reads the resources to publish from a file and from Docker.
 //! - [`distances`] decides when to report latencies to the nodes.
 //!
 //! If no node responds on the control channel, tunnels, targets and health checks continue. The control protocol and
 //! the tunnels themselves are in `pangolin-tunnel`.
 
+pub mod blueprints;
 mod checks;
 pub mod choice;
 mod control;
@@ -83,6 +85,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         secret: options.secret.clone(),
         tls: options.tls.clone(),
     });
+    let (blueprint, containers) = (watch::Sender::new(None), watch::Sender::new(None));
     let control = Control {
         servers: options.servers,
         id: options.id,
@@ -95,6 +98,8 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         desired,
         healths: healths_receiver,
         distances: distances_receiver,
+        blueprint: blueprint.subscribe(),
+        containers: containers.subscribe(),
         status: status.clone(),
         tunnel_lost: Arc::clone(&tunnel_lost),
     };
@@ -125,6 +130,11 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
     parts.spawn(async move {
         stop.run_until_cancelled(checks::run(desired_receiver, healths, options.tls)).await;
         ("checks", Ok(()))
+    });
+    let stop = all.clone();
+    parts.spawn(async move {
+        stop.run_until_cancelled(Box::pin(blueprints::run(options.blueprints, blueprint, containers))).await;
+        ("blueprints", Ok(()))
     });
     if let Some(path) = options.status_file {
         let (stop, status) = (all.clone(), status.subscribe());

@@ -13,6 +13,7 @@ use pangolin_core::InvitationText;
 use serde::Deserialize;
 
 use crate::{
+    blueprints::Sources,
     dial::Tls,
     endpoint::{ControlServer, Endpoint},
     key::{Secret, load_key, read_secret},
@@ -43,6 +44,12 @@ pub struct Arguments {
     site: SiteArguments,
     #[command(flatten)]
     tunnels: TunnelArguments,
+    /// Publish the resources of this blueprint, and follow its changes. The site needs a permission
+    #[arg(long, env = "BLUEPRINT_FILE", value_name = "FILE")]
+    blueprint_file: Option<String>,
+    /// Publish containers by their labels: a path, unix://PATH or tcp://HOST:PORT. The site needs a permission
+    #[arg(long, env = "DOCKER_SOCKET", value_name = "SOCKET")]
+    docker_socket: Option<String>,
     #[command(flatten)]
     newt: NewtArguments,
     /// The subcommand.
@@ -221,6 +228,8 @@ pub struct Options {
     pub health_file: Option<PathBuf>,
     /// File with the state of the connector.
     pub status_file: Option<PathBuf>,
+    /// Where it finds resources to publish.
+    pub blueprints: Sources,
 }
 
 impl Arguments {
@@ -401,6 +410,14 @@ impl Arguments {
             backend: tunnels.backend.or(file.backend).unwrap_or_default().into(),
             health_file: tunnels.health_file.or(file.health_file),
             status_file: tunnels.status_file.or(file.status_file),
+            blueprints: Sources {
+                file: self
+                    .blueprint_file
+                    .filter(|path| !path.is_empty())
+                    .map(PathBuf::from)
+                    .or(file.blueprint_file),
+                docker: self.docker_socket.filter(|socket| newt::is_set(socket)).or(file.docker_socket),
+            },
         })
     }
 

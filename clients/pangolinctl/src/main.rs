@@ -48,6 +48,7 @@ mod secret;
 mod service;
 mod session;
 mod site;
+mod site_blueprints;
 mod status;
 mod target;
 mod target_check;

@@ -21,7 +21,7 @@ use crate::{
     names,
     print::{self, cell, list, or_dash, yes},
     session::Session,
-    usage,
+    site_blueprints, usage,
 };
 
 /// How to get the file `ca.pem` of the commands.
@@ -86,6 +86,9 @@ pub(crate) enum Verb {
         #[arg(long)]
         none: bool,
     },
+    /// Set what a site can publish with blueprints and Docker labels. This replaces the earlier permission, and deletes the
+    /// site's resources that the new one does not cover
+    Blueprints(site_blueprints::Args),
     /// Print an invitation for `pangolin-connector install`. It works once. When it is used, the site's previous connector is
     /// disconnected
     Invite {
@@ -168,6 +171,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::site(session, &site).await?;
             session.done(&session.send(PostSiteRegion(id), &SetSiteRegion { region }).await?)
         }
+        Verb::Blueprints(args) => site_blueprints::run(session, args).await,
         Verb::Invite { site, ttl } => {
             let id = names::site(session, &site).await?;
             let request = CreateInvitation { lifetime_seconds: Some(ttl.as_secs()) };
@@ -231,10 +235,11 @@ fn show(site: &Site, node_name: &impl Fn(NodeId) -> String, [paths, traffic]: [S
         ("standbys", named(&site.standbys)),
         ("region", or_dash(site.region.as_ref())),
         ("reached by", reached_by),
+        ("blueprints", site.blueprints.as_ref().map_or_else(|| "off".to_owned(), ToString::to_string)),
         ("paths", paths),
         ("traffic", traffic),
         ("created", print::moment(site.created_at)),
-    ])
+    ]) + &site_blueprints::warnings(site)
 }
 
 /// Creates an invitation for a site. Returns none if this fails, for example during an upgrade.

@@ -50,6 +50,7 @@ pub use failure::ApiFailure;
 pub use identity::{IdentityPort, ProviderTest};
 pub use keyring::KeyringPort;
 pub use node_port::{NewToken, NodePort};
+pub use routes::manifest::planning::{check_manifest_secret, hash_to_store};
 pub use service::{Api, ResponseBody};
 pub use traffic::messages::{FoundRequests, FoundTunnel, FoundUsage, TrafficQuery, TrafficReply};
 pub use used_ports::PortFindings;

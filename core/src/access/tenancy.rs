@@ -222,6 +222,10 @@ pub fn is_first_sign_in(state: &ClusterState, body: &Body) -> bool {
 
 /// Returns the organisation that gets a site from a provisioning key, or an account from an identity provider.
 fn org_of_newcomer(state: &ClusterState, command: &Command) -> Option<Slug> {
+    // The resources from a site's blueprints have the limits of its organisation.
+    if let (Actor::Connector(site), Body::Batch(_)) = (&command.cause.actor, &command.body) {
+        return state.sites().get(site).map(|site| site.org.clone());
+    }
     if let Body::Tunnels(change) = &command.body
         && let TunnelsChange::SiteProvisioned { key, .. } = &**change
     {

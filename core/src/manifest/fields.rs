@@ -12,6 +12,7 @@ use crate::{
 pub(super) fn derived_from(kind: Kind, setting: &str) -> Option<&'static str> {
     Some(match (kind, setting) {
         (_, "orgId" | "niceId" | "manifest" | "baseDomain" | "resourceId") => "",
+        (Kind::Resource, "origin") | (Kind::Site, "blueprintWarnings") => "",
         (Kind::Resource, "fullDomain" | "domainId") => "host",
         (Kind::Target, "method" | "ip" | "port") => "url",
         (Kind::Site, "connectorId") => "credentials.id",
@@ -49,7 +50,7 @@ pub(super) fn file_path(kind: Kind, setting: &str) -> String {
 }
 
 /// Returns the error text for an unknown field, with the most similar name, or else with all names.
-pub(super) fn unknown(name: &str, known: impl IntoIterator<Item = String>) -> String {
+pub(crate) fn unknown(name: &str, known: impl IntoIterator<Item = String>) -> String {
     let (name, known) = (cut(name, 64), known.into_iter().collect::<BTreeSet<_>>());
     let lower = name.to_lowercase();
     let nearest = known.iter().map(|known| (distance(&lower, known), known)).min();

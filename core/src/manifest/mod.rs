@@ -13,19 +13,32 @@ mod read;
 mod resolve;
 mod short;
 
-use std::fmt::Display;
+use std::{collections::BTreeMap, fmt::Display};
 
 pub use changes::PlannedChange;
 pub use export::{export, export_object};
+pub(crate) use fields::unknown as unknown_field;
 pub use inventory::tag;
 pub use plan::{ManifestPlan, PlanOptions, plan, release};
 pub use read::{Manifest, OBJECTS_MAX, Source};
 pub use resolve::{SecretKind, Services};
 
-use crate::outcome::Refusal;
+use crate::{
+    model::{Key, Origin},
+    name::Slug,
+    outcome::Refusal,
+};
 
 /// The version of the format.
 pub const VERSION: u64 = 1;
+
+/// The additions to a document that comes from a blueprint. Its resources belong to a site instead of a manifest.
+pub(crate) struct OfSite {
+    /// The origin of each resource.
+    pub(crate) origins: BTreeMap<Slug, Origin>,
+    /// The resources to delete.
+    pub(crate) deleted: Vec<Key>,
+}
 
 /// A manifest is invalid, or does not fit the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

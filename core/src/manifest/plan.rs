@@ -93,7 +93,10 @@ pub fn plan(
     {
         planner.resource(resource, ResourceId(id))?;
     }
-    planner.delete_missing()?;
+    match &manifest.of_site {
+        Some(site) => site.deleted.iter().for_each(|key| planner.batch.delete(state, key.clone())),
+        None => planner.delete_missing()?,
+    }
     let involved = planner.inventory.involved(&manifest.name, &planner.joining);
     finish(state, (org, principal), planner.batch, &involved, &planner.paths)
 }
@@ -181,7 +184,7 @@ impl Planner<'_> {
                 _ => drop(self.joining.insert(key.clone())),
             }
         }
-        derived["manifest"] = json!(self.manifest.name);
+        derived["manifest"] = json!(self.manifest.of_site.is_none().then_some(&self.manifest.name));
         for (name, value) in &entry.settings {
             derived[name] = value.clone();
         }
@@ -261,11 +264,13 @@ impl Planner<'_> {
 
     fn site(&mut self, site: &NamedEntry, id: SiteId) -> Result<()> {
         let NamedEntry { entry, name, .. } = site;
-        let known = self.state.get::<SiteSpec>(&Key::Site(id)).map(|site| site.connector_id.clone());
+        let before = self.state.get::<SiteSpec>(&Key::Site(id));
+        let known = before.map(|site| site.connector_id.clone());
         let derived = json!({
             "orgId": self.manifest.org, "niceId": name, "name": name, "connectorSecret": crate::model::STORED,
             "importedSecret": crate::model::STORED,
             "connectorId": known.unwrap_or_else(|| self.resolver.services.connector_id()),
+            "blueprintWarnings": before.map(|site| site.blueprint_warnings.clone()).unwrap_or_default(),
         });
         self.resolver.ids.insert((Kind::Site, name.to_string()), id.0);
         self.put_member(Key::Site(id), entry, derived)
@@ -275,7 +280,7 @@ impl Planner<'_> {
     fn add_names_of_others(&mut self) {
         for (key, spec) in &self.inventory.objects {
             let is_other = manifest_of(spec) != Some(&self.manifest.name) && !self.paths.contains_key(*key);
-            if is_other
+            if (is_other || self.manifest.of_site.is_some())
                 && matches!(key, Key::Site(_) | Key::Domain(_))
                 && let Some((name, id)) = self.state.name_of(key).zip(key.id())
             {
@@ -298,7 +303,9 @@ impl Planner<'_> {
                 format!("org {org} has no domain that contains {host}: add one to domains"),
             )
         })?;
-        let derived = json!({ "orgId": org, "niceId": name, "name": name, "domainId": domain });
+        let origin = self.manifest.of_site.as_ref().and_then(|site| site.origins.get(name));
+        let derived =
+            json!({ "orgId": org, "niceId": name, "name": name, "domainId": domain, "origin": origin });
         let mut entry = Entry { path: path.clone(), settings: settings.clone() };
         if let Some(rules) = entry.settings.get_mut("access").and_then(|access| access.get_mut("rules")) {
             let texts: Vec<&str> = rules.as_array().into_iter().flatten().filter_map(Value::as_str).collect();

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Display};
 use serde_json::{Map, Value, json};
 
 use super::{
-    Result, VERSION, duplicate,
+    OfSite, Result, VERSION, duplicate,
     fields::{derived_from, file_name, unknown},
     invalid, join,
     short::{has_number, split_url},
@@ -33,6 +33,7 @@ pub struct Manifest {
     pub(super) domains: Vec<DomainEntry>,
     pub(super) sites: Vec<NamedEntry>,
     pub(super) resources: Vec<NamedEntry>,
+    pub(crate) of_site: Option<OfSite>,
 }
 
 /// Where the client finds a secret. It replaces the source with `{"value": SECRET}`.
@@ -71,7 +72,15 @@ impl Manifest {
     /// Returns a manifest without objects.
     #[must_use]
     pub fn empty(org: Slug, name: Slug) -> Self {
-        Self { name, org, sources: Vec::new(), domains: Vec::new(), sites: Vec::new(), resources: Vec::new() }
+        Self {
+            name,
+            org,
+            sources: Vec::new(),
+            domains: Vec::new(),
+            sites: Vec::new(),
+            resources: Vec::new(),
+            of_site: None,
+        }
     }
 
     /// Reads a document. The values of most settings are checked later, by [`plan`](super::plan).
@@ -92,7 +101,7 @@ impl Manifest {
         let domains = reader.section(top, "domains", host_name, Reader::domain)?;
         let sites = reader.section(top, "sites", short_name, Reader::site)?;
         let resources = reader.section(top, "resources", short_name, Reader::resource)?;
-        Ok(Self { name, org, sources: reader.sources, domains, sites, resources })
+        Ok(Self { name, org, sources: reader.sources, domains, sites, resources, of_site: None })
     }
 }
 

@@ -11,6 +11,7 @@
 mod access;
 mod alerts;
 mod batch;
+mod blueprint;
 mod branding;
 mod cluster;
 pub mod dns;
@@ -38,6 +39,7 @@ mod user;
 pub use access::{AccessSpec, UsersSpec};
 pub use alerts::{ALERT_CHANNELS_MAX, AlertChannelSpec, AlertFormat};
 pub use batch::{Action, BATCH_MAX, Batch, Operation, is_new_id};
+pub use blueprint::{BlueprintNeeds, BlueprintSource, BlueprintSpec, Origin, WARNINGS_MAX};
 pub use branding::{LOGO_MAX, Logo, Operator};
 pub use cluster::{CapacitySpec, ClusterSpec};
 pub use domain::{DomainSpec, RecordSetSpec, ZoneSpec};

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessSpec, InvalidSetting, Key, MaintenanceSpec, PortName, PortSpec, Settings,
+    AccessSpec, InvalidSetting, Key, MaintenanceSpec, Origin, PortName, PortSpec, Settings,
     dns::AnswerPolicy,
     invalid::{Checked, at_most, fixed, in_field, refused, title},
     routing::{HeaderField, PATHS_MAX, PathMatch, PathRule, Redirect, header_fields},
@@ -83,6 +83,10 @@ pub struct ResourceSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
     pub middlewares: Vec<String>,
+    /// The site that has created the resource with a blueprint or labels. Null: no site can change it.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub origin: Option<Origin>,
     /// The manifest to which the resource and its targets belong.
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
@@ -159,6 +163,7 @@ impl ResourceSpec {
             request_log: true,
             maintenance: MaintenanceSpec::default(),
             middlewares: Vec::new(),
+            origin: None,
             manifest: None,
         }
     }

@@ -1,12 +1,12 @@
 //! Settings of a site.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    InvalidSetting, Key, Secret, Settings,
+    BlueprintSpec, InvalidSetting, Key, Secret, Settings,
     invalid::{Checked, fixed, in_field, title},
 };
 use crate::{id::NodeId, name::Slug, record::Digest, typed::check_short_name};
@@ -44,6 +44,14 @@ pub struct SiteSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
     pub imported_secret: Option<Secret<String>>,
+    /// What its connector can publish with blueprints and the labels of containers. By default, nothing.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub blueprints: BlueprintSpec,
+    /// The refused and unused parts of its blueprints, by their source. The cluster sets this.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub blueprint_warnings: BTreeMap<String, Vec<String>>,
     /// The manifest to which the site belongs.
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
@@ -64,6 +72,8 @@ impl SiteSpec {
             connector_id,
             connector_secret: None,
             imported_secret: None,
+            blueprints: BlueprintSpec::default(),
+            blueprint_warnings: BTreeMap::new(),
             manifest: None,
         }
     }
@@ -88,6 +98,7 @@ impl Settings for SiteSpec {
             let reason = format!("invalid id of the connector: use {CONNECTOR_ID_LEN} letters and digits");
             return Err(InvalidSetting::new("connectorId", reason));
         }
+        self.blueprints.prepare().map_err(|error| error.within("blueprints"))?;
         title(&mut self.name, before.map(|before| &before.name))
     }
 }

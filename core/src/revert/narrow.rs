@@ -70,6 +70,11 @@ fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
 
 fn site(site: &mut SiteSpec, now: &SiteSpec) {
     site.enabled &= now.enabled;
+    let (then, current) = (&mut site.blueprints, &now.blueprints);
+    then.domains.retain(|domain| current.domains.iter().any(|allowed| domain.is_within(allowed)));
+    then.without_login &= current.without_login;
+    then.ports.retain(|port| current.ports.contains(port));
+    then.roles.retain(|role| current.roles.contains(role));
     match (&mut site.local, &now.local) {
         (None, _) => {}
         (Some(_), Some(current)) if current.is_empty() => {}
@@ -97,6 +102,10 @@ fn target(target: &mut TargetSpec, now: &TargetSpec) {
 
 fn resource(resource: &mut ResourceSpec, now: &ResourceSpec, state: &ClusterState) {
     resource.enabled &= now.enabled;
+    // A site gets back neither a resource that it has lost, nor the right to enable one.
+    if resource.origin.is_some() && (now.origin.is_none() || !now.enabled) {
+        resource.origin.clone_from(&now.origin);
+    }
     let is_member =
         |id: &UserId| state.users().get(id).is_some_and(|user| user.memberships.contains_key(&now.org_id));
     access(&mut resource.access, &now.access, is_member);

@@ -81,6 +81,11 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "orgId": "full", "niceId": "rack", "name": "The rack", "enabled": false, "region": "eu", "local": [1],
                 "connectorId": "fullfullfullful", "connectorSecret": digest, "manifest": "all",
                 "importedSecret": "$argon2id$imported",
+                "blueprints": {
+                    "domains": ["full.example"], "withoutLogin": true, "ports": ["2222/tcp"], "roles": ["staff"],
+                    "graceSeconds": 5,
+                },
+                "blueprintWarnings": { "labels": ["wiki: missing field full-domain"] },
             }),
         ),
         (
@@ -113,6 +118,10 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 } },
                 "maintenance": {
                     "start": "2030-01-01T02:00:00Z", "end": "2030-01-01T03:00:00Z", "automatic": true, "text": "Back soon",
+                },
+                "origin": {
+                    "site": 2, "source": "labels", "disabledBySite": true, "unpublished": "2030-01-01T02:00:00Z",
+                    "needs": { "host": "wiki.full.example", "ports": ["2053/udp"], "roles": ["staff"], "withoutLogin": true },
                 },
                 "requestHeaders": fields, "responseHeaders": fields,
                 "redirects": [{ "path": "/old", "pathMatchType": "exact", "to": "/new", "status": 308, "keepPath": true }],

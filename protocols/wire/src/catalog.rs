@@ -2,12 +2,12 @@
 //!
 //! Update requests contain only the settings to change. Null is the same as a missing field, unless stated otherwise.
 
-use std::net::Ipv4Addr;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use pangolin_core::{
     DomainId, HostName, NodeId, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
     model::{
-        TargetSpec,
+        BlueprintSpec, TargetSpec,
         dns::AnswerPolicy,
         routing::{HeaderField, PathMatch},
         traffic::Balancing,
@@ -210,6 +210,12 @@ response! {
         local: Option<Vec<NodeId>>,
         /// Its region, with the same names as the regions of nodes; none = not set.
         region: Option<Slug>,
+        /// What it can publish with blueprints and labels; missing = nothing.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        blueprints: Option<BlueprintSpec>,
+        /// The refused and unused parts of its blueprints, by source: `file`, `labels` or `provisioning`.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        blueprint_warnings: BTreeMap<String, Vec<String>>,
     }
 
     /// The connector that last registered for a site.
@@ -777,6 +783,8 @@ mod tests {
             created_at: Moment(pangolin_core::Timestamp(0)),
             local: None,
             region: None,
+            blueprints: None,
+            blueprint_warnings: BTreeMap::new(),
         };
         let created = CreatedSite {
             site,

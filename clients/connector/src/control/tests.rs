@@ -62,6 +62,8 @@ fn control() -> (Control, watch::Sender<Healths>) {
         desired: watch::Sender::default(),
         healths: are_healths,
         distances: watch::Sender::default().subscribe(),
+        blueprint: watch::channel(None).1,
+        containers: watch::channel(None).1,
         status: watch::Sender::default(),
         tunnel_lost: Arc::default(),
     };

@@ -28,6 +28,8 @@ pub(super) struct File {
     pub(super) backend: Option<BackendName>,
     pub(super) health_file: Option<PathBuf>,
     pub(super) status_file: Option<PathBuf>,
+    pub(super) blueprint_file: Option<PathBuf>,
+    pub(super) docker_socket: Option<String>,
     pub(super) log_level: Option<String>,
     /// Newt's name for additional trusted certificates.
     #[serde(default)]
@@ -41,7 +43,7 @@ pub(super) struct File {
 }
 
 /// The field names above, for JSON.
-const NAMES: [&str; 18] = [
+const NAMES: [&str; 20] = [
     "id",
     "secret",
     "secret_file",
@@ -57,6 +59,8 @@ const NAMES: [&str; 18] = [
     "backend",
     "health_file",
     "status_file",
+    "blueprint_file",
+    "docker_socket",
     "log_level",
     "tls_client_ca",
     "skip_tls_verify",

@@ -9,11 +9,11 @@ use serde_json::Value;
 use super::Arguments;
 
 const BACKEND: &str = "use --backend";
-const BLUEPRINTS: &str = "publish with pangolinctl or the API";
+const BLUEPRINTS: &str = "use --blueprint-file";
 const CHOICE: &str = "the cluster selects the nodes";
 const CLIENTS: &str = "private clients are not supported";
 const CLIENT_CERTIFICATES: &str = "nodes don't request client certificates";
-const CONTAINERS: &str = "containers are not detected";
+const CONTAINERS: &str = "the networks of containers are not checked";
 const DATAGRAMS: &str = "UDP sessions always end after 90 idle seconds";
 const HEALTH_CHECKS: &str = "health checks do not verify certificates";
 const KEYS: &str = "use --key-file for the WireGuard key";
@@ -61,10 +61,8 @@ const IGNORED: &[NewtOption] = &[
         &["NEWT_UDP_PROXY_IDLE_TIMEOUT", "SITE_UDP_PROXY_IDLE_TIMEOUT"],
         DATAGRAMS,
     ),
-    value(&["docker-socket"], &["DOCKER_SOCKET"], CONTAINERS),
     switch(&["docker-enforce-network-validation"], &["DOCKER_ENFORCE_NETWORK_VALIDATION"], CONTAINERS),
     value(&["updown", "updown-script"], &["UPDOWN_SCRIPT"], SCRIPTS),
-    value(&["blueprint-file"], &["BLUEPRINT_FILE"], BLUEPRINTS),
     value(&["provisioning-blueprint-file"], &["PROVISIONING_BLUEPRINT_FILE"], BLUEPRINTS),
     switch(&["no-cloud"], &["NO_CLOUD"], CHOICE),
     value(&["prefer-endpoint"], &[], CHOICE),

@@ -137,7 +137,7 @@ fn ignored_newt_options_are_accepted_and_reported() {
         (&["--accept-clients=false"], &[]),
         (&["--native", "doctor"], &["--native ("]),
         (&["--no-cloud=true", "--native-main"], &["--no-cloud (", "--native-main ("]),
-        (&["--docker-socket", "/var/run/docker.sock"], &["--docker-socket ("]),
+        (&["--docker-socket", "/var/run/docker.sock"], &[]),
         (&["--docker-socket", ""], &[]),
         (&["--updown", "/bin/up"], &["--updown (no scripts"]),
         (
@@ -150,8 +150,8 @@ fn ignored_newt_options_are_accepted_and_reported() {
             &["--dns (", "--interface (", "--port ("],
         ),
         (
-            &["--blueprint-file", "b.yaml", "--metrics", "--rm"],
-            &["--blueprint-file (", "--metrics (", "--rm ("],
+            &["--provisioning-blueprint-file", "b.yaml", "--metrics", "--rm"],
+            &["--provisioning-blueprint-file (", "--metrics (", "--rm ("],
         ),
     ];
     for (arguments, expected) in cases {

@@ -76,6 +76,7 @@ fn connect_with(shared: &SharedState, at: &[&Node], change: impl FnOnce(&mut Opt
         backend: SiteBackend::InProcess,
         health_file: Some(health_file.clone()),
         status_file: None,
+        blueprints: pangolin_connector::blueprints::Sources::default(),
     };
     change(&mut options);
     let shutdown = CancellationToken::new();

@@ -1,6 +1,7 @@
 //! `pangolinctl import`: converts the configuration of Pangolin.
 
 mod apply;
+mod blueprint;
 mod credentials;
 mod pangolin;
 
@@ -14,11 +15,14 @@ pub(crate) enum Verb {
     Pangolin(pangolin::Args),
     /// Create the organisations, users, sites, resources and certificates that `import pangolin` has written
     Apply(apply::Args),
+    /// Convert a blueprint to a manifest for `apply`. Changes nothing
+    Blueprint(blueprint::Args),
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Pangolin(args) => pangolin::run(session, &args),
+        Verb::Blueprint(args) => blueprint::run(session, &args),
         Verb::Apply(args) => Box::pin(apply::run(session, &args)).await,
     }
 }

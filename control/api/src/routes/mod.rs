@@ -20,7 +20,7 @@ mod identity;
 mod import;
 mod key;
 mod keyring;
-mod manifest;
+pub(crate) mod manifest;
 mod node;
 mod node_conditions;
 mod org;

@@ -169,6 +169,8 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         multi_homed: connector.multi_homed,
         since: connector.since.into(),
     });
+    let allowed = pangolin_core::blueprint::permission(state, site.id);
+    let warnings = allowed.and(state.site_spec(site.id)).map(|spec| spec.blueprint_warnings.clone());
     let placement = state.placements().get(&site.id);
     Site {
         site_id: site.id,
@@ -185,5 +187,7 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         created_at: site.created_at.into(),
         local: local.map(|nodes| nodes.iter().copied().collect()),
         region: state.site_spec(site.id).and_then(|spec| spec.region.clone()),
+        blueprints: allowed.cloned(),
+        blueprint_warnings: warnings.unwrap_or_default(),
     }
 }

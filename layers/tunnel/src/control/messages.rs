@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, io::Read};
 
 use flate2::read::GzDecoder;
-use pangolin_core::record::TunnelKey;
+use pangolin_core::{blueprint::Container, record::TunnelKey};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ use serde_json::Value;
 pub const CONNECTOR_MESSAGE_MAX: usize = 1 << 20;
 
 /// Maximum length of a frame from a connector, in bytes. Longer than a message, because a Newt with `--docker-socket`
-/// sends a list of all containers, which is ignored.
+/// sends a list of all containers with all their labels.
 pub const CONNECTOR_FRAME_MAX: usize = 8 << 20;
 
 /// Start of that list.
@@ -74,7 +74,10 @@ pub enum FromConnector {
     HealthStatus(HealthStatus),
     /// A blueprint: resources that the connector wants to publish.
     #[serde(rename = "newt/blueprint/apply")]
-    Blueprint(Value),
+    Blueprint(BlueprintText),
+    /// All containers of the connector's host. Their labels can also declare resources.
+    #[serde(rename = "newt/socket/containers")]
+    Containers(ContainerList),
     /// The connector is shutting down.
     #[serde(rename = "newt/disconnecting")]
     Disconnecting(Nothing),
@@ -126,6 +129,9 @@ pub enum FromNode {
     /// Response to a blueprint.
     #[serde(rename = "newt/blueprint/results")]
     BlueprintResult(BlueprintResult),
+    /// Requests the containers. A connector without Docker does not respond.
+    #[serde(rename = "newt/socket/fetch")]
+    FetchContainers(Nothing),
     /// Replaces the list of nodes. Only for multi-homed connectors.
     #[serde(rename = "pangolin/nodes")]
     Nodes(NodeList),
@@ -196,6 +202,21 @@ pub struct PingResult {
 pub struct Distances {
     /// As in a registration.
     pub ping_results: Vec<PingResult>,
+}
+
+/// `newt/blueprint/apply`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BlueprintText {
+    /// The blueprint as JSON.
+    pub blueprint: String,
+}
+
+/// `newt/socket/containers`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerList {
+    /// The containers. Newt sends null if there are none.
+    pub containers: Option<Vec<Container>>,
 }
 
 /// `newt/blueprint/results`.
@@ -463,6 +484,7 @@ impl ProtocolMessage for FromConnector {
         "newt/wg/register",
         "newt/healthcheck/status",
         "newt/blueprint/apply",
+        "newt/socket/containers",
         "newt/disconnecting",
         "pangolin/distances",
     ];
@@ -484,6 +506,7 @@ impl ProtocolMessage for FromNode {
         "newt/healthcheck/status/request",
         "newt/sync",
         "newt/blueprint/results",
+        "newt/socket/fetch",
         "pangolin/nodes",
         "pangolin/refused",
         "pangolin/connectors",
@@ -538,7 +561,9 @@ pub fn encode<M: ProtocolMessage>(message: &M, config_version: u64) -> String {
 pub fn decode<M: ProtocolMessage>(text: &[u8]) -> Result<Received<M>, MessageError> {
     if text.len() > M::MAX_LEN {
         if text.starts_with(CONTAINER_LIST_PREFIX) {
-            return Ok(Received::Unknown("newt/socket/containers".to_owned()));
+            // Without a tree of all values, the unused fields need no memory.
+            let invalid = |source| MessageError::Data { kind: "newt/socket/containers".to_owned(), source };
+            return serde_json::from_slice(text).map(|list| Received::Known(list, 0)).map_err(invalid);
         }
         return Err(MessageError::TooLong(M::MAX_LEN));
     }
@@ -668,6 +693,7 @@ mod tests {
             FromNode::HealthRequest(Nothing {}),
             FromNode::Sync(Sync::default()),
             FromNode::BlueprintResult(BlueprintResult::default()),
+            FromNode::FetchContainers(Nothing {}),
             FromNode::Nodes(NodeList::default()),
             FromNode::Refused(Refused::default()),
             FromNode::Connectors(ConnectorList { connectors: vec![ConnectorAddress::default()] }),
@@ -691,13 +717,17 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_of_containers_is_ignored() {
+    fn a_long_list_of_containers_is_read_without_the_labels_of_others() {
         let list = |kind: &str| {
-            let name = "x".repeat(CONNECTOR_MESSAGE_MAX);
-            format!(r#"{{"type":"{kind}","data":{{"containers":[{{"name":"{name}"}}]}}}}"#)
+            let labels = serde_json::json!({ "other": "x".repeat(CONNECTOR_MESSAGE_MAX), "pangolin.a": "b" });
+            let container =
+                serde_json::json!({ "name": "web", "state": "running", "ports": null, "labels": labels });
+            format!(r#"{{"type":"{kind}","data":{{"containers":[{container}]}}}}"#)
         };
-        let ignored = decode::<FromConnector>(list("newt/socket/containers").as_bytes());
-        assert!(matches!(ignored, Ok(Received::Unknown(_))));
+        let FromConnector::Containers(read) = known(&list("newt/socket/containers")).0 else {
+            panic!("no list")
+        };
+        assert_eq!(Vec::from_iter(read.containers.unwrap()[0].labels.keys()), ["pangolin.a"]);
         let other = decode::<FromConnector>(list("newt/healthcheck/status").as_bytes());
         assert!(matches!(other, Err(MessageError::TooLong(_))));
     }

@@ -7,10 +7,11 @@
 //! no decisions: the plan says where a tunnel ends. Only [`ControlService::move_to`] moves a tunnel before the plan
 //! changes.
 //!
-//! The tunnels themselves are not part of this module. Newt's messages about Docker and private clients are ignored.
-//! Blueprints are rejected with a message that names the alternative.
+//! The tunnels themselves are not part of this module. Newt's messages about private clients are ignored. Blueprints and
+//! containers are passed to the node ([`Declared`]).
 
 mod attached;
+mod blueprints;
 mod config;
 mod history;
 pub mod messages;
@@ -29,10 +30,11 @@ use pangolin_core::{
     plan::TunnelPlan,
     record::{Digest, TunnelKey},
 };
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use zeroize::Zeroizing;
 
 pub use attached::STOPPED_LIFETIME;
+pub use blueprints::Declared;
 pub use over_tls::DATAGRAM_MAX;
 pub use service::{
     ControlService, DATAGRAMS_PATH, PROVISION_PATH, RemoteAddress, ResponseBody, SOCKET_PATH, TOKEN_PATH,
@@ -152,6 +154,22 @@ pub trait SiteControl: Send + Sync + 'static {
 
     /// The plan, with the configuration of all sites.
     fn plan(&self) -> watch::Receiver<Arc<TunnelPlan>>;
+
+    /// Whether the site can publish with blueprints and labels. Called for every event of a socket, so it must be cheap.
+    fn allows_blueprints(&self, _site: SiteId) -> bool {
+        false
+    }
+
+    /// Returns the task that publishes what a connector declares, and sends the results for it. The task starts when
+    /// [`Self::allows_blueprints`] is true for the first time, and is dropped with the socket.
+    fn publish(
+        &self,
+        _site: SiteId,
+        _declared: watch::Receiver<Declared>,
+        _results: mpsc::Sender<messages::BlueprintResult>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
 
     /// The ID of this node.
     fn node(&self) -> NodeId;

@@ -25,8 +25,8 @@ use super::{
     config::{SiteConfig, distances, exit_nodes, is_checked, offered},
     history::Earlier,
     messages::{
-        BlueprintResult, CHAIN_MAX, ConnectorAddress, ConnectorList, ExitNodes, FromConnector, FromNode,
-        HealthStatus, NodeList, NodesRequest, Nothing, PingResult, Pong, Refused, Register, parse_key,
+        CHAIN_MAX, ConnectorAddress, ConnectorList, ExitNodes, FromConnector, FromNode, HealthStatus,
+        NodeList, NodesRequest, Nothing, PingResult, Pong, Refused, Register, parse_key,
     },
 };
 
@@ -85,6 +85,8 @@ pub(super) enum Event {
     Committed(Result<(), String>),
     /// The plan might have changed.
     PlanChanged,
+    /// This message about blueprints is due.
+    Send(Box<FromNode>),
     /// The tunnel must move to this node now, before the plan says so.
     MoveTo(NodeId),
     /// Periodic, every few seconds.
@@ -220,6 +222,21 @@ impl Session {
         self.state == ConnectorState::Waiting
     }
 
+    /// Whether the connector has the site's tunnels.
+    pub(super) fn is_active(&self) -> bool {
+        self.state == ConnectorState::Active
+    }
+
+    /// Whether it has the current configuration. Before that, a message would overwrite the version that it must report.
+    pub(super) fn is_configured(&self) -> bool {
+        self.is_active() && matches!(self.known_config, KnownConfig::Sent(_))
+    }
+
+    /// Whether it can be a stock Newt.
+    pub(super) fn is_newt(&self) -> bool {
+        !self.of_cluster
+    }
+
     fn handle(&mut self, view: &View<'_>, event: Event) -> Vec<Action> {
         let Some(site) = view.site else {
             return match event {
@@ -237,10 +254,12 @@ impl Session {
             }
             Event::Received(FromConnector::Register(register), _) => self.register(view, site, register),
             Event::Received(FromConnector::HealthStatus(status), _) => self.update_health(site, &status),
-            Event::Received(FromConnector::Blueprint(_), _) => {
-                let message = "blueprints are not supported: publish with pangolinctl or the API".to_owned();
-                let refused = FromNode::BlueprintResult(BlueprintResult { success: false, message });
-                vec![Action::Send(refused, version_of(site))]
+            // `socket` passes them to the node.
+            Event::Received(FromConnector::Blueprint(_) | FromConnector::Containers(_), _) => Vec::new(),
+            // The message has the current version, so the changes of this version must arrive first.
+            Event::Send(message) => {
+                let changes = if self.is_configured() { self.plan_changed(view, site) } else { Vec::new() };
+                [changes, send(vec![*message], site)].concat()
             }
             Event::Received(FromConnector::Disconnecting(_), _) => {
                 vec![Action::Leave, Action::Close("the connector is shutting down")]

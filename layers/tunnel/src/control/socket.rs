@@ -21,10 +21,11 @@ use tokio_tungstenite::{
 use super::{
     Clock, SiteControl,
     attached::{CloseReason, SocketCommand, SocketGuard},
+    blueprints::{Blueprints, NOT_ALLOWED},
     history::History,
     messages::{
-        CONNECTOR_FRAME_MAX, FromConnector, FromNode, MessageError, NODE_MESSAGE_MAX, Nothing, Received,
-        decode, decode_gzip, encode,
+        BlueprintResult, CONNECTOR_FRAME_MAX, FromConnector, FromNode, MessageError, NODE_MESSAGE_MAX,
+        Nothing, Received, decode, decode_gzip, encode,
     },
     session::{Action, Event, Session, View},
 };
@@ -72,6 +73,7 @@ pub(super) struct Socket<S> {
     history: Arc<Mutex<History>>,
     ws: WebSocketStream<S>,
     session: Session,
+    blueprints: Blueprints,
     commit: Option<Commit>,
     last_received: Instant,
     rate_window: (Instant, u32),
@@ -100,6 +102,7 @@ enum Wake {
     Plan(bool),
     Committed(Result<(), String>),
     SocketCommand(Option<SocketCommand>),
+    Published(BlueprintResult),
     RetryRegistration,
     Tick,
 }
@@ -126,6 +129,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             history,
             ws,
             session,
+            blueprints: Blueprints::new(),
             commit: None,
             last_received: start,
             rate_window: (start, 0),
@@ -157,6 +161,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 changed = self.plan.changed() => Wake::Plan(changed.is_ok()),
                 result = finished(&mut self.commit) => Wake::Committed(result),
                 command = self.commands.recv() => Wake::SocketCommand(command),
+                Some(result) = self.blueprints.results.recv(), if self.session.is_configured() => Wake::Published(result),
                 () = sleep(WAITING_INTERVAL), if self.session.is_waiting() => Wake::RetryRegistration,
                 _ = tick.tick() => Wake::Tick,
             };
@@ -179,6 +184,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                     "the site has too many control sockets; the oldest one is closed",
                 )),
                 Wake::SocketCommand(None) => Err(End::new(CloseCode::Away, "the node stops")),
+                Wake::Published(result) => {
+                    self.step(Event::Send(Box::new(FromNode::BlueprintResult(result)))).await
+                }
                 Wake::RetryRegistration => self.step(Event::RetryRegistration).await,
                 Wake::Tick => {
                     ticks = ticks.wrapping_add(1);
@@ -188,7 +196,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             if let Err(end) = step {
                 return end;
             }
+            if let Err(end) = self.follow_permission().await {
+                return end;
+            }
         }
+    }
+
+    /// Starts publishing, and requests the containers, if the site can use blueprints.
+    async fn follow_permission(&mut self) -> Result<(), End> {
+        self.blueprints.update(&*self.site_control, self.site, self.session.is_active());
+        let can_fetch = self.session.is_configured() && self.site_control.allows_blueprints(self.site);
+        if can_fetch && self.blueprints.take_fetch() {
+            return self.step(Event::Send(Box::new(FromNode::FetchContainers(Nothing {})))).await;
+        }
+        Ok(())
+    }
+
+    async fn blueprint(&mut self, text: &str) -> Result<(), End> {
+        self.blueprints.set_file(text, self.session.is_newt());
+        if self.site_control.allows_blueprints(self.site) {
+            return Ok(());
+        }
+        let refused = BlueprintResult { success: false, message: NOT_ALLOWED.to_owned() };
+        self.step(Event::Send(Box::new(FromNode::BlueprintResult(refused)))).await
     }
 
     async fn frame(&mut self, frame: Option<Result<Message, WsError>>) -> Result<(), End> {
@@ -210,6 +240,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => return Ok(()),
         };
         match received {
+            Ok(Received::Known(FromConnector::Blueprint(file), _)) => self.blueprint(&file.blueprint).await,
+            Ok(Received::Known(FromConnector::Containers(list), _)) => {
+                self.blueprints.set_containers(list.containers.unwrap_or_default());
+                Ok(())
+            }
             Ok(Received::Known(message, version)) => self.step(Event::Received(message, version)).await,
             Ok(Received::Unknown(kind)) => {
                 tracing::trace!(site = %self.site, kind, "message ignored");

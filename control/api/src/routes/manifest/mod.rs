@@ -1,6 +1,6 @@
 //! Manifests: export, apply and delete.
 
-mod planning;
+pub(crate) mod planning;
 
 use std::sync::Arc;
 

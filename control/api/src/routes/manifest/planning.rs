@@ -30,11 +30,7 @@ struct NodeServices {
 
 impl Services for NodeServices {
     fn check_secret(&self, kind: SecretKind, secret: &str) -> Result<(), String> {
-        match kind {
-            SecretKind::Pin => check_pin(secret),
-            SecretKind::Password => check_password(secret),
-            SecretKind::Connector => check_secret(secret),
-        }
+        check_manifest_secret(kind, secret)
     }
 
     fn hash(&self, secret: &str, stored: Option<&str>) -> String {
@@ -86,8 +82,23 @@ pub(super) async fn plan(
     Ok(run(hashes).await.map_err(failed)??.0)
 }
 
-/// An unchanged secret keeps its hash, because a new one would sign all visitors out.
-async fn hash_to_store(org: &str, secret: &str, stored: Option<&str>) -> Result<String, HashError> {
+/// Checks the length and the characters of a secret.
+///
+/// # Errors
+/// A text that does not contain the secret.
+pub fn check_manifest_secret(kind: SecretKind, secret: &str) -> Result<(), String> {
+    match kind {
+        SecretKind::Pin => check_pin(secret),
+        SecretKind::Password => check_password(secret),
+        SecretKind::Connector => check_secret(secret),
+    }
+}
+
+/// Returns the hash of a PIN or password. An unchanged one keeps its hash, because a new one would sign all visitors out.
+///
+/// # Errors
+/// The secret is too long, or the node is busy.
+pub async fn hash_to_store(org: &str, secret: &str, stored: Option<&str>) -> Result<String, HashError> {
     let caller = || Caller::Organisation(org.to_owned());
     match stored {
         Some(hash) if password::check(caller(), secret, stored).await? => Ok(hash.to_owned()),

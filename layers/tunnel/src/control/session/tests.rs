@@ -308,17 +308,6 @@ fn the_tunnel_node_is_published_only_for_single_homed_connectors() {
     assert!(!actions.iter().any(|action| matches!(action, Action::Attachment(_))), "{actions:?}");
 }
 
-#[test]
-fn a_rejected_blueprint_names_the_alternative() {
-    let (world, mut session) = (world(), Session::default());
-    let actions =
-        world.on(&mut session, received(FromConnector::Blueprint(serde_json::json!({"blueprint": "{}"}))));
-    let [Action::Send(FromNode::BlueprintResult(result), 5)] = actions.as_slice() else {
-        panic!("{actions:?}")
-    };
-    assert!(!result.success && result.message.contains("pangolinctl"), "{result:?}");
-}
-
 const COMMIT: &str = r#"commit 1 "1.13.0" multi=false"#;
 const CONNECT_1: &str = r#"connect 192.0.2.1:51820 chain="" v6"#;
 

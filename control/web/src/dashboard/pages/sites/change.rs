@@ -1,7 +1,10 @@
 //! Forms that change or remove a site.
 
 use maud::html;
-use pangolin_core::{NodeId, model::SiteSpec};
+use pangolin_core::{
+    NodeId,
+    model::{BlueprintSpec, SiteSpec},
+};
 use pangolin_wire::{
     Failure, Site, SiteSummary,
     endpoints::{DeleteSite, GetSite, GetSiteSettings, PostSite, PostSiteLocal, PostSiteSettings},
@@ -26,6 +29,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/sites/{org}/{name}/disable", |ctx| set_enabled(ctx, false));
     routes.form("/sites/{org}/{name}/enable", |ctx| set_enabled(ctx, true));
     routes.form("/sites/{org}/{name}/local", local);
+    routes.form("/sites/{org}/{name}/blueprints", blueprints);
     routes.form("/sites/{org}/{name}/remove", remove);
 }
 
@@ -185,6 +189,46 @@ async fn local(ctx: PageContext) -> Prepared {
                 names_of(&names, ids).into_iter().fold(command, |command, name| command.with("--node", name))
             }
         }
+    }))
+}
+
+async fn blueprints(ctx: PageContext) -> Prepared {
+    let site = find(&ctx).await?.0.site;
+    let allowed: BlueprintSpec = site.blueprints.clone().unwrap_or_default();
+    let form = ChangeForm::new(format!("What {} can publish", site.name), &PostSiteSettings(site.site_id))
+        .introduction(html! { p.soft { "Its connector can publish resources from a blueprint file, \
+        and from the labels of Docker containers." } })
+        .fields([
+            Field::lines("blueprints.domains", "Domains")
+                .placeholder("apps.example.com")
+                .hint("One on each line. All names below them are included. Empty: the site can't publish."),
+            Field::check("blueprints.withoutLogin", "Allow resources that need no sign-in"),
+            Field::lines("blueprints.ports", "Ports").placeholder("2222/tcp").hint("One on each line."),
+            Field::lines("blueprints.roles", "Roles")
+                .hint("The roles to which it can grant access, one on each line."),
+            Field::number("blueprints.graceSeconds", "Seconds for a restart")
+                .required()
+                .hint("If a container is missing for longer, its resource is disabled."),
+        ])
+        .filled_from(&json!({ "blueprints": allowed }))
+        .warning("Anyone who controls its connector or its containers can publish these names.")
+        .consequence("The resources that it has created outside of these limits are deleted.")
+        .button("Save the site")
+        .notice("Site saved");
+    let form = with_file(form, &site, |body| Ok(json!({ "blueprints": file::renamed(&body["blueprints"]) })));
+    Ok(about(&ctx, &site, form).await?.command(move |command| {
+        let is_off = command.value("blueprints.domains").as_array().is_none_or(Vec::is_empty);
+        let grace = format!("{}s", command.value("blueprints.graceSeconds"));
+        let command = run(command, "site blueprints", &site);
+        if is_off {
+            return command.word("--off");
+        }
+        command
+            .option("--allow", "blueprints.domains")
+            .flag("--without-login", "blueprints.withoutLogin", true)
+            .option("--port", "blueprints.ports")
+            .option("--role", "blueprints.roles")
+            .with("--grace", grace)
     }))
 }
 

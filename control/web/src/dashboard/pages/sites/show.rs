@@ -193,6 +193,11 @@ fn details(status: &SiteSummary) -> Markup {
         [
             ("Short name", html! { (site.org_id) "/" (site.nice_id) }),
             ("Region", optional(site.region.as_ref().map(ToString::to_string))),
+            ("Can publish", optional(site.blueprints.as_ref().map(ToString::to_string))),
+            (
+                "Blueprint warnings",
+                html! { @for (source, texts) in &site.blueprint_warnings { @for text in texts { p { (source) ": " (text) } } } },
+            ),
             ("Connector", optional(version)),
             ("Connects from", optional(active)),
             (
@@ -218,6 +223,9 @@ fn tasks(ctx: &PageContext, status: &SiteSummary) -> Markup {
             @if ctx.can_change(None) {
                 (task("local", "Choose how to reach it", "Nodes in the same network can reach its targets \
                     without a connector."))
+            }
+            @if status.site.local.is_none() {
+                (task("blueprints", "Allow blueprints", "Its connector can publish from a file, or from Docker labels."))
             }
             (task("remove", "Remove the site", "Possible when no resource has a target in it."))
         }

@@ -1,0 +1,69 @@
+//! `pangolinctl site blueprints`, and what `site show` prints about it.
+
+use std::time::Duration;
+
+use pangolin_core::{
+    HostName,
+    model::{BlueprintSpec, PortName, traffic::PortKind},
+    typed::host_name,
+};
+use pangolin_wire::{SettingsChange, Site, endpoints::PostSiteSettings};
+use serde_json::json;
+
+use crate::{args::duration, failure::Failure, names, print, session::Session};
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("permission").required(true).args(["allow", "off"]))]
+pub(crate) struct Args {
+    /// Id, short name or ORG/SHORT-NAME
+    site: String,
+    /// Allow this name and all names below it (can be repeated)
+    #[arg(long, value_parser = host_name, value_name = "DOMAIN")]
+    allow: Vec<HostName>,
+    /// Allow resources that need no sign-in
+    #[arg(long, conflicts_with = "off")]
+    without_login: bool,
+    /// Allow this port, such as 2222/tcp (can be repeated)
+    #[arg(long = "port", conflicts_with = "off", value_name = "PORT")]
+    ports: Vec<PortKind>,
+    /// Allow this role in sso-roles (can be repeated)
+    #[arg(long = "role", conflicts_with = "off", value_name = "ROLE")]
+    roles: Vec<String>,
+    /// Time for which a container can be missing before its resource is disabled [default: 1m]
+    #[arg(long, conflicts_with = "off", value_parser = duration, value_name = "TIME")]
+    grace: Option<Duration>,
+    /// Allow nothing, and delete the resources that the site has created
+    #[arg(long)]
+    off: bool,
+}
+
+pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
+    let id = names::site(session, &args.site).await?;
+    let grace = args.grace.map(|grace| u32::try_from(grace.as_secs()).unwrap_or(u32::MAX));
+    let allowed = BlueprintSpec {
+        domains: args.allow.into_iter().collect(),
+        without_login: args.without_login,
+        ports: args.ports.into_iter().map(PortName).collect(),
+        roles: args.roles.into_iter().collect(),
+        grace_seconds: grace.unwrap_or_else(|| BlueprintSpec::default().grace_seconds),
+    };
+    let change = SettingsChange::of([("blueprints", Some(json!(allowed)))]);
+    let change = change.ok_or_else(|| Failure::usage("nothing to change"))?;
+    session.done(&session.send(PostSiteSettings(id), &change).await?)?;
+    if !session.is_json() {
+        print::remark(&match args.off {
+            true => "The resources that the site has created are deleted.".to_owned(),
+            false => format!("Anyone who controls its connector or containers can now publish {allowed}."),
+        });
+    }
+    Ok(())
+}
+
+/// Returns the warnings of a site, one on each line.
+pub(crate) fn warnings(site: &Site) -> String {
+    let lines = site
+        .blueprint_warnings
+        .iter()
+        .flat_map(|(source, texts)| texts.iter().map(move |text| (source, text)));
+    lines.map(|(source, text)| format!("\nwarning: {source}: {text}")).collect::<Vec<_>>().concat()
+}

@@ -1,0 +1,180 @@
+//! Converts the labels of containers: `pangolin.` and the path of a field in a blueprint.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
+
+use super::{Blueprint, Defaults, Result, SECTIONS, SKIPPED, short_name};
+use crate::why::decision::cut;
+
+/// The start of all labels that are used. Others are dropped when they are read, because they can contain passwords.
+pub const LABEL_PREFIX: &str = "pangolin.";
+/// Maximum number of labels of all containers of a site.
+const LABELS_MAX: usize = 5000;
+/// Maximum number of items of a list.
+const ITEMS_MAX: usize = 100;
+/// Maximum number of names and positions in the path of a field.
+const DEPTH_MAX: usize = 6;
+
+/// A container, with the field names of Newt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Container {
+    /// Its name, which is also its host name in Docker's networks.
+    pub name: String,
+    /// Docker's state, such as `running`.
+    pub state: String,
+    /// The ports that it exposes.
+    #[serde(default)]
+    pub ports: Option<Vec<ContainerPort>>,
+    /// Its labels that begin with [`LABEL_PREFIX`].
+    #[serde(default, deserialize_with = "own_labels")]
+    pub labels: BTreeMap<String, String>,
+}
+
+/// An exposed port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ContainerPort {
+    /// The port inside the container. Docker's own API has the name with a capital.
+    #[serde(alias = "PrivatePort")]
+    pub private_port: u16,
+}
+
+fn own_labels<'de, D: Deserializer<'de>>(from: D) -> std::result::Result<BTreeMap<String, String>, D::Error> {
+    let all = Option::<BTreeMap<String, String>>::deserialize(from)?;
+    Ok(all.into_iter().flatten().filter(|(name, _)| name.starts_with(LABEL_PREFIX)).collect())
+}
+
+/// The labels of one container for one resource.
+struct Part<'a> {
+    container: &'a Container,
+    fields: Result<Value>,
+}
+
+/// Converts the labels of the running containers. Several containers can add targets to one resource.
+///
+/// # Errors
+/// There are too many labels.
+pub fn convert_labels(containers: &[Container], defaults: Defaults<'_>) -> Result<Blueprint> {
+    let mut running: Vec<&Container> = containers.iter().filter(|one| one.state == "running").collect();
+    if running.iter().map(|container| container.labels.len()).sum::<usize>() > LABELS_MAX {
+        return Err(format!("too many labels: the limit is {LABELS_MAX}"));
+    }
+    running.sort_by(|one, other| one.name.cmp(&other.name));
+    let (mut blueprint, mut resources) = (Blueprint::default(), BTreeMap::<&str, Vec<Part<'_>>>::new());
+    for container in running {
+        let (mut own, mut unknown) = (BTreeMap::<&str, Result<Value>>::new(), Vec::new());
+        for (label, value) in &container.labels {
+            let mut parts = label.splitn(4, '.').skip(1);
+            match (parts.next(), parts.next(), parts.next()) {
+                (Some(section), Some(key), Some(path)) if SECTIONS.contains(&section) => {
+                    let known = own.entry(key).or_insert(Ok(Value::Null));
+                    if known.as_mut().is_ok_and(|fields| insert(fields, path, value).is_none()) {
+                        *known = Err(invalid(label));
+                    }
+                }
+                (section, key, _) => {
+                    let shown = cut(label, 100);
+                    blueprint.warnings.push(format!("label {shown:?}: not supported, so it has no effect"));
+                    let is_known = section.is_some_and(|section| SKIPPED.contains(&section));
+                    unknown.extend(key.filter(|_| !is_known).map(|key| (key, label)));
+                }
+            }
+        }
+        // A label with a misspelled section might have protected the resource that it names.
+        for (key, label) in unknown {
+            own.entry(key).and_modify(|known| *known = Err(invalid(label)));
+        }
+        for (key, fields) in own {
+            resources.entry(key).or_default().push(Part { container, fields });
+        }
+    }
+    for (key, parts) in resources {
+        let name = short_name(key).map(String::from).unwrap_or_default();
+        match merge(parts).map_err(|reason| format!("{name}: {reason}")).transpose() {
+            Some(resource) => blueprint.add(key, resource, defaults),
+            None => blueprint.warnings.push(format!("{name}: there are only targets: add full-domain")),
+        }
+    }
+    Ok(blueprint)
+}
+
+fn invalid(label: &str) -> String {
+    format!(
+        "invalid label {:?}: use a form such as pangolin.public-resources.KEY.targets[0].port",
+        cut(label, 200)
+    )
+}
+
+/// Sets the field at a path such as `targets[0].port`. `None` if the path is invalid, or contradicts another one.
+fn insert(mut place: &mut Value, path: &str, text: &str) -> Option<()> {
+    let steps: Vec<&str> = path.split(['.', '[']).take(DEPTH_MAX + 1).collect();
+    if steps.len() > DEPTH_MAX {
+        return None;
+    }
+    for step in steps {
+        let position = step.strip_suffix(']');
+        if place.is_null() {
+            *place = if position.is_some() { Value::Array(Vec::new()) } else { Map::new().into() };
+        }
+        place = match position {
+            Some(position) => {
+                let position = position.parse().ok().filter(|position: &usize| *position < ITEMS_MAX)?;
+                let items = place.as_array_mut()?;
+                items.resize(items.len().max(position + 1), Value::Null);
+                &mut items[position]
+            }
+            None => place.as_object_mut()?.entry(step).or_insert(Value::Null),
+        };
+    }
+    place.is_null().then(|| *place = text.into())
+}
+
+/// Returns the fields of a resource, or `None` if all containers have only targets. Other fields are not merged: otherwise,
+/// the resource could lose its protection when one container stops.
+fn merge(parts: Vec<Part<'_>>) -> Result<Option<Value>> {
+    let (mut first, mut targets) = (None::<(&str, Map<String, Value>)>, Vec::new());
+    for Part { container, fields } in parts {
+        let Value::Object(mut fields) = fields? else { continue };
+        match fields.remove("targets") {
+            Some(Value::Array(own)) => {
+                for target in own.into_iter().filter(|target| !target.is_null()) {
+                    let target = with_defaults(target, container);
+                    targets.extend((!targets.contains(&target)).then_some(target));
+                }
+            }
+            Some(_) => return Err("targets is a list: write targets[0]".to_owned()),
+            None => {}
+        }
+        match &first {
+            _ if fields.is_empty() => {}
+            None => first = Some((container.name.as_str(), fields)),
+            Some((other, known)) if *known != fields => {
+                let (other, name) = (cut(other, 64), cut(&container.name, 64));
+                return Err(format!(
+                    "containers {other:?} and {name:?} have different labels for it: only targets can differ"
+                ));
+            }
+            Some(_) => {}
+        }
+    }
+    let Some((_, mut fields)) = first else { return Ok(None) };
+    if targets.is_empty() {
+        return Err("there is no target: add a label that ends with targets[0].port".to_owned());
+    }
+    fields.insert("targets".to_owned(), targets.into());
+    Ok(Some(fields.into()))
+}
+
+/// Adds the name of the container, and its port if it exposes only one.
+fn with_defaults(mut target: Value, container: &Container) -> Value {
+    if let Value::Object(fields) = &mut target {
+        fields.entry("hostname").or_insert_with(|| container.name.as_str().into());
+        let ports: BTreeSet<u16> = container.ports.iter().flatten().map(|port| port.private_port).collect();
+        if let Some(port) = ports.first().filter(|_| ports.len() == 1) {
+            fields.entry("port").or_insert_with(|| (*port).into());
+        }
+    }
+    target
+}

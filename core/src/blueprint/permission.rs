@@ -1,0 +1,92 @@
+//! Checks what a site can publish, and finds the resources that it can no longer have.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use serde_json::Value;
+
+use super::Result;
+use crate::{
+    id::SiteId,
+    model::{Batch, BlueprintNeeds, BlueprintSpec, Key, Origin, ResourceSpec},
+    name::HostName,
+    state::ClusterState,
+    time::Timestamp,
+    why::decision::cut,
+};
+
+/// Time for which an unpublished resource keeps its ID, its certificate and its links.
+const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Maximum number of resources that one batch deletes, so that it fits into one command.
+const DELETED_MAX: usize = 200;
+
+/// Returns what a site can publish, or `None` if blueprints are off. They are always off for a local site, because its
+/// targets would be addresses in the networks of the nodes.
+#[must_use]
+pub fn permission(state: &ClusterState, site: SiteId) -> Option<&BlueprintSpec> {
+    let site = state.site_spec(site).filter(|site| site.local.is_none())?;
+    Some(&site.blueprints).filter(|allowed| !allowed.domains.is_empty())
+}
+
+/// Returns the origin of a resource that belongs to a site. One that a manifest has adopted does not.
+pub(super) fn origin_of<'a>(state: &ClusterState, spec: &'a ResourceSpec) -> Option<&'a Origin> {
+    let is_same_org =
+        |origin: &&Origin| state.site_spec(SiteId(origin.site)).is_none_or(|site| site.org_id == spec.org_id);
+    spec.origin.as_ref().filter(|_| spec.manifest.is_none()).filter(is_same_org)
+}
+
+impl BlueprintNeeds {
+    pub(super) fn of_entry(entry: &Value) -> Self {
+        let texts = |list: &Value| -> Vec<String> {
+            list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+        };
+        Self {
+            host: entry["host"].as_str().and_then(|host| host.parse().ok()),
+            ports: entry["ports"].as_object().into_iter().flat_map(|ports| ports.keys().cloned()).collect(),
+            roles: texts(&entry["access"]["sign_in"]["roles"]),
+            without_login: entry["access"] == "public"
+                || texts(&entry["rules"]).iter().any(|rule| rule.starts_with("allow")),
+        }
+    }
+
+    /// The error names the option of `pangolinctl site blueprints` that is missing.
+    pub(super) fn check(&self, allowed: &BlueprintSpec) -> Result<()> {
+        let refuse =
+            |what: String, option: &str| Err(format!("{what}: see `pangolinctl site blueprints {option}`"));
+        let is_outside = |host: &&HostName| !allowed.domains.iter().any(|domain| host.is_within(domain));
+        if let Some(host) = self.host.as_ref().filter(is_outside) {
+            return refuse(format!("{host} is not in a domain that the site can use"), "--allow");
+        }
+        if self.without_login && !allowed.without_login {
+            let what = "the site can't publish without `auth`, or with a rule that allows";
+            return refuse(what.to_owned(), "--without-login");
+        }
+        let is_closed = |port: &&String| !allowed.ports.iter().any(|known| known.to_string() == **port);
+        if let Some(port) = self.ports.iter().find(is_closed) {
+            return refuse(format!("the site can't open port {port}"), "--port");
+        }
+        match self.roles.iter().find(|role| !allowed.roles.contains(*role)) {
+            Some(role) => refuse(format!("the site can't use the role {:?}", cut(role, 64)), "--role"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the batch that deletes the resources which their sites can no longer publish, or have not declared for a week.
+#[must_use]
+pub fn withdrawn(state: &ClusterState, now: Timestamp) -> Option<Batch> {
+    let due = state.resource_specs().filter_map(|(id, spec)| {
+        let origin = origin_of(state, spec)?;
+        let allowed = permission(state, SiteId(origin.site));
+        let is_allowed = allowed.is_some_and(|allowed| origin.needs.check(allowed).is_ok());
+        let is_old = !spec.enabled && origin.unpublished.is_some_and(|at| now.since(at.0) >= KEPT_FOR);
+        (!is_allowed || is_old).then_some((id, SiteId(origin.site)))
+    });
+    let (mut batch, mut sites) = (Batch::default(), BTreeSet::new());
+    for (id, site) in due.take(DELETED_MAX) {
+        batch.delete(state, Key::Resource(id));
+        if sites.insert(site) {
+            batch.keep(state, Key::Site(site));
+        }
+    }
+    (!sites.is_empty()).then_some(batch)
+}

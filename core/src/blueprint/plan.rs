@@ -1,0 +1,274 @@
+//! Returns the batch that publishes what a site has declared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::{
+    BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, convert, convert_labels,
+    permission::{origin_of, permission},
+};
+use crate::{
+    access::{principal::Principal, rights::Rights},
+    command::Actor,
+    id::{ResourceId, SiteId},
+    manifest::{self, Manifest, ManifestError, OfSite, PlanOptions, Services},
+    model::{
+        Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Origin, ResourceSpec, SiteSpec,
+        WARNINGS_MAX,
+    },
+    moment::Moment,
+    name::Slug,
+    state::ClusterState,
+    time::Timestamp,
+    why::decision::cut,
+};
+
+/// Maximum number of resources in a blueprint of a site, or in its labels.
+const RESOURCES_MAX: usize = 200;
+/// Maximum number of plans for one input. Each refused resource needs another one.
+const ATTEMPTS_MAX: usize = 20;
+/// Maximum number of characters of a stored warning.
+const WARNING_MAX: usize = 400;
+
+/// What a connector has sent.
+#[derive(Clone, Copy)]
+pub enum Input<'a> {
+    /// A blueprint, as JSON.
+    Text(&'a str),
+    /// All containers.
+    Containers(&'a [Container]),
+}
+
+/// A request of a site to publish.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    /// The site.
+    pub site: SiteId,
+    /// Where the input comes from.
+    pub source: BlueprintSource,
+    /// The input.
+    pub input: Input<'a>,
+    /// The resources that have been [missing](Outcome::missing) for longer than a restart.
+    pub gone: &'a BTreeSet<Slug>,
+    /// The current time.
+    pub now: Timestamp,
+}
+
+/// The result of a [`Request`].
+pub struct Outcome {
+    /// The batch to propose as the site's connector. It has no changes if the input has not changed.
+    pub batch: Batch,
+    /// Why the input, or parts of it, were refused.
+    pub errors: Vec<String>,
+    /// The resources that are still published, although no running container has their labels.
+    pub missing: BTreeSet<Slug>,
+}
+
+struct Planner<'a> {
+    state: &'a ClusterState,
+    request: Request<'a>,
+    site: &'a SiteSpec,
+    /// The resources of the organisation.
+    existing: BTreeMap<&'a Slug, (ResourceId, &'a ResourceSpec)>,
+    accepted: BTreeMap<Slug, Value>,
+    refused: BTreeMap<Slug, String>,
+    /// The resources from this source that the input no longer contains.
+    absent: Vec<&'a Slug>,
+}
+
+/// Returns the changes for a request, or `None` if blueprints are off for the site.
+///
+/// A file is applied completely or not at all, and labels for each resource. In both cases, a refused resource is
+/// unpublished, because the refused part might have protected it.
+#[must_use]
+pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services) -> Option<Outcome> {
+    let (site, allowed) = (state.site_spec(request.site)?, permission(state, request.site)?);
+    let of_org = state.resource_specs().filter(|(_, spec)| spec.org_id == site.org_id);
+    let existing = of_org.filter_map(|(id, spec)| Some((spec.nice_id.as_ref()?, (id, spec)))).collect();
+    let (accepted, refused, absent) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let mut planner = Planner { state, request, site, existing, accepted, refused, absent };
+    let mut warnings = Vec::new();
+    let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first() };
+    let planned = read(request.input, defaults).and_then(|blueprint| {
+        warnings = blueprint.warnings;
+        planner.sort(blueprint.resources, allowed);
+        planner.publish(services)
+    });
+    let mut errors: Vec<String> =
+        planned.as_ref().err().into_iter().chain(planner.refused.values()).cloned().collect();
+    errors.truncate(WARNINGS_MAX);
+    let mut batch = planned.unwrap_or_default();
+    let missing = planner.unpublish(&mut batch);
+    let mut site = site.clone();
+    // The warnings about a container that restarts would disappear and return.
+    if missing.is_empty() || !errors.is_empty() {
+        let texts = errors.iter().chain(&warnings).take(WARNINGS_MAX);
+        let texts: Vec<String> =
+            texts.map(|text| cut(text, WARNING_MAX).replace(char::is_control, " ")).collect();
+        site.blueprint_warnings.insert(request.source.as_str().to_owned(), texts);
+        site.blueprint_warnings.retain(|_, texts| !texts.is_empty());
+    }
+    // The batch is refused if the permission changes in the meantime.
+    let key = Key::Site(request.site);
+    batch.operations.retain(|operation| operation.key != key);
+    batch.put(state, key, &site.into());
+    Some(Outcome { batch, errors, missing })
+}
+
+fn read(input: Input<'_>, defaults: Defaults<'_>) -> Result<Blueprint> {
+    let blueprint = match input {
+        Input::Containers(containers) => convert_labels(containers, defaults)?,
+        Input::Text(text) if text.len() > BLUEPRINT_MAX => {
+            return Err(format!("the blueprint is too large: the limit is {} KiB", BLUEPRINT_MAX >> 10));
+        }
+        Input::Text(text) => {
+            let document = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
+            convert(&document, defaults)?
+        }
+    };
+    match blueprint.resources.len() {
+        ..=RESOURCES_MAX => Ok(blueprint),
+        _ => Err(format!("too many resources: the limit is {RESOURCES_MAX}")),
+    }
+}
+
+impl<'a> Planner<'a> {
+    /// Returns a resource that this site has created from this source.
+    fn own(&self, name: &Slug) -> Option<(ResourceId, &'a ResourceSpec, &'a Origin)> {
+        let (id, spec) = *self.existing.get(name)?;
+        let origin = origin_of(self.state, spec)?;
+        (origin.site == self.request.site.0 && origin.source == self.request.source)
+            .then_some((id, spec, origin))
+    }
+
+    fn sort(&mut self, resources: BTreeMap<Slug, Result<Value>>, allowed: &BlueprintSpec) {
+        let names = self.existing.keys().copied();
+        self.absent =
+            names.filter(|name| !resources.contains_key(*name) && self.own(name).is_some()).collect();
+        for (name, entry) in resources {
+            let checked = entry.and_then(|entry| {
+                self.check(&name, &entry, allowed)
+                    .map(|()| entry)
+                    .map_err(|reason| format!("{name}: {reason}"))
+            });
+            match checked {
+                Ok(entry) => drop(self.accepted.insert(name, entry)),
+                Err(reason) => drop(self.refused.insert(name, reason)),
+            }
+        }
+    }
+
+    fn check(&self, name: &Slug, entry: &Value, allowed: &BlueprintSpec) -> Result<()> {
+        BlueprintNeeds::of_entry(entry).check(allowed)?;
+        let own = self.site.nice_id.as_ref().map(Slug::as_str);
+        if entry["targets"].as_array().into_iter().flatten().any(|target| target["site"].as_str() != own) {
+            return Err("a site can only publish its own targets: remove the field site".to_owned());
+        }
+        let Some((_, spec)) = self.existing.get(name).filter(|_| self.own(name).is_none()) else {
+            return Ok(());
+        };
+        let owner = match (origin_of(self.state, spec), &spec.manifest) {
+            (Some(origin), _) if origin.site != self.request.site.0 => {
+                format!("site {}", self.state.name_of(&Key::Site(SiteId(origin.site))).unwrap_or_default())
+            }
+            (Some(origin), _)
+                if origin.unpublished.is_some() || origin.source == BlueprintSource::Provisioning =>
+            {
+                return Ok(());
+            }
+            (Some(origin), _) => format!("the {} of this site", origin.source.as_str()),
+            (None, Some(manifest)) => format!("the manifest {manifest}"),
+            (None, None) => "an operator".to_owned(),
+        };
+        Err(format!("this resource belongs to {owner}: use another key"))
+    }
+
+    /// Plans the accepted resources, and refuses those that do not fit the cluster.
+    fn publish(&mut self, services: &dyn Services) -> Result<Batch> {
+        for _ in 0..ATTEMPTS_MAX {
+            let error = match self.attempt(services) {
+                Ok(_) if self.request.source != BlueprintSource::Labels && !self.refused.is_empty() => {
+                    return Err("the blueprint was not applied".to_owned());
+                }
+                Ok(batch) => return Ok(batch),
+                Err(error) => error,
+            };
+            let name = error.path.split('.').nth(1).and_then(|name| name.parse::<Slug>().ok());
+            let Some((name, _)) = name.and_then(|name| self.accepted.remove_entry(&name)) else {
+                return Err(error.to_string());
+            };
+            self.refused.insert(name, error.to_string().replacen("resources.", "", 1));
+        }
+        Err("nothing was applied, because too many resources have mistakes".to_owned())
+    }
+
+    fn attempt(&self, services: &dyn Services) -> std::result::Result<Batch, ManifestError> {
+        let Request { site, source, .. } = self.request;
+        let (mut resources, mut origins) = (self.accepted.clone(), BTreeMap::new());
+        for (name, entry) in &mut resources {
+            let old = self.existing.get(name).map(|(_, old)| *old);
+            // Only administrators of the cluster can change these.
+            entry["middlewares"] = old.map(|old| old.middlewares.clone()).unwrap_or_default().into();
+            let is_blocked = old.is_some_and(is_disabled_by_operator);
+            let is_wanted = entry["enabled"] != false;
+            entry["enabled"] = (is_wanted && !is_blocked).into();
+            let (needs, disabled_by_site) = (BlueprintNeeds::of_entry(entry), !is_wanted && !is_blocked);
+            origins.insert(
+                name.clone(),
+                Origin { site: site.0, source, needs, disabled_by_site, unpublished: None },
+            );
+        }
+        let document = json!({
+            "version": manifest::VERSION, "manifest": "blueprint", "org": self.site.org_id, "resources": resources,
+        });
+        let mut manifest = Manifest::read(&document)?;
+        manifest.of_site = Some(OfSite { origins, deleted: self.deleted() });
+        // Without rights, only members of the organisation can be named.
+        let principal = Principal { actor: Actor::Connector(site), rights: Rights::default() };
+        let options = PlanOptions { adopt: true, ..PlanOptions::default() };
+        Ok(manifest::plan(self.state, &manifest, &principal, options, services)?.batch)
+    }
+
+    /// Returns the absent resources of a file. Those of labels stay, unless another one needs their host name or port.
+    fn deleted(&self) -> Vec<Key> {
+        let wanted: Vec<BlueprintNeeds> = self.accepted.values().map(BlueprintNeeds::of_entry).collect();
+        let is_in_the_way = |old: &BlueprintNeeds| {
+            wanted
+                .iter()
+                .any(|new| new.host == old.host || new.ports.iter().any(|port| old.ports.contains(port)))
+        };
+        let absent = self.absent.iter().filter_map(|name| self.own(name));
+        let deleted = absent.filter(|(.., origin)| {
+            self.request.source == BlueprintSource::File || is_in_the_way(&origin.needs)
+        });
+        deleted.map(|(id, ..)| Key::Resource(id)).collect()
+    }
+
+    /// Disables the resources that are refused or gone. Returns those that are only missing so far.
+    fn unpublish(&self, batch: &mut Batch) -> BTreeSet<Slug> {
+        let absent = self.absent.iter().copied().filter(|_| self.request.source == BlueprintSource::Labels);
+        let mut missing = BTreeSet::new();
+        for name in self.refused.keys().chain(absent) {
+            let Some((id, spec, origin)) = self.own(name) else { continue };
+            let key = Key::Resource(id);
+            let is_done = origin.unpublished.is_some() && !spec.enabled;
+            if is_done || batch.changes().any(|operation| operation.key == key) {
+                continue;
+            }
+            if !self.refused.contains_key(name) && !self.request.gone.contains(name) {
+                missing.insert(name.clone());
+                continue;
+            }
+            let (disabled_by_site, unpublished) =
+                (!is_disabled_by_operator(spec), Some(Moment(self.request.now)));
+            let origin = Some(Origin { disabled_by_site, unpublished, ..origin.clone() });
+            batch.put(self.state, key, &ResourceSpec { enabled: false, origin, ..spec.clone() }.into());
+        }
+        missing
+    }
+}
+
+fn is_disabled_by_operator(spec: &ResourceSpec) -> bool {
+    !spec.enabled && spec.origin.as_ref().is_none_or(|origin| !origin.disabled_by_site)
+}

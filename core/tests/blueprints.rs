@@ -1,0 +1,187 @@
+//! What a site can publish with blueprints and labels, and when it is unpublished.
+
+#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
+mod facts;
+
+use std::collections::BTreeSet;
+
+use facts::{
+    full::{commit, find, put, small_cluster},
+    slug,
+};
+use pangolin_core::{
+    ClusterState, HostName, SiteId, Timestamp,
+    access::principal::Principal,
+    blueprint::{self, Container, Input, Outcome, Request},
+    manifest::{self, Manifest, PlanOptions, SecretKind, Services},
+    model::{Batch, BlueprintSource, Kind, ResourceSpec},
+    record::{RecordData, RecordKind},
+};
+use serde_json::{Value, json};
+
+const NOW: Timestamp = Timestamp(1_000_000);
+const PIN: &str = "auth.pincode=012345";
+
+struct PlainHashes;
+
+impl Services for PlainHashes {
+    fn check_secret(&self, _: SecretKind, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn hash(&self, secret: &str, _: Option<&str>) -> String {
+        format!("$argon2id$1${secret}")
+    }
+
+    fn connector_id(&self) -> String {
+        String::new()
+    }
+
+    fn record(&self, _: &HostName, _: RecordKind, _: &str) -> Result<RecordData, String> {
+        Err("no records".to_owned())
+    }
+}
+
+/// Returns a cluster with the sites `a` and `b`, which can use `apps.acme.example`, and the resource `blog` of a manifest.
+fn cluster() -> ClusterState {
+    let site = |id: &str| json!({ "credentials": { "id": id.repeat(15) }, "blueprints": { "domains": ["apps.acme.example"] } });
+    let document = json!({
+        "version": 1, "manifest": "m1", "org": "acme", "domains": { "acme.example": {} },
+        "sites": { "a": site("a"), "b": site("b") }, "resources": { "blog": { "host": "blog.apps.acme.example" } },
+    });
+    let (mut state, manifest) = (small_cluster(), Manifest::read(&document).expect("valid"));
+    let plan =
+        manifest::plan(&state, &manifest, &Principal::operator("root"), PlanOptions::default(), &PlainHashes);
+    commit(&mut state, plan.expect("a plan").batch).expect("accepted");
+    state
+}
+
+fn edit(state: &mut ClusterState, kind: Kind, name: &str, changes: &Value) {
+    let (key, mut batch) = (find(state, kind, name), Batch::default());
+    let changed = state.spec(&key).expect("there").merged(changes).expect("valid");
+    put(&mut batch, state, &key, &changed.to_json());
+    commit(state, batch).expect("accepted");
+}
+
+fn send(state: &mut ClusterState, site: &str, input: Input<'_>, gone: &[&str]) -> Outcome {
+    let site = SiteId(find(state, Kind::Site, site).id().expect("an ID"));
+    let source =
+        if matches!(input, Input::Text(_)) { BlueprintSource::File } else { BlueprintSource::Labels };
+    let gone: BTreeSet<_> = gone.iter().map(|name| slug(name)).collect();
+    let request = Request { site, source, input, gone: &gone, now: NOW };
+    let outcome = blueprint::plan(state, request, &PlainHashes).expect("allowed");
+    commit(state, outcome.batch.clone()).expect("accepted");
+    outcome
+}
+
+/// Sends one container for each key, with the labels `PATH=VALUE`.
+fn labels(state: &mut ClusterState, site: &str, keys: &[(&str, &str)], gone: &[&str]) -> Outcome {
+    let container = |(key, more): &(&str, &str)| {
+        let all = format!("full-domain={key}.apps.acme.example targets[0].port=80 {more}");
+        let labels = all.split(' ').filter_map(|label| label.split_once('='));
+        let labels =
+            labels.map(|(path, value)| (format!("pangolin.public-resources.{key}.{path}"), value.to_owned()));
+        Container {
+            name: (*key).to_owned(),
+            state: "running".to_owned(),
+            ports: None,
+            labels: labels.collect(),
+        }
+    };
+    send(state, site, Input::Containers(&keys.iter().map(container).collect::<Vec<_>>()), gone)
+}
+
+/// Returns whether a resource is enabled, if it exists.
+fn enabled(state: &ClusterState, name: &str) -> Option<bool> {
+    let is_named = |spec: &&ResourceSpec| spec.org_id == slug("acme") && spec.nice_id == Some(slug(name));
+    state.resource_specs().map(|(_, spec)| spec).find(is_named).map(|spec| spec.enabled)
+}
+
+#[test]
+fn a_site_stays_within_its_permission_and_one_mistake_stops_no_other_container() {
+    let mut base = cluster();
+    labels(&mut base, "a", &[("wiki", PIN)], &[]);
+    for (key, more, part) in [
+        ("new", "", "--without-login"),
+        (
+            "new",
+            "auth.pincode=012345 rules[0].action=allow rules[0].match=path rules[0].value=/*",
+            "--without-login",
+        ),
+        ("new", "auth.pincode=012345 full-domain=www.acme.example", "--allow"),
+        ("new", "mode=tcp proxy-port=2222", "--port"),
+        ("new", "auth.sso-enabled=true auth.sso-roles[0]=staff", "--role"),
+        ("new", "auth.sso-enabled=true auth.sso-users[0]=joe@example.com", "has no user"),
+        ("new", "auth.pincode=012345 targets[0].site=a", "its own targets"),
+        ("new", "auth.pincode=012345 full-domain=blog.apps.acme.example", "is taken"),
+        ("blog", PIN, "the manifest m1"),
+        ("wiki", PIN, "site a"),
+    ] {
+        let mut state = base.clone();
+        let errors = labels(&mut state, "b", &[(key, more), ("shop", PIN)], &[]).errors;
+        assert!(matches!(&errors[..], [only] if only.contains(part)), "{more}: {errors:?}");
+        assert_eq!((enabled(&state, "new"), enabled(&state, "shop")), (None, Some(true)));
+        assert!(
+            base.spec_changes(&state)
+                .all(|change| change.before.is_none() || change.key.kind() == Kind::Site)
+        );
+        assert_eq!(labels(&mut state, "b", &[(key, more), ("shop", PIN)], &[]).batch.changes().count(), 0);
+    }
+}
+
+#[test]
+fn a_container_that_has_gone_is_disabled_and_returns_with_its_id() {
+    let mut state = cluster();
+    labels(&mut state, "a", &[("wiki", PIN)], &[]);
+    let before = state.clone();
+    let restart = labels(&mut state, "a", &[], &[]);
+    assert_eq!((restart.batch.changes().count(), restart.missing.len()), (0, 1));
+    labels(&mut state, "a", &[], &["wiki"]);
+    assert_eq!(enabled(&state, "wiki"), Some(false));
+    assert!(blueprint::withdrawn(&state, NOW).is_none());
+    assert!(blueprint::withdrawn(&state, Timestamp(NOW.0 + 7 * 86_400_000)).is_some());
+    labels(&mut state, "a", &[("wiki", PIN)], &[]);
+    assert_eq!(state.specs(), before.specs());
+
+    // A protection that can't be applied unpublishes the resource.
+    labels(&mut state, "a", &[("wiki", "auth.pincode=012345 auth.mtls.enabled=true")], &[]);
+    assert_eq!(enabled(&state, "wiki"), Some(false));
+    // Another key can use the host name of a container that has gone.
+    labels(&mut state, "a", &[("docs", "auth.pincode=012345 full-domain=wiki.apps.acme.example")], &[]);
+    assert_eq!((enabled(&state, "wiki"), enabled(&state, "docs")), (None, Some(true)));
+}
+
+#[test]
+fn the_decisions_of_operators_last() {
+    let mut state = cluster();
+    labels(&mut state, "a", &[("wiki", PIN)], &[]);
+    edit(&mut state, Kind::Resource, "wiki", &json!({ "enabled": false }));
+    labels(&mut state, "a", &[], &["wiki"]);
+    labels(&mut state, "a", &[("wiki", "auth.pincode=012345 enabled=true")], &[]);
+    assert_eq!(enabled(&state, "wiki"), Some(false));
+    for domains in [json!(["other.acme.example"]), json!([])] {
+        let mut state = state.clone();
+        edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "domains": domains } }));
+        let batch = blueprint::withdrawn(&state, NOW).expect("a batch");
+        commit(&mut state, batch).expect("accepted");
+        assert_eq!((enabled(&state, "wiki"), enabled(&state, "blog")), (None, Some(true)));
+    }
+}
+
+#[test]
+fn a_file_is_applied_completely_or_not_at_all() {
+    let file = |state: &mut ClusterState, keys: &[&str]| {
+        let mut resources = json!({});
+        for key in keys {
+            resources[key] =
+                json!({ "full-domain": format!("{key}.apps.acme.example"), "auth": { "pincode": "012345" } });
+        }
+        send(state, "a", Input::Text(&json!({ "public-resources": resources }).to_string()), &[]).errors.len()
+    };
+    let mut state = cluster();
+    assert_eq!(file(&mut state, &["wiki"]), 0);
+    assert_eq!(file(&mut state, &["shop", "blog"]), 2);
+    assert_eq!((enabled(&state, "wiki"), enabled(&state, "shop")), (Some(true), None));
+    assert_eq!(file(&mut state, &["shop"]), 0);
+    assert_eq!((enabled(&state, "wiki"), enabled(&state, "shop")), (None, Some(true)));
+}
