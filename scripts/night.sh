@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Runs the tests that take too long for each change, one after the other, and continues after a failure: 2,000 seeds of the
-# simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night" and
-# "problems" (root), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, the dashboard in every
+# simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night",
+# "problems" and "data" (root), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, the dashboard in every
 # view, WireGuard in Debian's kernel under QEMU, and the installation of the release packages, archives and containers (root).
 # This takes several hours on two cores.
 #
 #     night.sh [--quick] [--only PART,PART...] [--out DIR]
 #
 #     --quick        a tenth of each, to test this script
-#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, fuzz, api, sign-in, dashboard, kernel, packages,
-#                    downloads
+#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, data, fuzz, api, sign-in, dashboard, kernel,
+#                    packages, downloads
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
 # A part that can't run here prints a line `skipped: REASON`. The last line is one JSON object with the result of each part.
@@ -17,10 +17,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-seeds=2000 planted=200 kills=1000 minutes=() quiet=600 fuzz=120 out=target/night only=all quick=false
+seeds=2000 planted=200 kills=1000 minutes=() quiet=600 failovers=200 fuzz=120 out=target/night only=all quick=false
 while [[ $# -gt 0 ]]; do
     case "$1" in
-        --quick) seeds=200 planted=50 kills=100 minutes=(--minutes 5) quiet=60 fuzz=10 quick=true; shift ;;
+        --quick) seeds=200 planted=50 kills=100 minutes=(--minutes 5) quiet=60 failovers=20 fuzz=10 quick=true; shift ;;
         --only) only="$2"; shift 2 ;;
         --out) out="$2"; shift 2 ;;
         -h | --help) sed -n '2,16s/^# \{0,1\}//p' "$0"; exit 0 ;;
@@ -90,6 +90,14 @@ if wanted problems; then
         part problems "$chaos" run --profile problems --quiet "$quiet" --out "$out/problems"
     else
         skip problems "the chaos profile problems needs root"
+    fi
+fi
+if wanted data; then
+    if [[ $EUID -eq 0 ]]; then
+        part data "$chaos" run --profile data --failovers "$failovers" --out "$out/data"
+        part data-witness "$chaos" run --profile data --witness --failovers "$((failovers / 4))" --out "$out/data-witness"
+    else
+        skip data "the chaos profile data needs root"
     fi
 fi
 if wanted fuzz; then

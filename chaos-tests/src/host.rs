@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use nix::unistd::{Gid, User, setgid, setgroups, setuid};
 
 use crate::kernel;
 
@@ -72,6 +73,21 @@ impl Network {
     pub fn within<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
         let thread = self.spawn("within", work)?;
         thread.join().map_err(|_| anyhow::anyhow!("a thread in a network namespace has panicked"))?
+    }
+}
+
+/// Configures a program to run as a user with these supplementary groups. Call this after [`Network::enter`].
+pub(crate) fn switch_user(command: &mut Command, user: &User, groups: Vec<Gid>) {
+    let (uid, gid) = (user.uid, user.gid);
+    #[expect(
+        unsafe_code,
+        reason = "`Command::uid` takes effect before the namespace is entered, which needs root"
+    )]
+    // SAFETY: the closure only makes system calls.
+    unsafe {
+        command.pre_exec(move || {
+            Ok(setgroups(&groups).and_then(|()| setgid(gid)).and_then(|()| setuid(uid))?)
+        });
     }
 }
 

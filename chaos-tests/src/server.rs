@@ -3,7 +3,7 @@
 use std::{
     fs::Permissions,
     net::SocketAddr,
-    os::unix::{fs::PermissionsExt as _, process::CommandExt as _},
+    os::unix::fs::PermissionsExt as _,
     path::PathBuf,
     process::Command,
     time::{Duration, Instant},
@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use nix::{
     sys::signal::{Signal, kill},
-    unistd::{Pid, User, chown, geteuid, setgid, setgroups, setuid},
+    unistd::{Pid, User, chown, geteuid},
 };
 use pangolin_core::model::ServiceKind;
 use pangolin_wire::{ConnectService, ServiceList, random_secret};
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::{COMMAND_TIMEOUT, Cluster, START_TIMEOUT},
-    host::Host,
+    host::{Host, switch_user},
     leftovers,
     process::{self, Process},
 };
@@ -104,17 +104,8 @@ impl Server {
         let mut command = Command::new(program);
         command.current_dir(self.dir.path());
         self.host.configure(&mut command);
-        if let Some(User { uid, gid, .. }) = self.user()? {
-            #[expect(
-                unsafe_code,
-                reason = "`Command::uid` takes effect before the namespace is entered, which needs root"
-            )]
-            // SAFETY: the closure only makes system calls.
-            unsafe {
-                command.pre_exec(move || {
-                    Ok(setgroups(&[]).and_then(|()| setgid(gid)).and_then(|()| setuid(uid))?)
-                });
-            }
+        if let Some(user) = self.user()? {
+            switch_user(&mut command, &user, Vec::new());
         }
         Ok(command)
     }

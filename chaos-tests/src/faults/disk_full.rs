@@ -40,9 +40,9 @@ impl DiskFull {
     }
 }
 
-/// Writes to a file until the disk is full. Returns the number of bytes.
-fn fill_disk(path: &PathBuf) -> Result<u64> {
-    let mut file = File::create(path).context("filling a disk")?;
+/// Appends to a file until the disk is full. Returns the number of bytes.
+pub(crate) fn fill_disk(path: &PathBuf) -> Result<u64> {
+    let mut file = File::options().create(true).append(true).open(path).context("filling a disk")?;
     let mut written = 0;
     for size in [PIECE, 1] {
         let piece = vec![0x5a; size];

@@ -20,6 +20,7 @@ use pangolin_core::model::ServiceKind;
 
 use crate::rng::SeededRng;
 
+pub(crate) use disk_full::fill_disk;
 pub use fault::{Fault, StartedFault};
 
 /// A kind of fault.

@@ -1,5 +1,6 @@
 //! `pangolin-chaos run`: tests a cluster of real processes on virtual hosts with faults under load.
 
+mod data;
 mod figures;
 mod losses;
 mod output;
@@ -13,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -89,6 +90,12 @@ pub struct RunOptions {
     /// Seconds under load before the first fault [default: that of the profile]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub quiet: Option<u64>,
+    /// Number of failovers in the profile data, after every fault has happened once [default: 200]
+    #[arg(long, value_name = "COUNT")]
+    pub failovers: Option<u16>,
+    /// Use two database hosts and a witness in the profile data [default: three database hosts]
+    #[arg(long)]
+    pub witness: bool,
     /// Log filter of the nodes, as for tracing [default: messages for operators]
     #[arg(long)]
     pub log: Option<String>,
@@ -116,6 +123,10 @@ impl RunOptions {
 /// # Errors
 /// The run can't start, or the report can't be written.
 pub async fn run(options: &RunOptions) -> Result<CheckResult> {
+    if matches!(options.profile, Profile::Data | Profile::DataSmoke) {
+        return data::run(options).await;
+    }
+    ensure!(options.failovers.is_none() && !options.witness, "--failovers and --witness need --profile data");
     if options.list {
         for kind in faults::ALL {
             say(&format!("{:<28}{}", kind.name, kind.description));
@@ -130,11 +141,7 @@ pub async fn run(options: &RunOptions) -> Result<CheckResult> {
         kinds.iter().find_map(|kind| missing(kind)).map(|service| format!("{service} is not installed"));
     // Only a fault that was named is necessary.
     if let Some(reason) = network::missing().or(not_installed.filter(|_| !options.faults.is_empty())) {
-        say(&format!("skipped: {reason}"));
-        if !options.possible {
-            say(&json!({ "verdict": CheckResult::Unknown, "skipped": reason }).to_string());
-        }
-        return Ok(CheckResult::Unknown);
+        return Ok(skip(options, &reason));
     }
     if options.possible {
         return Ok(CheckResult::True);
@@ -150,7 +157,7 @@ pub async fn run(options: &RunOptions) -> Result<CheckResult> {
     let recorder = Recorder::new(header(options, seed, &kinds));
     let began = Instant::now();
     let mut problems = Vec::new();
-    match run_until_signal(options, seed, &kinds, &recorder, &mut problems).await {
+    match until_signal(Box::pin(run_steps(options, seed, &kinds, &recorder, &mut problems))).await {
         Ok(true) => {}
         Ok(false) => problems.push("the run was interrupted".to_owned()),
         Err(error) => problems.push(format!("the run could not continue: {error:#}")),
@@ -158,19 +165,22 @@ pub async fn run(options: &RunOptions) -> Result<CheckResult> {
     write_results(options, &recorder.so_far(), &problems, began.elapsed())
 }
 
-/// Creates the test bed, runs the test and removes the test bed. Returns false if the run was interrupted.
-async fn run_until_signal(
-    options: &RunOptions,
-    seed: u64,
-    kinds: &[&'static faults::Kind],
-    recorder: &Recorder,
-    problems: &mut Vec<String>,
-) -> Result<bool> {
+/// Prints why this host does not support the run.
+fn skip(options: &RunOptions, reason: &str) -> CheckResult {
+    say(&format!("skipped: {reason}"));
+    if !options.possible {
+        say(&json!({ "verdict": CheckResult::Unknown, "skipped": reason }).to_string());
+    }
+    CheckResult::Unknown
+}
+
+/// Runs a test. Returns false if it was interrupted.
+async fn until_signal(test: impl Future<Output = Result<()>>) -> Result<bool> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
     tokio::select! {
-        done = run_steps(options, seed, kinds, recorder, problems) => done.map(|()| true),
+        done = test => done.map(|()| true),
         _ = interrupt.recv() => Ok(false),
         _ = terminate.recv() => Ok(false),
         _ = hangup.recv() => Ok(false),
@@ -312,6 +322,12 @@ fn command(options: &RunOptions, seed: u64) -> String {
     }
     if let Some(seconds) = options.quiet {
         text += &format!(" --quiet {seconds}");
+    }
+    if let Some(failovers) = options.failovers {
+        text += &format!(" --failovers {failovers}");
+    }
+    if options.witness {
+        text += " --witness";
     }
     if !options.faults.is_empty() {
         text += &format!(" --faults {}", options.faults.join(","));

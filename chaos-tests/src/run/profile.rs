@@ -15,6 +15,10 @@ pub enum Profile {
     Soak,
     /// Three nodes: ten minutes without faults, what-if for each node, then every fault until the nodes must list its problem
     Problems,
+    /// Three hosts with Postgres and Valkey: 200 failovers by kills, pauses, partitions and full disks
+    Data,
+    /// The same hosts: a switchover, a killed server and a lost host, in about a minute
+    DataSmoke,
 }
 
 /// Durations of faults, from their first effect.
@@ -78,7 +82,8 @@ impl Profile {
         let (quiet, checks_problems) = (seconds(2), false);
         match self {
             // The run ends when every fault has happened: after two minutes, or later on a busy machine.
-            Self::Smoke => ProfileSettings {
+            // The profiles for databases have their own faults and load.
+            Self::Smoke | Self::Data | Self::DataSmoke => ProfileSettings {
                 nodes: 3,
                 duration: minutes(10),
                 // Longer than an election, and longer than the other nodes need to detect a failed node.
@@ -139,6 +144,8 @@ impl Profile {
             Self::Night => "night",
             Self::Soak => "soak",
             Self::Problems => "problems",
+            Self::Data => "data",
+            Self::DataSmoke => "data-smoke",
         }
     }
 }

@@ -200,6 +200,13 @@ impl TestBed {
         Ok(bed)
     }
 
+    /// Mounts an in-memory file system until the test bed is dropped. This needs [`BedOptions::small_disks`].
+    pub(crate) fn mount(&mut self, at: PathBuf, bytes: u64) -> Result<()> {
+        kernel::mount_memory(&at, bytes).context("mounting an in-memory file system")?;
+        self.mounts.push(Mount(at));
+        Ok(())
+    }
+
     /// Returns the network namespace of a host.
     ///
     /// # Errors
