@@ -191,6 +191,7 @@ impl DatabaseHost {
     fn root_command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         command.current_dir(&self.dir).env_clear().env("PATH", "/usr/bin:/bin").env("HOME", &self.dir);
+        command.envs(std::env::var_os("PANGOLIN_LOG").map(|filter| ("PANGOLIN_LOG", filter)));
         self.network.enter(&mut command);
         command
     }
@@ -280,7 +281,7 @@ impl DatabaseHost {
     pub(super) fn delete_old_data(&self) -> Result<(usize, usize)> {
         let (mut rewinds, mut copies) = (0, 0);
         let entries = |dir: &str| fs::read_dir(self.dir.join(dir));
-        for entry in entries("disk/postgres")?.chain(entries("disk/valkey")?) {
+        for entry in entries("disk/postgres")?.chain(entries("disk/valkey-agent")?) {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let (is_wal, is_data) = (name.starts_with("main.wal-"), name.starts_with("main.aside-"));
