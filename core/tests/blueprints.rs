@@ -157,6 +157,10 @@ fn the_decisions_of_operators_last() {
     labels(&mut state, "a", &[("wiki", PIN)], &[]);
     edit(&mut state, Kind::Resource, "wiki", &json!({ "enabled": false }));
     labels(&mut state, "a", &[], &["wiki"]);
+    // The site can't replace the resource, and can't wait until it is deleted.
+    labels(&mut state, "a", &[("docs", "auth.pincode=012345 full-domain=wiki.apps.acme.example")], &[]);
+    assert_eq!(enabled(&state, "docs"), None);
+    assert!(blueprint::withdrawn(&state, Timestamp(NOW.0 + 7 * 86_400_000)).is_none());
     labels(&mut state, "a", &[("wiki", "auth.pincode=012345 enabled=true")], &[]);
     assert_eq!(enabled(&state, "wiki"), Some(false));
     for domains in [json!(["other.acme.example"]), json!([])] {

@@ -50,5 +50,5 @@ pub(super) fn rules(rules: Vec<Fields>) -> Result<Vec<String>> {
             .push((priority, convert_rule(action, &kind, &value).map_err(|error| rule.error("", &error))?));
     }
     converted.sort_by_key(|(priority, _)| *priority);
-    Ok(converted.into_iter().map(|(_, rule)| rule).collect())
+    Ok(converted.into_iter().flat_map(|(_, rules)| rules).collect())
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 pub use labels::{Container, ContainerPort, LABEL_PREFIX, convert_labels};
 pub use permission::{permission, withdrawn};
 pub use plan::{Input, Outcome, Request, plan};
-pub use rules::convert_rule;
+pub use rules::{PRIVATE_NETWORKS, convert_match, convert_rule};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 

@@ -78,7 +78,9 @@ pub fn withdrawn(state: &ClusterState, now: Timestamp) -> Option<Batch> {
         let origin = origin_of(state, spec)?;
         let allowed = permission(state, SiteId(origin.site));
         let is_allowed = allowed.is_some_and(|allowed| origin.needs.check(allowed).is_ok());
-        let is_old = !spec.enabled && origin.unpublished.is_some_and(|at| now.since(at.0) >= KEPT_FOR);
+        let is_old = !spec.enabled
+            && origin.disabled_by_site
+            && origin.unpublished.is_some_and(|at| now.since(at.0) >= KEPT_FOR);
         (!is_allowed || is_old).then_some((id, SiteId(origin.site)))
     });
     let (mut batch, mut sites) = (Batch::default(), BTreeSet::new());

@@ -231,6 +231,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the absent resources of a file. Those of labels stay, unless another one needs their host name or port.
+    /// One that an operator has disabled always stays, or the site could create it again.
     fn deleted(&self) -> Vec<Key> {
         let wanted: Vec<BlueprintNeeds> = self.accepted.values().map(BlueprintNeeds::of_entry).collect();
         let is_in_the_way = |old: &BlueprintNeeds| {
@@ -239,8 +240,9 @@ impl<'a> Planner<'a> {
                 .any(|new| new.host == old.host || new.ports.iter().any(|port| old.ports.contains(port)))
         };
         let absent = self.absent.iter().filter_map(|name| self.own(name));
-        let deleted = absent.filter(|(.., origin)| {
-            self.request.source == BlueprintSource::File || is_in_the_way(&origin.needs)
+        let deleted = absent.filter(|(_, spec, origin)| {
+            !is_disabled_by_operator(spec)
+                && (self.request.source == BlueprintSource::File || is_in_the_way(&origin.needs))
         });
         deleted.map(|(id, ..)| Key::Resource(id)).collect()
     }

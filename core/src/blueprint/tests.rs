@@ -157,21 +157,37 @@ fn labels_are_converted_or_refused() {
 
 #[test]
 fn rules_are_converted_or_refused() {
-    for (action, kind, value, expected) in [
-        ("ACCEPT", "CIDR", "10.0.0.0/8", Some("allow net 10.0.0.0/8")),
-        ("DROP", "IP", "192.0.2.7", Some("deny net 192.0.2.7")),
-        ("pass", "path", "my docs/*", Some("pass path /my%20docs/*")),
-        ("deny", "country", "ALL", Some("deny")),
-        ("deny", "country_is_not", "DE", Some("deny country not DE")),
-        ("deny", "asn", "AS64496", Some("deny asn 64496")),
-        ("deny", "method", "post, put", Some("deny method POST,PUT")),
-        ("deny", "region", "150", None),
-        ("deny", "ip", "192.0.2.7 and path /a", None),
-        ("deny", "path", "", None),
-        ("block", "ip", "192.0.2.7", None),
+    for (kind, value, expected) in [
+        ("IP", "2001:db8::1", Some("deny net 2001:db8::1")),
+        ("cidr", "192.0.2.7/24", Some("deny net 192.0.2.0/24")),
+        ("PATH", "admin//*/", Some("deny path /admin/*")),
+        ("path", "/a,/my docs", Some("deny path /a%2C/my%20docs")),
+        ("COUNTRY", "de", Some("deny country DE")),
+        ("country", "ALL", Some("deny net not PRIVATE")),
+        ("country_is_not", "DE", Some("deny net PRIVATE; deny country not DE")),
+        ("COUNTRY_IS_NOT", "ALL", Some("")),
+        ("asn", "AS64496", Some("deny asn 64496")),
+        ("asn", "AS0", Some("deny net not PRIVATE")),
+        ("method", "post, put", Some("deny method POST,PUT")),
+        ("METHOD", "GET", Some("deny method GET and method not HEAD")),
+        ("method", "not,GET", None),
+        ("method", "not GET", None),
+        ("path", "/a?*", None),
+        ("path", "/a/**", None),
+        ("path", "", None),
+        ("country", "DE and path /a", None),
+        ("country", "ZZ", None),
+        ("country", "all", None),
+        ("ip", "not 192.0.2.7", None),
+        ("ip", "0.0.0.0/0", None),
+        ("region", "150", None),
+        ("weather", "rain", None),
     ] {
-        assert_eq!(convert_rule(action, kind, value).ok().as_deref(), expected, "{kind} {value}");
+        let found = convert_rule("deny", kind, value).ok();
+        let found = found.map(|rules| rules.join("; ").replace(PRIVATE_NETWORKS, "PRIVATE"));
+        assert_eq!(found.as_deref(), expected, "{kind} {value}");
     }
+    assert!(convert_rule("block", "ip", "192.0.2.7").is_err());
 }
 
 #[test]

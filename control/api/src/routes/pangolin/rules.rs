@@ -2,7 +2,12 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use pangolin_core::{ResourceId, access::print_rule, model::AccessSpec};
+use pangolin_core::{
+    ResourceId,
+    access::print_rule,
+    blueprint::{PRIVATE_NETWORKS, convert_match},
+    model::AccessSpec,
+};
 use pangolin_wire::{
     Code, ResourceRule, ResourceRuleList, RuleAction, RuleMatch, SetAccess, SetResourceRule,
     endpoints::{DeleteResourceRule, GetResourceRules, PostResourceRule, PutResourceRule},
@@ -140,7 +145,10 @@ async fn store(
     };
     let response = change(call, resource, &named, edit).await?;
     Ok(response.map(|access| {
-        (render(resource, number, access.rules.get(&number).map_or("off", String::as_str)), access.warnings)
+        let rule = render(resource, number, access.rules.get(&number).map_or("off", String::as_str));
+        let mut warnings = access.warnings;
+        warnings.extend(private_warning(&rule));
+        (rule, warnings)
     }))
 }
 
@@ -170,54 +178,45 @@ fn text_of(wanted: &SetResourceRule, before: Option<&str>) -> Result<String, Api
         let action = wanted.action.or_else(|| before?.0);
         let action =
             action.ok_or_else(|| missing("action").hint("A disabled rule does not keep its action."))?;
-        // In Pangolin, such a rule does not match an address with an unknown location.
-        if conditions.is_empty() && action != RuleAction::Drop {
-            return Err(unsupported("value", "ALL only works with DROP"));
-        }
         word = ACTIONS.iter().find(|(known, _)| *known == action).map_or(word, |(_, word)| word);
     }
     Ok(format!("{word} {conditions}").trim_end().to_owned())
 }
 
-/// Converts a match and its value to a condition. The parser of rules checks the value.
+/// Converts a match and its value to the conditions of one rule. `COUNTRY_IS_NOT` would need a second rule for private
+/// addresses, which has no number of its own: [`private_warning`] reports this.
 fn condition(kind: RuleMatch, value: &str) -> Result<String, ApiFailure> {
-    let values: Vec<&str> = value.split(',').map(str::trim).collect();
-    // A value must not become another part of the rule.
-    let is_word = |value: &&str| {
-        !value.is_empty()
-            && !value.contains(char::is_whitespace)
-            && (kind == RuleMatch::Path || !["and", "not"].contains(&value.to_lowercase().as_str()))
+    let kind = match kind {
+        RuleMatch::Cidr => "cidr",
+        RuleMatch::Ip => "ip",
+        RuleMatch::Path => "path",
+        RuleMatch::Country => "country",
+        RuleMatch::CountryIsNot => "country_is_not",
+        RuleMatch::Asn => "asn",
+        RuleMatch::Method => "method",
     };
-    if !values.iter().all(is_word) || (values.len() > 1 && kind != RuleMatch::Method) {
-        return Err(unsupported(
-            "value",
-            "use one value without spaces or commas. In a path, write %20 and %2C",
-        ));
-    }
-    let value = values.join(",");
-    let upper = value.to_uppercase();
-    Ok(match kind {
-        RuleMatch::Country | RuleMatch::Asn if upper == ALL => String::new(),
-        RuleMatch::Asn if upper == "AS0" => String::new(),
-        RuleMatch::Ip if value.contains('/') => {
-            return Err(unsupported("value", "use the match CIDR for a network"));
-        }
-        RuleMatch::Path if value.contains('?') => {
-            return Err(unsupported("value", "rules don't see the query"));
-        }
-        RuleMatch::Ip | RuleMatch::Cidr => format!("net {value}"),
-        RuleMatch::Path => format!("path /{}", value.strip_prefix('/').unwrap_or(&value)),
-        RuleMatch::Country => format!("country {upper}"),
-        RuleMatch::CountryIsNot => format!("country not {upper}"),
-        RuleMatch::Asn => format!("asn {}", upper.strip_prefix("AS").unwrap_or(&upper)),
-        RuleMatch::Method => format!("method {upper}"),
-    })
+    let mut rules = convert_match(kind, value).map_err(|error| ApiFailure::invalid(error).field("value"))?;
+    rules
+        .pop()
+        .ok_or_else(|| ApiFailure::invalid("this rule matches no request: use a country").field("value"))
+}
+
+/// Returns a warning if Pangolin would also apply a rule to private addresses.
+fn private_warning(rule: &ResourceRule) -> Option<String> {
+    let text = "unlike in Pangolin, COUNTRY_IS_NOT does not match private addresses: add CIDR rules for them";
+    (rule.enabled && rule.kind == Some(RuleMatch::CountryIsNot)).then(|| text.to_owned())
 }
 
 /// The reverse of [`condition`]; none if Pangolin has no such condition.
 fn match_of(conditions: &str) -> Option<(RuleMatch, String)> {
+    let lacks_head =
+        |list: &str| list.split(',').any(|name| name == "GET") && !list.split(',').any(|name| name == "HEAD");
     Some(match conditions.split_whitespace().collect::<Vec<_>>()[..] {
-        [] => (RuleMatch::Country, ALL.to_owned()),
+        ["net", "not", PRIVATE_NETWORKS] => (RuleMatch::Country, ALL.to_owned()),
+        ["method", methods, "and", "method", "not", "HEAD"] if lacks_head(methods) => {
+            (RuleMatch::Method, methods.to_owned())
+        }
+        ["method", methods] if lacks_head(methods) => (RuleMatch::Method, format!("{methods},HEAD")),
         ["method", methods] => (RuleMatch::Method, methods.to_owned()),
         [.., values] if values.contains(',') => return None,
         ["net", network] => {
@@ -256,22 +255,25 @@ mod tests {
 
     #[test]
     fn conditions_are_converted_in_both_directions() {
+        let public = format!("net not {PRIVATE_NETWORKS}");
         for (kind, value, text) in [
             (RuleMatch::Ip, "192.0.2.7", "net 192.0.2.7/32"),
             (RuleMatch::Cidr, "2001:db8::/32", "net 2001:db8::/32"),
             (RuleMatch::Path, "/admin/*", "path /admin/*"),
             (RuleMatch::Country, "DE", "country DE"),
-            (RuleMatch::Country, "ALL", ""),
+            (RuleMatch::Country, "ALL", public.as_str()),
             (RuleMatch::CountryIsNot, "DE", "country not DE"),
             (RuleMatch::Asn, "AS64496", "asn 64496"),
             (RuleMatch::Method, "POST,PUT", "method POST,PUT"),
+            (RuleMatch::Method, "GET", "method GET and method not HEAD"),
         ] {
             let rule = format!("1 deny {}", condition(kind, value).expect(value));
             let (_, printed) = print_rule(&rule).expect(value);
             assert_eq!(split(&printed).1, text);
             assert_eq!(match_of(text), Some((kind, value.to_owned())));
         }
-        for text in ["net not 10.0.0.0/8", "country DE,AT", "path /a and method GET", "device"] {
+        assert_eq!(match_of("method GET"), Some((RuleMatch::Method, "GET,HEAD".to_owned())));
+        for text in ["", "net not 10.0.0.0/8", "country DE,AT", "path /a and method GET", "device"] {
             assert_eq!(match_of(text), None, "{text}");
         }
     }
@@ -279,8 +281,7 @@ mod tests {
     #[test]
     fn values_cannot_change_the_meaning_of_a_rule() {
         for (kind, value) in [
-            (RuleMatch::Path, "/a,/*"),
-            (RuleMatch::Path, "/a /*"),
+            (RuleMatch::CountryIsNot, "ALL"),
             (RuleMatch::Path, "/login?auto=0"),
             (RuleMatch::Path, ""),
             (RuleMatch::Method, "not,GET"),
