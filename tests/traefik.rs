@@ -1,7 +1,9 @@
 //! Three nodes beside a real Traefik, which has the public port on two hosts and is behind the node on one.
 
 use std::{
+    fs::Permissions,
     net::{Ipv4Addr, SocketAddr},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -50,6 +52,7 @@ fn start_traefik(program: &Path, cluster: &Cluster, position: usize) -> Traefik 
         "middlewares": { "mark": { "headers": { "customResponseHeaders": { "x-mark": "yes" } } } },
     } });
     std::fs::create_dir(&directory).expect("created");
+    std::fs::set_permissions(&directory, Permissions::from_mode(0o2750)).expect("changed");
     std::fs::write(directory.join("own.yml"), format!("{own:#}")).expect("written");
 
     let [listener, https, http] = [(); 3].map(|()| SocketAddr::new(node.address, free_port(cluster)));

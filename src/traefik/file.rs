@@ -14,6 +14,8 @@ const NAME: &str = "pangolin-cluster.yml";
 const TEMPORARY: &str = ".pangolin-cluster.new";
 /// The file contains private keys. Traefik reads it as a member of its group.
 const MODE: u32 = 0o640;
+/// The bit with which new files get the group of their directory.
+const SET_GROUP_ID: u32 = 0o2000;
 
 /// The file of a node. A file with the same name and another first line is never changed.
 pub struct TraefikFile {
@@ -46,6 +48,7 @@ impl TraefikFile {
         if self.read()?.as_deref() == Some(content.as_bytes()) {
             return Ok(());
         }
+        self.check_directory()?;
         let new = self.path.with_file_name(TEMPORARY);
         let write = || {
             // It might remain from a crash.
@@ -62,6 +65,20 @@ impl TraefikFile {
             let _ = fs::remove_file(&new);
             self.explain("write", &error)
         })
+    }
+
+    /// Checks that the file gets the group of the directory. With the node's group, its other members could read the keys.
+    /// Traefik could not read the file, and would then reject all files in the directory.
+    fn check_directory(&self) -> Result<(), String> {
+        let directory = self.path.parent().unwrap_or(&self.path);
+        let metadata = fs::metadata(directory).map_err(|error| self.explain("write", &error))?;
+        if metadata.permissions().mode() & SET_GROUP_ID == 0 {
+            let directory = directory.display();
+            return Err(format!(
+                "new files in {directory} don't get its group: set Traefik's group with chgrp, and run `chmod g+s {directory}`"
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the content after the first line. None if there is no file.
@@ -97,6 +114,9 @@ fn only_the_own_file_is_replaced_and_removed() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = |node: &str| TraefikFile::new(directory.path(), &node.parse().expect("a name"));
     let (own, other) = (file("n1"), file("n2"));
+    fs::set_permissions(directory.path(), Permissions::from_mode(0o750)).expect("changed");
+    assert!(own.replace("one").is_err_and(|reason| reason.contains("chmod g+s")));
+    fs::set_permissions(directory.path(), Permissions::from_mode(0o2750)).expect("changed");
     fs::write(directory.path().join(TEMPORARY), "left over").expect("written");
     assert_eq!((own.replace("one"), own.replace("two")), (Ok(()), Ok(())));
     assert_eq!(fs::metadata(&own.path).expect("a file").permissions().mode() & 0o777, MODE);

@@ -108,7 +108,8 @@ mod tests {
     fn redirects_keep_host_path_and_query_and_add_the_port() {
         for (host, uri, port, expected) in [
             ("A.example:8080", "/x?y=1", 443, "https://a.example/x?y=1"),
-            ("a.example", "/x?p_token=id.secret&y=1", 443, "https://a.example/x?y=1"),
+            ("a.example", "/x?p_token=token-id.a-secret&y=1", 443, "https://a.example/x?y=1"),
+            ("a.example", "/x?p_token=1", 443, "https://a.example/x?p_token=1"),
             ("a.example", "http://a.example/", 8443, "https://a.example:8443/"),
         ] {
             let request = Request::builder().uri(uri).header("host", host).body(()).expect("a request");

@@ -4,7 +4,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header, request::Parts, uri::PathAndQuery,
 };
-use pangolin_core::access::RequestKind;
+use pangolin_core::access::{RequestKind, read_access_key};
 
 use crate::{
     cookies::cookie_values,
@@ -145,15 +145,21 @@ pub(super) fn token(headers: &HeaderMap) -> Option<String> {
     })
 }
 
-/// Returns the first token in the query, and the path with the other parameters. None if there is no token parameter.
+/// Returns the token in a parameter, `NAME=VALUE`. A value of another form belongs to the service.
+fn token_in_parameter(pair: &str) -> Option<String> {
+    // The dot is the only character of a token that some encoders replace.
+    let token = pair.strip_prefix(TOKEN_PARAMETER)?.replace("%2E", ".").replace("%2e", ".");
+    read_access_key(&token)?;
+    Some(token)
+}
+
+/// Returns the first token in the query, and the path with the other parameters. None if there is no token.
 pub(crate) fn split_token_in_query(uri: &Uri) -> Option<(String, PathAndQuery)> {
     let query = uri.query()?;
-    let token = query.split('&').find_map(|pair| pair.strip_prefix(TOKEN_PARAMETER))?;
-    let others: Vec<&str> = query.split('&').filter(|pair| !pair.starts_with(TOKEN_PARAMETER)).collect();
+    let token = query.split('&').find_map(token_in_parameter)?;
+    let others: Vec<&str> = query.split('&').filter(|pair| token_in_parameter(pair).is_none()).collect();
     let separator = if others.is_empty() { "" } else { "?" };
     let rest = format!("{}{separator}{}", uri.path(), others.join("&")).parse();
-    // The dot is the only character of a token that some encoders replace.
-    let token = token.replace("%2E", ".").replace("%2e", ".");
     Some((token, rest.unwrap_or_else(|_| PathAndQuery::from_static("/"))))
 }
 
@@ -169,9 +175,9 @@ pub(super) fn take_token_in_query(head: &mut Parts) -> Option<String> {
 /// Returns whether the address of the previous page can contain a share link or a token.
 pub(super) fn has_key(referer: &HeaderValue) -> bool {
     let referer = referer.as_bytes();
-    let mut parameters = referer.split(|byte| b"?&".contains(byte)).skip(1);
+    let mut parameters = referer.split(|byte| b"?&#".contains(byte)).skip(1);
     memchr::memmem::find(referer, OWN_PATHS.as_bytes()).is_some()
-        || parameters.any(|pair| pair.starts_with(TOKEN_PARAMETER.as_bytes()))
+        || parameters.any(|pair| std::str::from_utf8(pair).ok().and_then(token_in_parameter).is_some())
 }
 
 /// Removes an access token from the address and returns it: `/.pangolin/t/ID.SECRET/PATH` becomes `/PATH`. The service must
@@ -314,9 +320,15 @@ mod tests {
     #[test]
     fn access_tokens_are_taken_out_of_the_query() {
         for (uri, token, rest) in [
-            ("/a?p_token=id.secret", Some("id.secret"), "/a"),
-            ("/a?b=%2F&p_token=id%2Esecret&c", Some("id.secret"), "/a?b=%2F&c"),
-            ("https://a.example/?p_token=a.b&p_token=c.d", Some("a.b"), "https://a.example/"),
+            ("/a?p_token=token-id.a-secret", Some("token-id.a-secret"), "/a"),
+            ("/a?b=%2F&p_token=token-id%2Ea-secret&c", Some("token-id.a-secret"), "/a?b=%2F&c"),
+            (
+                "https://a.example/?p_token=token-id.a-secret&p_token=other-id.b-secret",
+                Some("token-id.a-secret"),
+                "https://a.example/",
+            ),
+            ("/a?p_token=1&p_token=token-id.a-secret", Some("token-id.a-secret"), "/a?p_token=1"),
+            ("/a?p_token=0123456789abcdef&p_token=", None, "/a?p_token=0123456789abcdef&p_token="),
             ("/a?app_token=1&b=p_token=2", None, "/a?app_token=1&b=p_token=2"),
         ] {
             let mut head = head("GET", &[]);
