@@ -275,6 +275,8 @@ async fn deletions_include_the_objects_that_use_an_organisation_or_a_site() {
         (format!("/v1/site/{lab}"), 200, [2, 3, 2]),
         (format!("/v1/site/{shop}?deleteResources=true"), 200, [1, 2, 1]),
         ("/org/club".to_owned(), 409, [1, 2, 1]),
+        ("/v1/org/club?dryRun=true".to_owned(), 400, [1, 2, 1]),
+        ("/v1/org/club?deleteResources=false".to_owned(), 400, [1, 2, 1]),
         ("/v1/org/club".to_owned(), 200, [0, 1, 0]),
     ] {
         let response = TestCaller::operator().call(&server, &format!("DELETE {path}"), Value::Null).await;

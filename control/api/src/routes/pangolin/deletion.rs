@@ -13,10 +13,16 @@ pub(crate) async fn delete(call: &Call, key: Key) -> Result<ApiResponse<()>, Api
     if !call.request.is_pangolin {
         return Ok(ApiResponse::without_data(call.delete(key).await?.revision, message));
     }
-    let with_resources = match call.query_pairs().iter().rfind(|(name, _)| name == "deleteResources") {
-        Some((name, text)) => <bool as Parameter>::parse(name, text)?,
-        None => false,
-    };
+    let mut with_resources = false;
+    // An ignored parameter, such as `dryRun`, could delete more than the caller expects.
+    for (name, text) in call.query_pairs() {
+        if name != "deleteResources" || !matches!(key, Key::Site(_)) {
+            return Err(ApiFailure::invalid(format!(
+                "unknown parameter {name:?}: use only deleteResources, and only for a site"
+            )));
+        }
+        with_resources = <bool as Parameter>::parse(&name, &text)?;
+    }
     let changed = call.delete_with(&key, |state| dependents(state, &key, with_resources)).await?;
     let compared = call.compare(&changed);
     let deleted =
