@@ -7,11 +7,11 @@ use std::{
 
 use pangolin_core::{RoleId, Slug};
 use pangolin_wire::{
-    CertificateList, ClientResponse, ImportCertificate, ImportUser, ImportedUser, RoleList,
+    CertificateList, ClientResponse, ImportCertificate, ImportUser, ImportedUser, RoleList, Settings,
     UpdateControlAliases,
     endpoints::{
-        GetCertificates, GetManifest, GetOrg, GetRoles, PostControlAliases, PostOrgSignIn, PutCertificate,
-        PutImportedUser, PutOrg, PutRole,
+        GetCertificates, GetManifest, GetOrg, GetRoles, GetSettings, PostControlAliases, PostOrgSignIn,
+        PutCertificate, PutImportedUser, PutOrg, PutRole,
     },
 };
 use serde::de::DeserializeOwned;
@@ -73,8 +73,11 @@ pub(super) async fn run(session: &Session, args: &Args) -> Result<(), Failure> {
     }
     let mut certificates = 0;
     if !manifests.is_empty() {
-        if !credentials.aliases.is_empty() {
-            let request = UpdateControlAliases { add: credentials.aliases.clone(), remove: Vec::new() };
+        let settings: Settings = session.parse_exact(&session.call(GetSettings).await?)?;
+        // The old name can be the control host itself.
+        let aliases = credentials.aliases.iter().filter(|name| **name != settings.control_host);
+        let request = UpdateControlAliases { add: aliases.cloned().collect(), remove: Vec::new() };
+        if !request.add.is_empty() {
             session.send(PostControlAliases, &request).await?;
         }
         certificates = import_certificates(session, &credentials.certificates).await?;
