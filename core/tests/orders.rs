@@ -646,6 +646,24 @@ fn revoked_certificates_are_replaced_but_imported_ones_are_not_renewed() {
 }
 
 #[test]
+fn a_public_wildcard_replaces_an_imported_certificate_before_it_expires() {
+    use pangolin_core::certificates::certificates_unneeded;
+
+    let mut cluster = TestCluster::new(vec![issuer()]);
+    let Body::CertificateIssued(own) = certificate(vec![host("own.demo.test")]) else {
+        panic!("a certificate")
+    };
+    let end = NOW + DAY;
+    cluster.change(C::Imported(CertificateIssued { not_before: NOW, not_after: end, ..*own }));
+    let id = cluster.state.certificates().values().find(|c| c.not_after == end).expect("imported").id;
+    let is_deleted = |cluster: &TestCluster, now| certificates_unneeded(&cluster.state, now).contains(&id);
+    assert!(!is_deleted(&cluster, end), "there is no other certificate");
+    cluster.issue();
+    assert!(!is_deleted(&cluster, NOW));
+    assert!(is_deleted(&cluster, NOW + DAY * 47 / 48));
+}
+
+#[test]
 fn dns_has_records_for_challenges_and_caa() {
     let mut cluster = TestCluster::new(vec![issuer()]);
     let caa = cluster.dns_records("demo.test", RecordKind::Caa).expect("CAA");

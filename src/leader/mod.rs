@@ -299,7 +299,7 @@ impl LeaderTasks {
                     Err(reason) => warn!(?names, reason, "failed to issue a certificate, trying again"),
                 }
             }
-            for id in certificates_unneeded(&state) {
+            for id in certificates_unneeded(&state, now) {
                 let cause = Cause::new(Actor::Leader(self.ctx.node), "its names are no longer needed");
                 if let Err(reason) = self.commit(cause, fence, Body::CertificateRemoved(id)).await {
                     warn!(certificate = %id, reason, "failed to delete an unneeded certificate, trying again");

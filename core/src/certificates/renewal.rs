@@ -18,6 +18,9 @@ use crate::{
     why::decision::Aspect,
 };
 
+/// How long before its end an imported certificate is deleted, if the cluster has its own one for the names.
+const IMPORTED_MARGIN: Duration = Duration::from_secs(3600);
+
 /// Returns the names of each certificate that the internal issuer must create: it is missing or due for renewal. If
 /// there are public issuers, this includes only certificates that visitors need until a public one is issued.
 #[must_use]
@@ -48,14 +51,19 @@ pub fn certificates_due(state: &ClusterState, now: Timestamp) -> Vec<Vec<HostNam
 }
 
 /// Returns the certificates that are no longer necessary, because their domain or resource was removed. This includes
-/// pending ones. An imported certificate is necessary as long as one of its names is published.
+/// pending ones. An imported certificate is necessary as long as one of its names is published, unless it is about to
+/// expire and public certificates cover all its names. The edge would prefer it to a wildcard, even after its end.
 #[must_use]
-pub fn certificates_unneeded(state: &ClusterState) -> Vec<CertificateId> {
+pub fn certificates_unneeded(state: &ClusterState, now: Timestamp) -> Vec<CertificateId> {
     let wanted: BTreeSet<Vec<HostName>> = certificates_wanted(state).into_iter().collect();
     let issuance = state.issuance();
+    let soon = now + IMPORTED_MARGIN;
+    let public = CoveredNames::of(state, |c, source| *source != Source::Imported && c.not_after > soon);
+    let is_replaced = |c: &Certificate| c.not_after <= soon && c.names.iter().all(|name| public.covers(name));
     let needed = |certificate: &&Certificate| {
         wanted.contains(&certificate.names)
             || (issuance.sources.get(&certificate.id) == Some(&Source::Imported)
+                && !is_replaced(certificate)
                 && certificate.names.iter().any(|name| served_below(state, name).is_some()))
     };
     let certificates = state.certificates().values().filter(|c| !needed(c)).map(|c| c.id);

@@ -40,7 +40,7 @@ impl Lab {
         for names in certificates_due(&self.state, self.now) {
             self.apply(Body::CertificateIssued(Box::new(certificate(names))));
         }
-        for id in certificates_unneeded(&self.state) {
+        for id in certificates_unneeded(&self.state, self.state.time()) {
             self.apply(Body::CertificateRemoved(id));
         }
         self.state.direct_names().iter().map(ToString::to_string).collect()
