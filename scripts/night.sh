@@ -9,7 +9,7 @@
 #
 #     --quick        a tenth of each, to test this script
 #     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, data, fuzz, api, sign-in, dashboard, kernel,
-#                    packages, downloads
+#                    packages, databases, downloads
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
 # A part that can't run here prints a line `skipped: REASON`. The last line is one JSON object with the result of each part.
@@ -62,12 +62,13 @@ wanted() {
     [[ $only == all || ",$only," == *",$1,"* ]]
 }
 
-# Tests are marked `#[ignore]` if they wait for minutes, or upgrade a cluster of the last release. They start programs that were
+# Tests are marked `#[ignore]` if they wait for minutes, or need the last release or the next version. They start programs that were
 # built with the same profile. The property tests of the libraries get random cases; the printed seed repeats them.
 long_tests() {
     PANGOLIN_RELEASE="$(./scripts/ci/build-old-version.sh)" || return
     export PANGOLIN_RELEASE
     cargo build --locked --workspace --bins --tests
+    ./scripts/ci/next.sh || return
     local seed=$RANDOM
     echo "PROPTEST_RNG_SEED=$seed"
     PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test restore --test log --test placement || return
@@ -112,6 +113,7 @@ if wanted sign-in; then part sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGE
 if wanted dashboard; then part dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted kernel; then part kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted packages; then part packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation; fi
+if wanted databases; then part databases ./scripts/ci/install-test.sh --release --stories databases; fi
 if wanted downloads; then part downloads ./scripts/ci/install-test.sh --release --stories downloads; fi
 if [[ ${#results[@]} -eq 0 ]]; then
     echo "error: unknown part $only; see --help" >&2

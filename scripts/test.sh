@@ -9,15 +9,13 @@ if ! command -v cargo > /dev/null; then
     exit 1
 fi
 ./scripts/ci/install-tools.sh
+PATH="$PATH:$(./scripts/ci/conda-tools.sh "${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}")"
 
 echo "--- building"
 export RUSTC_WORKSPACE_WRAPPER="${RUSTC_WORKSPACE_WRAPPER:-$PWD/scripts/ci/rustc.sh}"
 # The black-box tests start the programs. They are built together with the tests, because dependencies of the tests enable
 # features of other crates, which would otherwise be compiled twice.
 cargo build --workspace --bins --tests --locked
-
-echo "--- building the next version, for the tests of upgrades"
-./scripts/ci/next.sh
 
 echo "--- testing"
 log="$(mktemp)"

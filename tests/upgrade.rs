@@ -1,7 +1,7 @@
 //! Rolling upgrades of real processes under load, from this version to the next one and back. Also, a node whose state
 //! differs from that of the others.
 //!
-//! `scripts/ci/next.sh` builds the next version. `scripts/test.sh` calls it.
+//! `scripts/ci/next.sh` builds the next version. `scripts/night.sh` calls it, because it takes minutes.
 
 #![expect(clippy::print_stdout, reason = "tests print why they are skipped, and their figures")]
 
@@ -235,6 +235,7 @@ async fn write(cluster: &Cluster, position: usize, org: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the next version: scripts/night.sh builds it"]
 async fn a_rolling_upgrade_loses_no_requests_and_can_be_rolled_back_and_finished() {
     let Some((mut cluster, next)) = prepared() else { return };
     start(&mut cluster).await;
@@ -346,6 +347,7 @@ async fn a_rolling_upgrade_loses_no_requests_and_can_be_rolled_back_and_finished
 }
 
 #[tokio::test]
+#[ignore = "needs the next version: scripts/night.sh builds it"]
 async fn a_node_with_a_different_state_stops_and_the_others_continue() {
     let Some((mut cluster, next)) = prepared() else { return };
     // This program does not store one of the organisations.
