@@ -188,4 +188,8 @@ fn a_file_is_applied_completely_or_not_at_all() {
     assert_eq!((enabled(&state, "wiki"), enabled(&state, "shop")), (Some(true), None));
     assert_eq!(file(&mut state, &["shop"]), 0);
     assert_eq!((enabled(&state, "wiki"), enabled(&state, "shop")), (None, Some(true)));
+    // A site can't delete middlewares, so their resource is disabled.
+    edit(&mut state, Kind::Resource, "shop", &json!({ "middlewares": ["crowdsec@file"] }));
+    assert_eq!(file(&mut state, &["wiki"]), 0);
+    assert_eq!((enabled(&state, "wiki"), enabled(&state, "shop")), (Some(true), Some(false)));
 }

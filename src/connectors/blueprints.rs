@@ -33,6 +33,8 @@ use crate::{clock, context::NodeContext};
 const PAUSE: Duration = Duration::from_millis(500);
 /// Time until the next attempt if the cluster has not accepted the changes.
 const RETRY: Duration = Duration::from_secs(2);
+/// Number of such attempts, after which [`RETRY_REFUSED`] applies. Each one can add an entry to the log.
+const QUICK_RETRIES: u32 = 5;
 /// Time until refused resources are planned again. Their domain, role or name might be available then.
 const RETRY_REFUSED: Duration = Duration::from_secs(30);
 /// Maximum number of PINs and passwords from one source.
@@ -96,6 +98,8 @@ struct Publisher {
     /// The input and the permission of the last attempt.
     last: Option<(Content, BlueprintSpec)>,
     retry_at: Option<Instant>,
+    /// Number of attempts that have failed since the last success.
+    failures: u32,
     /// Since when the container of a resource is missing.
     missing: BTreeMap<Slug, Instant>,
     hashes: BTreeMap<Secret, String>,
@@ -141,7 +145,7 @@ pub(super) async fn publish(
 impl Publisher {
     fn new(ctx: NodeContext, site: SiteId, source: BlueprintSource) -> Self {
         let (missing, hashes, reported) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        Self { ctx, site, source, last: None, retry_at: None, missing, hashes, reported }
+        Self { ctx, site, source, last: None, retry_at: None, failures: 0, missing, hashes, reported }
     }
 
     /// Applies the input if anything has changed or is due. Returns the result if it is new to the connector.
@@ -153,7 +157,7 @@ impl Publisher {
         let is_due = self.retry_at.is_some_and(|at| at <= Instant::now());
         if !is_new
             && !is_due
-            && gone.is_empty()
+            && (gone.is_empty() || self.failures > 0)
             && self.last.as_ref().is_some_and(|(_, last)| *last == allowed)
         {
             return None;
@@ -161,6 +165,7 @@ impl Publisher {
         self.last = Some((content.clone(), allowed));
         let errors = match self.apply(&content, gone).await {
             Ok((errors, missing)) => {
+                self.failures = 0;
                 self.missing.retain(|name, _| missing.contains(name));
                 for name in missing {
                     self.missing.entry(name).or_insert_with(Instant::now);
@@ -169,7 +174,9 @@ impl Publisher {
                 errors
             }
             Err(reason) => {
-                self.retry_at = Some(Instant::now() + RETRY);
+                self.failures = self.failures.saturating_add(1);
+                let pause = if self.failures > QUICK_RETRIES { RETRY_REFUSED } else { RETRY };
+                self.retry_at = Some(Instant::now() + pause);
                 vec![format!("the changes are not applied yet, and will be tried again: {reason}")]
             }
         };

@@ -231,7 +231,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the absent resources of a file. Those of labels stay, unless another one needs their host name or port.
-    /// One that an operator has disabled always stays, or the site could create it again.
+    /// One that an operator has disabled always stays, or the site could create it again. A site can't delete middlewares.
     fn deleted(&self) -> Vec<Key> {
         let wanted: Vec<BlueprintNeeds> = self.accepted.values().map(BlueprintNeeds::of_entry).collect();
         let is_in_the_way = |old: &BlueprintNeeds| {
@@ -242,6 +242,7 @@ impl<'a> Planner<'a> {
         let absent = self.absent.iter().filter_map(|name| self.own(name));
         let deleted = absent.filter(|(_, spec, origin)| {
             !is_disabled_by_operator(spec)
+                && spec.middlewares.is_empty()
                 && (self.request.source == BlueprintSource::File || is_in_the_way(&origin.needs))
         });
         deleted.map(|(id, ..)| Key::Resource(id)).collect()
@@ -249,7 +250,12 @@ impl<'a> Planner<'a> {
 
     /// Disables the resources that are refused or gone. Returns those that are only missing so far.
     fn unpublish(&self, batch: &mut Batch) -> BTreeSet<Slug> {
-        let absent = self.absent.iter().copied().filter(|_| self.request.source == BlueprintSource::Labels);
+        let source = self.request.source;
+        let absent = self.absent.iter().copied().filter(|name| match source {
+            BlueprintSource::Labels => true,
+            BlueprintSource::File => self.own(name).is_some_and(|(_, spec, _)| !spec.middlewares.is_empty()),
+            BlueprintSource::Provisioning => false,
+        });
         let mut missing = BTreeSet::new();
         for name in self.refused.keys().chain(absent) {
             let Some((id, spec, origin)) = self.own(name) else { continue };
@@ -258,7 +264,8 @@ impl<'a> Planner<'a> {
             if is_done || batch.changes().any(|operation| operation.key == key) {
                 continue;
             }
-            if !self.refused.contains_key(name) && !self.request.gone.contains(name) {
+            let can_return = source == BlueprintSource::Labels && !self.request.gone.contains(name);
+            if can_return && !self.refused.contains_key(name) {
                 missing.insert(name.clone());
                 continue;
             }
