@@ -31,7 +31,7 @@ pub(crate) struct ConfigFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PostgresConfig {
-    /// The directory with `postgres`, `pg_basebackup`, `pg_rewind` and `pg_controldata`.
+    /// The directory with `postgres`, `pg_basebackup`, `pg_rewind` and the other programs.
     pub(crate) bin_dir: PathBuf,
     /// Without symbolic links. The agent renames it, so its parent must be writable.
     pub(crate) data_dir: PathBuf,

@@ -10,7 +10,10 @@ use std::{
 use anyhow::Context as _;
 use pangolin_core::{
     Timestamp,
-    database::agent::{Lease, Saved},
+    database::{
+        agent::{Lease, Saved},
+        report::MESSAGE_MAX,
+    },
 };
 use pangolin_peer::keys::{NodeKey, private_file};
 use rustix::time::{ClockId, clock_gettime};
@@ -57,8 +60,16 @@ pub(crate) fn read_saved(config: &Config) -> anyhow::Result<Saved> {
     Ok(read_json(&config.state_dir.join("record.json"))?.unwrap_or_default())
 }
 
+/// A failover needs the record on the disk, also if that is full. So a file keeps some space free.
 pub(crate) fn write_saved(config: &Config, saved: &Saved) -> anyhow::Result<()> {
-    replace(&config.state_dir.join("record.json"), &serde_json::to_string(saved)?).map(drop)
+    let (path, reserve) = (config.state_dir.join("record.json"), config.state_dir.join("reserve"));
+    let text = serde_json::to_string(saved)?;
+    replace(&path, &text).or_else(|_| remove(&reserve).and_then(|()| replace(&path, &text)))?;
+    if !fs::metadata(&reserve).is_ok_and(|found| found.len() == MESSAGE_MAX as u64) {
+        // It can stay incomplete until there is space again.
+        let _ = fs::write(&reserve, vec![1; MESSAGE_MAX]);
+    }
+    Ok(())
 }
 
 /// Returns the key of the agent. The first start creates it.

@@ -66,8 +66,10 @@ pub(crate) struct Routes {
     pub(crate) epoch: Option<u64>,
     /// This host is that primary.
     pub(crate) serves: bool,
-    /// The server can receive the data of that epoch.
-    pub(crate) receives: bool,
+    /// The server can receive the stream of that epoch.
+    pub(crate) follows: bool,
+    /// The data of that epoch is being copied.
+    pub(crate) copies: bool,
     pub(crate) members: BTreeSet<NodeId>,
 }
 
@@ -87,7 +89,8 @@ impl State {
         Routes {
             epoch,
             serves: self.agent.serves(files::now()).is_some(),
-            receives: epoch.is_some() && self.agent.attached.or(self.transfer) == epoch,
+            follows: epoch.is_some() && self.agent.attached == epoch,
+            copies: epoch.is_some() && self.transfer == epoch,
             members: record.members.keys().copied().collect(),
         }
     }

@@ -30,6 +30,12 @@ impl Process {
         Self::find(self.id) == Some(self)
     }
 
+    /// Returns whether this is the process with which Postgres receives the log.
+    pub(crate) fn is_receiver(self) -> bool {
+        fs::read_to_string(format!("/proc/{}/cmdline", self.id))
+            .is_ok_and(|title| title.contains(": walreceiver"))
+    }
+
     pub(crate) fn signal(self, signal: Signal) {
         if let Some(id) = Pid::from_raw(self.id).filter(|_| self.is_alive()) {
             // Callers check whether it has ended.

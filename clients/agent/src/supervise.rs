@@ -62,9 +62,7 @@ pub(crate) async fn run(host: Arc<Host>, mut driver: impl Driver) {
             host.update(|state| state.agent.observe(server, files::now()));
         }
         let (step, record) = host.read(|state| (state.agent.step(files::now()), state.agent.record.clone()));
-        if step != Step::Serve && !matches!(step, Step::Save(_)) {
-            host.update(|state| state.report.replication = None);
-        }
+        let is_serving = matches!(step, Step::Serve | Step::Save(_));
         let continues = matches!(
             step,
             Step::Save(_) | Step::Detach | Step::Fence { .. } | Step::HandOver | Step::Promote
@@ -84,6 +82,7 @@ pub(crate) async fn run(host: Arc<Host>, mut driver: impl Driver) {
         last_fault.clone_from(&fault);
         let is_changing = host.update(|state| {
             state.report.fault = fault;
+            state.report.replication.take_if(|_| !is_serving || (continues && done.is_err()));
             state.is_changing()
         });
         if !continues || done.is_err() {

@@ -161,7 +161,8 @@ impl Valkey {
     async fn read_state(&mut self, is_supervised: bool) -> anyhow::Result<(Server, Option<String>)> {
         if is_supervised {
             // A restarted primary can be empty, and its replicas would delete their data.
-            let upstream = format!("replicaof 127.0.0.1 {}", self.config.replication_port());
+            let (port, node) = (self.config.replication_port(), self.host.read(|state| state.agent.node));
+            let upstream = format!("replicaof 127.0.0.1 {port}\nreplica-announce-ip pangolin-{node}");
             let text = format!("# Written by pangolin-agent, which replaces all changes.\n{upstream}\n");
             block_in_place(|| files::replace(&self.config.include_file, &text))?;
         }
@@ -283,7 +284,7 @@ impl Valkey {
 
 impl Driver for Valkey {
     async fn observe(&mut self, record: Option<&Database>) -> (Server, Option<String>) {
-        if !self.host.routes.borrow().receives {
+        if !self.host.routes.borrow().follows {
             self.linked = files::now();
         }
         let error = match self.read_state(record.is_some()).await {
@@ -388,7 +389,7 @@ impl Driver for Valkey {
             if self.info.get("master_link_status") == "up" {
                 self.is_kept = false;
                 return Ok(());
-            } else if !self.host.routes.borrow().receives {
+            } else if !self.host.routes.borrow().copies {
                 bail!("the primary is changing");
             }
             self.check_link()?;

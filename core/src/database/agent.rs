@@ -375,7 +375,8 @@ impl Agent {
             },
             (Some(data), Server::Standby { position: Some(position), is_streaming: false }) => {
                 match last_common_position(record, data) {
-                    Some(common) if position <= common => save(Some(record.epoch)),
+                    // A restarted Valkey with data does not know its position.
+                    Some(common) if position <= common && position != 1 => save(Some(record.epoch)),
                     Some(_) if self.saved.rewound_in.is_none() => Step::Rewind,
                     _ => Step::Copy,
                 }

@@ -5,7 +5,9 @@ use std::{
     time::Duration,
 };
 
-use super::{Contact, Database, Durability, Hosts, Member, Reports, report::Replication};
+use super::{
+    Contact, Database, Durability, Hosts, Kind, Member, Reports, check::compare, report::Replication,
+};
 use crate::{NodeId, Timestamp, record::AdminState};
 
 /// A failover needs the answers of all candidates, so there are few.
@@ -101,18 +103,20 @@ pub(super) fn with_synchronous(record: &Database, wanted: BTreeSet<NodeId>) -> D
     next
 }
 
-/// Returns the members for the current nodes and agents. A new host gets a standby only if its server has no data.
+/// Returns the members for the current nodes and agents. A new host gets a standby only if its server fits, and has no data.
 pub(super) fn members(
-    record: &Database,
+    (kind, record): (Kind, &Database),
     (hosts, reports): (&Hosts, &Reports),
     contacts: &BTreeMap<NodeId, Contact>,
 ) -> BTreeMap<NodeId, Member> {
     let mut members = record.members.clone();
+    let first = reports.get(&record.primary).and_then(|report| report.facts.as_ref());
     members.retain(|node, _| hosts.contains_key(node) || *node == record.primary);
     for (node, report) in reports.iter().filter(|(node, _)| hosts.contains_key(node)) {
         let Some(contact) = contacts.get(node).cloned() else { continue };
-        let is_empty = report.facts.as_ref().is_some_and(|facts| facts.contents.is_none())
-            && report.all_findings().all(|finding| !finding.is_blocking);
+        let is_empty = report.facts.as_ref().zip(first).is_some_and(|(facts, first)| {
+            facts.contents.is_none() && compare(kind, ("", first), ("", facts)).is_none()
+        }) && report.all_findings().all(|finding| !finding.is_blocking);
         let has_server =
             *node == record.primary || (report.server.is_some() && (record.has_server(*node) || is_empty));
         let copies = members.get(node).map_or(0, |member| member.copies);

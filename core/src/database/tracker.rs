@@ -143,7 +143,7 @@ impl Tracker {
             _ => self.follow_primary(record, &reports, waited, now),
         };
         let members = || {
-            let members = standbys::members(record, (hosts, &reports), &self.contacts(now));
+            let members = standbys::members((self.kind, record), (hosts, &reports), &self.contacts(now));
             (members != record.members).then(|| {
                 (Database { members, ..record.next() }, "the hosts with an agent have changed".to_owned())
             })

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{anyhow, bail};
-use pangolin_core::{NodeId, database::Contact};
+use pangolin_core::{
+    NodeId,
+    database::{Contact, Kind},
+};
 use tokio::{
     io::BufReader,
     time::{Instant, timeout},
@@ -32,7 +35,17 @@ pub(super) async fn connect(
     let (deadline, mut routes) = (Instant::now() + WAIT_MAX, host.routes.subscribe());
     loop {
         let Routes { epoch, members, .. } = routes.borrow_and_update().clone();
-        let is_valid = |routes: &Routes| routes.epoch == epoch && (is_client || routes.receives);
+        let is_valid = |routes: &Routes| {
+            routes.epoch == epoch
+                && match route {
+                    Route::Primary | Route::Standby => true,
+                    // Valkey copies through its stream. The old Postgres must not take the slot from the copy.
+                    Route::Replication => {
+                        routes.follows || (routes.copies && host.config.kind == Kind::Valkey)
+                    }
+                    Route::Copy | Route::Rewind => routes.copies,
+                }
+        };
         // Before the check, so that `Step::Detach` waits for this stream if the check passes.
         let stream = if is_client { None } else { Some(host.streams.read().await) };
         let opened = tokio::select! {
@@ -47,7 +60,7 @@ pub(super) async fn connect(
             }
             Err(_) if is_client && members.is_empty() => bail!("the database is not adopted"),
             Err(error) if Instant::now() >= deadline || matches!(route, Route::Copy | Route::Rewind) => {
-                if route != Route::Replication || host.routes.borrow().receives {
+                if route != Route::Replication || host.routes.borrow().follows {
                     warn!(?route, "closed a connection: {error:#}");
                 }
                 return Ok(());

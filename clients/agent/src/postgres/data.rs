@@ -26,7 +26,10 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use super::{settings, standby_name};
+use super::{
+    on_disk::{self, Control},
+    settings, standby_name, start,
+};
 use crate::{
     config::PostgresConfig,
     connections::{COPY_PORT, REWIND_PORT},
@@ -67,17 +70,20 @@ fn work_dir(config: &PostgresConfig) -> PathBuf {
 pub(super) fn kept(config: &PostgresConfig) -> Vec<String> {
     let name = config.data_dir.file_name().unwrap_or_default().to_string_lossy();
     let parent = config.data_dir.parent().unwrap_or(&config.data_dir);
-    files::kept(parent, &[format!("{name}.aside-"), format!("{name}.wal-")])
+    files::kept(parent, &[format!("{name}.aside-"), format!("{name}.wal-"), format!("{name}.work")])
 }
 
 /// Takes the data directory away from Postgres.
 async fn take(host: &Host, config: &PostgresConfig) -> anyhow::Result<()> {
     move_work_aside(config).await?;
+    let hold = start::hold(&host.config)?;
+    block_in_place(|| hold.lock())?;
+    stop_cleanly(&config.data_dir).await;
     host.save(|saved| saved.data = None)?;
     if config.data_dir.try_exists()? {
-        // A running server uses relative paths.
         files::rename(&config.data_dir, &work_dir(config))?;
-        stop_cleanly(&work_dir(config)).await;
+        // A server might have passed the start check before.
+        stop_immediately(&work_dir(config)).await;
     }
     Ok(())
 }
@@ -86,7 +92,7 @@ pub(super) async fn move_work_aside(config: &PostgresConfig) -> anyhow::Result<(
     let (work, aside) =
         (work_dir(config), with_suffix(&config.data_dir, &format!(".aside-{}", files::time_in_name())));
     if work.try_exists()? {
-        stop_cleanly(&work).await;
+        stop_immediately(&work).await;
         files::rename(&work, &aside)?;
         warn!(directory = %aside.display(), "moved the old data aside; delete it when you no longer need it");
     }
@@ -170,7 +176,7 @@ pub(super) async fn copy(host: &Host, config: &PostgresConfig) -> anyhow::Result
     give(&new, config)
 }
 
-/// Removes the changes that the primary does not have. Returns whether there were any.
+/// Removes the changes that the primary does not have. Returns whether it has changed the data.
 pub(super) async fn rewind(host: &Host, config: &PostgresConfig, record: &Database) -> anyhow::Result<bool> {
     let (data, server, oldest) = host.read(|state| {
         (state.agent.saved.data, state.agent.server, state.agent.replication.as_ref().map(|it| it.oldest))
@@ -179,6 +185,10 @@ pub(super) async fn rewind(host: &Host, config: &PostgresConfig, record: &Databa
     let (Some(common), Server::Standby { position: Some(end), .. }) = (common, server) else {
         bail!("its position is unknown");
     };
+    if !block_in_place(|| Control::read(config))?.can_be_rewound() {
+        info!("the data needs a new copy, because Postgres has run without wal_log_hints");
+        return Ok(false);
+    }
     take(host, config).await?;
     let (work, source) =
         (work_dir(config), format!("{} dbname=postgres", settings::connection(&host.config, REWIND_PORT)));
@@ -235,8 +245,7 @@ pub(super) fn segment_start(name: &str, size: u64) -> Option<u64> {
 
 /// Returns the position at which the recovery after a rewind starts.
 fn start_in_label(label: &str) -> Option<u64> {
-    let (high, low) = label.strip_prefix("START WAL LOCATION: ")?.split(' ').next()?.split_once('/')?;
-    Some(u64::from_str_radix(high, 16).ok()? << 32 | u64::from_str_radix(low, 16).ok()?)
+    on_disk::position(label.strip_prefix("START WAL LOCATION: ")?.split(' ').next()?)
 }
 
 /// Returns the copied and the total bytes in a line of `pg_basebackup`.

@@ -31,6 +31,10 @@ const WITHOUT_PASSWORD: &str = "
         WHEN address NOT LIKE '%:%' THEN ('127.0.0.1'::inet & netmask::inet) = (address::inet & netmask::inet)
     END";
 
+/// [`WITHOUT_PASSWORD`] shows the file, not the rules in use. Its time has only whole seconds.
+const NOT_RELOADED: &str =
+    "SELECT '' WHERE (pg_stat_file(current_setting('hba_file'))).modification > pg_conf_load_time()";
+
 /// A query that returns a row for each fault, whether it is blocking, the text, and the remedy. `{}` is the value in the row.
 const CHECKS: [(&str, bool, &str, &str); 10] = [
     (
@@ -88,7 +92,9 @@ const CHECKS: [(&str, bool, &str, &str); 10] = [
     ),
     (
         "SELECT setting FROM pg_file_settings WHERE name = 'synchronous_commit' AND applied
-            AND lower(setting) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')",
+            AND lower(setting) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')
+         UNION SELECT split_part(it, '=', 2) || ' for a role or a database' FROM pg_db_role_setting, unnest(setconfig) it
+            WHERE it ~* '^synchronous_commit=(off|false|no|0|local)$'",
         false,
         "synchronous_commit is {}, so a failover can lose acknowledged commits",
         "Remove this setting, and use it only for transactions that you can lose.",
@@ -103,10 +109,12 @@ const CHECKS: [(&str, bool, &str, &str); 10] = [
 
 /// Keeps the facts in the report up to date.
 pub(crate) async fn follow(host: Arc<Host>, config: PostgresConfig) {
-    let mut size = (None, 0);
+    let (mut size, mut measured) = (0, None);
     loop {
-        let read = timeout(TIMEOUT, read(&config, &mut size)).await;
+        let was_open = host.read(|state| state.report.facts.is_some() && !state.needs_password);
+        let read = timeout(TIMEOUT, read(&config, size, was_open)).await;
         let (found, kept) = (read.ok().and_then(Result::ok), data::kept(&config));
+        let is_due = found.is_some() && measured.is_none_or(|at| files::now().since(at) >= TIMEOUT);
         let is_settled = host.update(|state| {
             state.report.kept = kept;
             let Some((facts, needs_password)) = found else { return false };
@@ -115,22 +123,29 @@ pub(crate) async fn follow(host: Arc<Host>, config: PostgresConfig) {
             (state.report.facts, state.needs_password) = (Some(facts), needs_password);
             is_settled
         });
+        // Separately, because clients wait for the other facts.
+        if is_due {
+            let measuring = async {
+                let sum = connect(&config)
+                    .await
+                    .ok()?
+                    .query("SELECT sum(pg_database_size(oid)) FROM pg_database")
+                    .await;
+                value(&sum.ok()?, 0, 0).parse().ok()
+            };
+            (size, measured) =
+                (timeout(TIMEOUT, measuring).await.ok().flatten().unwrap_or(size), Some(files::now()));
+            host.update(|state| state.report.facts.iter_mut().for_each(|facts| facts.size = size));
+        }
         sleep(if is_settled { INTERVAL } else { SHORT_INTERVAL }).await;
     }
 }
 
-/// Returns the facts, and whether clients need a password. `size` is the last measurement, with its time.
-async fn read(
-    config: &PostgresConfig,
-    size: &mut (Option<pangolin_core::Timestamp>, u64),
-) -> anyhow::Result<(Facts, bool)> {
+/// Returns the facts, and whether clients need a password. `was_open`: they needed none at the last check.
+async fn read(config: &PostgresConfig, size: u64, was_open: bool) -> anyhow::Result<(Facts, bool)> {
     let connection = connect(config).await?;
     let query = async |statement: &str| connection.query(statement).await.map_err(anyhow::Error::msg);
     let rows = query(FACTS).await?;
-    if size.0.is_none_or(|at| files::now().since(at) >= TIMEOUT) {
-        let sum = query("SELECT sum(pg_database_size(oid)) FROM pg_database").await?;
-        *size = (Some(files::now()), value(&sum, 0, 0).parse()?);
-    }
     let databases: Vec<String> = rows.iter().skip(1).map(|row| row[0].clone()).collect();
     let contents = match databases.as_slice() {
         _ if value(&rows, 0, 2) == "t" => Some("the data of a standby".to_owned()),
@@ -142,7 +157,7 @@ async fn read(
         version: value(&rows, 0, 0).to_owned(),
         identity: value(&rows, 0, 1).to_owned(),
         contents,
-        size: size.1,
+        size,
         free: files::space(&config.data_dir).0,
         findings: check_directories(config, value(&rows, 0, 3)).into_iter().collect(),
     };
@@ -161,6 +176,10 @@ async fn read(
             needs_password &= statement != WITHOUT_PASSWORD;
             add(is_blocking, text.replace("{}", &row[0]), remedy);
         }
+    }
+    if was_open && needs_password && !query(NOT_RELOADED).await?.is_empty() {
+        add(true, "Postgres has not read the changed pg_hba.conf".to_owned(), "Reload it.");
+        needs_password = false;
     }
     let names: Vec<String> = settings::names().map(|name| format!("'{name}'")).collect();
     let overridden = format!(

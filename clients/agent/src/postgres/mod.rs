@@ -2,6 +2,7 @@
 
 mod data;
 pub(crate) mod facts;
+mod on_disk;
 mod replication;
 mod settings;
 pub(crate) mod start;
@@ -14,15 +15,30 @@ use pangolin_core::{
     database::{Database, report::Server},
 };
 use pangolin_storage::supervised::{LocalPostgres, Row};
-use tokio::time::timeout;
+use rustix::process::Signal;
+use tokio::{
+    task::{JoinHandle, block_in_place},
+    time::{sleep, timeout},
+};
 
-use self::{replication::Confirmation, settings::NO_STANDBY};
-use crate::{config::PostgresConfig, files, host::Host, processes, supervise::Driver};
+use self::{on_disk::Control, replication::Confirmation, settings::NO_STANDBY};
+use crate::{
+    config::PostgresConfig,
+    files,
+    host::Host,
+    processes::{self, Process},
+    supervise::Driver,
+};
 
 /// How long a statement can take. After two of them, a primary counts as stuck.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time between test commits, and between updates of the slots.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long the checkpoint before a switchover can take. The leader waits for a minute.
+const CHECKPOINT_MAX: Duration = Duration::from_secs(40);
+/// How long a standby refuses connections before its position is read from its files.
+const CLOSED_TIME: Duration = Duration::from_secs(2);
 
 /// The order matters: after the stream has ended, the positions are final. The received position is null until the server has
 /// replayed its own log, and asks for more.
@@ -39,6 +55,12 @@ pub(crate) struct Postgres {
     /// With the system identifier.
     connection: Option<(LocalPostgres, String)>,
     was_primary: bool,
+    /// The main process at the last observation of a standby, and whether it was told to promote.
+    standby: Option<(Process, bool)>,
+    /// The main process of a server that refuses connections, since when, and what its files contain.
+    closed: Option<(Process, Timestamp, Option<Server>)>,
+    /// The checkpoint before a switchover, and its start.
+    checkpoint: Option<(JoinHandle<anyhow::Result<()>>, Timestamp)>,
     committed: Timestamp,
     /// The version of the record for which the slots were updated, and when.
     slots_updated: (u64, Timestamp),
@@ -74,7 +96,18 @@ fn value(rows: &[Row], row: usize, column: usize) -> &str {
 impl Postgres {
     pub(crate) fn new(host: Arc<Host>, config: PostgresConfig) -> Self {
         let (committed, slots_updated, confirmation) = Default::default();
-        Self { host, config, connection: None, was_primary: false, committed, slots_updated, confirmation }
+        Self {
+            host,
+            config,
+            connection: None,
+            was_primary: false,
+            standby: None,
+            closed: None,
+            checkpoint: None,
+            committed,
+            slots_updated,
+            confirmation,
+        }
     }
 
     /// Runs statements on the connection of the last observation, so never on a server that has restarted since then.
@@ -115,6 +148,7 @@ impl Postgres {
         }
         let [received, replayed] = [0, 1].map(|column| value(&rows, 1, column).parse::<u64>().ok());
         let is_streaming = value(&rows, 0, 1) == "t";
+        self.note_standby();
         self.host.update(|state| {
             state.is_current = is_streaming && (replayed >= received || value(&rows, 1, 3) == "t");
             state.report.last_commit = Some(value(&rows, 1, 2).to_owned()).filter(|time| !time.is_empty());
@@ -122,12 +156,44 @@ impl Postgres {
         Ok((Server::Standby { position: received.and(received.max(replayed)), is_streaming }, None))
     }
 
+    fn note_standby(&mut self) {
+        if !self.standby.is_some_and(|(process, _)| process.is_alive()) {
+            self.standby = processes::postmaster(&self.config.data_dir).map(|process| (process, false));
+        }
+    }
+
+    /// Returns the state of a standby that has replayed its log, but refuses connections. If a transaction with many
+    /// subtransactions was open at a crash, Postgres does that until it gets more from a primary.
+    fn read_closed(&mut self, record: &Database) -> anyhow::Result<Option<Server>> {
+        let (data_dir, now) = (&self.config.data_dir, files::now());
+        let is_detached =
+            self.host.read(|state| state.agent.attached.is_none() && state.agent.saved.rewound_in.is_none());
+        let is_waiting =
+            is_detached && processes::of_postgres(data_dir).into_iter().any(Process::is_receiver);
+        let Some(postmaster) = processes::postmaster(data_dir).filter(|_| is_waiting) else {
+            self.closed = None;
+            return Ok(None);
+        };
+        self.closed.take_if(|(process, ..)| *process != postmaster);
+        let (_, since, found) = self.closed.get_or_insert((postmaster, now, None));
+        if found.is_none() && now.since(*since) >= CLOSED_TIME {
+            let control = Control::read(&self.config)?;
+            *found = Some(match control.get("Database system identifier") == record.identity {
+                true => {
+                    Server::Standby { position: Some(control.end_of_log(&self.config)?), is_streaming: false }
+                }
+                false => Server::Foreign,
+            });
+        }
+        let found = *found;
+        self.note_standby();
+        Ok(found)
+    }
+
     /// Writes the settings, and has the server read them if they have changed.
     async fn configure(&self, synchronous: &str) -> anyhow::Result<()> {
         let node = self.host.read(|state| state.agent.node);
-        if tokio::task::block_in_place(|| {
-            settings::write(&self.host.config, &self.config, node, synchronous)
-        })? {
+        if block_in_place(|| settings::write(&self.host.config, &self.config, node, synchronous))? {
             self.query("SELECT pg_reload_conf()").await?;
         }
         Ok(())
@@ -137,7 +203,10 @@ impl Postgres {
 impl Driver for Postgres {
     async fn observe(&mut self, record: Option<&Database>) -> (Server, Option<String>) {
         let error = match self.read_state(record).await {
-            Ok(observed) => return observed,
+            Ok(observed) => {
+                self.closed = None;
+                return observed;
+            }
             Err(error) => error,
         };
         // A server that is only slow must not get more and more connections.
@@ -153,12 +222,17 @@ impl Driver for Postgres {
             self.was_primary = false;
             (Server::Stopped, Some("Postgres does not run".to_owned()))
         } else {
-            (Server::Silent, Some(format!("{error:#}")))
+            let can_read = |_: &&Database| !error.is::<tokio::time::error::Elapsed>();
+            match record.filter(can_read).map(|record| block_in_place(|| self.read_closed(record))) {
+                Some(Ok(Some(server))) => (server, None),
+                Some(Err(other)) => (Server::Silent, Some(format!("{error:#}; {other:#}"))),
+                _ => (Server::Silent, Some(format!("{error:#}"))),
+            }
         }
     }
 
     async fn fence(&mut self) -> anyhow::Result<()> {
-        (self.connection, self.was_primary) = (None, false);
+        (self.connection, self.was_primary, self.checkpoint) = (None, false, None);
         data::stop_immediately(&self.config.data_dir).await;
         // The start check does this too, but somebody might start the server without it. The disk might be full.
         let _ = std::fs::File::create(self.config.data_dir.join("standby.signal"));
@@ -168,7 +242,17 @@ impl Driver for Postgres {
     async fn promote(&mut self) -> anyhow::Result<()> {
         self.configure(NO_STANDBY).await?;
         self.confirmation = Confirmation::default();
-        self.query("SELECT pg_promote(true, 1) WHERE pg_is_in_recovery()").await.map(drop)
+        // As `pg_ctl promote` does, but only for the process that was observed. A later one deletes the file.
+        let (postmaster, is_told) =
+            self.standby.as_mut().context("the main process of Postgres was not found")?;
+        if !*is_told {
+            std::fs::File::create(self.config.data_dir.join("promote"))
+                .context("cannot create the file promote")?;
+            *is_told = true;
+        }
+        postmaster.signal(Signal::USR1);
+        sleep(processes::POLL).await;
+        Ok(())
     }
 
     async fn serve(&mut self, record: &Database) -> anyhow::Result<()> {
@@ -183,13 +267,14 @@ impl Driver for Postgres {
     }
 
     async fn hand_over(&mut self) -> anyhow::Result<()> {
-        // Clients continue during this checkpoint, and the one of the shutdown is then short. It can continue after a timeout.
-        let _ = self.query("CHECKPOINT").await;
-        self.connection = None;
-        self.host.update(|state| {
-            state.agent.observe(Server::Primary { can_commit: true }, files::now());
-            state.agent.observe(Server::Silent, files::now());
-        });
+        // Clients continue during this checkpoint, and the one of the shutdown is then short.
+        let start = || (tokio::spawn(checkpoint(self.config.clone())), files::now());
+        let (task, since) = self.checkpoint.get_or_insert_with(start);
+        if timeout(COMMIT_INTERVAL / 4, task).await.is_err() && files::now().since(*since) < CHECKPOINT_MAX {
+            return Ok(());
+        }
+        (self.connection, self.checkpoint) = (None, None);
+        self.host.update(|state| state.agent.observe(Server::Silent, files::now()));
         data::stop_cleanly(&self.config.data_dir).await;
         self.host.update(|state| state.agent.observe(Server::Stopped, files::now()));
         Ok(())

@@ -1,12 +1,15 @@
 //! The start check, which runs before each start of Postgres. A supervised server always starts as a standby, and only an
 //! agent with a lease promotes it.
 
-use std::{ffi::OsStr, os::unix::fs::MetadataExt as _, process::Command, time::Duration};
+use std::{fs::File, os::unix::fs::MetadataExt as _, time::Duration};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use nix::unistd::{self, Uid, User};
 
-use super::settings::{self, NO_STANDBY};
+use super::{
+    on_disk::{Control, output},
+    settings::{self, NO_STANDBY},
+};
 use crate::{
     config::{Config, PostgresConfig, ServerConfig},
     files,
@@ -32,7 +35,9 @@ pub(crate) fn before_start(agent: &Config) -> anyhow::Result<()> {
     let limits = config.include_dir.join("zz-pangolin-limits.conf");
     let saved = loop {
         let saved = files::read_saved(agent)?;
-        if saved.supervised().is_none() || config.data_dir.try_exists()? {
+        if saved.supervised().is_none()
+            || (hold(agent)?.try_lock_shared().is_ok() && config.data_dir.try_exists()?)
+        {
             break saved;
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -47,7 +52,7 @@ pub(crate) fn before_start(agent: &Config) -> anyhow::Result<()> {
         return Ok(());
     }
     files::remove(&limits)?;
-    let control = output(config, "pg_controldata", &["-D".as_ref(), config.data_dir.as_os_str()])?;
+    let control = Control::read(config)?;
     let mut raised = String::new();
     for (name, label) in LIMITS {
         let mut file = std::ffi::OsString::from("--config-file=");
@@ -57,9 +62,7 @@ pub(crate) fn before_start(agent: &Config) -> anyhow::Result<()> {
             "postgres",
             &["-C".as_ref(), name.as_ref(), "-D".as_ref(), config.data_dir.as_os_str(), &file],
         )?;
-        let needed = control
-            .lines()
-            .find_map(|line| line.strip_prefix(label)?.strip_prefix(" setting:")?.trim().parse().ok());
+        let needed = control.get(&format!("{label} setting")).parse().ok();
         if let Some(needed) =
             needed.filter(|needed: &u64| own.trim().parse().is_ok_and(|own: u64| own < *needed))
         {
@@ -88,14 +91,8 @@ fn become_owner(agent: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn output(config: &PostgresConfig, program: &str, arguments: &[&OsStr]) -> anyhow::Result<String> {
-    let path = config.bin_dir.join(program);
-    let output = Command::new(&path).args(arguments).env("LC_ALL", "C").current_dir("/").output();
-    let output = output.with_context(|| format!("cannot run {}", path.display()))?;
-    ensure!(
-        output.status.success(),
-        "{program} has failed: {}",
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+/// Opens the file that the agent locks while it stops Postgres to take its data directory.
+pub(super) fn hold(agent: &Config) -> anyhow::Result<File> {
+    let path = agent.state_dir.join("start.lock");
+    File::create(&path).with_context(|| format!("cannot open {}", path.display()))
 }

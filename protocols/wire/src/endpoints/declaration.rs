@@ -179,7 +179,7 @@ macro_rules! endpoints {
 
             fn values(&self) -> Vec<String> {
                 let Self $(($($parameter),+))? = self;
-                vec![$($($parameter.to_string()),+)?]
+                vec![$($($crate::endpoints::parameter::Parameter::text($parameter).unwrap_or_default()),+)?]
             }
 
             fn describe() -> Vec<$crate::endpoints::ParameterInfo> {
