@@ -209,7 +209,7 @@ async fn transfer(
     let Err(error) = done else {
         info!(epoch, "finished: {what}");
         *retry = Retry::default();
-        return Ok(());
+        return host.change_lease(|agent| agent.stopped());
     };
     retry.fault = format!("failed to {what}: {error:#}");
     retry.at = files::now() + RETRY_MAX.min(Duration::from_secs(1 << retry.failures.min(8)));

@@ -100,6 +100,8 @@ impl DataBed {
             self.results.lock().of(kind).acknowledged.extend((1..=last).map(|number| (now, number)));
         }
         self.results.lock().last_number = FIRST_ROWS;
+        let password = self.bed.cluster.dir().join("valkey-password");
+        std::fs::write(&password, &self.hosts[0].installation.password)?;
         let adopt = async |kind: Kind| {
             // The second check has the reports of all agents.
             for _ in 0..2 {
@@ -109,7 +111,11 @@ impl DataBed {
                     sleep(Duration::from_secs(1)).await;
                 }
             }
-            self.command(kind, &["adopt", "--primary", "n1", "--yes"]).await
+            let mut arguments = vec!["adopt", "--primary", "n1", "--yes"];
+            if kind == Kind::Valkey {
+                arguments.extend(["--password-file", password.to_str().context("the path is not UTF-8")?]);
+            }
+            self.command(kind, &arguments).await
         };
         tokio::try_join!(adopt(Kind::Postgres), adopt(Kind::Valkey))?;
         self.workers = load::start(&self.bed, &self.hosts, &self.results)?;

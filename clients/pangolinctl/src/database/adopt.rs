@@ -122,7 +122,7 @@ impl Database<'_> {
     pub(super) async fn adopt(
         self,
         primary: Option<NodeId>,
-        connect: bool,
+        (connect, valkey_password): (bool, Option<String>),
         yes: bool,
     ) -> Result<(), Failure> {
         let (session, kind, command) = (self.session, self.kind, self.kind.command());
@@ -163,7 +163,7 @@ impl Database<'_> {
         let status = self.wait_for_standbys().await?;
         let last = match not_connecting {
             Some(reason) => reason,
-            None => self.connect(&status, password).await?,
+            None => self.connect(&status, password.or(valkey_password)).await?,
         };
         self.finish(&status, &format!("{}\n\n{last}", show::section(&status)))
     }
@@ -218,15 +218,12 @@ impl Database<'_> {
             let url = format!("postgres://{ACCOUNT}@127.0.0.1:{port}/{ACCOUNT}?sslmode=disable");
             (url, "Remove the cause, and run `pangolinctl postgres adopt` again.".to_owned())
         } else {
-            if is_interactive() {
+            if password.is_none() && is_interactive() {
                 password =
                     Some(secret::ask("Password of Valkey (empty for none): ")?).filter(|it| !it.is_empty());
             }
             let url = format!("valkey://127.0.0.1:{port}");
-            let hint = format!(
-                "If it needs a password, run `pangolinctl valkey connect {url} --password-file FILE`."
-            );
-            (url, hint)
+            (url, "If it needs a password, run `pangolinctl valkey adopt --password-file FILE`.".to_owned())
         };
         let (request, mut attempts) = (ConnectService { url, password, roots: None, synchronous: false }, 1);
         loop {

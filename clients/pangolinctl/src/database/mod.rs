@@ -75,6 +75,9 @@ pub(crate) enum Verb {
         /// Don't connect the cluster to the database
         #[arg(long)]
         no_connect: bool,
+        /// For Valkey: read the password for the cluster's connection from this file, or from stdin with -
+        #[arg(long, value_name = "FILE", conflicts_with = "no_connect")]
+        password_file: Option<std::path::PathBuf>,
         /// Move the data of the other hosts aside without a question
         #[arg(long, short)]
         yes: bool,
@@ -146,8 +149,12 @@ pub(crate) async fn valkey(session: &Session, verb: ValkeyVerb) -> Result<(), Fa
 async fn run(database: Database<'_>, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Check { primary } => database.check(database.node(primary).await?).await,
-        Verb::Adopt { primary, no_connect, yes } => {
-            database.adopt(database.node(primary).await?, !no_connect, yes).await
+        Verb::Adopt { password_file: Some(_), .. } if database.kind == Kind::Postgres => {
+            Err(Failure::new("adopt creates its own account in Postgres").hint("Remove --password-file."))
+        }
+        Verb::Adopt { primary, no_connect, password_file, yes } => {
+            let password = password_file.as_deref().map(crate::secret::read_file).transpose()?;
+            database.adopt(database.node(primary).await?, (!no_connect, password), yes).await
         }
         Verb::Switchover { to } => database.switchover(database.node(to).await?).await,
         Verb::Failover { to, accept_data_loss, yes } => {
