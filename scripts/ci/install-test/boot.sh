@@ -6,7 +6,7 @@ set -euo pipefail
 
 base="$1" dir="$2"
 mkdir -p "$dir/work" "$dir/root"
-mount -t overlay -o "lowerdir=$base,upperdir=$dir/upper,workdir=$dir/work" overlay "$dir/root"
+mount -t overlay -o "redirect_dir=on,lowerdir=$base,upperdir=$dir/upper,workdir=$dir/work" overlay "$dir/root"
 cd "$dir/root"
 
 mount -t proc -o nosuid,nodev,noexec proc proc

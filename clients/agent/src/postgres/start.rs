@@ -11,7 +11,7 @@ use super::{
     settings::{self, NO_STANDBY},
 };
 use crate::{
-    config::{Config, PostgresConfig, ServerConfig},
+    config::{Config, ServerConfig},
     files,
 };
 
