@@ -85,6 +85,8 @@ const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("jsonwebtoken", "pangolin-identity"),
     ("lettre", "pangolin-identity"),
     ("tokio-postgres", "pangolin-storage"),
+    // Its load is an application, which must not share code with the product.
+    ("tokio-postgres", "pangolin-chaos"),
     ("redis", "pangolin-storage"),
 ];
 

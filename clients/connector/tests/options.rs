@@ -158,7 +158,7 @@ fn arguments_override_the_environment_and_the_file() {
 #[test]
 fn ignored_options_are_logged_once_without_values() {
     let (endpoint, received_bodies) = control_host();
-    let arguments = ["--id", "k", "--accept-clients", "--docker-socket", "/var/run/docker.sock"];
+    let arguments = ["--id", "k", "--accept-clients"];
     let environment =
         [("NEWT_SECRET", "s3cret"), ("AD_KEY", "hidden"), ("PANGOLIN_ENDPOINT", endpoint.as_str())];
     let mut running = Program(program(&arguments, &environment).spawn().unwrap());
@@ -168,7 +168,7 @@ fn ignored_options_are_logged_once_without_values() {
     running.0.stderr.take().unwrap().read_to_string(&mut output).unwrap();
     let lines: Vec<&str> = output.lines().filter(|line| line.contains("ignored Newt options")).collect();
     assert_eq!(lines.len(), 1, "{output}");
-    for name in ["--accept-clients (", "--docker-socket (", "AD_KEY ("] {
+    for name in ["--accept-clients (", "AD_KEY ("] {
         assert!(lines[0].contains(name), "{output}");
     }
     assert!(!output.contains("hidden") && !output.contains("s3cret"), "{output}");

@@ -141,7 +141,9 @@ fn each_fault_of_a_database_is_a_problem() {
         })));
         lab.agents.insert(Kind::Postgres, reports);
         let found = lab.problems().into_iter().filter(|problem| problem.kind == ProblemKind::Database);
-        assert_eq!(found.map(|problem| problem.summary).collect::<Vec<_>>(), expected);
+        let mut summaries: Vec<String> = found.map(|problem| problem.summary).collect();
+        summaries.sort();
+        assert_eq!(summaries, expected);
     }
 }
 
