@@ -340,6 +340,22 @@ fn manual_changes_are_reverted_except_for_enabled() {
 }
 
 #[test]
+fn middlewares_and_blueprints_stay_until_a_document_names_them() {
+    let (mut state, base) = cluster();
+    let base = merged(&base, &json!({ "sites": { "a": {} } }));
+    apply(&mut state, &base, ALL);
+    let (resource, site) = (find(&state, Kind::Resource, "wiki"), find(&state, Kind::Site, "a"));
+    edit(&mut state, &resource, &json!({ "middlewares": ["crowdsec@file"] }));
+    edit(&mut state, &site, &json!({ "blueprints": { "domains": ["example.com"] } }));
+    assert_eq!(plan(&state, &base, NONE).expect("a plan").changes, []);
+    for change in
+        [wiki(json!({ "middlewares": [] })), json!({ "sites": { "a": { "blueprints": { "domains": [] } } } })]
+    {
+        assert_eq!(plan(&state, &merged(&base, &change), NONE).expect("a plan").changes.len(), 1, "{change}");
+    }
+}
+
+#[test]
 fn the_tag_covers_only_the_objects_involved() {
     let (state, base) = cluster();
     let wanted = merged(&base, &wiki(json!({ "answers": "nearest" })));

@@ -507,3 +507,16 @@ fn the_recorded_problems_are_limited() {
     assert!(bytes.len() < 2_000_000, "{}", bytes.len());
     assert_eq!(ClusterState::decode(&bytes).expect("a state"), lab.state);
 }
+
+#[test]
+fn a_resource_with_middlewares_fails_if_no_node_has_a_working_traefik() {
+    let (mut lab, key, mut batch) = (Lab::new(), Key::Resource(RESOURCE), Batch::default());
+    facts::upgrade(&mut lab.state, feature::THIRD);
+    let spec = lab.state.spec(&key).expect("a resource").merged(&json!({ "middlewares": ["crowdsec@file"] }));
+    batch.put(&lab.state, key, &spec.expect("valid"));
+    lab.apply(Body::Batch(Box::new(batch)));
+    for (traefik, fails) in [(Ok(()), false), (Err("connection refused".to_owned()), true)] {
+        lab.reports.values_mut().next().expect("a report").traefik = Some(traefik);
+        assert_eq!(lab.problems().iter().any(|problem| problem.fails.contains(&RESOURCE)), fails);
+    }
+}

@@ -83,9 +83,12 @@ impl Resolver<'_> {
         path: &str,
     ) -> Result<Spec> {
         let old = before.map(Spec::to_json).unwrap_or_default();
-        // An object that was disabled during an incident stays disabled.
-        if let Some(enabled) = old.get("enabled").filter(|_| settings.get("enabled").is_none()) {
-            settings["enabled"] = enabled.clone();
+        // An object that was disabled during an incident stays disabled. The defaults of the others would open a resource,
+        // or delete the resources of a site.
+        for name in ["enabled", "middlewares", "blueprints"] {
+            if let Some(value) = old.get(name).filter(|_| settings.get(name).is_none()) {
+                settings[name] = value.clone();
+            }
         }
         if let (Form::Object(shapes), Value::Object(fields)) = (&kind.shape().form, &mut settings) {
             for (name, value) in fields {

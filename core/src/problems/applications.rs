@@ -269,6 +269,11 @@ fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
                 "Check the host of the connector and its network. `pangolin-connector doctor` tests the connection there."
                     .to_owned(),
             ),
+            None if state.site_spec(site.id).is_some_and(|spec| spec.imported_secret.is_some()) => (
+                "its imported Newt has not signed in yet".to_owned(),
+                "Point the name of the old server to the nodes, and stop the old server. `pangolinctl control-alias list` must show that name, unless it is the control host."
+                    .to_owned(),
+            ),
             None => (
                 "no connector has connected yet".to_owned(),
                 format!("Install the connector: `pangolinctl site invite {} --org {}` prints the command.", site.nice_id, site.org),

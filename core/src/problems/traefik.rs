@@ -18,7 +18,7 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
     };
     let serving =
         || situation.reports().filter(|(_, report)| report.serving == Some(true) && !report.stopping);
-    let is_used = serving().any(|(_, report)| report.traefik.is_some());
+    let works_somewhere = serving().any(|(_, report)| matches!(report.traefik, Some(Ok(()))));
     let mut problems = Vec::new();
     for (id, report) in serving() {
         let Some(node) = state.nodes().get(&id) else { continue };
@@ -39,7 +39,7 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
             _ => continue,
         };
         let mut problem = ClusterProblem::warning(ProblemKind::Traefik, id, node.subject(state), texts);
-        if is_used { &mut problem.degrades } else { &mut problem.fails }.extend(&dependent);
+        if works_somewhere { &mut problem.degrades } else { &mut problem.fails }.extend(&dependent);
         problems.push(problem.critical_if(!dependent.is_empty()));
     }
     let with_devices = enabled_with(|spec| spec.access.device && !spec.middlewares.is_empty());

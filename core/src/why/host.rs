@@ -202,6 +202,7 @@ fn route(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
         && state.ports_of(resource.id).next().is_some()
         && state.ports_of(resource.id).all(is_limited);
     let mut facts = if has_only_limited_ports { Vec::new() } else { vec![access(history, resource)] };
+    facts.extend(middlewares(history, resource));
     facts.extend(maintenance(history, resource));
     facts.extend(targets.iter().map(|target| target_fact(history, target)));
     if targets.is_empty() && redirects.is_empty() {
@@ -255,6 +256,18 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
     }
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];
     history.fact(text, [history.edit(&Object::Resource(resource.id), &fields)])
+}
+
+/// Lists the middlewares. Only Traefik knows whether they exist.
+fn middlewares(history: &History<'_>, resource: &Resource) -> Option<Fact> {
+    let names = &history.state.resource_spec(resource.id)?.middlewares;
+    let text = format!(
+        "Traefik first applies the middlewares {}. Nodes can't check that they exist: if visitors get \
+         \"404 page not found\", look for an unknown middleware in Traefik's log",
+        names.join(", ")
+    );
+    let decision = history.edit(&Object::Resource(resource.id), &["middlewares"]);
+    (!names.is_empty()).then(|| history.fact(text, [decision]))
 }
 
 /// Explains when visitors get the maintenance page.
