@@ -157,6 +157,7 @@ async fn newts_and_users_of_an_imported_installation_keep_their_credentials() {
     browser.open_until(&link.url, |page| page.status == 200).await;
     assert_eq!(browser.send("POST", &link.url, "password=correct-horse").await.status, 200);
     ctl(&cluster, &["access", "set", "old-lab/r41", "--pin"]);
+    ctl(&cluster, &["resource", "update", "old-lab/r2", "--middleware", "crowdsec@file"]);
     assert!(ctl(&cluster, &["import", "apply", &folder]).contains("was imported before"));
     let text = ctl(&cluster, &["import", "apply", &folder, "--update"]);
     assert!(text.contains("no changes") && text.contains("new users: 0, new certificates: 0"), "{text}");

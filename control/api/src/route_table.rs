@@ -131,12 +131,20 @@ impl RouteTable {
         HeaderValue::from_str(&methods.join(", ")).ok().filter(|_| !methods.is_empty())
     }
 
-    /// The error for a request without a route.
-    pub(crate) async fn no_route(&self, uri: &Uri) -> ApiFailure {
+    /// The error for a request without a route. `is_pangolin`: the client has sent it below `/v1`.
+    pub(crate) async fn no_route(&self, uri: &Uri, is_pangolin: bool) -> ApiFailure {
         match self.allowed(uri).await {
             Some(_) => ApiFailure::new(Code::MethodNotAllowed, "this route does not support this method").hint(
                 "PUT creates, POST updates, GET reads, DELETE deletes. The header Allow lists the supported methods.",
             ),
+            None if is_pangolin => {
+                let is_blueprint = uri.path().split('/').any(|part| matches!(part, "blueprint" | "blueprints"));
+                ApiFailure::new(Code::NotFound, "unknown route").hint(if is_blueprint {
+                    "Convert the blueprint with `pangolinctl import blueprint`, and apply the result. See docs/pangolin-api.md."
+                } else {
+                    "Only some of Pangolin's routes exist here. docs/pangolin-api.md lists them."
+                })
+            }
             None => ApiFailure::new(Code::NotFound, "unknown route")
                 .hint(format!("All routes start with {BASE_PATH}. {BASE_PATH}/openapi.json lists them.")),
         }

@@ -92,7 +92,9 @@ impl Api {
                 matched.as_ref().map_or(Options::DEFAULT, |matched| matched.route.declaration.options);
             let limits = body::limits(options.body_max, &self.cluster.state(), &head.headers, &caller);
             let body = receive_body(body, limits).await?;
-            let Some(matched) = matched else { return Err(self.route_table.no_route(&head.uri).await) };
+            let Some(matched) = matched else {
+                return Err(self.route_table.no_route(&head.uri, is_pangolin).await);
+            };
             if matches!(caller.credentials, Credentials::Cookie(..))
                 && matched.route.declaration.permission != Permission::Public
             {

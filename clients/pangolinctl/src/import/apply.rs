@@ -30,7 +30,7 @@ use crate::{
 pub(crate) struct Args {
     /// Folder that `import pangolin` has written
     folder: PathBuf,
-    /// Also change organisations that exist. Their imported objects become as in the files, except for secrets
+    /// Also change organisations that exist. Their imported objects become as in the files, except for secrets and added protection
     #[arg(long)]
     update: bool,
     /// Add existing domains, sites and resources with the same names to the import
@@ -42,6 +42,12 @@ pub(crate) struct Args {
 type Roles<'a> = BTreeMap<&'a Slug, BTreeMap<String, RoleId>>;
 
 pub(super) async fn run(session: &Session, args: &Args) -> Result<(), Failure> {
+    if args.folder.is_file() {
+        return Err(Failure::usage(format!(
+            "{} is a file: name the folder that `import pangolin` has written",
+            args.folder.display()
+        )));
+    }
     let file = args.folder.join(FILE);
     // The text of the error could contain a secret.
     let credentials: Credentials = serde_json::from_str(&session::read_text(&file)?).map_err(|error| {

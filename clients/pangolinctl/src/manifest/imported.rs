@@ -3,11 +3,15 @@
 use std::{collections::BTreeMap, path::Path};
 
 use pangolin_core::{Slug, model::STORED};
-use pangolin_wire::endpoints::{ApplyQuery, Endpoint as _, PutManifest};
-use serde_json::json;
+use pangolin_wire::endpoints::{ApplyQuery, Endpoint as _, GetExport, PutManifest};
+use serde_json::{Value, json};
 
 use super::{APPLY_TIMEOUT, files::Files};
 use crate::{failure::Failure, session::Session};
+
+/// The fields of `access` that restrict visitors, and that an import never writes.
+const RESTRICTIONS: [&str; 4] =
+    ["device", "isolated_grace_seconds", "requests_per_minute", "cluster_requests_per_minute"];
 
 pub(crate) struct ImportedManifest {
     files: Files,
@@ -33,7 +37,79 @@ impl ImportedManifest {
     /// Applies it, and returns the message of the response.
     pub(crate) async fn apply(&self, session: &Session, adopt: bool) -> Result<String, Failure> {
         let path = self.endpoint.uri(&ApplyQuery { adopt: adopt.then_some(true), ..ApplyQuery::default() });
-        let answer = session.put_within(&path, &self.files.document, APPLY_TIMEOUT).await;
+        let current: Value = session.parse_exact(&session.call(GetExport(self.endpoint.0.clone())).await?)?;
+        let mut document = self.files.document.clone();
+        let resources = document.get_mut("resources").and_then(Value::as_object_mut);
+        for (name, resource) in resources.into_iter().flatten() {
+            keep_protection(resource, &current["resources"][name.as_str()]);
+        }
+        let answer = session.put_within(&path, &document, APPLY_TIMEOUT).await;
         Ok(answer.map_err(|failure| self.files.locate_failure(failure))?.message)
+    }
+}
+
+/// Copies the protection that an operator has added to a resource, unless the file names it. The cluster keeps middlewares.
+fn keep_protection(resource: &mut Value, current: &Value) {
+    for name in RESTRICTIONS {
+        let Some(value) = current["access"].get(name) else { continue };
+        add_missing(resource, "access", &json!({}));
+        let Some(access) = resource.get_mut("access") else { continue };
+        if *access == "public" {
+            *access = json!({ "public": true });
+        }
+        add_missing(access, name, value);
+    }
+    for (name, port) in resource.get_mut("ports").and_then(Value::as_object_mut).into_iter().flatten() {
+        let fields = current["ports"][name.as_str()].as_object().into_iter().flatten();
+        for (field, value) in fields.filter(|(field, _)| field.as_str() != "proxy_protocol") {
+            add_missing(port, field, value);
+        }
+    }
+    for target in resource.get_mut("targets").and_then(Value::as_array_mut).into_iter().flatten() {
+        let is_verified = current["targets"].as_array().into_iter().flatten().any(|old| {
+            old["tls_verify"] == true
+                && ["site", "url", "path"].into_iter().all(|field| old.get(field) == target.get(field))
+        });
+        if is_verified {
+            add_missing(target, "tls_verify", &Value::Bool(true));
+        }
+    }
+}
+
+fn add_missing(object: &mut Value, name: &str, value: &Value) {
+    if let Value::Object(fields) = object {
+        fields.entry(name).or_insert_with(|| value.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_protection_stays_unless_the_file_names_it() {
+        let current = json!({
+            "access": { "device": true, "guests": ["ada@example.com"] },
+            "ports": { "22/tcp": { "allow": ["192.0.2.0/24"], "proxy_protocol": "v1" } },
+            "targets": [{ "site": "a", "url": "https://one:443", "tls_verify": true }],
+        });
+        let (one, two) = (
+            json!({ "site": "a", "url": "https://one:443" }),
+            json!({ "site": "a", "url": "https://two:443" }),
+        );
+        for (mut resource, expected) in [
+            (json!({ "access": "public" }), json!({ "access": { "public": true, "device": true } })),
+            (json!({ "access": { "device": false } }), json!({ "access": { "device": false } })),
+            (
+                json!({ "ports": { "22/tcp": {} }, "targets": [one, two] }),
+                json!({
+                    "access": { "device": true }, "ports": { "22/tcp": { "allow": ["192.0.2.0/24"] } },
+                    "targets": [current["targets"][0], two],
+                }),
+            ),
+        ] {
+            keep_protection(&mut resource, &current);
+            assert_eq!(resource, expected);
+        }
     }
 }

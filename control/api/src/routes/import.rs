@@ -52,7 +52,13 @@ async fn import_user(call: CallTo<PutImportedUser>) -> Reply<PutImportedUser> {
     let user = match state.user_with_email(&email).filter(|_| !is_repeated) {
         Some(user) if password_of(&state, user.id) == Some(UNFINISHED) => user.id,
         Some(user) => {
-            let message = format!("user {} exists, and keeps the current password and roles", user.email);
+            // An interrupted import looks like an account that has no password on purpose, and that must not get one.
+            let rest = if password_hash.is_some() && password_of(&state, user.id).is_none() {
+                " without a password, and is not changed: to set one, send a link with `pangolinctl user invite`"
+            } else {
+                ", and keeps the current password and roles"
+            };
+            let message = format!("user {} exists{rest}", user.email);
             return Ok(ApiResponse::new(state.revision(), message, ImportedUser { created: false }));
         }
         None => {

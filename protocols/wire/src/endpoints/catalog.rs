@@ -39,7 +39,7 @@ endpoints! {
     GetSite(site: SiteId) = GET "/site/{siteId}" { permission: Owner, response: 200 Site }
     /// Change a site.
     PostSite(site: SiteId) = POST "/site/{siteId}" { permission: Owner, body: UpdateSite, response: 200 Site }
-    /// Delete a site.
+    /// Delete a site. Below `/v1`, this deletes its targets, and with `?deleteResources=true` their resources.
     DeleteSite(site: SiteId) = DELETE "/site/{siteId}" { permission: Owner, response: 200 () }
     /// Replace the secret of a site's connector.
     PostSiteSecret(site: SiteId) = POST "/site/{siteId}/secret" {

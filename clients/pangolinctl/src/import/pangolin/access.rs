@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use pangolin_core::{
     Slug,
     access::imported::check_imported_hash,
+    blueprint::convert_rule,
     model::STORED,
     state::{ACCESS_RULES_MAX, SIGN_IN_LIST_MAX},
 };
@@ -13,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::{
     Import,
     database::{Database, Row},
-    rules, schema,
+    schema,
 };
 use crate::import::credentials::ADMINISTRATORS;
 
@@ -69,7 +70,7 @@ impl<'a> Protected<'a> {
                     "PASS" => "pass",
                     _ => return Err(format!("a rule has the unknown action {old}")),
                 };
-                match rules::convert(action, &kind, &value) {
+                match convert_rule(action, &kind, &value).ok() {
                     Some(rules) => converted.extend(rules),
                     // Without these rules, nobody gets more access.
                     None if matches!(action, "off" | "allow") => {

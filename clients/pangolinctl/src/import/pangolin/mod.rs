@@ -8,7 +8,6 @@ mod names;
 mod people;
 mod report;
 mod resources;
-mod rules;
 mod schema;
 mod targets;
 #[cfg(test)]

@@ -48,7 +48,7 @@ impl ShortNames {
                 report.add(
                     Section::Changed,
                     format!("{} {old}", self.kind),
-                    format!("its short name is now {name}"),
+                    format!("its short name is now {name}, so scripts must use the new name"),
                 );
                 return name;
             }
