@@ -186,6 +186,8 @@ async fn publish_and_unpublish(program: Option<&Path>) {
     let log = |path: &Path| std::fs::read_to_string(path).expect("a log");
     wait_for("the refusal", async || log(connector.log()).contains("blueprints are off").then_some(())).await;
     assert!(lab.resource("vault").await.is_none());
+    wait_for("the hint", async || lab.ctl("site show lab").contains("lab --allow DOMAIN").then_some(()))
+        .await;
 
     lab.allow("--grace 1m");
     lab.wait_until("vault", Some(true)).await;
@@ -227,7 +229,9 @@ async fn publish_and_unpublish(program: Option<&Path>) {
 
     // Withdrawing the permission needs no connector.
     drop(connector);
-    lab.ctl("site blueprints lab --off");
+    let off = pangolinctl(&lab.cluster, lab.node, &["site", "blueprints", "lab", "--off"]);
+    let named = off.ok("--off").expect("it succeeds").stderr;
+    assert!(named.contains(&lab.host("vault")) && !named.contains("hello"), "{named}");
     for name in ["vault", "docs", "web", "one", "two"] {
         lab.wait_until(name, None).await;
     }

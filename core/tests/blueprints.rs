@@ -163,13 +163,34 @@ fn the_decisions_of_operators_last() {
     assert!(blueprint::withdrawn(&state, Timestamp(NOW.0 + 7 * 86_400_000)).is_none());
     labels(&mut state, "a", &[("wiki", "auth.pincode=012345 enabled=true")], &[]);
     assert_eq!(enabled(&state, "wiki"), Some(false));
+    labels(&mut state, "a", &[("wiki", PIN), ("shop", PIN), ("news", PIN)], &[]);
+    edit(&mut state, Kind::Resource, "shop", &json!({ "middlewares": ["crowdsec@file"] }));
     for domains in [json!(["other.acme.example"]), json!([])] {
         let mut state = state.clone();
         edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "domains": domains } }));
         let batch = blueprint::withdrawn(&state, NOW).expect("a batch");
         commit(&mut state, batch).expect("accepted");
-        assert_eq!((enabled(&state, "wiki"), enabled(&state, "blog")), (None, Some(true)));
+        let all = |state: &ClusterState| ["wiki", "shop", "news", "blog"].map(|name| enabled(state, name));
+        assert_eq!(all(&state), [Some(false), Some(false), None, Some(true)]);
+        assert!(blueprint::withdrawn(&state, NOW).is_none());
+        edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "domains": ["apps.acme.example"] } }));
+        labels(&mut state, "a", &[("wiki", PIN), ("shop", PIN), ("news", PIN)], &[]);
+        assert_eq!(all(&state), [Some(false), Some(true), Some(true), Some(true)]);
+        assert!(state.resource_specs().any(|(_, spec)| spec.middlewares == ["crowdsec@file"]));
     }
+    let moved = [("shop", "auth.pincode=012345 full-domain=new.apps.acme.example")];
+    let errors = labels(&mut state, "a", &moved, &[]).errors;
+    assert!(errors[0].contains("from shop.apps.acme.example to new.apps.acme.example"), "{errors:?}");
+}
+
+#[test]
+fn a_container_that_has_gone_is_disabled_while_the_others_exceed_a_limit() {
+    let mut state = cluster();
+    labels(&mut state, "a", &[("wiki", PIN), ("k0", PIN)], &[]);
+    let keys: Vec<String> = (0..=200).map(|number| format!("k{number}")).collect();
+    let many: Vec<(&str, &str)> = keys.iter().map(|key| (key.as_str(), PIN)).collect();
+    assert!(labels(&mut state, "a", &many, &["wiki"]).errors[0].contains("too many resources"));
+    assert_eq!((enabled(&state, "wiki"), enabled(&state, "k0")), (Some(false), Some(true)));
 }
 
 #[test]

@@ -116,12 +116,27 @@ pub(super) async fn publish(
 ) {
     let sources = [BlueprintSource::File, BlueprintSource::Provisioning, BlueprintSource::Labels];
     let mut publishers = sources.map(|source| Publisher::new(ctx.clone(), site, source));
+    let mut warned_at = None::<Instant>;
     loop {
-        let Declared { is_active, file, provisioning, containers } = declared.borrow_and_update().clone();
+        let Declared { is_active, has_sent, file, provisioning, containers } =
+            declared.borrow_and_update().clone();
+        if has_sent && warned_at.is_none_or(|at| at.elapsed() >= RETRY_REFUSED) {
+            let warning = blueprint::sent_without_permission(&ctx.cluster.state(), site);
+            if let Some(batch) = warning {
+                warned_at = Some(Instant::now());
+                let cause =
+                    Cause::new(Actor::Connector(site), "it sent a blueprint or labels without permission");
+                let proposal =
+                    Proposal { request: None, cause, fence: Fence::None, body: Body::Batch(Box::new(batch)) };
+                if let Err(error) = Box::pin(ctx.cluster.propose(proposal)).await {
+                    tracing::debug!(%site, %error, "failed to store a warning about blueprints, trying again");
+                }
+            }
+        }
         let allowed = blueprint::permission(&ctx.cluster.state(), site).filter(|_| is_active).cloned();
         let contents =
             [file.map(Content::Text), provisioning.map(Content::Text), containers.map(Content::Containers)];
-        let has_content = contents.iter().any(Option::is_some);
+        let has_content = has_sent || contents.iter().any(Option::is_some);
         for (publisher, content) in publishers.iter_mut().zip(contents) {
             let Some(input) = content.zip(allowed.clone()) else {
                 publisher.last = None;

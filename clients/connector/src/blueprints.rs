@@ -11,7 +11,7 @@ use std::{
 };
 
 use pangolin_core::{
-    blueprint::{BLUEPRINT_MAX, Container, ContainerPort, LABEL_PREFIX, insert_variables},
+    blueprint::{BLUEPRINT_MAX, Container, ContainerPort, insert_variables, is_own_label},
     decode_text,
 };
 use pangolin_tunnel::control::messages::{BlueprintText, ContainerList, FromConnector};
@@ -158,7 +158,7 @@ pub(crate) fn parse_containers(response: &[u8]) -> Result<Vec<Container>, String
     let convert = |Listed { names, state, mut ports, labels }: Listed| {
         // Links add names such as `/other/alias`.
         let name = names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'))?;
-        let labels = labels.into_iter().flatten().filter(|(label, _)| label.starts_with(LABEL_PREFIX));
+        let labels = labels.into_iter().flatten().filter(|(label, _)| is_own_label(label));
         if let Some(ports) = &mut ports {
             ports.sort_unstable();
         }
@@ -181,10 +181,10 @@ mod tests {
         let list = json!([
             { "Names": ["/db"], "State": "running", "Ports": null, "Labels": { "password": "secret" } },
             { "Names": ["/db/link", "/web"], "State": "running", "Ports": [{ "PrivatePort": 80, "Type": "tcp" }],
-              "Labels": { "password": "secret", "pangolin.a": "b" } },
+              "Labels": { "password": "secret", "pangolin.a": "b", "Pangolin.c": "d" } },
         ]);
         let containers = parse_containers(format!("HTTP/1.0 200 OK\r\n\r\n{list}\n").as_bytes()).unwrap();
-        let web = json!({ "name": "web", "state": "running", "ports": [{ "privatePort": 80 }], "labels": { "pangolin.a": "b" } });
+        let web = json!({ "name": "web", "state": "running", "ports": [{ "privatePort": 80 }], "labels": { "pangolin.a": "b", "Pangolin.c": "d" } });
         assert_eq!(json!(containers), json!([web]));
         for (response, error) in
             [("HTTP/1.1 403 Forbidden\r\n\r\n[]", "403"), ("HTTP/1.0 200 OK\r\n\r\n[", "invalid")]

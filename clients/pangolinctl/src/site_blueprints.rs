@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    HostName,
-    model::{BlueprintSpec, PortName, traffic::PortKind},
+    HostName, SiteId,
+    model::{BlueprintSpec, Origin, PortName, traffic::PortKind},
     typed::host_name,
 };
-use pangolin_wire::{SettingsChange, Site, endpoints::PostSiteSettings};
+use pangolin_wire::{
+    Resource, SettingsChange, Site,
+    endpoints::{GetResourceSettings, GetResources, GetSite, PostSiteSettings},
+};
 use serde_json::json;
 
 use crate::{args::duration, failure::Failure, names, print, session::Session};
@@ -49,14 +52,43 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
     };
     let change = SettingsChange::of([("blueprints", Some(json!(allowed)))]);
     let change = change.ok_or_else(|| Failure::usage("nothing to change"))?;
+    let hosts = if session.is_json() { Vec::new() } else { uncovered(session, id, &allowed).await? };
     session.done(&session.send(PostSiteSettings(id), &change).await?)?;
     if !session.is_json() {
         print::remark(&match args.off {
-            true => "The resources that the site has created are deleted.".to_owned(),
+            true => "The site can no longer publish.".to_owned(),
             false => format!("Anyone who controls its connector or containers can now publish {allowed}."),
         });
     }
+    if !hosts.is_empty() {
+        print::remark(&format!(
+            "These resources are unpublished, because the new permission replaces the earlier one and does not cover them:\n  {}\n\
+             Those that have middlewares or that you have disabled stay, disabled. The others are deleted.",
+            hosts.join("\n  ")
+        ));
+    }
     Ok(())
+}
+
+/// Returns the host names of the resources that a site has created, and that a permission does not cover.
+async fn uncovered(session: &Session, id: SiteId, allowed: &BlueprintSpec) -> Result<Vec<String>, Failure> {
+    let site: Site = session.parse_exact(&session.call(GetSite(id)).await?)?;
+    let mut hosts = Vec::new();
+    if site.blueprints.is_none() {
+        return Ok(hosts);
+    }
+    let all: Vec<Resource> = names::entries(session, GetResources(site.org_id), "resources").await?;
+    for resource in all {
+        // The resource might have been deleted in the meantime.
+        let Ok(mut settings) = session.call(GetResourceSettings(resource.resource_id)).await else {
+            continue;
+        };
+        let Ok(origin) = serde_json::from_value::<Origin>(settings.data["origin"].take()) else { continue };
+        if origin.site == id.0 && settings.data["manifest"].is_null() && !origin.needs.are_within(allowed) {
+            hosts.push(resource.full_domain.to_string());
+        }
+    }
+    Ok(hosts)
 }
 
 /// Returns the warnings of a site, one on each line.

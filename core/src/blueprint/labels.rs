@@ -6,10 +6,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
 use super::{Blueprint, Defaults, Result, SECTIONS, SKIPPED, short_name};
-use crate::why::decision::cut;
+use crate::{model::BlueprintNeeds, name::Slug, why::decision::cut};
 
 /// The start of all labels that are used. Others are dropped when they are read, because they can contain passwords.
-pub const LABEL_PREFIX: &str = "pangolin.";
+const LABEL_PREFIX: &str = "pangolin.";
 /// Maximum number of labels of all containers of a site.
 const LABELS_MAX: usize = 5000;
 /// Maximum number of items of a list.
@@ -27,7 +27,7 @@ pub struct Container {
     /// The ports that it exposes.
     #[serde(default)]
     pub ports: Option<Vec<ContainerPort>>,
-    /// Its labels that begin with [`LABEL_PREFIX`].
+    /// Its labels for which [`is_own_label`] is true.
     #[serde(default, deserialize_with = "own_labels")]
     pub labels: BTreeMap<String, String>,
 }
@@ -41,9 +41,27 @@ pub struct ContainerPort {
     pub private_port: u16,
 }
 
+/// Returns whether a label begins with `pangolin.`. Capitals count too, so that such a mistake is reported.
+#[must_use]
+pub fn is_own_label(label: &str) -> bool {
+    label.get(..LABEL_PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(LABEL_PREFIX))
+}
+
+/// Returns the key of the resource that a label describes, and the path of the field.
+fn field_of(label: &str) -> Option<(&str, &str)> {
+    let (section, rest) = label.strip_prefix(LABEL_PREFIX)?.split_once('.')?;
+    rest.split_once('.').filter(|_| SECTIONS.contains(&section))
+}
+
+/// Returns the short names of the resources that running containers have labels for.
+pub(super) fn declared_names(containers: &[Container]) -> BTreeSet<Slug> {
+    let running = containers.iter().filter(|one| one.state == "running");
+    running.flat_map(|one| one.labels.keys()).filter_map(|label| short_name(field_of(label)?.0)).collect()
+}
+
 fn own_labels<'de, D: Deserializer<'de>>(from: D) -> std::result::Result<BTreeMap<String, String>, D::Error> {
     let all = Option::<BTreeMap<String, String>>::deserialize(from)?;
-    Ok(all.into_iter().flatten().filter(|(name, _)| name.starts_with(LABEL_PREFIX)).collect())
+    Ok(all.into_iter().flatten().filter(|(name, _)| is_own_label(name)).collect())
 }
 
 /// The labels of one container for one resource.
@@ -63,23 +81,19 @@ pub fn convert_labels(containers: &[Container], defaults: Defaults<'_>) -> Resul
     }
     running.sort_by(|one, other| one.name.cmp(&other.name));
     let (mut blueprint, mut resources) = (Blueprint::default(), BTreeMap::<&str, Vec<Part<'_>>>::new());
-    for container in running {
+    for container in running.iter().copied() {
         let (mut own, mut unknown) = (BTreeMap::<&str, Result<Value>>::new(), Vec::new());
         for (label, value) in &container.labels {
-            let mut parts = label.splitn(4, '.').skip(1);
-            match (parts.next(), parts.next(), parts.next()) {
-                (Some(section), Some(key), Some(path)) if SECTIONS.contains(&section) => {
-                    let known = own.entry(key).or_insert(Ok(Value::Null));
-                    if known.as_mut().is_ok_and(|fields| insert(fields, path, value).is_none()) {
-                        *known = Err(invalid(label));
-                    }
+            if let Some((key, path)) = field_of(label) {
+                let known = own.entry(key).or_insert(Ok(Value::Null));
+                if known.as_mut().is_ok_and(|fields| insert(fields, path, value).is_none()) {
+                    *known = Err(invalid(label));
                 }
-                (section, key, _) => {
-                    let shown = cut(label, 100);
-                    blueprint.warnings.push(format!("label {shown:?}: not supported, so it has no effect"));
-                    let is_known = section.is_some_and(|section| SKIPPED.contains(&section));
-                    unknown.extend(key.filter(|_| !is_known).map(|key| (key, label)));
-                }
+            } else {
+                let shown = cut(label, 100);
+                blueprint.warnings.push(format!("label {shown:?}: not supported, so it has no effect"));
+                unknown
+                    .extend(label.split('.').nth(2).filter(|_| !is_skipped(label)).map(|key| (key, label)));
             }
         }
         // A label with a misspelled section might have protected the resource that it names.
@@ -97,7 +111,46 @@ pub fn convert_labels(containers: &[Container], defaults: Defaults<'_>) -> Resul
             None => blueprint.warnings.push(format!("{name}: there are only targets: add full-domain")),
         }
     }
+    let faults: Vec<(&Container, String)> =
+        running.into_iter().filter_map(|one| Some((one, unapplied_label(one, &blueprint)?))).collect();
+    for (container, label) in faults {
+        refuse_unprotected(&mut blueprint, container, &label);
+    }
     Ok(blueprint)
+}
+
+fn is_skipped(label: &str) -> bool {
+    label.split('.').nth(1).is_some_and(|section| SKIPPED.contains(&section))
+}
+
+/// Returns a label that can't be applied. Several labels of one refused resource are returned as a pattern.
+fn unapplied_label(container: &Container, blueprint: &Blueprint) -> Option<String> {
+    let is_refused =
+        |key: &str| short_name(key).is_none_or(|name| matches!(blueprint.resources.get(&name), Some(Err(_))));
+    let label = container.labels.keys().find(|label| match field_of(label) {
+        Some((key, _)) => is_refused(key),
+        None => !is_skipped(label),
+    })?;
+    let start = field_of(label).and_then(|(_, path)| label.strip_suffix(path));
+    let shared =
+        start.filter(|start| container.labels.keys().filter(|other| other.starts_with(*start)).count() > 1);
+    Some(shared.map_or_else(|| label.clone(), |start| format!("{start}*")))
+}
+
+/// Refuses the resources of a container that need no sign-in, because the label might have protected one of them.
+fn refuse_unprotected(blueprint: &mut Blueprint, container: &Container, label: &str) {
+    let (label, shown) = (cut(label, 200), cut(&container.name, 64));
+    for name in declared_names(std::slice::from_ref(container)) {
+        let Some(Ok(entry)) = blueprint.resources.get(&name) else { continue };
+        let needs = BlueprintNeeds::of_entry(entry);
+        if needs.without_login || !needs.ports.is_empty() {
+            let reason = format!(
+                "{name}: not published without a sign-in, because the label {label:?} of container {shown:?} \
+                 can't be applied: correct or remove it"
+            );
+            blueprint.resources.insert(name, Err(reason));
+        }
+    }
 }
 
 fn invalid(label: &str) -> String {

@@ -15,8 +15,8 @@ mod target;
 
 use std::collections::BTreeMap;
 
-pub use labels::{Container, ContainerPort, LABEL_PREFIX, convert_labels};
-pub use permission::{permission, withdrawn};
+pub use labels::{Container, ContainerPort, convert_labels, is_own_label};
+pub use permission::{NO_PERMISSION, permission, sent_without_permission, withdrawn};
 pub use plan::{Input, Outcome, Request, plan};
 pub use rules::{PRIVATE_NETWORKS, convert_match, convert_rule};
 use serde_json::Value;

@@ -6,8 +6,10 @@ use serde_json::Value;
 
 use super::Result;
 use crate::{
+    feature,
     id::SiteId,
-    model::{Batch, BlueprintNeeds, BlueprintSpec, Key, Origin, ResourceSpec},
+    model::{Action, Batch, BlueprintNeeds, BlueprintSpec, Key, Origin, ResourceSpec},
+    moment::Moment,
     name::HostName,
     state::ClusterState,
     time::Timestamp,
@@ -18,6 +20,11 @@ use crate::{
 const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Maximum number of resources that one batch deletes, so that it fits into one command.
 const DELETED_MAX: usize = 200;
+/// Maximum number of resources that one batch disables.
+const DISABLED_MAX: usize = 10;
+
+/// The key of the warning that a site has sent blueprints while they are off. It applies only while they are off.
+pub const NO_PERMISSION: &str = "permission";
 
 /// Returns what a site can publish, or `None` if blueprints are off. They are always off for a local site, because its
 /// targets would be addresses in the networks of the nodes.
@@ -25,6 +32,36 @@ const DELETED_MAX: usize = 200;
 pub fn permission(state: &ClusterState, site: SiteId) -> Option<&BlueprintSpec> {
     let site = state.site_spec(site).filter(|site| site.local.is_none())?;
     Some(&site.blueprints).filter(|allowed| !allowed.domains.is_empty())
+}
+
+/// Returns the batch that stores the warning [`NO_PERMISSION`]. `None` if the site has it, or has a permission.
+#[must_use]
+pub fn sent_without_permission(state: &ClusterState, id: SiteId) -> Option<Batch> {
+    let site = state.site_spec(id).filter(|site| !site.blueprint_warnings.contains_key(NO_PERMISSION))?;
+    if permission(state, id).is_some() || state.feature_level() < feature::THIRD {
+        return None;
+    }
+    let name =
+        site.nice_id.as_ref().map_or_else(|| id.0.to_string(), |name| format!("{}/{name}", site.org_id));
+    let text = format!(
+        "the site has sent a blueprint or labels, but blueprints are off: to allow them, run \
+         `pangolinctl site blueprints {name} --allow DOMAIN`"
+    );
+    let (mut site, mut batch) = (site.clone(), Batch::default());
+    site.blueprint_warnings.insert(NO_PERMISSION.to_owned(), vec![text]);
+    batch.put(state, Key::Site(id), &site.into());
+    Some(batch)
+}
+
+pub(super) fn is_disabled_by_operator(spec: &ResourceSpec) -> bool {
+    !spec.enabled && spec.origin.as_ref().is_none_or(|origin| !origin.disabled_by_site)
+}
+
+/// Returns the settings of a resource that is disabled until its site publishes it again.
+pub(super) fn unpublished(spec: &ResourceSpec, origin: &Origin, now: Timestamp) -> ResourceSpec {
+    let (disabled_by_site, unpublished) = (!is_disabled_by_operator(spec), Some(Moment(now)));
+    let origin = Some(Origin { disabled_by_site, unpublished, ..origin.clone() });
+    ResourceSpec { enabled: false, origin, ..spec.clone() }
 }
 
 /// Returns the origin of a resource that belongs to a site. One that a manifest has adopted does not.
@@ -46,6 +83,12 @@ impl BlueprintNeeds {
             without_login: entry["access"] == "public"
                 || texts(&entry["rules"]).iter().any(|rule| rule.starts_with("allow")),
         }
+    }
+
+    /// Returns whether a permission covers these needs.
+    #[must_use]
+    pub fn are_within(&self, allowed: &BlueprintSpec) -> bool {
+        !allowed.domains.is_empty() && self.check(allowed).is_ok()
     }
 
     /// The error names the option of `pangolinctl site blueprints` that is missing.
@@ -72,22 +115,37 @@ impl BlueprintNeeds {
 }
 
 /// Returns the batch that deletes the resources which their sites can no longer publish, or have not declared for a week.
+/// A resource that an operator has disabled or given middlewares stays, disabled: otherwise it would return without them.
 #[must_use]
 pub fn withdrawn(state: &ClusterState, now: Timestamp) -> Option<Batch> {
     let due = state.resource_specs().filter_map(|(id, spec)| {
         let origin = origin_of(state, spec)?;
         let allowed = permission(state, SiteId(origin.site));
-        let is_allowed = allowed.is_some_and(|allowed| origin.needs.check(allowed).is_ok());
+        let is_allowed = allowed.is_some_and(|allowed| origin.needs.are_within(allowed));
         let is_old = !spec.enabled
             && origin.disabled_by_site
             && origin.unpublished.is_some_and(|at| now.since(at.0) >= KEPT_FOR);
-        (!is_allowed || is_old).then_some((id, SiteId(origin.site)))
+        let site = SiteId(origin.site);
+        let is_protected = is_disabled_by_operator(spec) || !spec.middlewares.is_empty();
+        if is_old || (!is_allowed && (!is_protected || state.site_spec(site).is_none())) {
+            return Some((id, site, None));
+        }
+        let is_done = is_disabled_by_operator(spec) || (!spec.enabled && origin.unpublished.is_some());
+        (!is_allowed && !is_done).then(|| (id, site, Some(unpublished(spec, origin, now))))
     });
     let (mut batch, mut sites) = (Batch::default(), BTreeSet::new());
-    for (id, site) in due.take(DELETED_MAX) {
-        batch.delete(state, Key::Resource(id));
+    for (id, site, kept) in due.take(DELETED_MAX) {
+        match kept {
+            Some(spec) => batch.put(state, Key::Resource(id), &spec.into()),
+            None => batch.delete(state, Key::Resource(id)),
+        }
+        // Disabled resources contain all their settings, so fewer of them fit.
+        let is_full = batch.changes().filter(|one| one.action != Action::Delete).count() >= DISABLED_MAX;
         if sites.insert(site) {
             batch.keep(state, Key::Site(site));
+        }
+        if is_full {
+            break;
         }
     }
     (!sites.is_empty()).then_some(batch)

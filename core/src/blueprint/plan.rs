@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::{
     BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, convert, convert_labels,
-    permission::{origin_of, permission},
+    labels::declared_names,
+    permission::{NO_PERMISSION, is_disabled_by_operator, origin_of, permission, unpublished},
 };
 use crate::{
     access::{principal::Principal, rights::Rights},
@@ -17,7 +18,6 @@ use crate::{
         Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Origin, ResourceSpec, SiteSpec,
         WARNINGS_MAX,
     },
-    moment::Moment,
     name::Slug,
     state::ClusterState,
     time::Timestamp,
@@ -90,10 +90,16 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     let mut planner = Planner { state, request, site, existing, accepted, refused, absent };
     let mut warnings = Vec::new();
     let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first() };
-    let planned = read(request.input, defaults).and_then(|blueprint| {
+    let blueprint = read(request.input, defaults);
+    if let (Err(_), Input::Containers(containers)) = (&blueprint, request.input) {
+        // Containers that have gone are unpublished, also if the others exceed a limit.
+        let declared = declared_names(containers);
+        planner.find_absent(|name| declared.contains(name));
+    }
+    let planned = blueprint.and_then(|blueprint| {
         warnings = blueprint.warnings;
         planner.sort(blueprint.resources, allowed);
-        planner.publish(services)
+        planner.publish(services).and_then(within_one_command)
     });
     let mut errors: Vec<String> =
         planned.as_ref().err().into_iter().chain(planner.refused.values()).cloned().collect();
@@ -101,6 +107,7 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     let mut batch = planned.unwrap_or_default();
     let missing = planner.unpublish(&mut batch);
     let mut site = site.clone();
+    site.blueprint_warnings.remove(NO_PERMISSION);
     // The warnings about a container that restarts would disappear and return.
     if missing.is_empty() || !errors.is_empty() {
         let texts = errors.iter().chain(&warnings).take(WARNINGS_MAX);
@@ -114,6 +121,13 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     batch.operations.retain(|operation| operation.key != key);
     batch.put(state, key, &site.into());
     Some(Outcome { batch, errors, missing })
+}
+
+fn within_one_command(batch: Batch) -> Result<Batch> {
+    if batch.changes().next().is_none() || batch.clone().into_bodies().is_ok_and(|bodies| bodies.len() == 1) {
+        return Ok(batch);
+    }
+    Err("the changes are too large for one command: add the resources in several steps".to_owned())
 }
 
 fn read(input: Input<'_>, defaults: Defaults<'_>) -> Result<Blueprint> {
@@ -142,13 +156,17 @@ impl<'a> Planner<'a> {
             .then_some((id, spec, origin))
     }
 
-    fn sort(&mut self, resources: BTreeMap<Slug, Result<Value>>, allowed: &BlueprintSpec) {
+    fn find_absent(&mut self, is_declared: impl Fn(&Slug) -> bool) {
         let names = self.existing.keys().copied();
-        self.absent =
-            names.filter(|name| !resources.contains_key(*name) && self.own(name).is_some()).collect();
+        self.absent = names.filter(|name| !is_declared(name) && self.own(name).is_some()).collect();
+    }
+
+    fn sort(&mut self, resources: BTreeMap<Slug, Result<Value>>, allowed: &BlueprintSpec) {
+        self.find_absent(|name| resources.contains_key(name));
         for (name, entry) in resources {
             let checked = entry.and_then(|entry| {
                 self.check(&name, &entry, allowed)
+                    .and_then(|()| self.check_host(&name, &entry))
                     .map(|()| entry)
                     .map_err(|reason| format!("{name}: {reason}"))
             });
@@ -182,6 +200,18 @@ impl<'a> Planner<'a> {
             (None, None) => "an operator".to_owned(),
         };
         Err(format!("this resource belongs to {owner}: use another key"))
+    }
+
+    fn check_host(&self, name: &Slug, entry: &Value) -> Result<()> {
+        let Some((_, spec)) = self.existing.get(name) else { return Ok(()) };
+        let (old, new) = (spec.full_domain.as_str(), entry["host"].as_str().unwrap_or_default());
+        if spec.middlewares.is_empty() || old == new {
+            return Ok(());
+        }
+        Err(format!(
+            "the site can't change the host name from {old} to {new}, because the resource has middlewares: \
+             restore full-domain, or ask an administrator of the cluster to change the host name"
+        ))
     }
 
     /// Plans the accepted resources, and refuses those that do not fit the cluster.
@@ -269,15 +299,8 @@ impl<'a> Planner<'a> {
                 missing.insert(name.clone());
                 continue;
             }
-            let (disabled_by_site, unpublished) =
-                (!is_disabled_by_operator(spec), Some(Moment(self.request.now)));
-            let origin = Some(Origin { disabled_by_site, unpublished, ..origin.clone() });
-            batch.put(self.state, key, &ResourceSpec { enabled: false, origin, ..spec.clone() }.into());
+            batch.put(self.state, key, &unpublished(spec, origin, self.request.now).into());
         }
         missing
     }
-}
-
-fn is_disabled_by_operator(spec: &ResourceSpec) -> bool {
-    !spec.enabled && spec.origin.as_ref().is_none_or(|origin| !origin.disabled_by_site)
 }

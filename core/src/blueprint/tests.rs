@@ -110,7 +110,7 @@ fn labels_are_converted_or_refused() {
     let container = |name: &str, ports: &[u16], labels: &str| {
         let labels = labels.split(' ').filter_map(|label| label.split_once('='));
         let full = |path: &str| {
-            if path.starts_with("pangolin.") {
+            if path.contains("angolin.") {
                 path.to_owned()
             } else {
                 format!("pangolin.public-resources.wiki.{path}")
@@ -143,6 +143,20 @@ fn labels_are_converted_or_refused() {
             json!("only targets can differ"),
         ),
         (vec![container("x", &[], "targets[0].port=9")], ERROR, json!("no resource")),
+        (vec![web(&[80], "pangolin.wiki.auth.pincode=012345")], ERROR, json!("pangolin.wiki.auth.pincode")),
+        (
+            vec![web(&[80], "pangolin.public-resources.wikix.auth.pincode=012345")],
+            ERROR,
+            json!("wikix.auth.pincode"),
+        ),
+        (
+            vec![web(&[80], "Pangolin.public-resources.wiki.auth.pincode=012345")],
+            ERROR,
+            json!("Pangolin.public"),
+        ),
+        (vec![web(&[80], "pangolin.private-resources.db.mode=host")], "/access", json!("public")),
+        (vec![web(&[80], "pangolin.x=1 auth.pincode=012345")], "/access/pin/value", json!("012345")),
+        (vec![web(&[80], ""), container("x", &[], "pangolin.x=1")], "/access", json!("public")),
         (vec![web(&[80], "auth=x auth.pincode=012345")], ERROR, json!("invalid label")),
         (vec![web(&[80], "targets[4000000000].port=1")], ERROR, json!("invalid label")),
         (

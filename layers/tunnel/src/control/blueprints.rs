@@ -24,6 +24,8 @@ pub(super) const NOT_ALLOWED: &str = "blueprints are off for this site: to allow
 pub struct Declared {
     /// Whether the connector has the site's tunnels. Otherwise, another one decides what is published.
     pub is_active: bool,
+    /// Whether it has sent a blueprint or labels, with or without permission.
+    pub has_sent: bool,
     /// Its latest blueprint, as JSON.
     pub file: Option<Arc<str>>,
     /// The blueprint that a Newt sends once, after it has created its site.
@@ -55,6 +57,7 @@ impl Blueprints {
         let is_provisioning = is_newt && self.first_file.is_some_and(|at| at.elapsed() < PROVISIONING_WITHIN);
         self.first_file.get_or_insert_with(Instant::now);
         self.declared.send_modify(|declared| {
+            declared.has_sent = true;
             *(if is_provisioning { &mut declared.provisioning } else { &mut declared.file }) =
                 Some(text.into());
         });
@@ -65,6 +68,7 @@ impl Blueprints {
         self.declared.send_if_modified(|declared| {
             let is_new = declared.containers.as_deref() != Some(&containers[..]);
             if is_new {
+                declared.has_sent |= !containers.is_empty();
                 declared.containers = Some(containers.into());
             }
             is_new
@@ -75,11 +79,14 @@ impl Blueprints {
     pub(super) fn update(&mut self, node: &dyn SiteControl, site: SiteId, is_active: bool) {
         self.declared
             .send_if_modified(|declared| std::mem::replace(&mut declared.is_active, is_active) != is_active);
-        if !node.allows_blueprints(site) {
+        let is_allowed = node.allows_blueprints(site);
+        if !is_allowed {
             // The list is outdated when the permission returns.
             self.fetched = None;
             self.declared.send_if_modified(|declared| declared.containers.take().is_some());
-        } else if let Some(results) = self.unstarted.take() {
+        }
+        let is_needed = is_allowed || self.declared.borrow().has_sent;
+        if let Some(results) = self.unstarted.take_if(|_| is_needed) {
             self.task.spawn(node.publish(site, self.declared.subscribe(), results));
         }
     }

@@ -161,7 +161,7 @@ pub trait SiteControl: Send + Sync + 'static {
     }
 
     /// Returns the task that publishes what a connector declares, and sends the results for it. The task starts when
-    /// [`Self::allows_blueprints`] is true for the first time, and is dropped with the socket.
+    /// [`Self::allows_blueprints`] is true or the connector declares anything, and is dropped with the socket.
     fn publish(
         &self,
         _site: SiteId,
