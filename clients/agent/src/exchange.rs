@@ -19,7 +19,7 @@ use tokio::{
 use tracing::{info, warn};
 
 use crate::{
-    connections::{Purpose, read_line, write_line},
+    connections::{Forwarded, Purpose, read_line, write_line},
     files, guard,
     host::Host,
 };
@@ -100,7 +100,16 @@ pub(crate) async fn ask_node(host: &Host, request: &Request) -> anyhow::Result<R
 async fn ask_agent(host: &Host, other: &Contact, request: &Request) -> anyhow::Result<Reply> {
     let mut stream = BufReader::new(host.tls.connect(other.address, other.key).await?);
     write_line(&mut stream, &Purpose::Forward(Box::new(request.clone()))).await?;
-    read_line::<Answer>(&mut stream).await?.map_err(anyhow::Error::msg)
+    match read_line(&mut stream).await? {
+        Forwarded::Answer(answer) => (*answer).map_err(anyhow::Error::msg),
+        // After its node has left, the agent learns that only in this way.
+        Forwarded::NoMember { adopted, version } => {
+            if host.update(|state| state.agent.note_absence(adopted, version)) {
+                warn!("this host is no longer a member, so its ports are closed; run pangolin-agent disable");
+            }
+            Err(anyhow!("{} does not know this agent", other.name))
+        }
+    }
 }
 
 /// Reports whether the guard runs, and which agents this one reaches.

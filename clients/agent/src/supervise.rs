@@ -188,8 +188,10 @@ async fn transfer(
         false => (Activity::Copying { done: 0, total: 0 }, "copy the data of the primary"),
     };
     info!(epoch, "starting to {what}");
+    let last_fault = (retry.failures > 0).then(|| retry.fault.chars().take(FAULT_MAX).collect());
     host.update(|state| {
-        (state.transfer, state.report.activity, state.report.fault) = (Some(epoch), Some(activity), None)
+        (state.transfer, state.report.activity, state.report.fault) =
+            (Some(epoch), Some(activity), last_fault)
     });
     let done = match is_rewind {
         true => driver.rewind(record).await.and_then(|is_rewound| {

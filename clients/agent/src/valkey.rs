@@ -220,6 +220,11 @@ impl Valkey {
         Facts {
             version: version.to_owned(),
             identity: String::new(),
+            password_check: self
+                .password
+                .iter()
+                .flat_map(|it| it.bytes())
+                .fold(0, |sum: u16, byte| sum.wrapping_mul(251).wrapping_add(byte.into())),
             contents: match (info.get("role"), keys) {
                 ("master", 0) => None,
                 ("master", 1) => Some("1 key".to_owned()),

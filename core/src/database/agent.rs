@@ -165,6 +165,17 @@ impl Agent {
         }
     }
 
+    /// Notes that a version of the record does not list this agent. If that is newer than its own, its lease and its
+    /// supervision end, and this returns true.
+    pub fn note_absence(&mut self, adopted: Timestamp, version: u64) -> bool {
+        let Some(record) = self.record.take_if(|it| it.adopted == adopted && it.version < version) else {
+            return false;
+        };
+        self.resigned = Some((record.epoch, Resignation::LeaseEnded));
+        self.lease.iter_mut().for_each(|lease| lease.stop_at = Some(Timestamp::default()));
+        true
+    }
+
     /// Notes an observation of the server.
     pub fn observe(&mut self, server: Server, now: Timestamp) {
         self.server = server;

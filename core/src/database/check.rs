@@ -119,6 +119,11 @@ pub fn compare(
             format!("{name} has {kind} {}, but {primary} has {}", facts.version, first.version),
             "Install the same major version on all hosts.",
         )
+    } else if facts.password_check != first.password_check {
+        (
+            format!("{kind} on {name} has another password than on {primary}"),
+            "Use the same requirepass on all hosts.",
+        )
     } else if facts.free < first.size {
         (
             format!(

@@ -140,6 +140,8 @@ pub struct Facts {
     pub version: String,
     /// The system identifier of Postgres.
     pub identity: String,
+    /// A checksum of the password of Valkey. It is too short to confirm a guess.
+    pub password_check: u16,
     /// What it contains, such as `the databases app and shop`. `None` for a new installation.
     pub contents: Option<String>,
     /// Size of its data in bytes.

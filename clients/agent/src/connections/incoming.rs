@@ -18,7 +18,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{CONNECTIONS_MAX, Purpose, Route, Stream, forward, read_line, spawn, write_line};
+use super::{CONNECTIONS_MAX, Forwarded, Purpose, Route, Stream, forward, read_line, spawn, write_line};
 use crate::{config::ServerConfig, exchange, files, host::Host, postgres};
 
 /// How long the other side can take for the handshake and its first line. Anyone on the network can connect.
@@ -37,21 +37,28 @@ pub(super) async fn run(host: Arc<Host>, listener: TcpListener) {
 async fn handle(host: Arc<Host>, stream: TcpStream) -> anyhow::Result<()> {
     let greeting = async {
         let (stream, key) = host.tls.accept(stream).await?;
-        let from = host.read(|state| {
-            let mut members = state.agent.record.iter().flat_map(|record| &record.members);
-            members.find(|(_, member)| member.contact.key == key).map(|(node, _)| *node)
-        });
-        let (from, mut stream) = (from.context("the other agent is not a member")?, BufReader::new(stream));
-        anyhow::Ok((from, key, read_line::<Purpose>(&mut stream).await?, stream))
+        let mut stream = BufReader::new(stream);
+        anyhow::Ok((key, read_line::<Purpose>(&mut stream).await?, stream))
     };
-    let (from, key, purpose, mut stream) = timeout(HANDSHAKE_TIMEOUT, greeting).await??;
-    let (route, epoch, is_remote) = match purpose {
-        Purpose::Connect { route, epoch, is_remote } => (route, epoch, is_remote),
-        Purpose::Forward(request) => {
+    let (key, purpose, mut stream) = timeout(HANDSHAKE_TIMEOUT, greeting).await??;
+    let known = host.read(|state| {
+        let record = state.agent.record.as_ref()?;
+        let member = record.members.iter().find(|(_, member)| member.contact.key == key);
+        Some((member.map(|(node, _)| *node), record.adopted, record.version))
+    });
+    let (member, adopted, version) = known.context("the database is not adopted")?;
+    let (from, route, epoch, is_remote) = match (member, purpose) {
+        (Some(from), Purpose::Connect { route, epoch, is_remote }) => (from, route, epoch, is_remote),
+        (Some(_), Purpose::Forward(request)) => {
             let request = Request { kind: host.config.kind, key, is_forwarded: true, ..*request };
             let answer = timeout(HANDSHAKE_TIMEOUT, exchange::ask_node(&host, &request)).await?;
-            return write_line(&mut stream, &answer.map_err(|error| format!("{error:#}"))).await;
+            let answer = Box::new(answer.map_err(|error| format!("{error:#}")));
+            return write_line(&mut stream, &Forwarded::Answer(answer)).await;
         }
+        (None, Purpose::Forward(_)) => {
+            return write_line(&mut stream, &Forwarded::NoMember { adopted, version }).await;
+        }
+        (None, Purpose::Connect { .. }) => bail!("the other agent is not a member"),
     };
     let server = open_server(&host, from, route, epoch, is_remote).await;
     let response = server.as_ref().map(drop).map_err(|error| format!("{error:#}"));

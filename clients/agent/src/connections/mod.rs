@@ -12,7 +12,10 @@ use std::{
 };
 
 use anyhow::Context as _;
-use pangolin_core::database::report::{MESSAGE_MAX, Request};
+use pangolin_core::{
+    Timestamp,
+    database::report::{Answer, MESSAGE_MAX, Request},
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncBufRead, AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
@@ -60,8 +63,19 @@ pub(crate) enum Purpose {
         /// The client has connected to an address other than loopback.
         is_remote: bool,
     },
-    /// Pass a request to the node. The response is its answer.
+    /// Pass a request to the node. The response is a [`Forwarded`].
     Forward(Box<Request>),
+}
+
+/// The response to [`Purpose::Forward`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Forwarded {
+    Answer(Box<Answer>),
+    /// This version of the record does not list the agent that asks.
+    NoMember {
+        adopted: Timestamp,
+        version: u64,
+    },
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

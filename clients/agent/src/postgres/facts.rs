@@ -156,6 +156,7 @@ async fn read(config: &PostgresConfig, size: u64, was_open: bool) -> anyhow::Res
     let mut facts = Facts {
         version: value(&rows, 0, 0).to_owned(),
         identity: value(&rows, 0, 1).to_owned(),
+        password_check: 0,
         contents,
         size,
         free: files::space(&config.data_dir).0,

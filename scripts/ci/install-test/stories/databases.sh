@@ -47,6 +47,7 @@ for host in n2 n3; do boot "$host" "$BASE_WITH_DATABASES"; done
 run n2 'v=$(ls /etc/postgresql) && pg_dropcluster --stop $v main && pg_createcluster --start $v main'
 run n1 "$ADMIN -c \"CREATE ROLE app LOGIN PASSWORD 'secret'\" -c 'CREATE DATABASE app OWNER app'"
 wait_on n1 "$PSQL -c 'CREATE TABLE numbers (n int PRIMARY KEY); INSERT INTO numbers VALUES ($((++ROWS)))'"
+run n1 "$ADMIN -c 'ALTER SYSTEM SET max_connections = 110' && systemctl restart postgresql"
 run n1 "redis-cli set before adoption | grep OK"
 pids="$(server_pids n1)"
 
@@ -83,6 +84,15 @@ run n1 'pid() { systemctl show --property MainPID pangolin-agent@postgres; }; ol
 write n2
 [[ $(server_pids n1) == "$pids" && $(state postgres n1 's["epoch"]') == "$epoch" ]] || fail "a server on n1 was restarted"
 echo "Adoption and an upgrade of the agent restart no server."
+
+# The standbys have copied the lower value.
+run n1 "$ADMIN -c 'ALTER SYSTEM SET max_connections = 120'"
+run n1 "pangolinctl postgres pause && systemctl restart postgresql && pangolinctl postgres resume"
+for host in n2 n3; do
+    wait_on "$host" "$ADMIN -c 'SELECT pg_is_wal_replay_paused()' | grep -qx t"
+    run "$host" "systemctl restart postgresql && $PSQL -c 'SHOW max_connections' | grep -x 120"
+done
+[[ $(state postgres n1 's["epoch"]') == "$epoch" ]] || fail "a restart during a pause has changed the primary"
 
 for kind in postgres valkey; do
     wait_for_standbys "$kind"
@@ -125,6 +135,12 @@ forced="$(state postgres n1 's["primary"]')"
 run "$forced" "pangolin-agent disable postgres --force && systemctl restart postgresql"
 wait_on "$forced" "$PSQL -c 'SELECT pg_is_in_recovery()' | grep -qx t"
 write "$other"
+
+# The agent of a node that has left closes its ports, and can be removed.
+run "$forced" "pangolinctl leave --yes"
+wait_on "$forced" "pangolin-agent disable valkey --dry-run 2> refusal"
+run "$forced" "! redis-cli -p 7480 get before | grep adoption"
+wait_on "$other" "pangolinctl valkey status -o json | grep -q '\"phase\": *\"serving\"'"
 
 primary="$(state postgres "$other" 's["primary"]')" valkey_primary="$(state valkey "$other" 's["primary"]')"
 for kind in postgres valkey; do run "$other" "pangolinctl $kind release --yes"; done
