@@ -156,6 +156,13 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Remove { node, confirmation } => {
             let id = names::node(session, &node).await?;
             what_if::before_removal(session, id).await;
+            if let Some(loss) = Box::pin(crate::database::loss_by_removal(session, id)).await {
+                if !confirmation.is_possible() {
+                    let failure = Failure::new(format!("not confirmed: nothing was changed. {loss}"));
+                    return Err(failure.code("not_confirmed").hint("To confirm, add --yes."));
+                }
+                session.warn([&loss]);
+            }
             confirmation.ask(&format!("remove the node {node} from the cluster"))?;
             let records = NodeRecords::of(session, Some(id)).await;
             let mut answer = session.call(DeleteNode(id)).await?;

@@ -133,7 +133,8 @@ pub fn possible_loss(kind: Kind, record: &Database, reports: &Reports, to: NodeI
         end = format!("{at} ({end})");
     }
     let others: Vec<NodeId> = record.standbys().chain([record.primary]).filter(|node| *node != to).collect();
-    let mut text = format!("The data of {name} ends at {end}. All later writes would be lost.");
+    let mut text =
+        format!("The data of {name} is complete at least until {end}. Later writes might be lost.");
     let rank = |node: &NodeId| Some((reports.get(node)?.claims.data?, reports.get(node)?.position()?));
     let (unknown, newer): (Vec<NodeId>, Vec<NodeId>) = others
         .iter()

@@ -12,6 +12,13 @@ use super::{
 };
 use crate::{NodeId, moment::Moment};
 
+/// The state of a primary that works.
+const ACCEPTS_WRITES: &str = "accepts writes";
+/// The state of a primary whose commits require a standby, while none follows.
+const BLOCKED: &str = "commits are blocked";
+/// A part of the obstacle if no host can return with newer data.
+const REMOVED: &str = "was removed from the cluster";
+
 /// The state of a database whose primary the cluster can choose.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -189,6 +196,12 @@ impl DatabaseStatus {
     #[must_use]
     pub fn new(kind: Kind, record: &Database, hosts: &Hosts, reports: Result<&Reports, &str>) -> Self {
         let obstacle = reports.ok().and_then(|reports| choice::obstacle(kind, record, reports));
+        let is_removed = !hosts.contains_key(&record.primary)
+            && reports.is_ok_and(|all| record.standbys().all(|node| all.contains_key(&node)));
+        let obstacle = obstacle.map(|text| match is_removed {
+            true => format!("{} {REMOVED}, and might have had the newest data", record.name(record.primary)),
+            false => text,
+        });
         let primary = reports.ok().and_then(|reports| reports.get(&record.primary));
         let is_current = primary.is_some_and(|report| report.claims.stored >= record.version);
         let ready = reports.ok().filter(|_| record.phase == Phase::Serving && record.pause == Pause::No);
@@ -232,6 +245,41 @@ impl DatabaseStatus {
             partial: reports.err().map(str::to_owned),
         }
     }
+
+    /// Returns the member that is the primary, if clients connect to it.
+    fn serving(&self) -> Option<&DatabaseMember> {
+        let serves = matches!(self.phase, Some(DatabasePhase::Serving | DatabasePhase::Switching));
+        self.members.iter().find(|member| serves && member.role == DatabaseRole::Primary)
+    }
+
+    /// Returns whether a primary runs from which a standby can get a new copy.
+    #[must_use]
+    pub fn can_rebuild(&self) -> bool {
+        self.serving().is_some_and(|primary| matches!(primary.state.as_str(), ACCEPTS_WRITES | BLOCKED))
+    }
+
+    /// Returns whether commits wait for a standby, while none follows.
+    #[must_use]
+    pub fn commits_are_blocked(&self) -> bool {
+        self.serving().is_some_and(|primary| primary.state == BLOCKED)
+    }
+
+    /// Returns whether the setup of the primary has an error, which can close the ports for clients.
+    #[must_use]
+    pub fn primary_is_misconfigured(&self) -> bool {
+        self.serving().is_some_and(|primary| primary.findings.iter().any(|finding| finding.blocking))
+    }
+
+    /// Returns what an operator can do about the obstacle.
+    #[must_use]
+    pub fn remedy(&self) -> Option<String> {
+        let start = match self.obstacle.as_ref()?.contains(REMOVED) {
+            true => "Run",
+            false => "Start the missing hosts. If their data is lost, run",
+        };
+        let command = self.kind.command();
+        Some(format!("{start} `pangolinctl {command} failover --to NODE`: it shows what you might lose."))
+    }
 }
 
 impl DatabaseMember {
@@ -247,7 +295,10 @@ impl DatabaseMember {
     /// Returns whether it does its task without a fault.
     #[must_use]
     pub fn works(&self) -> bool {
-        self.reports && self.fault.is_none() && (self.streaming || self.role != DatabaseRole::Standby)
+        self.reports
+            && self.fault.is_none()
+            && self.state != BLOCKED
+            && (self.streaming || self.role != DatabaseRole::Standby)
     }
 }
 
@@ -276,6 +327,9 @@ fn summary(kind: Kind, record: &Database, obstacle: Option<&str>, has_reports: b
             }
         };
     }
+    if kind == Kind::Postgres && record.durability == Durability::Require {
+        text += " The durability is `require`.";
+    }
     if record.pause != Pause::No {
         text += " Failovers are paused.";
     }
@@ -290,6 +344,9 @@ fn member(kind: Kind, record: &Database, reports: Option<&Reports>, node: NodeId
     };
     let (report, is_standby) = (reports.and_then(|all| all.get(&node)), role == DatabaseRole::Standby);
     let replication = reports.and_then(|all| all.get(&record.primary)?.replication.as_ref());
+    let is_blocked = kind == Kind::Postgres
+        && record.durability == Durability::Require
+        && replication.is_some_and(|it| !record.synchronous.iter().any(|node| it.streams.contains_key(node)));
     let replication = replication.filter(|it| is_standby && it.epoch == record.epoch);
     let lag_bytes = replication.and_then(|it| Some(it.position.saturating_sub(*it.streams.get(&node)?)));
     let slots = replication.filter(|_| kind == Kind::Postgres);
@@ -312,7 +369,8 @@ fn member(kind: Kind, record: &Database, reports: Option<&Reports>, node: NodeId
             None | Some(Server::Stopped) => "stopped",
             Some(Server::Silent) => "not responding",
             Some(Server::Foreign) => "has other data",
-            Some(Server::Primary { can_commit: true }) => "accepts writes",
+            Some(Server::Primary { .. }) if is_blocked => BLOCKED,
+            Some(Server::Primary { can_commit: true }) => ACCEPTS_WRITES,
             Some(Server::Primary { can_commit: false }) => "can't commit",
             Some(Server::Standby { .. }) if lag_bytes.is_some() => "streaming",
             Some(Server::Standby { .. }) if is_standby => "not streaming",
@@ -320,6 +378,7 @@ fn member(kind: Kind, record: &Database, reports: Option<&Reports>, node: NodeId
         }
         .to_owned(),
     };
+    let runs = report.is_some_and(|it| matches!(it.server, Some(Server::Standby { .. })));
     let own = report.filter(|it| role == DatabaseRole::Ports && it.server.is_some());
     DatabaseMember {
         node_id: node,
@@ -333,7 +392,7 @@ fn member(kind: Kind, record: &Database, reports: Option<&Reports>, node: NodeId
             .filter(|_| !slot_is_lost)
             .and_then(|it| Some(it.position.saturating_sub(*it.slots.get(&node)?))),
         slot_is_lost,
-        can_be_promoted: record.candidates.contains(&node) && (reports.is_none() || report.is_some()),
+        can_be_promoted: record.candidates.contains(&node) && (reports.is_none() || runs),
         can_take_over: false,
         needs_copy,
         copied_bytes: match activity {

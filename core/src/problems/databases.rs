@@ -49,14 +49,25 @@ fn of_database(situation: &Situation, kind: Kind, record: &Database) -> Vec<Clus
         );
         found.push(problem("standbys", texts));
     }
+    if status.commits_are_blocked() {
+        let texts = (
+            format!("all commits of {kind} are blocked"),
+            "the durability is `require`, and no standby confirms them".to_owned(),
+            format!(
+                "Start a standby. To continue on the primary alone, run `pangolinctl {command} set --durability prefer`."
+            ),
+        );
+        found.push(problem("commits", texts).critical_if(true));
+    }
     // A node that is down has its own problem.
     for member in status.members.iter().filter(|it| reports.is_some() && situation.responds(it.node_id)) {
-        let texts = of_member(kind, member);
+        let texts = of_member(kind, member, status.can_rebuild());
         found.extend(texts.map(|texts| problem(&member.node_id.to_string(), texts)));
         if let Some(first) = member.findings.iter().min_by_key(|finding| !finding.blocking) {
             let summary = format!("the setup of {kind} on {} needs a change", member.node);
             let texts = (summary, first.text.clone(), first.remedy.clone());
-            found.push(problem(&format!("{}:setup", member.node_id), texts));
+            let is_critical = first.blocking && member.role == DatabaseRole::Primary;
+            found.push(problem(&format!("{}:setup", member.node_id), texts).critical_if(is_critical));
         }
     }
     let is_recent = |at: Timestamp| situation.clock.since(at) < CHANGE_MAX;
@@ -69,7 +80,7 @@ fn of_database(situation: &Situation, kind: Kind, record: &Database) -> Vec<Clus
     if !record.is_serving() {
         let since = without_primary_since(situation, kind);
         if !since.is_some_and(is_recent) {
-            let missing = problem("primary", without_primary(kind, record, status.obstacle));
+            let missing = problem("primary", without_primary(kind, record, &status));
             found.push(ClusterProblem { since, ..missing }.critical_if(true));
         }
     }
@@ -90,17 +101,10 @@ fn without_primary_since(situation: &Situation, kind: Kind) -> Option<Timestamp>
     outage.filter(|(_, text)| text.ends_with("is no longer the primary")).map(|(at, _)| at).last()
 }
 
-fn without_primary(kind: Kind, record: &Database, obstacle: Option<String>) -> Texts {
+fn without_primary(kind: Kind, record: &Database, status: &DatabaseStatus) -> Texts {
     let (summary, command) = (format!("{kind} has no primary"), kind.command());
-    match obstacle {
-        Some(obstacle) => (
-            summary,
-            obstacle,
-            format!(
-                "Start the missing hosts. If their data is lost, run `pangolinctl {command} failover --to NODE`: it shows \
-                 what you might lose."
-            ),
-        ),
+    match status.obstacle.clone().zip(status.remedy()) {
+        Some((obstacle, remedy)) => (summary, obstacle, remedy),
         None => (
             summary,
             format!("the change of the primary has not finished (epoch {})", record.epoch),
@@ -110,7 +114,7 @@ fn without_primary(kind: Kind, record: &Database, obstacle: Option<String>) -> T
 }
 
 /// Returns the main problem of a node.
-fn of_member(kind: Kind, member: &DatabaseMember) -> Option<Texts> {
+fn of_member(kind: Kind, member: &DatabaseMember, can_rebuild: bool) -> Option<Texts> {
     let (name, command) = (&member.node, kind.command());
     let logs = format!("Read the logs of pangolin-agent and {kind} on {name}.");
     let rebuild = format!("run `pangolinctl {command} rebuild {name}`");
@@ -122,11 +126,17 @@ fn of_member(kind: Kind, member: &DatabaseMember) -> Option<Texts> {
         )
     } else if let Some(fault) = &member.fault {
         (format!("{kind} on {name} has a fault"), fault.clone(), logs)
+    } else if !can_rebuild {
+        // No standby can follow, and this node might have the only data that is left.
+        return None;
     } else if let Some(contents) = &member.own_data {
         (
             format!("{name} has no standby of {kind}"),
             format!("its server has data of its own: {contents}"),
-            format!("To move this data aside and create a standby, {rebuild}."),
+            format!(
+                "To move this data aside and create a standby, {rebuild}. To keep it without supervision, run \
+                 `pangolin-agent disable {command}` on {name}."
+            ),
         )
     } else if member.role != DatabaseRole::Standby || member.copied_bytes.is_some() {
         return None;

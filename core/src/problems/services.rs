@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{ClusterProblem, ProblemKind, Situation};
 use crate::{
     cluster::observation::{BackupStep, LastRequest, ServiceSeen, SignInService},
+    database::Kind,
     id::NodeId,
     model::{PostgresSpec, ServiceKind},
     state::changes::Record as _,
@@ -51,16 +52,24 @@ pub(super) fn databases(situation: &Situation) -> Vec<ClusterProblem> {
             ServiceKind::Postgres => (ProblemKind::Postgres, "the database does not receive new data"),
             ServiceKind::Valkey => (ProblemKind::Valkey, "the nodes exchange the live state directly"),
         };
+        let name = service.name();
+        let record = Kind::named(name).and_then(|kind| situation.state.databases().get(&kind));
+        let lacks_agent = first.url.contains("127.0.0.1")
+            && record.is_some_and(|record| nodes.iter().all(|node| !record.members.contains_key(node)));
+        let remedy = match lacks_agent {
+            true => format!(
+                "No agent opens this port there: run `pangolin-agent enable {name}`, with `--ports-only` on a host \
+                 without a server."
+            ),
+            false => format!("Check the server; `pangolinctl {name} status` has details."),
+        };
         let texts = (
             format!("{} can't use {service} at {}", situation.names_of(nodes), first.url),
             first
                 .last_error
                 .as_ref()
                 .map_or_else(|| "it does not respond".to_owned(), |(error, _)| error.clone()),
-            format!(
-                "Check the server; `pangolinctl {} status` has details. Services stay available, but {effect}.",
-                service.name()
-            ),
+            format!("{remedy} Services stay available, but {effect}."),
         );
         let problem = ClusterProblem::warning(kind, "cluster", Subject::cluster(), texts);
         let since = failing.iter().filter_map(|(_, seen)| seen.up.map(|(_, since)| since)).min();

@@ -148,7 +148,11 @@ fn operations_change_the_record_or_say_why_not() {
         (&paused, switchover(None, None), Err("failovers are paused")),
         (&alone, switchover(None, None), Err("no standby has caught up")),
         (&serving, failover(false), Ok("Postgres: n1 is no longer the primary")),
-        (&alone, failover(false), Err("this failover can lose data. The data of n2 ends at position 0/64.")),
+        (
+            &alone,
+            failover(false),
+            Err("this failover can lose data. The data of n2 is complete at least until position 0/64."),
+        ),
         (&alone, failover(true), Ok("Postgres: n1 is no longer the primary")),
         (&serving, Operation::Pause, Ok("Postgres: failovers are paused")),
         (&detaching, Operation::Pause, Err("the primary of Postgres is changing")),

@@ -86,12 +86,21 @@ fn the_status_shows_each_member_also_without_reports() {
 }
 
 #[test]
+fn a_stopped_standby_cannot_be_promoted() {
+    let lab = Lab::new();
+    let (record, mut reports) = healthy(&lab);
+    reports.entry(lab.nodes[1]).or_default().server = Some(Server::Stopped);
+    let status = DatabaseStatus::new(Kind::Postgres, &record, &hosts(&lab.state), Ok(&reports));
+    assert!(!status.members[1].can_be_promoted && status.members[2].can_be_promoted);
+}
+
+#[test]
 fn each_fault_of_a_database_is_a_problem() {
     type Change = fn(&mut Database, &mut Reports, NodeId);
     fn replication<'a>(record: &Database, reports: &'a mut Reports) -> &'a mut Replication {
         reports.get_mut(&record.primary).and_then(|it| it.replication.as_mut()).expect("a primary")
     }
-    let cases: [(Change, &[&str]); 10] = [
+    let cases: [(Change, &[&str]); 13] = [
         (|_, _, _| {}, &[]),
         (|record, _, _| record.pause = Pause::Yes, &["failovers of Postgres are paused"]),
         (|record, _, _| record.candidates.clear(), &["no standby of Postgres can be promoted"]),
@@ -114,6 +123,23 @@ fn each_fault_of_a_database_is_a_problem() {
                 reports.entry(n2).or_default().activity = Some(Activity::Copying { done: 1, total: 2 });
             },
             &[],
+        ),
+        (
+            |record, reports, _| {
+                record.durability = Durability::Require;
+                replication(record, reports).streams.clear();
+            },
+            &[
+                "all commits of Postgres are blocked",
+                "the standby of Postgres on n2 does not follow the primary",
+                "the standby of Postgres on n3 does not follow the primary",
+            ],
+        ),
+        (|record, _, _| record.durability = Durability::Require, &[]),
+        // Without a primary, the remedy for the standbys is not `rebuild`.
+        (
+            |record, reports, _| drop(reports.remove(&record.primary)),
+            &["the agent for Postgres on n1 does not report"],
         ),
         // Directly after a switchover.
         (

@@ -106,6 +106,10 @@ impl Database<'_> {
 
     fn require_ready(self, check: &DatabaseCheck) -> Result<(), Failure> {
         match check.findings.iter().find(|finding| finding.blocking) {
+            // The findings are already printed.
+            Some(_) if !self.session.is_json() => {
+                Err(Failure::new(format!("{} is not ready: correct the errors above", self.kind)))
+            }
             Some(first) => {
                 Err(Failure::new(format!("{} is not ready: {}", self.kind, first.text)).hint(&first.remedy))
             }

@@ -1,6 +1,6 @@
 //! Commands that change the primary, a standby, or the supervision.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use pangolin_core::{NodeId, database::Kind};
 use pangolin_wire::{
@@ -16,11 +16,14 @@ use tokio::time::Instant;
 use super::Database;
 use crate::{
     confirm::{ask_for_name, is_interactive},
+    escape,
     failure::Failure,
 };
 
 /// How long a change of the primary can take. The leader allows 60 s each for the shutdown and the promotion.
 const CHANGE_MAX: Duration = Duration::from_secs(150);
+/// After this time, a change of the primary shows its progress and the faults of the nodes.
+const QUIET: Duration = Duration::from_secs(5);
 /// How long the primary can take to store a decision.
 const STORE_MAX: Duration = Duration::from_secs(30);
 
@@ -42,8 +45,20 @@ fn is_chosen(status: &DatabaseStatus, node: NodeId) -> bool {
 impl Database<'_> {
     /// Waits until the primary of this epoch or a later one accepts writes. Returns the status, and a text about it.
     async fn wait_for_primary(self, epoch: u64, began: Instant) -> Result<(DatabaseStatus, String), Failure> {
-        let serves =
-            |now: &DatabaseStatus| Ok(now.epoch >= epoch && now.phase == Some(DatabasePhase::Serving));
+        let mut shown = BTreeSet::new();
+        let serves = |now: &DatabaseStatus| {
+            let is_done = now.epoch >= epoch && now.phase == Some(DatabasePhase::Serving);
+            if !is_done && began.elapsed() > QUIET {
+                let faults =
+                    now.members.iter().filter_map(|it| Some(format!("{}: {}", it.node, it.fault.as_ref()?)));
+                for line in faults.chain([now.summary.clone()]) {
+                    if shown.insert(line.clone()) {
+                        self.remark(&escape::line(&line));
+                    }
+                }
+            }
+            Ok(is_done)
+        };
         let status = self.wait("the change of the primary", CHANGE_MAX, serves).await?;
         let (name, took) = (primary(&status), began.elapsed().as_secs_f64());
         let text =

@@ -12,7 +12,7 @@ use pangolin_core::{
     database::{Durability, Kind},
 };
 use pangolin_wire::{
-    ClientResponse, DatabaseSettings, DatabaseStatus,
+    ClientResponse, DatabaseRole, DatabaseSettings, DatabaseStatus,
     endpoints::{GetDatabase, GetPostgres, GetValkey, PostDatabaseSettings},
 };
 use tokio::time::{Instant, sleep};
@@ -167,6 +167,31 @@ async fn run(database: Database<'_>, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Release { node, yes } => database.release(database.node(node).await?, yes).await,
     }
+}
+
+/// Returns which writes might be lost with a node, if it might have the only copy of a supervised database.
+pub(crate) async fn loss_by_removal(session: &Session, node: NodeId) -> Option<String> {
+    let mut losses = Vec::new();
+    for kind in Kind::ALL {
+        // Nodes of earlier versions supervise nothing.
+        let Ok(answer) = session.call(GetDatabase(kind)).await else { continue };
+        let Ok(status) = session.parse::<DatabaseStatus>(&answer) else { continue };
+        let Some(member) = status.members.iter().find(|member| member.node_id == node) else { continue };
+        let is_needed = match member.role {
+            DatabaseRole::Ports => false,
+            _ if status.obstacle.is_some() => true,
+            DatabaseRole::Primary => !status.members.iter().any(|other| other.can_be_promoted),
+            DatabaseRole::Standby => false,
+        };
+        if is_needed {
+            losses.push(format!(
+                "{} might have the only copy of the last writes to {kind}, and no standby can be promoted automatically. \
+                 These writes might be lost.",
+                member.node
+            ));
+        }
+    }
+    (!losses.is_empty()).then(|| losses.join(" "))
 }
 
 /// The database of a command.

@@ -58,17 +58,18 @@ fn details(status: &DatabaseStatus) -> String {
         let (name, command) = (&member.node, status.kind.command());
         lines.extend(member.fault.iter().map(|fault| format!("{name}: fault: {fault}")));
         lines.extend(member.findings.iter().map(|found| format!("{name}: {}", finding(found))));
-        lines.extend(member.own_data.iter().map(|contents| {
-            format!("{name}: has {contents}. For a standby, run `pangolinctl {command} rebuild {name}`.")
+        lines.extend(member.own_data.iter().map(|contents| match status.can_rebuild() {
+            true => {
+                format!("{name}: has {contents}. For a standby, run `pangolinctl {command} rebuild {name}`.")
+            }
+            false => format!("{name}: has {contents}."),
         }));
         lines.extend(member.moved_aside.iter().map(|path| format!("{name}: data moved aside: {path}")));
     }
-    if status.obstacle.is_some() {
-        lines.push(format!(
-            "Start the missing hosts, or run `pangolinctl {} failover --to NODE`.",
-            status.kind.command()
-        ));
+    if status.commits_are_blocked() {
+        lines.push("Start a standby, or run `pangolinctl postgres set --durability prefer`.".to_owned());
     }
+    lines.extend(status.remedy());
     if lines.is_empty() { section(status) } else { format!("{}\n\n{}", section(status), lines.join("\n")) }
 }
 

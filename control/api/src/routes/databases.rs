@@ -211,6 +211,10 @@ async fn settings(call: CallTo<PostDatabaseSettings>) -> Reply<PostDatabaseSetti
         let message = "only Postgres has this setting: the replication of Valkey is asynchronous";
         return Err(ApiFailure::invalid(message).field("durability"));
     }
-    operate(&call, kind, Operation::SetDurability(durability), format!("the durability of {kind} is set"))
-        .await
+    let value = match durability {
+        pangolin_core::database::Durability::Prefer => "`prefer`: without a standby, commits continue",
+        pangolin_core::database::Durability::Require => "`require`: without a standby, commits wait",
+    };
+    let message = format!("the durability of {kind} is {value}");
+    operate(&call, kind, Operation::SetDurability(durability), message).await
 }

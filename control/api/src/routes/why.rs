@@ -55,7 +55,17 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     }
     let kind = kind.map(|kind| kind_of(&kind)).transpose()?;
     let mut history = History::new(&call, &call.state);
-    let (about, explanation) = history.explain(kind, &name).await.map_err(not_found)?;
+    let unsupervised =
+        database::Kind::named(&name).filter(|_| kind.is_none() && call.principal.can_read_cluster());
+    let (about, explanation) = history.explain(kind, &name).await.map_err(|error| {
+        let failure = not_found(error);
+        match unsupervised.filter(|_| failure.code == Code::NotFound) {
+            Some(found) => failure.hint(format!(
+                "The cluster does not supervise {found}. For its connection, run `pangolinctl {name} status`."
+            )),
+            None => failure,
+        }
+    })?;
     let mut explanation = explanation
         .ok_or_else(|| ApiFailure::new(Code::NotFound, format!("nothing is known about {name:?}")))?;
     let Verdict { text, problems, partial } = verdict(&call, &about).await;
@@ -84,6 +94,8 @@ async fn explain_database(call: &Call, kind: database::Kind) -> ApiResponse<Expl
     let problems = own.map(|problem| super::problems::shown(call, problem)).collect();
     let state = match status.phase {
         _ if status.partial.is_some() => "has an unknown state",
+        _ if status.commits_are_blocked() => "blocks all commits",
+        _ if status.primary_is_misconfigured() => "might reject all clients",
         Some(DatabasePhase::Serving) => "works",
         _ => "accepts no writes",
     };
