@@ -77,7 +77,7 @@ pub(super) fn write(
     synchronous: &str,
 ) -> anyhow::Result<bool> {
     // In whole steps, because the size of some file systems changes all the time.
-    let tenth = (files::space(config.data_dir.parent().unwrap_or(&config.data_dir)).1 / 10 >> 20).max(64);
+    let tenth = ((files::space(config.data_dir.parent().unwrap_or(&config.data_dir)).1 / 10) >> 20).max(64);
     let step = 1 << tenth.ilog2().saturating_sub(2);
     let (upstream, slot, kept) =
         (connection(agent, REPLICATION_PORT), standby_name(node), format!("{}MB", tenth / step * step));
