@@ -25,6 +25,13 @@ const TABLE: &str = "_table";
 #[serde(transparent)]
 pub(super) struct Row(pub(super) Map<String, Value>);
 
+/// Returns a number without a fraction. Some programs write 3 as `3.0`.
+fn whole_number(value: &Value) -> Option<i64> {
+    value
+        .as_i64()
+        .or_else(|| value.as_f64().filter(|number| number.fract() == 0.0).map(|number| number as i64))
+}
+
 impl Row {
     /// Returns a text that is not empty.
     pub(super) fn text(&self, column: &str) -> Option<&str> {
@@ -32,7 +39,7 @@ impl Row {
     }
 
     pub(super) fn number(&self, column: &str) -> Option<i64> {
-        self.0.get(column)?.as_i64().or_else(|| self.text(column)?.parse().ok())
+        whole_number(self.0.get(column)?).or_else(|| self.text(column)?.parse().ok())
     }
 
     /// Returns a boolean. `None`: the column is null or missing.
@@ -40,7 +47,7 @@ impl Row {
         Some(match self.0.get(column)? {
             Value::Null => return None,
             Value::Bool(value) => *value,
-            Value::Number(number) => number.as_i64() != Some(0),
+            Value::Number(number) => number.as_f64() != Some(0.0),
             Value::String(text) => !["", "0", "f", "false", "[]", "{}", "null"].contains(&text.as_str()),
             Value::Array(_) | Value::Object(_) => true,
         })
@@ -56,7 +63,7 @@ impl Row {
         match self.0.get(column) {
             None | Some(Value::Null) => String::new(),
             Some(Value::String(text)) => text.clone(),
-            Some(other) => other.to_string(),
+            Some(other) => whole_number(other).map_or_else(|| other.to_string(), |number| number.to_string()),
         }
     }
 
@@ -86,7 +93,7 @@ impl Database {
         let (id, number) = (id.to_owned(), id.parse::<i64>().ok());
         self.rows(table).iter().filter(move |row| match row.0.get(column) {
             Some(Value::String(text)) => !id.is_empty() && *text == id,
-            Some(other) => number.is_some() && other.as_i64() == number,
+            Some(other) => number.is_some() && whole_number(other) == number,
             None => false,
         })
     }
@@ -106,7 +113,11 @@ impl Database {
                 .hint("A dump is an object with a list of rows for each table.")
         };
         let text = pangolin_core::decode_text(&session::read(file)?).map_err(|_| invalid())?;
-        serde_json::from_str(&text).map_err(|_| invalid())
+        serde_json::from_str(&text).map_err(|error| {
+            // Not the message of the error, which can contain a hash.
+            let place = format!("line {}, column {}", error.line(), error.column());
+            invalid().map_message(|message| format!("{message}: see {place}"))
+        })
     }
 
     pub(super) fn from_postgres(name: &str) -> Result<Self, Failure> {
@@ -217,4 +228,10 @@ fn select(table: &str, columns: &BTreeSet<String>) -> String {
         list if list.is_empty() || schema::is_harmless(table) => from("", " LIMIT 1"),
         list => from(&format!("DISTINCT {list}"), ""),
     }
+}
+
+#[test]
+fn numbers_can_have_a_decimal_point() {
+    let row: Row = serde_json::from_str(r#"{"id": 3.0, "half": 3.5, "sso": 0.0}"#).unwrap();
+    assert_eq!((row.number("id"), row.number("half"), row.flag("sso")), (Some(3), None, Some(false)));
 }
