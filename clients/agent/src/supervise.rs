@@ -53,7 +53,7 @@ struct Retry {
 }
 
 pub(crate) async fn run(host: Arc<Host>, mut driver: impl Driver) {
-    let (mut retry, mut last_fault) = (Retry::default(), None);
+    let (mut retry, mut last_fault, mut last_step) = (Retry::default(), None, Step::Wait);
     loop {
         let stored = host.read(|state| state.agent.saved.supervised().cloned());
         let mut fault = None;
@@ -62,6 +62,12 @@ pub(crate) async fn run(host: Arc<Host>, mut driver: impl Driver) {
             host.update(|state| state.agent.observe(server, files::now()));
         }
         let (step, record) = host.read(|state| (state.agent.step(files::now()), state.agent.record.clone()));
+        match step {
+            _ if std::mem::replace(&mut last_step, step.clone()) == step => {}
+            Step::Promote => info!(epoch = record.as_ref().map(|it| it.epoch), "promoting the server"),
+            Step::HandOver => info!("stopping the server for a switchover"),
+            _ => {}
+        }
         let is_serving = matches!(step, Step::Serve | Step::Save(_));
         let continues = matches!(
             step,
@@ -137,14 +143,10 @@ async fn do_step(
             host.change_lease(|agent| agent.released())
         }
         (Step::Promote, _) => {
-            info!(epoch, "promoting the server");
             host.update(|state| state.agent.promoting());
             driver.promote().await
         }
-        (Step::HandOver, _) => {
-            info!(epoch, "stopping the server for a switchover");
-            driver.hand_over().await
-        }
+        (Step::HandOver, _) => driver.hand_over().await,
         (Step::Serve, Some(record)) => driver.serve(record).await,
         (Step::Follow, Some(record)) => {
             if host.update(|state| state.agent.attached.replace(record.epoch)).is_none() {
