@@ -5,9 +5,8 @@ use std::{net::SocketAddr, sync::Arc};
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, header, uri::Authority};
 use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
 use pangolin_api::{Api, Caller, Credentials};
-use pangolin_edge::{EdgeBody, LocalService};
+use pangolin_edge::{EdgeBody, LocalService, RequestBody};
 use pangolin_pages::{
     accounts::AccountPages,
     dashboard::{CallApi, Dashboard},
@@ -56,7 +55,7 @@ impl ControlHost {
     }
 
     /// Returns the address of the control host, if a request is for one of its aliases.
-    fn instead_of_alias(&self, request: &Request<Incoming>) -> Option<HeaderValue> {
+    fn instead_of_alias(&self, request: &Request<RequestBody>) -> Option<HeaderValue> {
         let field = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
         let (authority, state) = (request.uri().authority().cloned().or_else(field)?, self.cluster.state());
         let host = authority.host().trim_end_matches('.');
@@ -65,7 +64,7 @@ impl ControlHost {
         format!("https://{}{port}/", state.settings()?.control_host).parse().ok()
     }
 
-    async fn respond(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<EdgeBody> {
+    async fn respond(&self, request: Request<RequestBody>, peer: SocketAddr) -> Response<EdgeBody> {
         let has_key = request.headers().contains_key(header::AUTHORIZATION);
         // Cookies and passkeys belong to one name, so browsers must use the control host itself.
         if !has_key && let Some(location) = self.instead_of_alias(&request) {
@@ -104,7 +103,7 @@ fn for_pages(api: Api) -> CallApi {
 impl LocalService for ControlHost {
     fn call(
         &self,
-        mut request: Request<Incoming>,
+        mut request: Request<RequestBody>,
         peer: SocketAddr,
     ) -> BoxFuture<'static, Response<EdgeBody>> {
         let host = self.clone();

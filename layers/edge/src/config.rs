@@ -4,6 +4,15 @@ use std::{net::SocketAddr, time::Duration};
 
 use crate::page::RenderPage;
 
+/// Interval between pings to HTTP/2 and HTTP/3 clients.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(20);
+/// How long to wait for the response to a ping. On a slow connection, a ping waits behind a download.
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(120);
+/// Flow control windows of HTTP/2 and HTTP/3, in bytes. One stream can upload with 100 Mbit/s over 20 ms, and the
+/// connection's window limits its memory.
+pub(crate) const STREAM_WINDOW: u32 = 256 * 1024;
+pub(crate) const CONNECTION_WINDOW: u32 = 1 << 20;
+
 /// Addresses, limits and name of an edge.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
@@ -56,6 +65,15 @@ pub struct Limits {
     pub stalled_per_address: usize,
     /// How long requests can continue when the edge shuts down. Default 10 s.
     pub shutdown_grace: Duration,
+}
+
+impl Limits {
+    /// Returns the size limit of a header section for HTTP/2 and HTTP/3, which add 32 bytes for each field
+    /// (RFC 9113 §6.5.2, RFC 9114 §4.2.2). Each cookie can be a field.
+    pub(crate) fn header_list_size(&self) -> u32 {
+        const FIELDS: usize = 1024;
+        u32::try_from(self.header_bytes + FIELDS * 32).unwrap_or(u32::MAX)
+    }
 }
 
 impl Default for Limits {

@@ -2,6 +2,8 @@
 
 use http::{HeaderMap, HeaderName, Response, StatusCode, Version, header};
 
+use crate::request::is_multiplexed;
+
 /// `Kerberos` is a variant of `Negotiate` that Windows also accepts.
 const SCHEMES: [&[u8]; 3] = [b"ntlm", b"negotiate", b"kerberos"];
 
@@ -10,8 +12,8 @@ const SCHEMES: [&[u8]; 3] = [b"ntlm", b"negotiate", b"kerberos"];
 pub(crate) enum ClientLink {
     /// The connection belongs to one visitor, as these schemes assume.
     Http1,
-    /// Concurrent handshakes can't be told apart, so only those with a single message work.
-    Http2,
+    /// HTTP/2 or HTTP/3. Concurrent handshakes can't be told apart, so only those with a single message work.
+    Multiplexed,
     /// A trusted proxy sends the requests of many visitors over the connection, and they can have the same address.
     Proxy,
 }
@@ -20,7 +22,7 @@ impl ClientLink {
     pub(crate) fn of(version: Version, is_forwarded: bool) -> Self {
         match version {
             _ if is_forwarded => Self::Proxy,
-            Version::HTTP_2 => Self::Http2,
+            _ if is_multiplexed(version) => Self::Multiplexed,
             _ => Self::Http1,
         }
     }
@@ -29,7 +31,7 @@ impl ClientLink {
     pub(crate) fn keeps_target_connection(self, is_challenge: bool) -> bool {
         match self {
             Self::Http1 => true,
-            Self::Http2 => false,
+            Self::Multiplexed => false,
             // It is not authenticated until the handshake is complete.
             Self::Proxy => is_challenge,
         }

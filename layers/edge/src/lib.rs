@@ -14,6 +14,7 @@
 
 mod accept;
 mod access;
+mod answer;
 mod balance;
 mod body;
 mod certificates;
@@ -91,5 +92,5 @@ pub use ports::owner::PortOwner;
 pub use probe::ProbeResult;
 pub use proofs::Proof;
 pub use recent::RecentMap;
-pub use request_body::BodyError;
+pub use request_body::{BodyError, RequestBody};
 pub use request_log::{FinishedRequest, RequestQueue};

@@ -28,8 +28,8 @@ use crate::{
     pool::{AcquireError, Claim, Lease, Owner, Reuse, TargetPool},
     probe::Waiting,
     progress::{Progress, SilenceLimits},
-    request::{Host, path_of},
-    request_body::{BodyError, ClientBody, Replay, UpstreamBody},
+    request::{Host, is_multiplexed, path_of},
+    request_body::{BodyError, ClientBody, Replay, RequestBody, UpstreamBody},
     retry::{PathFailure, RetryAction, RetryState},
     routing::{self, RequestChanges},
     snapshot::Route,
@@ -61,7 +61,7 @@ pub(crate) struct ClientInfo<'a> {
 pub(crate) async fn forward(
     context: &Arc<EdgeContext>,
     route: &Route,
-    mut request: Request<Incoming>,
+    mut request: Request<RequestBody>,
     client: ClientInfo<'_>,
 ) -> Result<Response<EdgeBody>, Problem> {
     let mut path = path_of(request.uri());
@@ -145,7 +145,7 @@ pub(crate) async fn forward(
                         if let Some(cookie) = new_cookie {
                             response.headers_mut().append(header::SET_COOKIE, cookie);
                         }
-                        if is_challenge && connection == ClientLink::Http2 {
+                        if is_challenge && connection == ClientLink::Multiplexed {
                             response.extensions_mut().insert(Http1Required);
                         }
                         return Ok(response);
@@ -410,7 +410,7 @@ enum OutgoingBody {
 impl OutgoingRequest {
     /// Fails if the client does not send the whole of a small body.
     async fn new(
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
         path: PathAndQuery,
         client: &ClientInfo<'_>,
         upgrade: bool,
@@ -418,7 +418,7 @@ impl OutgoingRequest {
     ) -> Result<Self, BodyError> {
         let (head, body) = request.into_parts();
         // Streams, such as those of gRPC, can be silent while they are open.
-        let streams = head.version == Version::HTTP_2 && body.size_hint().exact().is_none();
+        let streams = is_multiplexed(head.version) && body.size_hint().exact().is_none();
         let request_timeout = if streams { limits.stream_timeout } else { limits.request_timeout };
         let progress = Arc::new(Progress::new(SilenceLimits {
             request: request_timeout,
@@ -426,7 +426,7 @@ impl OutgoingRequest {
         }));
         let mut body = ClientBody::new(
             body,
-            head.version == Version::HTTP_2,
+            is_multiplexed(head.version),
             Arc::clone(&progress),
             Arc::clone(client.open),
         );

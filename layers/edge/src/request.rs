@@ -56,6 +56,11 @@ impl Refusal {
     }
 }
 
+/// Returns whether a connection has concurrent requests, each in its own stream: HTTP/2 and HTTP/3.
+pub(crate) fn is_multiplexed(version: Version) -> bool {
+    matches!(version, Version::HTTP_2 | Version::HTTP_3)
+}
+
 /// Returns the host of a request. `field_limit` is the maximum number of header fields, which HTTP/2 does not limit.
 /// All cookies count as one.
 pub(crate) fn host_of<B>(request: &Request<B>, field_limit: usize) -> Result<Host, Refusal> {
@@ -81,7 +86,7 @@ pub(crate) fn host_of<B>(request: &Request<B>, field_limit: usize) -> Result<Hos
             field.clone()
         }
         (Some(field), None) => field.clone(),
-        (None, Some(authority)) if request.version() == Version::HTTP_2 => {
+        (None, Some(authority)) if is_multiplexed(request.version()) => {
             HeaderValue::from_str(authority.as_str()).map_err(|_| Refusal::BadHost)?
         }
         (None, _) => return Err(Refusal::NoHost),
@@ -181,6 +186,7 @@ mod tests {
             (h1, "a.example:80", &["a.example"], Err(Refusal::BadTarget)),
             (h1, "*", &["a.example"], Err(Refusal::BadTarget)),
             (h2, "https://a.example/x", &[], ok("a.example")),
+            (Version::HTTP_3, "https://a.example/x", &[], ok("a.example")),
             (h2, "https://a.example/x", &["b.example"], Err(Refusal::SeveralHosts)),
             (h2, "https://user@a.example/x", &[], Err(Refusal::BadHost)),
             (h2, "/x", &["a.example"], ok("a.example")),

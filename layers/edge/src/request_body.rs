@@ -1,4 +1,4 @@
-//! Bodies of requests to targets. Small ones can be sent again.
+//! Bodies of requests, from clients and to targets. Small ones can be sent again.
 
 use std::{
     collections::VecDeque,
@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, combinators::BoxBody};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::timeout};
@@ -29,11 +29,49 @@ pub(crate) const REPLAY_MAX: usize = 64 * 1024;
 /// Error of a body.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
+/// Body of a request, as the edge receives it.
+#[derive(Debug)]
+pub enum RequestBody {
+    /// Over HTTP/1 and HTTP/2.
+    Hyper(Incoming),
+    /// Over HTTP/3.
+    Boxed(BoxBody<Bytes, BodyError>),
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        match self.get_mut() {
+            Self::Hyper(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
+            Self::Boxed(body) => Pin::new(body).poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Hyper(body) => body.is_end_stream(),
+            Self::Boxed(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Hyper(body) => body.size_hint(),
+            Self::Boxed(body) => body.size_hint(),
+        }
+    }
+}
+
 /// Request body of a client, with a timeout. Removes forbidden trailers.
 pub(crate) struct ClientBody {
     /// None only while this is dropped.
-    body: Option<Incoming>,
-    is_http2: bool,
+    body: Option<RequestBody>,
+    is_multiplexed: bool,
     /// Frames that were read in advance.
     buffered: VecDeque<Frame<Bytes>>,
     progress: Arc<Progress>,
@@ -44,14 +82,14 @@ pub(crate) struct ClientBody {
 
 impl ClientBody {
     pub(crate) fn new(
-        body: Incoming,
-        is_http2: bool,
+        body: RequestBody,
+        is_multiplexed: bool,
         progress: Arc<Progress>,
         open: Arc<OpenRequest>,
     ) -> Self {
         Self {
             body: Some(body),
-            is_http2,
+            is_multiplexed,
             buffered: VecDeque::new(),
             progress,
             open,
@@ -121,10 +159,10 @@ impl Body for ClientBody {
 }
 
 impl Drop for ClientBody {
-    /// Receives and discards the rest of an HTTP/2 request. Dropping the body now would reset the stream, and some
-    /// clients then ignore the response. For HTTP/1, [`ClientStream`](crate::connection::ClientStream) does this.
+    /// Receives and discards the rest of an HTTP/2 or HTTP/3 request. Dropping the body now would reset the stream, and
+    /// some clients then ignore the response. For HTTP/1, [`ClientStream`](crate::connection::ClientStream) does this.
     fn drop(&mut self) {
-        let rest = self.body.take().filter(|body| self.is_http2 && !body.is_end_stream());
+        let rest = self.body.take().filter(|body| self.is_multiplexed && !body.is_end_stream());
         if let (Some(mut rest), Ok(runtime)) = (rest, Handle::try_current()) {
             runtime.spawn(timeout(LINGER_MAX, async move {
                 while let Ok(Some(Ok(_))) = timeout(LINGER, rest.frame()).await {}

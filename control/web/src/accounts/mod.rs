@@ -23,14 +23,13 @@ mod tokens;
 use std::{net::SocketAddr, sync::Arc};
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use hyper::body::Incoming;
 use pangolin_core::{
     Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId,
     access::{account::AccountChange, people::AccountRefusal},
     command::Actor,
     id::ClientId,
 };
-use pangolin_edge::EdgeBody;
+use pangolin_edge::{EdgeBody, RequestBody};
 use pangolin_raft::{Cluster, Proposal};
 use request::{Login, PageRequest};
 use reset::Mailed;
@@ -151,7 +150,7 @@ impl AccountPages {
     /// Responds to a request.
     pub async fn handle(
         self: &Arc<Self>,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
         peer: SocketAddr,
     ) -> Response<EdgeBody> {
         let mut routed = Request::new(String::new());

@@ -9,9 +9,8 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use form_urlencoded::Serializer;
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 use pangolin_core::{ClusterState, HostName, access::principal, id::SessionId, record::User};
-use pangolin_edge::UserVisit;
+use pangolin_edge::{RequestBody, UserVisit};
 use pangolin_raft::Cluster;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -67,7 +66,7 @@ impl PageRequest {
     /// # Errors
     /// The status and the text of the response.
     pub(super) async fn read(
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
         peer: SocketAddr,
         cluster: &Cluster,
     ) -> Result<Self, (StatusCode, &'static str)> {

@@ -25,9 +25,8 @@ pub use api::CallApi;
 use content::PageError;
 use context::PageContext;
 use http::{Method, Request, Response, StatusCode, header};
-use hyper::body::Incoming;
 use pangolin_core::{Actor, UserId, access::rights::Rights, id::SessionId};
-use pangolin_edge::EdgeBody;
+use pangolin_edge::{EdgeBody, RequestBody};
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
 use routes::{Handler, Routes};
@@ -87,7 +86,7 @@ impl Dashboard {
     /// Responds to a request. `session` is that of its verified login cookie.
     pub async fn handle(
         self: &Arc<Self>,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
         session: Option<SessionKey>,
         peer: SocketAddr,
     ) -> Response<EdgeBody> {

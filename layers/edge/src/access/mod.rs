@@ -22,7 +22,6 @@ use client::{BasicCredentials, ClientKind};
 use control::AccessControl;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 use pangolin_core::{
     HostName, Timestamp,
     access::{Access, Basic, FAILURES_MAX, Reason, RequestFacts, check_access, merge_first_slashes},
@@ -39,6 +38,7 @@ use crate::{
     gate::{Gate, OWN_PATHS, PasswordCheck, SessionGuard, SignedInUser, Visit, Visitor},
     page,
     request::{Refusal, path_of},
+    request_body::RequestBody,
     request_log::Trace,
 };
 
@@ -51,7 +51,7 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(crate) enum AccessOutcome {
     /// Forward the request. Credentials for the edge were removed.
-    Forward(Request<Incoming>, Claims, Option<SignedIn>),
+    Forward(Request<RequestBody>, Claims, Option<SignedIn>),
     /// Send this response.
     Respond(Response<EdgeBody>),
     /// Send this response and close the connection, because only a new one can have another certificate.
@@ -80,7 +80,7 @@ enum Decision {
 pub(crate) async fn admit(
     context: &EdgeContext,
     control: Option<&AccessControl>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
     info: RequestInfo<'_>,
 ) -> AccessOutcome {
     let (mut head, body) = request.into_parts();
@@ -336,7 +336,7 @@ async fn answer_own(
     context: &EdgeContext,
     (visitor, visit): (&Visitor<'_>, Option<Visit>),
     head: Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Response<EdgeBody> {
     let Ok(read) = timeout(FORM_TIMEOUT, Limited::new(body, FORM_MAX).collect()).await else {
         return page::refusal(StatusCode::REQUEST_TIMEOUT, "The rest of the request was not sent in time.");

@@ -27,6 +27,7 @@ use crate::{
     connection::Activity,
     context::EdgeContext,
     gate::{Gate, GateVersion, PlaceQuery},
+    request::is_multiplexed,
     request_log::Trace,
     snapshot::Snapshot,
 };
@@ -92,7 +93,7 @@ impl OpenRequests {
             claims,
             trace,
             connection: Arc::clone(connection),
-            is_multiplexed: version == Version::HTTP_2,
+            is_multiplexed: is_multiplexed(version),
             is_withdrawn: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         });

@@ -27,7 +27,7 @@ use pangolin_core::{
 };
 use pangolin_edge::{
     BodyError, BoundEdge, BoxedDatagrams, Datagrams, DialError, Dialed, Dialer, Edge, EdgeBody, EdgeConfig,
-    EdgeError, EdgeProblem, Limits, LocalService, Via,
+    EdgeError, EdgeProblem, Limits, LocalService, RequestBody, Via,
 };
 use pangolin_http::tls::{Verifier, config_with_verifier};
 use rustls::{
@@ -353,7 +353,11 @@ impl Datagrams for Session {
 struct Local;
 
 impl LocalService for Local {
-    fn call(&self, request: Request<Incoming>, peer: SocketAddr) -> BoxFuture<'static, Response<EdgeBody>> {
+    fn call(
+        &self,
+        request: Request<RequestBody>,
+        peer: SocketAddr,
+    ) -> BoxFuture<'static, Response<EdgeBody>> {
         let host = request.headers().get("host").cloned();
         let forwarded = request.headers().contains_key("x-forwarded-for");
         let text = format!("local {} {host:?} {} {forwarded}", request.uri().path(), peer.ip());

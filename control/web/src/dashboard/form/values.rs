@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 use bytes::Bytes;
 use http::{HeaderMap, header};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
+use pangolin_edge::RequestBody;
 use pangolin_wire::{Code, Failure};
 
 use crate::dashboard::api::failure;
@@ -22,7 +22,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(in crate::dashboard) struct Values(BTreeMap<String, Vec<Bytes>>);
 
 impl Values {
-    pub(in crate::dashboard) async fn receive(headers: &HeaderMap, body: Incoming) -> Result<Self, Failure> {
+    pub(in crate::dashboard) async fn receive(
+        headers: &HeaderMap,
+        body: RequestBody,
+    ) -> Result<Self, Failure> {
         let body = tokio::time::timeout(TIMEOUT, Limited::new(body, SIZE_MAX_MIB << 20).collect()).await;
         let body = body.map_err(|_| failure(Code::RequestTimeout, "the form did not arrive in time"))?;
         let too_large = |_| {

@@ -1,0 +1,302 @@
+//! Responds to the requests of one client connection, whatever its transport and HTTP version.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header};
+use pangolin_core::{
+    ResourceId,
+    id::EdgeRequestId,
+    model::routing::{ClientSource, TrustedProxies},
+};
+use rustls::pki_types::CertificateDer;
+
+use crate::{
+    access::{self, AccessOutcome, RequestInfo, device::ClientChain},
+    body::{EdgeBody, RunningRequest},
+    connection::Activity,
+    context::EdgeContext,
+    headers::{self, ClientFields},
+    limits::{self, Permit},
+    logo,
+    page::{self, Page, PageInfo, PageKind, Problem},
+    plain,
+    pool::Owner,
+    proxy,
+    request::{Host, host_of, is_multiplexed},
+    request_body::RequestBody,
+    request_log::Trace,
+    traefik::{self, Origin},
+};
+
+/// A client connection that uses HTTP.
+pub(crate) struct ClientConnection {
+    context: Arc<EdgeContext>,
+    peer: SocketAddr,
+    origin: Origin,
+    fields: ClientFields,
+    /// Server name of the TLS handshake.
+    name: Box<str>,
+    /// Whether the handshake has asked for a certificate, and what the client has sent.
+    was_asked: bool,
+    chain: Option<Arc<ClientChain>>,
+    activity: Arc<Activity>,
+    permit: Arc<Permit>,
+    owner: Arc<Owner>,
+}
+
+/// Result of the TLS handshake of a client.
+#[derive(Clone, Copy)]
+pub(crate) struct TlsSession<'a> {
+    /// The server name, or empty.
+    pub(crate) name: &'a str,
+    /// Whether the edge has asked for the certificate of a device.
+    pub(crate) was_asked: bool,
+    pub(crate) chain: Option<&'a [CertificateDer<'static>]>,
+}
+
+/// Returns a unique request ID, for the logs of the edge and the target.
+pub(crate) fn request_id() -> (EdgeRequestId, HeaderValue) {
+    let id = rand::random::<u128>();
+    let field = HeaderValue::from_maybe_shared(Bytes::from(format!("{id:032x}")));
+    (EdgeRequestId(id.to_be_bytes()), field.unwrap_or_else(|_| HeaderValue::from_static("0")))
+}
+
+impl ClientConnection {
+    pub(crate) fn new(
+        context: &Arc<EdgeContext>,
+        (peer, permit): (SocketAddr, Permit),
+        origin: Origin,
+        tls: TlsSession<'_>,
+        activity: &Arc<Activity>,
+    ) -> Self {
+        Self {
+            context: Arc::clone(context),
+            peer,
+            origin,
+            fields: ClientFields::new(peer),
+            name: tls.name.into(),
+            was_asked: tls.was_asked,
+            chain: tls.chain.and_then(ClientChain::read).map(Arc::new),
+            activity: Arc::clone(activity),
+            permit: Arc::new(permit),
+            owner: Arc::default(),
+        }
+    }
+
+    /// Returns the response to a request. If it has the extension `Http1Required`, the caller must reset the stream instead.
+    pub(crate) async fn answer(&self, request: Request<RequestBody>) -> Response<EdgeBody> {
+        let running = RunningRequest::begin(&self.activity);
+        let ((number, id), method) = (request_id(), request.method().clone());
+        let finish = |response| {
+            self.context.finish_response(response, &method, &id).map(|body| body.while_running(running))
+        };
+        let host = match host_of(&request, self.context.limits.header_count) {
+            Ok(host) => host,
+            Err(refusal) => {
+                tracing::info!(request = id.to_str().unwrap_or_default(), %refusal, "request rejected");
+                return finish(page::refusal(refusal.status(), &refusal.to_string()));
+            }
+        };
+        if let Some(traefik) = &self.context.traefik
+            && self.origin == Origin::Traefik
+            && traefik::is_plain_http(request.headers())
+        {
+            return finish(plain::answer(&self.context, &request, traefik.link.public_port, &id));
+        }
+        if self.name.is_empty()
+            && let Some(response) = plain::own_page(&self.context, &request, &host, &id)
+        {
+            return finish(response);
+        }
+        // A web server in front of the node can forward a challenge to this port.
+        let proof = self.context.proofs.respond(&request, &host.name);
+        if let Some(response) = proof.or_else(|| logo::respond(&self.context, &request)) {
+            return finish(response);
+        }
+        let mut trace = None;
+        let response = match self.respond(request, &host, (number, &id), &mut trace).await {
+            Ok(response) => response,
+            Err(Problem { page, reason }) => {
+                let (request, status) = (id.to_str().unwrap_or_default(), page.status.as_u16());
+                if page.status.is_server_error() {
+                    tracing::warn!(request, host = host.name, status, reason, "request failed");
+                    trace.iter().for_each(|trace| trace.failed(&reason));
+                } else {
+                    tracing::info!(request, host = host.name, status, reason, "request rejected");
+                    trace.iter().for_each(|trace| trace.refused(&reason, None));
+                }
+                self.page(&page, (&host, &method), &id)
+            }
+        };
+        trace.iter().for_each(|trace| trace.responded(response.status()));
+        finish(response).map(|body| body.traced(trace))
+    }
+
+    /// Returns a page with the name and logo of the operator, if the host is published.
+    fn page(&self, page: &Page, (host, method): (&Host, &Method), id: &HeaderValue) -> Response<EdgeBody> {
+        let snapshot = self.context.snapshot.load();
+        let route = snapshot.route(&host.name).filter(|route| route.resource != ResourceId::default());
+        let published = route.map(|_| (&*host.name, &*snapshot.operator));
+        let info = PageInfo { published, can_reload: method == Method::GET, ..PageInfo::default() };
+        page::response_with(&self.context, page, id, info)
+    }
+
+    /// Sets `traced`, unless the request is for the control host.
+    async fn respond(
+        &self,
+        request: Request<RequestBody>,
+        host: &Host,
+        (number, id): (EdgeRequestId, &HeaderValue),
+        traced: &mut Option<Arc<Trace>>,
+    ) -> Result<Response<EdgeBody>, Problem> {
+        let (forwarded, client);
+        let route = {
+            let snapshot = self.context.snapshot.load();
+            forwarded = self.forwarded(&snapshot.proxies, request.headers());
+            client = forwarded.unwrap_or_else(|| self.peer.ip());
+            let is_control = snapshot.is_control_host(&host.name);
+            let route = snapshot.route(&host.name);
+            *traced = (!is_control).then(|| {
+                // The route of a withheld name has no resource.
+                let resource = route.map(|route| route.resource).filter(|id| *id != ResourceId::default());
+                let subject = (resource, resource.is_none_or(|id| snapshot.is_logged(id)));
+                Arc::new(Trace::of_request(&self.context, (number, &request), (&host.name, client), subject))
+            });
+            let is_direct = self.origin != Origin::Traefik;
+            if is_direct
+                && host.name != *self.name
+                && !snapshot.certificates.shared_by(&self.name, &host.name)
+            {
+                return Err(page::MISDIRECTED.into());
+            }
+            let connection = (self.origin, &*self.name);
+            if let Err(page) =
+                traefik::check_request((&self.context, &snapshot), connection, &host.name, request.headers())
+            {
+                // The connection might be older than the middlewares. A new one leads to Traefik.
+                if is_direct && host.name == *self.name {
+                    self.activity.retire();
+                }
+                return Err(page.into());
+            }
+            match traced.as_ref() {
+                Some(trace) => {
+                    Some((Arc::clone(route.ok_or_else(|| Problem::from(page::NOT_PUBLISHED))?), trace))
+                }
+                None => None,
+            }
+        };
+        let Some((route, trace)) = route else {
+            let client = forwarded.map_or(self.peer, |client| SocketAddr::new(client, self.peer.port()));
+            return Ok(self.local(request, client, host, id).await);
+        };
+        let source = forwarded.map_or_else(|| self.permit.source(), limits::client_network);
+        let version = request.version();
+        if route.devices().is_some() {
+            // Browsers share connections between names, but select a certificate for one name.
+            if host.name != *self.name {
+                return Err(page::MISDIRECTED.into());
+            }
+            if !self.was_asked {
+                trace.refused("the connection was opened without a certificate", None);
+                return Ok(self.close_after(page::response(&self.context, &page::NOT_ASKED, id), version));
+            }
+        }
+        // The certificate of a proxy says nothing about its clients.
+        let chain = self.chain.as_ref().filter(|_| forwarded.is_none());
+        let info =
+            RequestInfo { resource: route.resource, host, client, source, request_id: id, chain, trace };
+        let (request, claims, user) =
+            match access::admit(&self.context, route.access.as_deref(), request, info).await {
+                AccessOutcome::Forward(request, claims, user) => (request, claims, user),
+                AccessOutcome::Respond(response) => return Ok(response),
+                AccessOutcome::RespondLast(response) => return Ok(self.close_after(response, version)),
+            };
+        // After the access check, because the text is only for people with access.
+        let maintenance = self.context.snapshot.load().maintenance.get(&route.resource).cloned();
+        if let Some(spec) = maintenance.as_ref().filter(|spec| spec.is_active(pangolin_peer::wall_now())) {
+            trace.in_maintenance();
+            let page = page::maintenance(spec, spec.end.map(|end| end.0));
+            return Ok(self.page(&page, (host, request.method()), id));
+        }
+        let automatic = maintenance.filter(|spec| spec.automatic);
+        let open = self.context.open.add((claims, Arc::clone(trace)), &self.activity, version);
+        let fields = forwarded.map(|client| ClientFields::new(SocketAddr::new(client, 0)));
+        let client = proxy::ClientInfo {
+            fields: fields.as_ref().unwrap_or(&self.fields),
+            host,
+            request_id: id,
+            owner: &self.owner,
+            forwarded,
+            permit: &self.permit,
+            source,
+            user: user.as_ref(),
+            open: &open,
+            needs_healthy_target: automatic.is_some(),
+        };
+        let replace_page =
+            |problem: Problem| match automatic.filter(|_| problem.page.kind == PageKind::Unreachable) {
+                Some(spec) => Problem { page: page::maintenance(&spec, None), ..problem },
+                None => problem,
+            };
+        let mut response = tokio::select! {
+            biased;
+            response = proxy::forward(&self.context, &route, request, client) => response.map_err(replace_page)?,
+            () = open.withdrawn() => return Err(page::WITHDRAWN.into()),
+        };
+        if route.access.is_some() {
+            access::clean_set_cookies(response.headers_mut());
+        }
+        route.response_fields.apply(response.headers_mut());
+        Ok(response.map(|body| body.until_withdrawn(open)))
+    }
+
+    /// Closes the connection after this response, and after its other open requests.
+    fn close_after(&self, mut response: Response<EdgeBody>, version: Version) -> Response<EdgeBody> {
+        if is_multiplexed(version) {
+            self.activity.retire();
+        } else {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+
+    /// Returns the client of a request that a trusted proxy has forwarded.
+    fn forwarded(&self, proxies: &TrustedProxies, headers: &HeaderMap) -> Option<IpAddr> {
+        if self.origin == Origin::Traefik {
+            return Some(traefik::forwarded_client(proxies, headers));
+        }
+        let proxy = self.peer.ip();
+        if proxies.source(proxy) != Some(ClientSource::XForwardedFor) {
+            return None;
+        }
+        // Unreadable fields count as invalid addresses.
+        let fields = headers.get_all(headers::FORWARDED_FOR).iter();
+        Some(proxies.client(proxy, fields.map(|field| field.to_str().unwrap_or_default())))
+    }
+
+    async fn local(
+        &self,
+        mut request: Request<RequestBody>,
+        client: SocketAddr,
+        host: &Host,
+        id: &HeaderValue,
+    ) -> Response<EdgeBody> {
+        if plain::is_ping(&request) {
+            return plain::pong();
+        }
+        let fields = request.headers_mut();
+        headers::remove_reserved(fields);
+        headers::join_cookies(fields);
+        fields.insert(headers::REQUEST_ID, id.clone());
+        fields.insert(header::HOST, host.value.clone());
+        let mut response = self.context.local.call(request, client).await;
+        // hyper sets the version that the client uses.
+        *response.version_mut() = Version::HTTP_11;
+        response
+    }
+}
