@@ -1,6 +1,6 @@
 //! `pangolin-agent`: applies the cluster's choice of a primary to the Postgres or Valkey on this host.
 //!
-//! `exchange` sends reports and renews the lease, `supervise` does the steps that `core/src/database/agent.rs` returns, and
+//! `exchange` sends reports and renews the lease, `supervise` does the steps that `core/src/database/agent/step.rs` returns, and
 //! `connections` forwards clients and replication. The `guard` is a separate process.
 
 mod config;

@@ -2,13 +2,14 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use super::{Database, Kind, Reports, position_text};
+use super::{
+    Database, Kind, Reports, position_text,
+    report::{VALKEY_EMPTY, VALKEY_UNKNOWN},
+};
 use crate::NodeId;
 
 /// A Valkey primary sends a `PING` of this length to its replicas, also while writes are paused.
 const VALKEY_PING: u64 = 14;
-/// The highest position of a Valkey that has restarted.
-const VALKEY_RESTARTED: u64 = 1;
 
 /// A node that has detached from the current epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +43,7 @@ pub fn missing_candidates(record: &Database, detached: &[Detached]) -> BTreeSet<
 pub(super) fn has_lost_data(record: &Database, position: Option<u64>) -> bool {
     let chosen = record.start().map_or(0, |start| start.position);
     record.phase == super::Phase::Promoting
-        && position.is_some_and(|now| now <= VALKEY_RESTARTED && now < chosen)
+        && position.is_some_and(|now| now <= VALKEY_UNKNOWN && now < chosen)
 }
 
 /// Returns the nodes that can be promoted without an operator, the best one first. For Postgres, each has every
@@ -57,9 +58,10 @@ pub fn eligible(kind: Kind, record: &Database, detached: &[Detached]) -> Vec<Det
     let of_candidates = newest(&|node| record.candidates.contains(&node));
     let are_all_known = missing_candidates(record, detached).is_empty();
     let has_restarted = kind == Kind::Valkey
-        && detached.iter().any(|it| it.node == record.primary && it.position <= VALKEY_RESTARTED);
+        && detached.iter().any(|it| it.node == record.primary && it.position <= VALKEY_UNKNOWN);
     let are_members_known = missing_candidates(record, detached).iter().all(|node| !record.has_server(*node));
-    let rank = |it: &Detached| (it.position.min(VALKEY_RESTARTED + 1), it.data, it.position);
+    // Any real offset is better than an unknown one, which is better than no data. Then the later epoch wins.
+    let rank = |it: &Detached| (it.position.min(VALKEY_UNKNOWN + 1), it.data, it.position);
     let is_eligible = |it: &&Detached| {
         let is_primary = it.node == record.primary;
         match kind {
@@ -68,7 +70,10 @@ pub fn eligible(kind: Kind, record: &Database, detached: &[Detached]) -> Vec<Det
                 let have_all_answered =
                     record.standbys().all(|node| detached.iter().any(|it| it.node == node));
                 detached.iter().all(|other| rank(other) <= rank(it))
-                    && (it.position > 0 || start.position == 0 || start.has_served || have_all_answered)
+                    && (it.position != VALKEY_EMPTY
+                        || start.position == VALKEY_EMPTY
+                        || start.has_served
+                        || have_all_answered)
             }
             // The primary has acknowledged nothing, so any node is as good if it has the same data.
             _ if !start.has_served && it.data == start.parent => it.position >= start.position,
@@ -76,10 +81,11 @@ pub fn eligible(kind: Kind, record: &Database, detached: &[Detached]) -> Vec<Det
             _ if !start.has_served => is_primary,
             Kind::Postgres if is_primary => of_candidates.is_none_or(|newest| it.position >= newest),
             Kind::Postgres => are_all_known && of_candidates.is_some_and(|newest| it.position >= newest),
-            // A primary that has restarted can have lost everything. Its position is then zero.
+            // A primary that has restarted can have lost everything.
             Kind::Valkey => {
                 let is_newest = newest(&|_| true).is_some_and(|newest| match it.position {
-                    0 | 1 => newest == it.position && (newest == 1 || are_all_known),
+                    VALKEY_EMPTY => newest == VALKEY_EMPTY && are_all_known,
+                    VALKEY_UNKNOWN => newest == VALKEY_UNKNOWN,
                     position => position + VALKEY_PING >= newest,
                 });
                 is_newest

@@ -11,6 +11,10 @@ use crate::{NodeId, Timestamp, record::Digest};
 pub const MESSAGE_MAX: usize = 128 * 1024;
 /// The socket in the node's runtime directory on which agents send one [`Request`] per line, and get an [`Answer`].
 pub const SOCKET: &str = "agent.sock";
+/// The position of a Valkey that has no keys and no replication offset, for example after a restart.
+pub const VALKEY_EMPTY: u64 = 0;
+/// The position of a Valkey that has loaded keys after a restart, but does not know their offset. Real offsets are higher.
+pub const VALKEY_UNKNOWN: u64 = 1;
 
 /// The recent reports of agents. Agents that do not respond are missing.
 pub type Reports = BTreeMap<NodeId, Report>;
