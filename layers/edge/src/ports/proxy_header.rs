@@ -1,15 +1,22 @@
 //! Encodes PROXY protocol headers, which contain the client's address for targets.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use pangolin_core::model::traffic::ProxyProtocol;
 use ppp::{v1, v2};
 
 /// Returns the header for a connection or datagram from `client` to `server`, an address of this node.
 pub(crate) fn encode(version: ProxyProtocol, client: SocketAddr, server: SocketAddr) -> Vec<u8> {
+    let (client, mut server) = (canonical(client), canonical(server));
+    // Behind a proxy, the families can differ. The header would then contain no address at all.
+    match (client, server) {
+        (SocketAddr::V4(_), SocketAddr::V6(_)) => server.set_ip(Ipv4Addr::UNSPECIFIED.into()),
+        (SocketAddr::V6(_), SocketAddr::V4(_)) => server.set_ip(Ipv6Addr::UNSPECIFIED.into()),
+        _ => {}
+    }
     match version {
         ProxyProtocol::V1 => {
-            let addresses = match (canonical(client), canonical(server)) {
+            let addresses = match (client, server) {
                 (SocketAddr::V4(c), SocketAddr::V4(s)) => {
                     v1::Addresses::new_tcp4(*c.ip(), *s.ip(), c.port(), s.port())
                 }
@@ -26,7 +33,7 @@ pub(crate) fn encode(version: ProxyProtocol, client: SocketAddr, server: SocketA
 }
 
 fn binary(protocol: v2::Protocol, client: SocketAddr, server: SocketAddr) -> Vec<u8> {
-    let addresses: v2::Addresses = (canonical(client), canonical(server)).into();
+    let addresses: v2::Addresses = (client, server).into();
     let builder = v2::Builder::with_addresses(v2::Version::Two | v2::Command::Proxy, protocol, addresses);
     // It only contains addresses, so it is never too long.
     builder.build().unwrap_or_default()
@@ -59,6 +66,8 @@ mod tests {
                 "PROXY TCP6 2001:db8::1 2001:db8::2 1000 22\r\n",
                 16 + 36,
             ),
+            ("192.0.2.1:1000", "[::1]:7445", "PROXY TCP4 192.0.2.1 0.0.0.0 1000 7445\r\n", 16 + 12),
+            ("[2001:db8::1]:1000", "127.0.0.1:7445", "PROXY TCP6 2001:db8::1 :: 1000 7445\r\n", 16 + 36),
         ] {
             let (client, server) = (address(client), address(server));
             let line = encode(ProxyProtocol::V1, client, server);
@@ -72,7 +81,5 @@ mod tests {
             datagram[13] ^= 3;
             assert_eq!(datagram, bytes);
         }
-        let mixed = encode(ProxyProtocol::V1, address("192.0.2.1:1"), address("[2001:db8::2]:2"));
-        assert!(mixed.starts_with(b"PROXY UNKNOWN"));
     }
 }

@@ -6,7 +6,7 @@
 mod requests;
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -156,13 +156,7 @@ pub(crate) async fn pass(
     traefik: SocketAddr,
 ) {
     let connecting = async {
-        let mut local = stream.inner().socket().local_addr()?;
-        // Behind a proxy, the families can differ. The header would then contain no address at all.
-        match (client.ip().to_canonical(), local.ip().to_canonical()) {
-            (IpAddr::V4(_), IpAddr::V6(_)) => local.set_ip(Ipv4Addr::UNSPECIFIED.into()),
-            (IpAddr::V6(_), IpAddr::V4(_)) => local.set_ip(Ipv6Addr::UNSPECIFIED.into()),
-            _ => {}
-        }
+        let local = stream.inner().socket().local_addr()?;
         let mut socket = timeout(context.limits.handshake_timeout, TcpStream::connect(traefik)).await??;
         prepare(&socket);
         socket.write_all(&encode_proxy_header(ProxyProtocol::V2, client, local)).await?;
