@@ -97,6 +97,9 @@ fn services(config: &TraefikConfig, client: &IssuedCertificate) -> Value {
     http["maxIdleConnsPerHost"] = json!(200);
     // Shorter than the idle timeout of the edge, so that no request meets a connection that closes.
     http["forwardingTimeouts"] = json!({ "idleConnTimeout": "60s" });
+    let mut tcp = json!({ "proxyProtocol": { "version": 2 }, "tls": tls(PASSTHROUGH_NAME) });
+    // By default, Traefik drops the rest of a response 100 ms after the client has finished sending.
+    tcp["terminationDelay"] = json!("60s");
     let service =
         |server: Value| json!({ OWN: { "loadBalancer": { "servers": [server], "serversTransport": OWN } } });
     json!({
@@ -106,7 +109,7 @@ fn services(config: &TraefikConfig, client: &IssuedCertificate) -> Value {
         },
         "tcp": {
             "services": service(json!({ "address": listen, "tls": true })),
-            "serversTransports": { OWN: { "proxyProtocol": { "version": 2 }, "tls": tls(PASSTHROUGH_NAME) } },
+            "serversTransports": { OWN: tcp },
         },
     })
 }
