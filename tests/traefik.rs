@@ -6,6 +6,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
+    time::Duration,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -19,13 +20,18 @@ use serde_json::{Value, json};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpSocket, TcpStream},
+    time::timeout,
 };
 
-use crate::hosts::{TIMEOUT, free_port, pangolinctl, stable_leader_options, wait_for};
+use crate::{
+    hosts::{TIMEOUT, free_port, pangolinctl, stable_leader_options, wait_for},
+    traffic::tls_backend,
+};
 
 /// The node that has the public port itself. It runs during the whole test.
 const NODE_IN_FRONT: usize = 1;
 const VISITOR: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);
+const OTHER_VISITOR: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 78);
 const PASSWORD: &str = "correct horse battery staple";
 
 fn find_traefik() -> Option<PathBuf> {
@@ -114,6 +120,12 @@ async fn expect(https: &Https, at: SocketAddr, (host, fields): (&str, &str), tex
     .await
 }
 
+async fn connect_from(visitor: Ipv4Addr, at: SocketAddr) -> TcpStream {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind((visitor, 0).into()).expect("bound");
+    socket.connect(at).await.expect("connected")
+}
+
 async fn certificate(https: &Https, at: SocketAddr, host: &str) -> Option<Vec<u8>> {
     Some(https.connect(at, host).await.ok()?.get_ref().1.peer_certificates()?.first()?.to_vec())
 }
@@ -159,6 +171,7 @@ async fn traefik_applies_middlewares_in_both_arrangements() {
     let redirect =
         exchange(TcpStream::connect(cluster.nodes[0].http()).await.expect("connected"), host, "").await;
     assert!(redirect.contains(&format!("location: https://{host}:{}/", public[0].port())), "{redirect}");
+    Box::pin(check_tls_port(&cluster, &https, &site, &public)).await;
 
     // A Traefik that keeps its previous configuration does not serve the resource without its new middlewares.
     let broken = traefiks[0].directory.join("broken.yml");
@@ -200,9 +213,7 @@ async fn traefik_applies_middlewares_in_both_arrangements() {
 
 /// Checks the address of the visitor, Traefik's own route, and the control host. One certificate contains all these names.
 async fn check_addresses_and_names(cluster: &Cluster, https: &Https, at: SocketAddr, host: &str) {
-    let socket = TcpSocket::new_v4().expect("a socket");
-    socket.bind((VISITOR, 0).into()).expect("bound");
-    let page = https.get_on(socket.connect(at).await.expect("connected"), host, "/headers", TIMEOUT).await;
+    let page = https.get_on(connect_from(VISITOR, at).await, host, "/headers", TIMEOUT).await;
     let fields: Value = serde_json::from_slice(&page.expect("a page").body).expect("JSON");
     assert_eq!(fields["x-forwarded-for"], VISITOR.to_string(), "at {at}");
     assert!(fields["x-pangolin-middlewares"].is_null(), "{fields}");
@@ -216,6 +227,49 @@ async fn check_addresses_and_names(cluster: &Cluster, https: &Https, at: SocketA
     // The node terminates this connection, so the middlewares would not apply.
     let reused = exchange(https.connect(at, &control).await.expect("connected"), host, "").await;
     assert!(reused.starts_with("http/1.1 421"), "{reused}");
+}
+
+/// Checks that a TLS port leads to its target without decryption, only for allowed visitors, and only while it is open.
+async fn check_tls_port(cluster: &Cluster, https: &Https, site: &Site, public: &[SocketAddr]) {
+    let host = format!("vault.{}", cluster.options.zone);
+    let (host, site_id) = (host.as_str(), site.id.to_string());
+    let (target, der) = tls_backend(host).await;
+    let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der));
+    let client = Https::trusting(&pem).expect("the certificate of the target");
+    let (ip, port) = (target.ip().to_string(), target.port().to_string());
+    let destination = ["--site", site_id.as_str(), "--ip", ip.as_str(), "--port", port.as_str()];
+    ctl(cluster, &["resource", "create", host]);
+    ctl(
+        cluster,
+        &[&["target", "create", "--resource", host, "--method", "tcp"][..], &destination[..]].concat(),
+    );
+    ctl(cluster, &["port", "open", "tls", "--resource", host, "--allow", &format!("{VISITOR}/32")]);
+    for at in public.iter().copied() {
+        let what = format!("the target responds at {at}");
+        let response = wait_for(&what, || ask_target(&client, VISITOR, at, host)).await;
+        assert_eq!(response, "from the backend");
+        assert_eq!(ask_target(&client, OTHER_VISITOR, at, host).await, None, "at {at}");
+    }
+
+    ctl(cluster, &["port", "close", "tls", "--resource", host]);
+    for at in public.iter().copied() {
+        wait_for(&format!("the name has the cluster's certificate at {at}"), || certificate(https, at, host))
+            .await;
+        assert_eq!(ask_target(&client, VISITOR, at, host).await, None, "at {at}");
+    }
+}
+
+/// Returns the response of the target of a TLS port. `client` trusts only the target's own certificate.
+async fn ask_target(client: &Https, visitor: Ipv4Addr, at: SocketAddr, host: &str) -> Option<String> {
+    let asking = async {
+        let mut stream = client.secure(connect_from(visitor, at).await, host).await.ok()?;
+        stream.write_all(b"hello").await.ok()?;
+        stream.flush().await.ok()?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.ok()?;
+        Some(response)
+    };
+    timeout(Duration::from_secs(5), asking).await.ok()?
 }
 
 /// Checks that the node's listener does not respond without Traefik's certificate.

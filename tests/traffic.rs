@@ -56,7 +56,7 @@ async fn udp_echo() -> SocketAddr {
 }
 
 /// Starts a backend with its own TLS certificate, which it also returns. It closes each connection after one response.
-async fn tls_backend(host: &str) -> (SocketAddr, Vec<u8>) {
+pub(crate) async fn tls_backend(host: &str) -> (SocketAddr, Vec<u8>) {
     let identity = rcgen::generate_simple_self_signed([host.to_owned()]).expect("a certificate");
     let certificate = identity.cert.der().clone();
     let key =

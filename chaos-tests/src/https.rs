@@ -141,7 +141,11 @@ impl Https {
         self.secure(TcpStream::connect(at).await.context("connecting")?, host).await
     }
 
-    async fn secure(&self, stream: TcpStream, host: &str) -> Result<TlsStream<TcpStream>> {
+    /// Starts TLS with the server name `host` on an existing connection.
+    ///
+    /// # Errors
+    /// The handshake fails, or the certificate is not trusted.
+    pub async fn secure(&self, stream: TcpStream, host: &str) -> Result<TlsStream<TcpStream>> {
         stream.set_nodelay(true)?;
         let name = ServerName::try_from(host.to_owned())?;
         TlsConnector::from(self.config.clone()).connect(name, stream).await.context("TLS handshake")
