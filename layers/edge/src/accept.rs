@@ -17,7 +17,9 @@ use crate::{
     counters::bump,
     limits::Permit,
     listen::{ACCEPT_PAUSE, is_gone, prepare},
-    service, traefik,
+    service,
+    signal::seldom,
+    traefik,
 };
 
 /// Protocol of a listener.
@@ -79,8 +81,9 @@ fn admit(context: &Arc<EdgeContext>, stream: TcpStream, peer: SocketAddr, scheme
     let serving = serve(Arc::clone(context), stream, peer, scheme, permit);
     context.connections.spawn(async move {
         tokio::select! {
+            biased;
             () = serving => {}
-            () = close.cancelled() => {}
+            () = seldom(close.cancelled()) => {}
         }
     });
 }

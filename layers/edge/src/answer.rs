@@ -5,7 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header};
 use pangolin_core::{
     ResourceId,
@@ -60,9 +59,10 @@ pub(crate) struct TlsSession<'a> {
 
 /// Returns a unique request ID, for the logs of the edge and the target.
 pub(crate) fn request_id() -> (EdgeRequestId, HeaderValue) {
-    let id = rand::random::<u128>();
-    let field = HeaderValue::from_maybe_shared(Bytes::from(format!("{id:032x}")));
-    (EdgeRequestId(id.to_be_bytes()), field.unwrap_or_else(|_| HeaderValue::from_static("0")))
+    let id = rand::random::<u128>().to_be_bytes();
+    let digit = |at: usize| b"0123456789abcdef"[usize::from(id[at / 2] >> (4 - at % 2 * 4) & 15)];
+    let field = HeaderValue::from_bytes(&std::array::from_fn::<_, 32, _>(digit));
+    (EdgeRequestId(id), field.unwrap_or_else(|_| HeaderValue::from_static("0")))
 }
 
 impl ClientConnection {
@@ -192,7 +192,7 @@ impl ClientConnection {
         };
         let Some((route, trace)) = route else {
             let client = forwarded.map_or(self.peer, |client| SocketAddr::new(client, self.peer.port()));
-            return Ok(self.local(request, client, host, id).await);
+            return Ok(Box::pin(self.local(request, client, host, id)).await);
         };
         let source = forwarded.map_or_else(|| self.permit.source(), limits::client_network);
         let version = request.version();
@@ -245,7 +245,7 @@ impl ClientConnection {
             };
         let mut response = tokio::select! {
             biased;
-            response = proxy::forward(&self.context, &route, request, client) => response.map_err(replace_page)?,
+            response = proxy::forward(&self.context, &route, request, &client) => response.map_err(replace_page)?,
             () = open.withdrawn() => return Err(page::WITHDRAWN.into()),
         };
         if route.access.is_some() {

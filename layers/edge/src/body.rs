@@ -9,7 +9,6 @@ use std::{
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, combinators::UnsyncBoxBody};
-use hyper::body::Incoming;
 
 use crate::{
     access::open::OpenRequest,
@@ -34,7 +33,7 @@ pub struct EdgeBody {
 enum Kind {
     Full(Option<Bytes>),
     Boxed(UnsyncBoxBody<Bytes, BodyError>),
-    Proxied(ProxiedBody),
+    Proxied(Box<ProxiedBody>),
 }
 
 impl EdgeBody {
@@ -69,10 +68,10 @@ impl EdgeBody {
         }
     }
 
-    pub(crate) fn proxied(body: Incoming, lease: Lease, progress: Arc<Progress>) -> Self {
+    pub(crate) fn proxied(lease: Lease, progress: Arc<Progress>) -> Self {
         let (lease, timer) = (Some(lease), SilenceTimer::default());
-        let proxied = ProxiedBody { body, lease, ended: false, has_trailers: false, progress, timer };
-        Self { kind: Kind::Proxied(proxied), running: None, open: None, trace: None }
+        let proxied = ProxiedBody { lease, ended: false, has_trailers: false, progress, timer };
+        Self { kind: Kind::Proxied(Box::new(proxied)), running: None, open: None, trace: None }
     }
 
     pub(crate) fn until_withdrawn(mut self, open: Arc<OpenRequest>) -> Self {
@@ -121,7 +120,7 @@ impl Body for EdgeBody {
         let frame = match &mut self.kind {
             Kind::Full(bytes) => bytes.take().map(|bytes| Ok(Frame::data(bytes))),
             Kind::Boxed(body) => ready!(Pin::new(body).poll_frame(cx)),
-            Kind::Proxied(body) => ready!(Pin::new(body).poll_frame(cx)),
+            Kind::Proxied(body) => ready!(Pin::new(&mut **body).poll_frame(cx)),
         };
         match (&self.trace, &frame) {
             (Some(trace), Some(Ok(frame))) => trace.sent(frame.data_ref().map_or(0, Bytes::len)),
@@ -135,7 +134,7 @@ impl Body for EdgeBody {
         match &self.kind {
             Kind::Full(bytes) => bytes.is_none(),
             Kind::Boxed(body) => body.is_end_stream(),
-            Kind::Proxied(proxied) => proxied.body.is_end_stream(),
+            Kind::Proxied(proxied) => proxied.is_end_stream(),
         }
     }
 
@@ -143,14 +142,14 @@ impl Body for EdgeBody {
         match &self.kind {
             Kind::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
             Kind::Boxed(body) => body.size_hint(),
-            Kind::Proxied(proxied) => proxied.body.size_hint(),
+            Kind::Proxied(proxied) => proxied.size_hint(),
         }
     }
 }
 
 /// Response body of a target. At its end, the connection returns to the pool.
 struct ProxiedBody {
-    body: Incoming,
+    /// None after an error.
     lease: Option<Lease>,
     ended: bool,
     has_trailers: bool,
@@ -161,10 +160,7 @@ struct ProxiedBody {
 impl ProxiedBody {
     /// Returns whether all data was read. The server stops reading after trailers, and after the announced length.
     fn is_complete(&self) -> bool {
-        self.ended
-            || self.has_trailers
-            || self.body.is_end_stream()
-            || self.body.size_hint().exact() == Some(0)
+        self.ended || self.has_trailers || self.is_end_stream() || self.size_hint().exact() == Some(0)
     }
 }
 
@@ -177,7 +173,10 @@ impl Body for ProxiedBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
-        let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) else {
+        let Some(lease) = &mut this.lease else {
+            return Poll::Ready(Some(Err("the response has failed".into())));
+        };
+        let Poll::Ready(frame) = Pin::new(lease).poll_frame(cx) else {
             this.progress.needs_response_data();
             ready!(this.timer.poll(cx, &this.progress));
             // Dropping the lease closes the connection.
@@ -196,13 +195,21 @@ impl Body for ProxiedBody {
                 }
             }
         }
-        Poll::Ready(frame.map(|frame| frame.map_err(Into::into)))
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.lease.as_ref().is_some_and(Lease::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.lease.as_ref().map(Lease::size_hint).unwrap_or_default()
     }
 }
 
 impl Drop for ProxiedBody {
     fn drop(&mut self) {
-        if let Some(lease) = self.lease.take().filter(|_| self.ended || self.body.is_end_stream()) {
+        if let Some(lease) = self.lease.take().filter(|lease| self.ended || lease.is_end_stream()) {
             lease.release();
         }
     }

@@ -80,6 +80,11 @@ impl Activity {
         u64::try_from(self.accepted.elapsed().as_millis()).unwrap_or(NEVER - 1)
     }
 
+    /// Returns the number of open requests.
+    pub(crate) fn running(&self) -> u32 {
+        self.running.load(Relaxed)
+    }
+
     pub(crate) fn begin(&self) {
         self.running.fetch_add(1, Relaxed);
         self.head_since.store(NEVER, Relaxed);

@@ -39,8 +39,9 @@ pub fn client_hello(bytes: &[u8]) {
     }
 }
 
-/// Parses a request: the first line is its target, and each further line a header field.
+/// Parses a request: the first line is its target, and each further line a header field. Also parses the bytes as a response.
 pub fn request(bytes: &[u8]) {
+    crate::http1::fuzz(bytes);
     let mut lines = bytes.split(|byte| *byte == b'\n');
     let Ok(uri) = Uri::try_from(lines.next().unwrap_or_default()) else { return };
     let mut headers = HeaderMap::new();

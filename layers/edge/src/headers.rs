@@ -26,7 +26,7 @@ const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
 
 /// Fields that are never forwarded, even if `Connection` does not list them. `TE` and `Upgrade` are set again if they
 /// are allowed.
-const HOP_BY_HOP: [HeaderName; 9] = [
+static HOP_BY_HOP: [HeaderName; 9] = [
     header::CONNECTION,
     KEEP_ALIVE,
     PROXY_CONNECTION,
@@ -136,15 +136,17 @@ pub(crate) fn remove_reserved(headers: &mut HeaderMap) {
 }
 
 fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    let present: Vec<_> = headers.keys().filter(|name| HOP_BY_HOP.contains(name)).cloned().collect();
+    if present.is_empty() {
+        return;
+    }
     // `Host` and `Content-Length` describe the message itself, so clients can't have them removed.
     let listed: Vec<HeaderName> = tokens(headers, &header::CONNECTION)
+        .filter(|token| *token != "keep-alive")
         .filter_map(|token| HeaderName::from_bytes(token.as_bytes()).ok())
         .filter(|name| name != header::HOST && name != header::CONTENT_LENGTH)
         .collect();
-    for name in &listed {
-        headers.remove(name);
-    }
-    for name in &HOP_BY_HOP {
+    for name in listed.iter().chain(&present) {
         headers.remove(name);
     }
 }
@@ -160,7 +162,8 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+/// Returns the elements of a list, without their parameters.
+pub(crate) fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
     headers
         .get_all(name)
         .iter()

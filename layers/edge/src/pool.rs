@@ -3,6 +3,7 @@
 //! The pool keeps HTTP/1.1 connections between requests, and shares HTTP/2 connections among requests. It belongs to
 //! the target and outlives snapshots. Connections that a target might have authenticated are never shared ([`private`]).
 
+mod lease;
 mod private;
 
 use std::{
@@ -17,22 +18,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::{Request, Response, StatusCode};
-use hyper::{body::Incoming, client::conn::TrySendError};
+use http::StatusCode;
 use pangolin_core::{NodeId, cluster::observation::TargetHealth, plan::RouteTarget};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
-use tokio_util::sync::CancellationToken;
 
-use self::private::PrivateConnections;
-pub(crate) use self::private::{Claim, Owner};
+pub(crate) use self::{
+    lease::{Lease, SendError},
+    private::{Claim, Owner},
+};
+use self::{
+    lease::{Sender, StreamGuard},
+    private::PrivateConnections,
+};
 use crate::{
     balance::TargetCondition,
-    counters::{Counters, bump},
+    counters::Counters,
     dial::{DialError, Dialed, Via},
     health_record::HealthRecord,
     progress::Side,
-    request_body::UpstreamBody,
+    signal::Signal,
     upstream::{Connector, Protocol, Sender1, Sender2, is_excluded},
     upstream_connection::{ActiveRequest, UpstreamConnection},
 };
@@ -55,8 +60,7 @@ const IDLE_TIME_HTTP2: Duration = Duration::from_secs(60);
 const STREAMS_MAX: usize = 100;
 /// Maximum number of HTTP/2 connections to one target.
 const SHARED_MAX: usize = 8;
-/// How long to wait until a connection is ready again after its response was read. This takes one turn of the
-/// scheduler.
+/// How long to wait for the end of an upload whose response was already read.
 const READY_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// An exchange without progress for this time is stalled.
@@ -302,34 +306,45 @@ impl TargetPool {
         (reuse, claim): (Reuse, Option<&Claim>),
         active_request: &ActiveRequest,
     ) -> Result<Lease, AcquireError> {
-        // Boxed, so that the future of each request does not grow for this rare case.
-        if let Some(claim) = claim
-            && let Some(lease) = Box::pin(self.acquire_private(connector, protocol, exclude, claim)).await?
-        {
-            if protocol == Protocol::Http1 {
-                *lease.upstream.active_request.lock() = Some(active_request.clone());
+        let is_usual = claim.is_none() && protocol == Protocol::Http1;
+        let idle = is_usual.then(|| self.take_idle(exclude, connector.own_node(), reuse)).flatten();
+        let lease = match idle {
+            Some(idle) if idle.sender.is_ready() => {
+                self.lease(Sender::Http1(idle.sender), idle.upstream, true)
             }
-            return Ok(lease);
+            // Boxed, so that the future of each request does not grow for these cases.
+            idle => Box::pin(self.wait_for_lease(connector, protocol, exclude, (reuse, claim), idle)).await?,
+        };
+        if protocol == Protocol::Http1 {
+            *lease.upstream.active_request.lock() = Some(active_request.clone());
         }
-        match protocol {
-            Protocol::Http1 => {
-                if let Some(lease) = self.reuse(exclude, connector.own_node(), reuse).await {
-                    *lease.upstream.active_request.lock() = Some(active_request.clone());
-                    return Ok(lease);
-                }
-                let (io, upstream) = self.connect(connector, protocol, exclude).await?;
-                let sender =
-                    connector.http1(io, Arc::clone(&upstream)).await.map_err(|e| failed(&upstream, &e))?;
-                *upstream.active_request.lock() = Some(active_request.clone());
-                Ok(self.lease(Sender::Http1(sender), upstream, false))
-            }
-            Protocol::Http2 => self.acquire_shared(connector, exclude, reuse == Reuse::None).await,
-        }
+        Ok(lease)
     }
 
-    fn lease(self: &Arc<Self>, sender: Sender, upstream: Arc<UpstreamConnection>, reused: bool) -> Lease {
-        let after = AfterResponse::Share;
-        Lease { sender, upstream, pool: Arc::clone(self), _running: self.begin(), reused, after }
+    /// `idle` is a connection whose last upload might not have ended.
+    async fn wait_for_lease(
+        self: &Arc<Self>,
+        connector: &Connector,
+        protocol: Protocol,
+        exclude: &[NodeId],
+        (reuse, claim): (Reuse, Option<&Claim>),
+        idle: Option<IdleConnection>,
+    ) -> Result<Lease, AcquireError> {
+        if let Some(claim) = claim
+            && let Some(lease) = self.acquire_private(connector, protocol, exclude, claim).await?
+        {
+            return Ok(lease);
+        }
+        if protocol == Protocol::Http2 {
+            return self.acquire_shared(connector, exclude, reuse == Reuse::None).await;
+        }
+        if let Some(mut idle) = idle.or_else(|| self.take_idle(exclude, connector.own_node(), reuse))
+            && timeout(READY_TIMEOUT, poll_fn(|cx| idle.sender.poll_ready(cx))).await == Ok(true)
+        {
+            return Ok(self.lease(Sender::Http1(idle.sender), idle.upstream, true));
+        }
+        let (io, upstream) = self.connect(connector, protocol, exclude).await?;
+        Ok(self.lease(Sender::Http1(upstream.start_http1(io)), upstream, false))
     }
 
     async fn connect(
@@ -357,8 +372,8 @@ impl TargetPool {
         self.open.fetch_add(1, Relaxed);
         let upstream = Arc::new(UpstreamConnection {
             via,
-            lost: CancellationToken::new(),
-            revoked: CancellationToken::new(),
+            lost: Signal::default(),
+            stream: std::sync::OnceLock::new(),
             active_request: Mutex::default(),
             born: Instant::now(),
             requests: self.counters.path(self.target.site, via),
@@ -367,27 +382,16 @@ impl TargetPool {
         self.upstreams.lock().push(Arc::downgrade(&upstream));
         // The path might have been lost before this connection was in the list.
         if lost.has_changed().unwrap_or(false) && *lost.borrow() == via {
-            upstream.lost.cancel();
+            upstream.lost.set();
         }
         Ok((io, upstream))
     }
 
-    async fn reuse(self: &Arc<Self>, exclude: &[NodeId], own: Option<NodeId>, reuse: Reuse) -> Option<Lease> {
+    /// Returns the most recently used connection that is ready, or one that will soon be.
+    fn take_idle(&self, exclude: &[NodeId], own: Option<NodeId>, reuse: Reuse) -> Option<IdleConnection> {
         if reuse == Reuse::None {
             return None;
         }
-        let mut idle = self.take_idle(exclude, own, reuse)?;
-        if !idle.sender.is_ready() {
-            let ready = timeout(READY_TIMEOUT, poll_fn(|cx| idle.sender.poll_ready(cx))).await;
-            if !matches!(ready, Ok(Ok(()))) {
-                return None;
-            }
-        }
-        Some(self.lease(Sender::Http1(idle.sender), idle.upstream, true))
-    }
-
-    /// Returns the most recently used connection that is ready, or one that will soon be.
-    fn take_idle(&self, exclude: &[NodeId], own: Option<NodeId>, reuse: Reuse) -> Option<IdleConnection> {
         let now = Instant::now();
         let mut idle = self.idle.lock();
         let mut almost = None;
@@ -471,7 +475,7 @@ impl TargetPool {
     fn put_idle(&self, sender: Sender1, upstream: Arc<UpstreamConnection>, reused: bool) {
         *upstream.active_request.lock() = None;
         let now = Instant::now();
-        if self.closed.load(Relaxed) || sender.is_closed() || !upstream.accepts_requests(now) {
+        if self.closed.load(Relaxed) || !upstream.accepts_requests(now) {
             return;
         }
         let mut idle = self.idle.lock();
@@ -511,7 +515,7 @@ impl TargetPool {
         let (upstreams, stalled): (Vec<_>, Vec<_>) = stalled.unzip();
         for index in excess_stalled(&stalled, limit) {
             tracing::info!(target_id = %self.target.id, client = %stalled[index].source, "closed a stalled request");
-            upstreams[index].revoked.cancel();
+            upstreams[index].revoke();
         }
     }
 
@@ -524,7 +528,7 @@ impl TargetPool {
         for upstream in
             self.upstreams.lock().iter().filter_map(Weak::upgrade).filter(|upstream| upstream.via == via)
         {
-            upstream.lost.cancel();
+            upstream.lost.set();
         }
     }
 
@@ -605,20 +609,6 @@ fn failed(upstream: &UpstreamConnection, error: &hyper::Error) -> AcquireError {
     AcquireError::Dial(DialError::refused(upstream.via, format!("HTTP could not begin: {error}")))
 }
 
-enum Sender {
-    Http1(Sender1),
-    /// Private connections have no guard.
-    Http2(Sender2, Option<StreamGuard>),
-}
-
-/// What happens to a connection after a complete response.
-enum AfterResponse {
-    Share,
-    /// Keep it for this client only.
-    Keep(Box<Claim>),
-    Close,
-}
-
 /// Counts one active request or connection to a target.
 #[derive(Debug)]
 pub(crate) struct RunningGuard(Arc<AtomicUsize>);
@@ -626,69 +616,6 @@ pub(crate) struct RunningGuard(Arc<AtomicUsize>);
 impl Drop for RunningGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
-    }
-}
-
-/// Counts one request on a shared connection.
-struct StreamGuard(Arc<SharedConnection>);
-
-impl Drop for StreamGuard {
-    fn drop(&mut self) {
-        *self.0.used.lock() = Instant::now();
-        self.0.running.fetch_sub(1, Relaxed);
-    }
-}
-
-/// A connection that one request uses. If it is dropped without [`Lease::release`], an HTTP/1.1 connection is closed.
-pub(crate) struct Lease {
-    sender: Sender,
-    pub(crate) upstream: Arc<UpstreamConnection>,
-    pub(crate) pool: Arc<TargetPool>,
-    _running: RunningGuard,
-    /// Whether it had earlier requests. Then an error can mean that the target has closed an idle connection.
-    pub(crate) reused: bool,
-    after: AfterResponse,
-}
-
-impl Lease {
-    pub(crate) async fn send(
-        &mut self,
-        request: Request<UpstreamBody>,
-    ) -> Result<Response<Incoming>, TrySendError<Request<UpstreamBody>>> {
-        bump(&self.upstream.requests);
-        match &mut self.sender {
-            Sender::Http1(sender) => sender.try_send_request(request).await,
-            Sender::Http2(sender, _) => sender.try_send_request(request).await,
-        }
-    }
-
-    /// Returns the connection to the pool after the whole response was read.
-    pub(crate) fn release(self) {
-        match (self.after, self.sender) {
-            (AfterResponse::Share, Sender::Http1(sender)) => {
-                self.pool.put_idle(sender, self.upstream, self.reused);
-            }
-            (AfterResponse::Keep(claim), sender) => self.pool.put_private(*claim, sender, self.upstream),
-            (AfterResponse::Share | AfterResponse::Close, _) => {}
-        }
-    }
-
-    /// Closes a private connection after this response.
-    pub(crate) fn close_after_response(&mut self) {
-        self.after = AfterResponse::Close;
-    }
-
-    /// Records that the connection failed. Idle connections over the same path are closed, because they might be
-    /// broken, too.
-    pub(crate) fn mark_broken(self) {
-        bump(&self.pool.counters.upstream_errors);
-        let via = self.upstream.via;
-        self.pool.idle.lock().retain(|idle| idle.upstream.via != via);
-        if let Sender::Http2(_, Some(StreamGuard(shared))) = &self.sender
-            && shared.sender.is_closed()
-        {
-            self.pool.shared.lock().retain(|other| !Arc::ptr_eq(other, shared));
-        }
     }
 }
 

@@ -2,34 +2,28 @@
 
 use std::{net::IpAddr, sync::Arc, time::Instant};
 
-use http::{
-    HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header,
-    uri::{Authority, PathAndQuery, Scheme},
-};
-use hyper::{
-    body::{Body as _, Incoming},
-    upgrade::OnUpgrade,
-};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use hyper::upgrade::OnUpgrade;
 use pangolin_core::{cluster::observation::TargetHealth, model::traffic::Balancing};
 use tokio::time::sleep;
 
 use crate::{
-    access::{SignedIn, add_user_fields, open::OpenRequest},
+    access::{SignedIn, open::OpenRequest},
     balance::{TargetCondition, hash_address},
     body::EdgeBody,
-    config::Limits,
     connection_auth::{self, ClientLink, Http1Required},
     context::EdgeContext,
     counters::bump,
     dial::{Cause, DialError, Via},
     headers::{self, ClientFields},
     limits::Permit,
+    outgoing::OutgoingRequest,
     page::{self, Problem},
-    pool::{AcquireError, Claim, Lease, Owner, Reuse, TargetPool},
+    pool::{AcquireError, Claim, Lease, Owner, Reuse, SendError, TargetPool},
     probe::Waiting,
-    progress::{Progress, SilenceLimits},
-    request::{Host, is_multiplexed, path_of},
-    request_body::{BodyError, ClientBody, Replay, RequestBody, UpstreamBody},
+    progress::Progress,
+    request::{Host, path_of},
+    request_body::RequestBody,
     retry::{PathFailure, RetryAction, RetryState},
     routing::{self, RequestChanges},
     snapshot::Route,
@@ -62,7 +56,7 @@ pub(crate) async fn forward(
     context: &Arc<EdgeContext>,
     route: &Route,
     mut request: Request<RequestBody>,
-    client: ClientInfo<'_>,
+    client: &ClientInfo<'_>,
 ) -> Result<Response<EdgeBody>, Problem> {
     let mut path = path_of(request.uri());
     let whole = route;
@@ -88,18 +82,13 @@ pub(crate) async fn forward(
         request.version() == Version::HTTP_11 && headers::wanted_upgrade(request.headers()).is_some()
     });
     let connection = ClientLink::of(request.version(), client.forwarded.is_some());
-    let Ok(mut outgoing) =
-        OutgoingRequest::new(request, path, &client, upgrade.is_some(), &context.limits).await
-    else {
-        return Err(page::NO_BODY.into());
-    };
-    if let Some(headers) = &mut outgoing.headers {
-        if let Some(SignedIn { user, assertion }) = client.user {
-            add_user_fields(headers, user, assertion.as_ref());
-        }
-        whole.request_fields.apply(headers);
+    let (mut outgoing, body) =
+        OutgoingRequest::new(request, path, client, upgrade.is_some(), &context.limits);
+    if let Some(body) = body {
+        outgoing.set_body(body).await.map_err(|_| page::NO_BODY)?;
     }
-    let has_credentials = outgoing.headers.as_ref().is_some_and(connection_auth::has_credentials);
+    whole.request_fields.apply(&mut outgoing.fields);
+    let has_credentials = connection_auth::has_credentials(&outgoing.fields);
     let claim = (has_credentials || connection == ClientLink::Http1 && client.owner.has_connections())
         .then(|| Claim::new(client.owner, client.forwarded, has_credentials));
     let (key, new_cookie) = match route.balancing {
@@ -129,10 +118,10 @@ pub(crate) async fn forward(
         .await
         {
             Err(failure) => failure,
-            Ok(lease) => {
+            Ok(mut lease) => {
                 client.open.trace.reached(lease.upstream.via);
-                match exchange(context, lease, &mut outgoing, (protocol, route.changes(index))).await {
-                    Exchange::Answered(mut response, mut lease) => {
+                match exchange(context, &mut lease, &mut outgoing, (protocol, route.changes(index))).await {
+                    Exchange::Answered(mut response) => {
                         if let Some(changes) = route.changes(index) {
                             changes.restore_prefix(response.headers_mut(), &client.host.value);
                         }
@@ -141,7 +130,7 @@ pub(crate) async fn forward(
                             lease.close_after_response();
                         }
                         let progress = Arc::clone(&outgoing.progress);
-                        let mut response = finish(context, (response, progress), lease, upgrade, &client)?;
+                        let mut response = finish(context, (response, progress), lease, upgrade, client)?;
                         if let Some(cookie) = new_cookie {
                             response.headers_mut().append(header::SET_COOKIE, cookie);
                         }
@@ -156,13 +145,16 @@ pub(crate) async fn forward(
                         return Err(Problem::new(page::TIMED_OUT, reason));
                     }
                     Exchange::NoBody => return Err(page::NO_BODY.into()),
-                    Exchange::Broken { via, reused, reason } => {
+                    Exchange::Broken(reason) => {
+                        let (via, reused) = (lease.upstream.via, lease.reused);
+                        lease.mark_broken();
                         let failure = PathFailure { target: index, via, reused };
                         let next = retries.path_failed(Instant::now(), failure, context.connector.own_node());
                         let next = if outgoing.can_be_sent() { next } else { RetryAction::GiveUp };
                         let page =
                             if protocol.is_fallback(&pool.target) { page::NO_UPGRADE } else { page::BROKEN };
-                        (next, explain_broken(context, pool, via, Problem::new(page, reason), next).await)
+                        let problem = Problem::new(page, reason);
+                        (next, Box::pin(explain_broken(context, pool, via, problem, next)).await)
                     }
                 }
             }
@@ -170,7 +162,7 @@ pub(crate) async fn forward(
         match next {
             (RetryAction::GiveUp, problem) => return Err(problem),
             (RetryAction::Immediately, _) => {}
-            (RetryAction::After(pause), _) => sleep(pause).await,
+            (RetryAction::After(pause), _) => Box::pin(sleep(pause)).await,
         }
         bump(&context.counters.retries);
     }
@@ -268,12 +260,9 @@ async fn explain_broken(
 }
 
 enum Exchange {
-    Answered(Response<Incoming>, Lease),
-    Broken {
-        via: Via,
-        reused: bool,
-        reason: String,
-    },
+    Answered(Response<()>),
+    /// Contains the reason.
+    Broken(String),
     TimedOut,
     /// The client did not send the whole request.
     NoBody,
@@ -282,28 +271,19 @@ enum Exchange {
 /// Sends the request. Waits for the response to begin, or until the path is lost.
 async fn exchange(
     context: &EdgeContext,
-    mut lease: Lease,
-    outgoing: &mut OutgoingRequest,
+    lease: &mut Lease,
+    outgoing: &mut OutgoingRequest<'_>,
     (protocol, changes): (Protocol, Option<&RequestChanges>),
 ) -> Exchange {
-    let Some(request) = outgoing.request(protocol, changes) else { return Exchange::NoBody };
-    outgoing.progress.sent();
-    let (lost, waiting) = (lease.upstream.lost.clone(), Waiting::for_target(&lease.pool));
-    let sent = {
-        let sending = lease.send(request);
-        tokio::pin!(sending);
-        let answered = async {
-            tokio::select! {
-                biased;
-                sent = &mut sending => Some(sent),
-                () = lost.cancelled(), if outgoing.repeatable() => None,
-            }
-        };
-        tokio::select! {
-            biased;
-            sent = answered => sent,
-            () = outgoing.progress.unanswered(context.limits.response_timeout) => return Exchange::TimedOut,
-        }
+    let (is_repeatable, progress) = (outgoing.repeatable(), Arc::clone(&outgoing.progress));
+    let Some((head, body)) = outgoing.attempt(changes) else { return Exchange::NoBody };
+    progress.sent();
+    let (upstream, waiting) = (Arc::clone(&lease.upstream), Waiting::for_target(&lease.pool));
+    let sent = tokio::select! {
+        biased;
+        sent = lease.send(head, body) => Some(sent),
+        () = upstream.lost.wait(), if is_repeatable => None,
+        () = progress.unanswered(context.limits.response_timeout) => return Exchange::TimedOut,
     };
     waiting.end();
     let (via, reused) = (lease.upstream.via, lease.reused);
@@ -320,17 +300,14 @@ async fn exchange(
                 _ => lease.pool.note_success(),
             }
             outgoing.progress.answered();
-            return Exchange::Answered(response, lease);
+            return Exchange::Answered(response);
         }
-        // Only the request body can cause an error of this kind.
-        Some(Err(error)) if error.error().is_user() => return Exchange::NoBody,
-        Some(Err(mut error)) => {
-            tracing::debug!(%via, reused, error = %error.error(), "connection broke before a response");
-            if let Some(request) = error.take_message() {
-                outgoing.restore(request);
-            }
-            let reason = format!("the connection broke before a response: {}", error.error());
-            if !reused && !lost.is_cancelled() {
+        Some(Err(SendError::RequestBody)) => return Exchange::NoBody,
+        Some(Err(SendError::Broken { reason, unsent })) => {
+            tracing::debug!(%via, reused, error = reason, "connection broke before a response");
+            unsent.into_iter().for_each(|body| outgoing.restore(body));
+            let reason = format!("the connection broke before a response: {reason}");
+            if !reused && !upstream.lost.is_set() {
                 // A target that only supports HTTP/2 still works for other requests.
                 match protocol.is_fallback(&lease.pool.target) {
                     true => lease.pool.note_problem(Some(page::NO_UPGRADE.status), &reason),
@@ -344,191 +321,29 @@ async fn exchange(
             format!("the connection through {via} was lost before a response")
         }
     };
-    lease.mark_broken();
-    Exchange::Broken { via, reused, reason }
+    Exchange::Broken(reason)
 }
 
 /// Converts the target's response to the response for the client.
 fn finish(
     context: &Arc<EdgeContext>,
-    (mut response, progress): (Response<Incoming>, Arc<Progress>),
+    (mut response, progress): (Response<()>, Arc<Progress>),
     lease: Lease,
     upgrade: Option<OnUpgrade>,
     client: &ClientInfo<'_>,
 ) -> Result<Response<EdgeBody>, Problem> {
     let switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-    let on_target = match (switched, upgrade) {
+    headers::clean_response(response.headers_mut(), switched);
+    response.headers_mut().insert(headers::VIA, headers::via_value(lease.upstream.via));
+    let body = match (switched, upgrade) {
         (true, None) => {
             return Err(Problem::new(page::BROKEN, "the target changed the protocol without being asked"));
         }
-        (true, Some(upgrade)) => Some((upgrade, hyper::upgrade::on(&mut response))),
-        (false, _) => None,
-    };
-    let (mut head, body) = response.into_parts();
-    headers::clean_response(&mut head.headers, switched);
-    head.headers.insert(headers::VIA, headers::via_value(lease.upstream.via));
-    // hyper sets the version that the client uses.
-    head.version = Version::HTTP_11;
-    head.extensions.clear();
-    let body = match on_target {
-        Some((upgrade, target)) => {
-            upgrade::join(
-                context,
-                (upgrade, target),
-                Arc::clone(client.open),
-                (Arc::clone(client.permit), lease),
-            );
+        (true, Some(upgrade)) => {
+            upgrade::join(context, (upgrade, lease), Arc::clone(client.open), Arc::clone(client.permit));
             EdgeBody::empty()
         }
-        None => EdgeBody::proxied(body, lease, progress),
+        (false, _) => EdgeBody::proxied(lease, progress),
     };
-    Ok(Response::from_parts(head, body))
-}
-
-/// A request to targets. It can be sent as often as its method and body allow.
-struct OutgoingRequest {
-    method: Method,
-    path: PathAndQuery,
-    host: HeaderValue,
-    /// None after the request was sent, if it can't be repeated.
-    headers: Option<HeaderMap>,
-    body: OutgoingBody,
-    progress: Arc<Progress>,
-    grpc: bool,
-    /// The number in the cookie for load balancing.
-    cookie: Option<u64>,
-}
-
-enum OutgoingBody {
-    Empty,
-    /// Idempotent: can be repeated (RFC 9110 §9.2.2).
-    Replay(Replay),
-    /// Can only be sent again if no part of it was sent.
-    Once(Option<ClientBody>),
-}
-
-impl OutgoingRequest {
-    /// Fails if the client does not send the whole of a small body.
-    async fn new(
-        request: Request<RequestBody>,
-        path: PathAndQuery,
-        client: &ClientInfo<'_>,
-        upgrade: bool,
-        limits: &Limits,
-    ) -> Result<Self, BodyError> {
-        let (head, body) = request.into_parts();
-        // Streams, such as those of gRPC, can be silent while they are open.
-        let streams = is_multiplexed(head.version) && body.size_hint().exact().is_none();
-        let request_timeout = if streams { limits.stream_timeout } else { limits.request_timeout };
-        let progress = Arc::new(Progress::new(SilenceLimits {
-            request: request_timeout,
-            stream: limits.stream_timeout,
-        }));
-        let mut body = ClientBody::new(
-            body,
-            is_multiplexed(head.version),
-            Arc::clone(&progress),
-            Arc::clone(client.open),
-        );
-        body.read_ahead().await?;
-        let mut headers = head.headers;
-        let protocol = upgrade.then(|| headers::wanted_upgrade(&headers)).flatten();
-        headers::clean_request(&mut headers, protocol);
-        let cookie = sticky::take_number(&mut headers);
-        headers::add_client_fields(&mut headers, client.fields, client.host, client.request_id);
-        let grpc = headers
-            .get(header::CONTENT_TYPE)
-            .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
-        let body = if body.is_end_stream() {
-            OutgoingBody::Empty
-        } else if head.method.is_idempotent() {
-            OutgoingBody::Replay(Replay::new(body))
-        } else {
-            OutgoingBody::Once(Some(body))
-        };
-        Ok(Self {
-            method: head.method,
-            path,
-            host: client.host.value.clone(),
-            headers: Some(headers),
-            body,
-            progress,
-            grpc,
-            cookie,
-        })
-    }
-
-    /// Returns whether the request can be repeated although a target might have received it.
-    fn repeatable(&self) -> bool {
-        match &self.body {
-            OutgoingBody::Empty => self.method.is_idempotent(),
-            OutgoingBody::Replay(replay) => replay.is_whole(),
-            OutgoingBody::Once(_) => false,
-        }
-    }
-
-    /// Returns which connections with earlier requests this one can use.
-    fn reuse(&self) -> Reuse {
-        let repeatable = match &self.body {
-            OutgoingBody::Replay(replay) => replay.fits(),
-            OutgoingBody::Empty | OutgoingBody::Once(_) => self.repeatable(),
-        };
-        if repeatable { Reuse::All } else { Reuse::Safe }
-    }
-
-    /// Returns whether the request can be sent now: either it was never sent, or it can be repeated.
-    fn can_be_sent(&self) -> bool {
-        self.headers.is_some()
-            && match &self.body {
-                OutgoingBody::Empty => true,
-                OutgoingBody::Replay(replay) => replay.is_whole(),
-                OutgoingBody::Once(body) => body.is_some(),
-            }
-    }
-
-    /// Returns the request for a connection with `protocol`. None if it can't be sent again.
-    fn request(
-        &mut self,
-        protocol: Protocol,
-        changes: Option<&RequestChanges>,
-    ) -> Option<Request<UpstreamBody>> {
-        let mut headers = if self.repeatable() { self.headers.clone()? } else { self.headers.take()? };
-        let path = changes.and_then(|changes| changes.rewrite(&self.path, &mut headers));
-        let path = path.unwrap_or_else(|| self.path.clone());
-        let host = changes.and_then(|changes| changes.host.as_ref()).unwrap_or(&self.host);
-        let body = match &mut self.body {
-            OutgoingBody::Empty => UpstreamBody::Empty,
-            OutgoingBody::Replay(replay) => UpstreamBody::Replay(replay.reader()),
-            OutgoingBody::Once(body) => UpstreamBody::Once(body.take()?),
-        };
-        let (version, uri) = match protocol {
-            Protocol::Http1 => {
-                headers.insert(header::HOST, host.clone());
-                (Version::HTTP_11, Uri::from(path))
-            }
-            Protocol::Http2 => {
-                headers.remove(header::HOST);
-                let mut parts = http::uri::Parts::default();
-                parts.scheme = Some(Scheme::HTTP);
-                parts.authority = Authority::try_from(host.as_bytes()).ok();
-                parts.path_and_query = Some(path);
-                (Version::HTTP_2, Uri::from_parts(parts).ok()?)
-            }
-        };
-        let mut request = Request::new(body);
-        *request.method_mut() = self.method.clone();
-        *request.version_mut() = version;
-        *request.uri_mut() = uri;
-        *request.headers_mut() = headers;
-        Some(request)
-    }
-
-    /// Restores a request that was not sent.
-    fn restore(&mut self, request: Request<UpstreamBody>) {
-        let (head, body) = request.into_parts();
-        self.headers = Some(head.headers);
-        if let (UpstreamBody::Once(body), OutgoingBody::Once(slot)) = (body, &mut self.body) {
-            *slot = Some(body);
-        }
-    }
+    Ok(response.map(|()| body))
 }

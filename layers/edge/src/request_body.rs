@@ -174,7 +174,7 @@ impl Drop for ClientBody {
 /// Body of a request to a target.
 pub(crate) enum UpstreamBody {
     Empty,
-    Once(ClientBody),
+    Once(Box<ClientBody>),
     Replay(ReplayReader),
 }
 
@@ -188,7 +188,7 @@ impl Body for UpstreamBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             Self::Empty => Poll::Ready(None),
-            Self::Once(body) => Pin::new(body).poll_frame(cx),
+            Self::Once(body) => Pin::new(&mut **body).poll_frame(cx),
             Self::Replay(reader) => reader.poll_frame(cx),
         }
     }

@@ -1,9 +1,11 @@
 //! Serves client connections: TLS, then HTTP, with timeouts.
 
 use std::{
+    future::poll_fn,
     net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
+    task::Poll,
     time::Instant,
 };
 
@@ -41,6 +43,7 @@ use crate::{
     ports::{IncomingConnection, PrefixedStream, proxy_connection},
     request_body::RequestBody,
     request_log::Trace,
+    signal::seldom,
     snapshot::Port,
     traefik::{self, Origin},
     transport::{ClientTls, Transport},
@@ -134,14 +137,15 @@ pub(crate) async fn serve_http(
     ));
     let service = service_fn(move |request: Request<Incoming>| {
         let client = Arc::clone(&client);
-        async move {
+        // Boxed, because hyper and Tokio move the future several times.
+        Box::pin(async move {
             let response = client.answer(request.map(RequestBody::Hyper)).await;
             match response.extensions().get::<Http1Required>() {
                 // hyper resets the stream with this code, and the client repeats the request (RFC 9113 §7).
                 Some(_) => Err(h2::Error::from(h2::Reason::HTTP_1_1_REQUIRED)),
                 None => Ok(response),
             }
-        }
+        })
     });
     if h2 {
         let mut builder = http2::Builder::new(TrackedExecutor(context.connections.clone()));
@@ -310,7 +314,7 @@ async fn run<C: Future>(
 ) {
     let mut connection = pin!(connection);
     let head = is_http1.then_some(context.limits.header_timeout);
-    let mut stopping = false;
+    let (mut stopping, mut has_yielded) = (false, false);
     loop {
         let wait = match activity.check_timeouts(context.limits.idle_timeout, head) {
             TimeoutStatus::Wait(wait) => wait,
@@ -322,23 +326,48 @@ async fn run<C: Future>(
                 context.limits.header_timeout
             }
         };
-        tokio::select! {
+        let event = seldom(async {
+            tokio::select! {
+                biased;
+                () = activity.retired(), if !stopping => Event::Stop,
+                () = context.close.cancelled() => Event::Close,
+                () = activity.aborted() => Event::Close,
+                () = context.stop.cancelled(), if !stopping => Event::Stop,
+                () = sleep(wait) => Event::Timer,
+            }
+        });
+        let serving = poll_fn(|cx| {
+            // The tasks of other streams run first, so that their responses are sent with the same write.
+            has_yielded = !has_yielded && activity.running() > 1;
+            if has_yielded {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            connection.as_mut().poll(cx)
+        });
+        let event = tokio::select! {
             // The client must learn of the end before it gets the response, or it repeats the request on this connection.
             biased;
-            () = activity.retired(), if !stopping => {
+            event = event => event,
+            _ = serving => return,
+        };
+        match event {
+            Event::Stop => {
                 stopping = true;
                 shut_down(connection.as_mut());
             }
-            () = context.close.cancelled() => return,
-            () = activity.aborted() => return,
-            () = context.stop.cancelled(), if !stopping => {
-                stopping = true;
-                shut_down(connection.as_mut());
-            }
-            _ = connection.as_mut() => return,
-            () = sleep(wait) => {}
+            Event::Close => return,
+            Event::Timer => {}
         }
     }
+}
+
+/// What interrupts a connection.
+enum Event {
+    /// It must end after its open requests.
+    Stop,
+    Close,
+    Timer,
 }
 
 /// Runs the tasks of HTTP/2 streams so that the shutdown waits for them.

@@ -13,25 +13,18 @@ const NAME: &str = "pangolin_route";
 
 /// Returns the number in the client's cookie. Removes all cookies of the edge from the request.
 pub(crate) fn take_number(headers: &mut HeaderMap) -> Option<u64> {
-    let all: Vec<HeaderValue> = headers.get_all(header::COOKIE).iter().cloned().collect();
-    let mut found = None;
-    let mut kept: Vec<HeaderValue> = Vec::with_capacity(all.len());
-    for value in &all {
-        let (ours, others): (Vec<&[u8]>, Vec<&[u8]>) =
-            pairs(value).partition(|pair| is_own_cookie(pair) || value_of(pair, NAME).is_some());
-        found = found.or_else(|| ours.iter().find_map(|pair| number(value_of(pair, NAME)?)));
-        if ours.is_empty() {
-            kept.push(value.clone());
-        } else if !others.is_empty() {
-            kept.extend(HeaderValue::from_bytes(&others.join(&b"; "[..])));
-        }
+    let is_ours = |pair: &[u8]| is_own_cookie(pair) || value_of(pair, NAME).is_some();
+    let all = || headers.get_all(header::COOKIE).iter().flat_map(pairs);
+    if !all().any(is_ours) {
+        return None;
     }
-    if kept != all {
-        headers.remove(header::COOKIE);
-        for value in kept {
-            headers.append(header::COOKIE, value);
-        }
-    }
+    let found = all().find_map(|pair| number(value_of(pair, NAME)?));
+    let others: Vec<&[u8]> = all().filter(|pair| !is_ours(pair)).collect();
+    let others = (!others.is_empty()).then(|| HeaderValue::from_bytes(&others.join(&b"; "[..])).ok());
+    match others.flatten() {
+        Some(others) => headers.insert(header::COOKIE, others),
+        None => headers.remove(header::COOKIE),
+    };
     found
 }
 

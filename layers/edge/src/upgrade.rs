@@ -13,20 +13,16 @@ use crate::{
 /// Connects both sides after the upgrade. The client's permit and the target's connection stay in use until the end.
 pub(crate) fn join(
     context: &Arc<EdgeContext>,
-    (client, target): (OnUpgrade, OnUpgrade),
+    (client, lease): (OnUpgrade, Lease),
     open: Arc<OpenRequest>,
-    held: (Arc<Permit>, Lease),
+    permit: Arc<Permit>,
 ) {
     let close = context.close.clone();
-    let (permit, lease) = held;
     let held = (permit, Arc::clone(&lease.upstream), lease.pool.begin());
     context.background.spawn(async move {
         let _held = held;
-        let (Ok(client), Ok(target)) = tokio::join!(client, target) else { return };
-        // The connection no longer uses HTTP.
-        drop(lease);
+        let (Ok(client), Some(mut target)) = tokio::join!(client, lease.into_upgraded()) else { return };
         let mut client = CountedStream { inner: TokioIo::new(client), trace: &open.trace };
-        let mut target = TokioIo::new(target);
         tokio::select! {
             result = copy_bidirectional(&mut client, &mut target) => {
                 if let Err(error) = result {

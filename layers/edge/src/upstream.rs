@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use pangolin_core::{
     NodeId,
@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::{
     dial::{BoxedDatagrams, BoxedIo, DialError, Dialed, Dialer, Via},
-    early_response::ReadToEnd,
+    http1,
     old_tls::FirstBytes,
     request_body::UpstreamBody,
     upstream_connection::UpstreamConnection,
@@ -34,8 +34,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to wait for the response to a ping. On a slow connection, a ping waits behind an upload.
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of header fields in a response. Each cookie is set in its own field.
-const FIELDS_MAX: usize = 256;
-/// Maximum size of a response's header section, in bytes.
+pub(crate) const FIELDS_MAX: usize = 256;
+/// Maximum size of a response's header section over HTTP/2, in bytes.
 const HEAD_MAX: u32 = 256 * 1024;
 /// HTTP/2 flow control window of each stream, in bytes: enough for 100 Mbit/s over 80 ms.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -66,7 +66,7 @@ impl Protocol {
     }
 }
 
-pub(crate) type Sender1 = http1::SendRequest<UpstreamBody>;
+pub(crate) type Sender1 = Box<http1::Connection>;
 pub(crate) type Sender2 = http2::SendRequest<UpstreamBody>;
 
 /// Opens connections to targets.
@@ -102,7 +102,7 @@ impl Connector {
         } else {
             io
         };
-        Ok(Dialed { io: Box::new(ReadToEnd::new(io)), via })
+        Ok(Dialed { io, via })
     }
 
     /// Returns why the site's last connection to `target` failed, if the site reports it.
@@ -151,25 +151,6 @@ impl Connector {
                 Ok(Box::new(stream))
             }
         }
-    }
-
-    /// Starts HTTP/1.1. A separate task runs the connection until it is closed.
-    pub(crate) async fn http1(
-        &self,
-        io: BoxedIo,
-        upstream: Arc<UpstreamConnection>,
-    ) -> Result<Sender1, hyper::Error> {
-        let (sender, connection) =
-            http1::Builder::new().max_headers(FIELDS_MAX).handshake(TokioIo::new(io)).await?;
-        self.tasks.spawn(async move {
-            // The request gets the error.
-            tokio::select! {
-                _ = connection.with_upgrades() => {}
-                () = upstream.revoked.cancelled() => {}
-            }
-            drop(upstream);
-        });
-        Ok(sender)
     }
 
     /// Starts HTTP/2 with prior knowledge.

@@ -3,16 +3,21 @@
 use std::{
     net::IpAddr,
     sync::{
-        Arc,
+        Arc, OnceLock, Weak,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
-use crate::{dial::Via, progress::Progress};
+use crate::{
+    dial::{BoxedIo, Via},
+    http1::{self, ExchangeError, SharedStream},
+    progress::Progress,
+    signal::Signal,
+    upstream::Sender1,
+};
 
 /// Relayed connections that are older get no new requests, so that traffic returns to a restored local tunnel.
 const RELAY_AGE: Duration = Duration::from_secs(10);
@@ -28,10 +33,10 @@ pub(crate) struct ActiveRequest {
 /// Shared state of one connection to a target.
 pub(crate) struct UpstreamConnection {
     pub(crate) via: Via,
-    /// Cancelled when the path is lost. Requests that can use another path then do so.
-    pub(crate) lost: CancellationToken,
-    /// Cancelled to close the connection while it is in use.
-    pub(crate) revoked: CancellationToken,
+    /// Set when the path is lost. Requests that can use another path then do so.
+    pub(crate) lost: Signal,
+    /// The stream of an HTTP/1.1 connection.
+    pub(crate) stream: OnceLock<Weak<SharedStream>>,
     /// The request on an HTTP/1.1 connection.
     pub(crate) active_request: Mutex<Option<ActiveRequest>>,
     pub(crate) born: Instant,
@@ -40,9 +45,23 @@ pub(crate) struct UpstreamConnection {
 }
 
 impl UpstreamConnection {
+    /// Starts HTTP/1.1.
+    pub(crate) fn start_http1(&self, io: BoxedIo) -> Sender1 {
+        let connection = Box::new(http1::Connection::new(io));
+        self.stream.get_or_init(|| Arc::downgrade(connection.stream()));
+        connection
+    }
+
+    /// Closes an HTTP/1.1 connection while it is in use.
+    pub(crate) fn revoke(&self) {
+        if let Some(stream) = self.stream.get().and_then(Weak::upgrade) {
+            stream.close(ExchangeError::Revoked);
+        }
+    }
+
     /// Returns whether the connection can get new requests.
     pub(crate) fn accepts_requests(&self, now: Instant) -> bool {
-        !self.lost.is_cancelled()
+        !self.lost.is_set()
             && (self.via == Via::Local || now.saturating_duration_since(self.born) < RELAY_AGE)
     }
 }

@@ -128,6 +128,10 @@ pub(crate) fn clean_set_cookies(headers: &mut HeaderMap) {
 
 /// Removes the fields with tokens and returns the token, `ID.SECRET`.
 pub(super) fn take_token(headers: &mut HeaderMap) -> Option<String> {
+    // This is faster than looking up each of the names.
+    if !headers.keys().any(|name| name.as_str().starts_with('p')) {
+        return None;
+    }
     let token = token(headers);
     for name in [TOKEN, PANGOLIN_TOKEN, PANGOLIN_TOKEN_ID] {
         headers.remove(name);

@@ -133,7 +133,7 @@ pub(crate) async fn admit(
             AccessOutcome::Respond(page::refusal(StatusCode::URI_TOO_LONG, &text))
         }
         Decision::Own(visit) => {
-            let response = answer_own(context, (&visitor, visit), head, body).await;
+            let response = Box::pin(answer_own(context, (&visitor, visit), head, body)).await;
             if let Some(reason) = own_refusal(response.status()) {
                 info.trace.refused(reason, None);
             }

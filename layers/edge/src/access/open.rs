@@ -101,6 +101,12 @@ impl OpenRequests {
         if new.is_empty() {
             self.first_added.notify_one();
         }
+        // A weak reference keeps the memory of its request, which the next request could use while it is in the cache.
+        if new.len() == new.capacity() {
+            new.retain(|request| request.strong_count() > 0);
+            let open = new.len();
+            new.reserve(open + 16);
+        }
         new.push(Arc::downgrade(&request));
         request
     }

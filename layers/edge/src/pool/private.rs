@@ -14,7 +14,10 @@ use pangolin_core::NodeId;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::{AcquireError, AfterResponse, Lease, OPEN_MAX, Sender, TargetPool, failed};
+use super::{
+    AcquireError, Lease, OPEN_MAX, TargetPool, failed,
+    lease::{AfterResponse, Sender},
+};
 use crate::{
     dial::Via,
     upstream::{Connector, Protocol, is_excluded},
@@ -89,7 +92,7 @@ impl IdleConnection {
             Sender::Http1(sender) => sender.is_closed(),
             Sender::Http2(sender, _) => sender.is_closed(),
         };
-        !closed && !self.upstream.lost.is_cancelled()
+        !closed && !self.upstream.lost.is_set()
     }
 }
 
@@ -146,12 +149,14 @@ impl TargetPool {
             self.lease(idle.sender, idle.upstream, true)
         } else if claim.has_credentials {
             let (io, upstream) = self.connect(connector, protocol, exclude).await?;
-            let held = Arc::clone(&upstream);
             let sender = match protocol {
-                Protocol::Http1 => connector.http1(io, held).await.map(Sender::Http1),
-                Protocol::Http2 => connector.http2(io, held).await.map(|sender| Sender::Http2(sender, None)),
+                Protocol::Http1 => Sender::Http1(upstream.start_http1(io)),
+                Protocol::Http2 => {
+                    let sender = connector.http2(io, Arc::clone(&upstream)).await;
+                    Sender::Http2(sender.map_err(|error| failed(&upstream, &error))?, None)
+                }
             };
-            self.lease(sender.map_err(|error| failed(&upstream, &error))?, upstream, false)
+            self.lease(sender, upstream, false)
         } else {
             return Ok(None);
         };
@@ -181,7 +186,7 @@ impl TargetPool {
 async fn is_ready(sender: &mut Sender) -> bool {
     match sender {
         Sender::Http1(sender) => {
-            matches!(timeout(READY_TIMEOUT, poll_fn(|cx| sender.poll_ready(cx))).await, Ok(Ok(())))
+            timeout(READY_TIMEOUT, poll_fn(|cx| sender.poll_ready(cx))).await == Ok(true)
         }
         Sender::Http2(..) => true,
     }

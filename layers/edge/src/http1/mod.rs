@@ -1,0 +1,201 @@
+//! HTTP/1.1 to targets (RFC 9112).
+//!
+//! The task of a request writes to the target and reads from it itself. Only an upload that has to wait gets another task.
+//! docs/development/decisions/0036-http-1-to-targets.md explains why this is not hyper's client.
+
+mod request;
+mod response;
+mod stream;
+
+use std::{
+    future::poll_fn,
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker, ready},
+};
+
+use bytes::{Bytes, BytesMut};
+use http::{Method, Response};
+use http_body::{Frame, SizeHint};
+use tokio::task::JoinHandle;
+
+#[cfg(any(test, fuzzing))]
+pub(crate) use self::response::fuzz;
+use self::response::{BodyDecoder, HeadDecoder, InvalidResponse};
+pub(crate) use self::stream::SharedStream;
+use crate::{dial::BoxedIo, outgoing::RequestHead, ports::PrefixedStream, request_body::UpstreamBody};
+
+/// Sizes of one read, in bytes. The size doubles while the target fills it.
+const READ_MIN: usize = 8 * 1024;
+const READ_MAX: usize = 256 * 1024;
+
+/// Why an exchange with a target has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExchangeError {
+    #[error("the target closed the connection")]
+    Closed,
+    #[error("the edge closed the connection because it was stalled")]
+    Revoked,
+    #[error("the client did not send the whole request")]
+    RequestBody,
+    #[error(transparent)]
+    Invalid(#[from] InvalidResponse),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// A connection to a target. Dropping it during a response closes it.
+pub(crate) struct Connection {
+    stream: Arc<SharedStream>,
+    /// What was received but not decoded.
+    input: BytesMut,
+    read_size: usize,
+    /// None while a request waits for its response.
+    body: Option<BodyDecoder>,
+    /// Whether another request can follow the current one.
+    is_persistent: bool,
+    /// Sends the rest of the request, and returns whether it has succeeded.
+    upload: Option<JoinHandle<bool>>,
+}
+
+impl Connection {
+    pub(crate) fn new(io: BoxedIo) -> Self {
+        Self {
+            stream: Arc::new(SharedStream::new(io)),
+            input: BytesMut::new(),
+            read_size: READ_MIN,
+            body: Some(BodyDecoder::Length(0)),
+            is_persistent: true,
+            upload: None,
+        }
+    }
+
+    pub(crate) fn stream(&self) -> &Arc<SharedStream> {
+        &self.stream
+    }
+
+    /// Starts to send a request. The connection must be ready.
+    pub(crate) fn begin(&mut self, head: &RequestHead<'_>, body: UpstreamBody) {
+        self.body = None;
+        let mut upload = Box::pin(request::send(Arc::clone(&self.stream), head, body));
+        match upload.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(is_sent) => self.is_persistent &= is_sent,
+            Poll::Pending => self.upload = Some(tokio::spawn(upload)),
+        }
+    }
+
+    /// Waits for the beginning of the response. A target can send it before it has read the request, and close the connection.
+    pub(crate) async fn response(&mut self, method: &Method) -> Result<Response<()>, ExchangeError> {
+        let mut decoder = HeadDecoder::default();
+        loop {
+            if let Some(head) = decoder.decode(&mut self.input, method)? {
+                self.is_persistent &= head.is_persistent;
+                self.body = Some(head.body);
+                return Ok(head.response);
+            }
+            if poll_fn(|cx| self.poll_read(cx)).await? == 0 {
+                return Err(ExchangeError::Closed);
+            }
+        }
+    }
+
+    /// Returns the next frame of the response's body.
+    pub(crate) fn poll_frame(
+        &mut self,
+        cx: &Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
+        while let Some(body) = self.body.as_mut().filter(|body| !body.is_complete()) {
+            if let Some(frame) = body.decode(&mut self.input)? {
+                return Poll::Ready(Some(Ok(frame)));
+            }
+            if body.is_complete() {
+                break;
+            }
+            if let BodyDecoder::Length(rest) = body {
+                self.read_size = (*rest).clamp(READ_MIN as u64, READ_MAX as u64) as usize;
+            }
+            if ready!(self.poll_read(cx))? == 0 {
+                let Some(BodyDecoder::UntilClose) = self.body else {
+                    return Poll::Ready(Some(Err(ExchangeError::Closed)));
+                };
+                self.body = Some(BodyDecoder::Length(0));
+            }
+        }
+        Poll::Ready(None)
+    }
+
+    /// Returns whether the whole response was read.
+    pub(crate) fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_some_and(BodyDecoder::is_complete)
+    }
+
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        match self.body {
+            Some(BodyDecoder::Length(rest)) => SizeHint::with_exact(rest),
+            _ => SizeHint::default(),
+        }
+    }
+
+    fn poll_read(&mut self, cx: &Context<'_>) -> Poll<Result<usize, ExchangeError>> {
+        // The same memory for each response is more likely to be in the processor's cache.
+        if !(self.input.is_empty() && self.input.try_reclaim(self.read_size)) {
+            self.input.reserve(self.read_size / 2);
+        }
+        let read = ready!(self.stream.poll_read(cx, &mut self.input))?;
+        if read >= self.read_size / 2 {
+            self.read_size = READ_MAX.min(self.read_size * 2);
+        }
+        Poll::Ready(Ok(read))
+    }
+
+    /// Ends an exchange, and returns whether the connection can have another one.
+    pub(crate) fn finish(&mut self) -> bool {
+        // Bytes after a response would become the response to the next visitor.
+        self.is_persistent &= self.is_end_stream() && self.input.is_empty();
+        if std::mem::replace(&mut self.read_size, READ_MIN) > READ_MIN {
+            self.input = BytesMut::new();
+        }
+        self.is_persistent
+    }
+
+    /// Returns whether an idle connection is unusable: the target has closed it, or has sent something.
+    pub(crate) fn is_closed(&self) -> bool {
+        !self.is_persistent || !self.stream.is_silent()
+    }
+
+    /// Returns whether the previous request was sent, as far as it is known without waiting.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.upload.is_none()
+    }
+
+    /// Waits until the previous request has ended, and returns whether another one can follow.
+    pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        if let Some(upload) = &mut self.upload {
+            self.is_persistent &= ready!(Pin::new(upload).poll(cx)).unwrap_or(false);
+            self.upload = None;
+        }
+        Poll::Ready(!self.is_closed())
+    }
+
+    /// Returns the stream after a response with status 101.
+    pub(crate) async fn into_upgraded(mut self) -> Option<PrefixedStream<BoxedIo>> {
+        if let Some(upload) = self.upload.take() {
+            upload.await.ok()?;
+        }
+        let io = self.stream.close(ExchangeError::Closed)?;
+        Some(PrefixedStream::new(self.input.split().freeze(), io))
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        match &self.upload {
+            // An upload can last longer than its response.
+            Some(_) if self.is_end_stream() => {}
+            Some(upload) => upload.abort(),
+            None if self.is_end_stream() => self.stream.shut_down(),
+            None => {}
+        }
+    }
+}

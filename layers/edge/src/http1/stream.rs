@@ -1,0 +1,106 @@
+//! A stream to a target that one task reads, another one writes, and anyone can close.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Wake, Waker},
+};
+
+use bytes::{Buf, BytesMut};
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
+use tokio_util::io::{poll_read_buf, poll_write_buf};
+
+use super::ExchangeError;
+use crate::dial::BoxedIo;
+
+pub(crate) struct SharedStream {
+    /// After it was closed: the reason, until the reader has got it.
+    io: Mutex<Result<BoxedIo, ExchangeError>>,
+    tasks: Arc<Tasks>,
+    /// Wakes both tasks, because some streams keep only one waker for both directions.
+    waker: Waker,
+}
+
+#[derive(Default)]
+struct Tasks {
+    reader: AtomicWaker,
+    writer: AtomicWaker,
+}
+
+impl Wake for Tasks {
+    fn wake(self: Arc<Self>) {
+        self.reader.wake();
+        self.writer.wake();
+    }
+}
+
+impl SharedStream {
+    pub(super) fn new(io: BoxedIo) -> Self {
+        let tasks = Arc::<Tasks>::default();
+        Self { io: Mutex::new(Ok(io)), waker: Arc::clone(&tasks).into(), tasks }
+    }
+
+    /// Closes the stream, unless the caller keeps the result. The reader gets `reason`.
+    pub(crate) fn close(&self, reason: ExchangeError) -> Option<BoxedIo> {
+        let io = std::mem::replace(&mut *self.io.lock(), Err(reason));
+        self.waker.wake_by_ref();
+        io.ok()
+    }
+
+    /// Tells the target that nothing follows, if that is possible without waiting. TLS servers log its absence as an error.
+    pub(super) fn shut_down(&self) {
+        let _ = self.poll_open(|io, cx| io.poll_shutdown(cx));
+    }
+
+    /// Returns whether the stream is open and has nothing to read.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.poll_open(|io, cx| io.poll_read(cx, &mut ReadBuf::new(&mut [0]))).is_pending()
+    }
+
+    pub(super) fn poll_read(
+        &self,
+        cx: &Context<'_>,
+        input: &mut BytesMut,
+    ) -> Poll<Result<usize, ExchangeError>> {
+        self.tasks.reader.register(cx.waker());
+        match &mut *self.io.lock() {
+            Ok(io) => {
+                poll_read_buf(Pin::new(io), &mut Context::from_waker(&self.waker), input).map_err(Into::into)
+            }
+            Err(reason) => Poll::Ready(Err(std::mem::replace(reason, ExchangeError::Closed))),
+        }
+    }
+
+    /// Writes and flushes all bytes.
+    pub(super) fn poll_send(&self, cx: &Context<'_>, bytes: &mut impl Buf) -> Poll<io::Result<()>> {
+        let mut send = || {
+            self.poll_open(|mut io, cx| {
+                while bytes.has_remaining() {
+                    if std::task::ready!(poll_write_buf(io.as_mut(), cx, bytes))? == 0 {
+                        return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+                    }
+                }
+                io.poll_flush(cx)
+            })
+        };
+        // Most writes need no waker.
+        if let Poll::Ready(sent) = send() {
+            return Poll::Ready(sent);
+        }
+        self.tasks.writer.register(cx.waker());
+        send()
+    }
+
+    fn poll_open<T>(
+        &self,
+        poll: impl FnOnce(Pin<&mut BoxedIo>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        match &mut *self.io.lock() {
+            Ok(io) => poll(Pin::new(io), &mut Context::from_waker(&self.waker)),
+            Err(_) => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+}

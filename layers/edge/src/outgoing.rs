@@ -1,0 +1,173 @@
+//! A request on its way to targets, and whether it can be sent again.
+
+use std::{borrow::Cow, sync::Arc};
+
+use http::{
+    HeaderMap, HeaderValue, Method, Request, Uri, Version, header,
+    uri::{Authority, PathAndQuery, Scheme},
+};
+use http_body::Body as _;
+
+use crate::{
+    access::{SignedIn, add_user_fields},
+    config::Limits,
+    headers,
+    pool::Reuse,
+    progress::{Progress, SilenceLimits},
+    proxy::ClientInfo,
+    request::is_multiplexed,
+    request_body::{BodyError, ClientBody, Replay, RequestBody, UpstreamBody},
+    routing::RequestChanges,
+    sticky,
+};
+
+/// Number of fields that the edge adds to the request of a user.
+const ADDED_FIELDS: usize = 11;
+
+/// The beginning of a request, as one target gets it.
+pub(crate) struct RequestHead<'a> {
+    pub(crate) method: &'a Method,
+    pub(crate) path: Cow<'a, PathAndQuery>,
+    /// Replaces the `Host` in `fields`.
+    pub(crate) host: &'a HeaderValue,
+    pub(crate) fields: Cow<'a, HeaderMap>,
+}
+
+impl RequestHead<'_> {
+    /// Returns the request for HTTP/2. None if its host is invalid.
+    pub(crate) fn into_http2(self, body: UpstreamBody) -> Option<Request<UpstreamBody>> {
+        let mut parts = http::uri::Parts::default();
+        parts.scheme = Some(Scheme::HTTP);
+        parts.authority = Authority::try_from(self.host.as_bytes()).ok();
+        parts.path_and_query = Some(self.path.into_owned());
+        let mut request = Request::new(body);
+        *request.method_mut() = self.method.clone();
+        *request.version_mut() = Version::HTTP_2;
+        *request.uri_mut() = Uri::from_parts(parts).ok()?;
+        *request.headers_mut() = self.fields.into_owned();
+        request.headers_mut().remove(header::HOST);
+        Some(request)
+    }
+}
+
+/// A request to targets. It can be sent as often as its method and body allow.
+pub(crate) struct OutgoingRequest<'a> {
+    method: Method,
+    path: PathAndQuery,
+    host: &'a HeaderValue,
+    pub(crate) fields: HeaderMap,
+    body: OutgoingBody,
+    /// Whether a target might have received it.
+    was_sent: bool,
+    pub(crate) progress: Arc<Progress>,
+    pub(crate) grpc: bool,
+    /// The number in the cookie for load balancing.
+    pub(crate) cookie: Option<u64>,
+}
+
+enum OutgoingBody {
+    Empty,
+    /// Idempotent: can be repeated (RFC 9110 §9.2.2).
+    Replay(Replay),
+    /// Can only be sent again if no part of it was sent.
+    Once(Option<Box<ClientBody>>),
+}
+
+impl<'a> OutgoingRequest<'a> {
+    /// Prepares the header section. Returns the body, if there is one, for [`Self::set_body`].
+    pub(crate) fn new(
+        request: Request<RequestBody>,
+        path: PathAndQuery,
+        client: &ClientInfo<'a>,
+        upgrade: bool,
+        limits: &Limits,
+    ) -> (Self, Option<Box<ClientBody>>) {
+        let (head, body) = request.into_parts();
+        let is_multiplexed = is_multiplexed(head.version);
+        // Streams, such as those of gRPC, can be silent while they are open.
+        let streams = is_multiplexed && body.size_hint().exact().is_none();
+        let request = if streams { limits.stream_timeout } else { limits.request_timeout };
+        let progress = Arc::new(Progress::new(SilenceLimits { request, stream: limits.stream_timeout }));
+        let body = (!body.is_end_stream()).then(|| {
+            Box::new(ClientBody::new(body, is_multiplexed, Arc::clone(&progress), Arc::clone(client.open)))
+        });
+        let mut fields = head.headers;
+        let protocol = upgrade.then(|| headers::wanted_upgrade(&fields)).flatten();
+        headers::clean_request(&mut fields, protocol);
+        let cookie = sticky::take_number(&mut fields);
+        fields.reserve(ADDED_FIELDS);
+        headers::add_client_fields(&mut fields, client.fields, client.host, client.request_id);
+        if let Some(SignedIn { user, assertion }) = client.user {
+            add_user_fields(&mut fields, user, assertion.as_ref());
+        }
+        let content_type = fields.get(header::CONTENT_TYPE);
+        let grpc = content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+        let (method, host, empty) = (head.method, &client.host.value, OutgoingBody::Empty);
+        (Self { method, path, host, fields, body: empty, was_sent: false, progress, grpc, cookie }, body)
+    }
+
+    /// Fails if the client does not send the whole of a small body.
+    pub(crate) async fn set_body(&mut self, mut body: Box<ClientBody>) -> Result<(), BodyError> {
+        body.read_ahead().await?;
+        if !body.is_end_stream() {
+            self.body = match self.method.is_idempotent() {
+                true => OutgoingBody::Replay(Replay::new(*body)),
+                false => OutgoingBody::Once(Some(body)),
+            };
+        }
+        Ok(())
+    }
+
+    /// Returns whether the request can be repeated although a target might have received it.
+    pub(crate) fn repeatable(&self) -> bool {
+        match &self.body {
+            OutgoingBody::Empty => self.method.is_idempotent(),
+            OutgoingBody::Replay(replay) => replay.is_whole(),
+            OutgoingBody::Once(_) => false,
+        }
+    }
+
+    /// Returns which connections with earlier requests this one can use.
+    pub(crate) fn reuse(&self) -> Reuse {
+        let repeatable = match &self.body {
+            OutgoingBody::Replay(replay) => replay.fits(),
+            OutgoingBody::Empty | OutgoingBody::Once(_) => self.repeatable(),
+        };
+        if repeatable { Reuse::All } else { Reuse::Safe }
+    }
+
+    /// Returns whether the request can be sent now: either it was never sent, or it can be repeated.
+    pub(crate) fn can_be_sent(&self) -> bool {
+        !self.was_sent || self.repeatable()
+    }
+
+    /// Returns the request for one target. None if it can't be sent again.
+    pub(crate) fn attempt<'b>(
+        &'b mut self,
+        changes: Option<&'b RequestChanges>,
+    ) -> Option<(RequestHead<'b>, UpstreamBody)> {
+        self.can_be_sent().then_some(())?;
+        self.was_sent = true;
+        let body = match &mut self.body {
+            OutgoingBody::Empty => UpstreamBody::Empty,
+            OutgoingBody::Replay(replay) => UpstreamBody::Replay(replay.reader()),
+            OutgoingBody::Once(body) => UpstreamBody::Once(body.take()?),
+        };
+        let mut fields = Cow::Borrowed(&self.fields);
+        let path = changes.and_then(|changes| changes.rewrite(&self.path, fields.to_mut()));
+        let path = path.map_or(Cow::Borrowed(&self.path), Cow::Owned);
+        let host = changes.and_then(|changes| changes.host.as_ref()).unwrap_or(self.host);
+        Some((RequestHead { method: &self.method, path, host, fields }, body))
+    }
+
+    /// Takes back the body of an attempt of which nothing was sent.
+    pub(crate) fn restore(&mut self, body: UpstreamBody) {
+        match (body, &mut self.body) {
+            (UpstreamBody::Once(body), OutgoingBody::Once(slot)) => *slot = Some(body),
+            (_, OutgoingBody::Empty) => {}
+            // An earlier attempt might have been sent.
+            _ => return,
+        }
+        self.was_sent = false;
+    }
+}

@@ -1,0 +1,201 @@
+//! A connection while one request uses it.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll},
+    time::Instant,
+};
+
+use bytes::Bytes;
+use http::Response;
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+
+use super::{Claim, RunningGuard, SharedConnection, TargetPool};
+use crate::{
+    counters::bump,
+    dial::BoxedIo,
+    http1::ExchangeError,
+    outgoing::RequestHead,
+    ports::PrefixedStream,
+    request_body::{BodyError, UpstreamBody},
+    upstream::{Sender1, Sender2},
+    upstream_connection::UpstreamConnection,
+};
+
+pub(super) enum Sender {
+    Http1(Sender1),
+    /// Private connections have no guard.
+    Http2(Sender2, Option<StreamGuard>),
+}
+
+/// What happens to a connection after a complete response.
+pub(super) enum AfterResponse {
+    Share,
+    /// Keep it for this client only.
+    Keep(Box<Claim>),
+    Close,
+}
+
+/// Counts one request on a shared connection.
+pub(super) struct StreamGuard(pub(super) Arc<SharedConnection>);
+
+impl Drop for StreamGuard {
+    fn drop(&mut self) {
+        *self.0.used.lock() = Instant::now();
+        self.0.running.fetch_sub(1, Relaxed);
+    }
+}
+
+/// A connection that one request uses. If it is dropped without [`Lease::release`], an HTTP/1.1 connection is closed.
+pub(crate) struct Lease {
+    sender: Sender,
+    pub(crate) upstream: Arc<UpstreamConnection>,
+    pub(crate) pool: Arc<TargetPool>,
+    _running: RunningGuard,
+    /// Whether it had earlier requests. Then an error can mean that the target has closed an idle connection.
+    pub(crate) reused: bool,
+    pub(super) after: AfterResponse,
+    /// The body of a response over HTTP/2.
+    body: Option<Incoming>,
+}
+
+/// Why a request has got no response.
+pub(crate) enum SendError {
+    /// The client did not send all of it.
+    RequestBody,
+    Broken {
+        reason: String,
+        /// The body, if nothing was sent.
+        unsent: Option<UpstreamBody>,
+    },
+}
+
+impl TargetPool {
+    pub(super) fn lease(
+        self: &Arc<Self>,
+        sender: Sender,
+        upstream: Arc<UpstreamConnection>,
+        reused: bool,
+    ) -> Lease {
+        let after = AfterResponse::Share;
+        Lease { sender, upstream, pool: Arc::clone(self), _running: self.begin(), reused, after, body: None }
+    }
+}
+
+impl Lease {
+    /// Sends a request, and waits for the beginning of its response. The lease is then the body.
+    pub(crate) async fn send(
+        &mut self,
+        head: RequestHead<'_>,
+        body: UpstreamBody,
+    ) -> Result<Response<()>, SendError> {
+        bump(&self.upstream.requests);
+        match &mut self.sender {
+            Sender::Http1(connection) => {
+                // The pool has tested the other connections.
+                if !self.reused && connection.is_closed() {
+                    let reason =
+                        "the target closed the connection, or sent data before the request".to_owned();
+                    return Err(SendError::Broken { reason, unsent: Some(body) });
+                }
+                connection.begin(&head, body);
+                connection.response(head.method).await.map_err(|error| match error {
+                    ExchangeError::RequestBody => SendError::RequestBody,
+                    error => SendError::Broken { reason: error.to_string(), unsent: None },
+                })
+            }
+            Sender::Http2(sender, _) => {
+                let sending =
+                    Box::pin(sender.try_send_request(head.into_http2(body).ok_or(SendError::RequestBody)?));
+                let (mut head, body) = sending.await.map_err(http2_error)?.into_parts();
+                self.body = Some(body);
+                let mut response = Response::new(());
+                (*response.status_mut(), *response.headers_mut()) =
+                    (head.status, std::mem::take(&mut head.headers));
+                Ok(response)
+            }
+        }
+    }
+
+    /// Returns the stream after a response with status 101.
+    pub(crate) async fn into_upgraded(self) -> Option<PrefixedStream<BoxedIo>> {
+        let Sender::Http1(connection) = self.sender else { return None };
+        connection.into_upgraded().await
+    }
+
+    /// Returns the connection to the pool after the whole response was read.
+    pub(crate) fn release(mut self) {
+        if let Sender::Http1(connection) = &mut self.sender
+            && !connection.finish()
+        {
+            return;
+        }
+        match (self.after, self.sender) {
+            (AfterResponse::Share, Sender::Http1(sender)) => {
+                self.pool.put_idle(sender, self.upstream, self.reused);
+            }
+            (AfterResponse::Keep(claim), sender) => self.pool.put_private(*claim, sender, self.upstream),
+            (AfterResponse::Share | AfterResponse::Close, _) => {}
+        }
+    }
+
+    /// Closes a private connection after this response.
+    pub(crate) fn close_after_response(&mut self) {
+        self.after = AfterResponse::Close;
+    }
+
+    /// Records that the connection failed. Idle connections over the same path are closed, because they might be
+    /// broken, too.
+    pub(crate) fn mark_broken(self) {
+        bump(&self.pool.counters.upstream_errors);
+        let via = self.upstream.via;
+        self.pool.idle.lock().retain(|idle| idle.upstream.via != via);
+        if let Sender::Http2(_, Some(StreamGuard(shared))) = &self.sender
+            && shared.sender.is_closed()
+        {
+            self.pool.shared.lock().retain(|other| !Arc::ptr_eq(other, shared));
+        }
+    }
+}
+
+fn http2_error(mut error: hyper::client::conn::TrySendError<http::Request<UpstreamBody>>) -> SendError {
+    // Only the request body can cause an error of this kind.
+    if error.error().is_user() {
+        return SendError::RequestBody;
+    }
+    let unsent = error.take_message().map(http::Request::into_body);
+    SendError::Broken { reason: error.error().to_string(), unsent }
+}
+
+impl Body for Lease {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = self.get_mut();
+        match (&mut this.sender, &mut this.body) {
+            (Sender::Http1(connection), _) => connection.poll_frame(cx).map_err(Into::into),
+            (Sender::Http2(..), Some(body)) => Pin::new(body).poll_frame(cx).map_err(Into::into),
+            (Sender::Http2(..), None) => Poll::Ready(None),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.sender {
+            Sender::Http1(connection) => connection.is_end_stream(),
+            Sender::Http2(..) => self.body.as_ref().is_none_or(Body::is_end_stream),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.sender {
+            Sender::Http1(connection) => connection.size_hint(),
+            Sender::Http2(..) => self.body.as_ref().map(Body::size_hint).unwrap_or_default(),
+        }
+    }
+}
