@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::Result;
-use pangolin_chaos::{cluster::Cluster, process};
+use pangolin_chaos::process;
 use pangolin_wire::{CreateOrg, Org};
 use serde_json::json;
 
@@ -45,7 +45,7 @@ fn manifest(resources: u32, port: u16) -> Result<String> {
 /// # Errors
 /// The cluster does not start, or the command fails.
 pub(crate) async fn run(options: &Options) -> Result<bool> {
-    let cluster = Cluster::start(pangolin::options(3)?).await?;
+    let cluster = pangolin::start(pangolin::prepare(pangolin::options(3)?)?).await?;
     let (node, file) = (cluster.any_node()?, cluster.dir().join("manifest.yaml"));
     let _: Org = node.client().put("/org", &CreateOrg { org_id: "bench".parse()?, name: None }).await?;
     let limit = SECONDS_MAX * f64::from(options.resources.max(1000)) / 1000.0;

@@ -10,6 +10,8 @@ use pangolin_chaos::{
     wire::{Quality, Wire},
 };
 
+use crate::pangolin;
+
 /// The default ports. Each node has its own network namespace.
 const PORTS: Ports = Ports { https: 443, http: 80, dns: 53, peers: 7420, tunnel: 51820 };
 const NODES: usize = 3;
@@ -27,15 +29,16 @@ pub(crate) struct DistantNodes {
 /// A step fails. A delay needs root.
 pub(crate) async fn start(timing: Timing, delay: Duration) -> Result<DistantNodes> {
     if delay.is_zero() {
-        let options = Options { timing, ..crate::pangolin::options(NODES as u8)? };
-        return Ok(DistantNodes { cluster: Cluster::start(options).await?, _network: None });
+        let options = Options { timing, ..pangolin::options(NODES as u8)? };
+        let cluster = pangolin::start(pangolin::prepare(options)?).await?;
+        return Ok(DistantNodes { cluster, _network: None });
     }
     if let Some(missing) = missing() {
         bail!("can't delay packets between nodes: {missing}");
     }
     let names: Vec<String> = (1..=NODES).map(|number| format!("n{number}")).collect();
     let virtual_network = VirtualNetwork::new(&names)?;
-    let mut cluster = Cluster::prepare(Options {
+    let mut cluster = pangolin::prepare(Options {
         addresses: virtual_network.plugs.iter().map(|plug| plug.address).collect(),
         ports: PORTS,
         zone: "bench.test".to_owned(),
@@ -46,11 +49,7 @@ pub(crate) async fn start(timing: Timing, delay: Duration) -> Result<DistantNode
     for node in &mut cluster.nodes {
         node.host.network = Some(virtual_network.plug(&node.name)?.network.clone());
     }
-    cluster.init().await?;
-    for position in 1..NODES {
-        cluster.join(position).await?;
-    }
-    cluster.wait_until_healthy(START_TIMEOUT).await?;
+    let cluster = pangolin::start(cluster).await?;
     // Each frame passes the wires of two hosts.
     let quality = Quality { delay: delay / 2, ..Quality::default() };
     let mut wires = Vec::new();

@@ -11,7 +11,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use crate::{check::Check, print_line};
+use crate::{check::Check, print_line, sample};
 pub(crate) use servers::{Options as ServerOptions, serve};
 
 /// A DNS server.
@@ -98,10 +98,7 @@ pub(crate) fn run(options: &Options) -> Result<bool> {
 }
 
 fn median(rounds: &[Round], of: impl Fn(&Round) -> f64) -> f64 {
-    let mut values: Vec<f64> = rounds.iter().map(of).collect();
-    values.sort_by(f64::total_cmp);
-    let value = values.get(values.len() / 2).copied().unwrap_or(f64::NAN);
-    (value * 100.0).round() / 100.0
+    sample::median(rounds.iter().map(of).collect()).map_or(f64::NAN, sample::round)
 }
 
 /// Prints the results. Returns whether they are within the limits.

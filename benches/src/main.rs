@@ -13,7 +13,6 @@ mod edge;
 mod etcd;
 mod failover;
 mod grpc;
-mod large;
 mod load;
 mod pangolin;
 mod processes;
@@ -58,6 +57,8 @@ enum Command {
     Edge(edge::Options),
     /// Compare the throughput and CPU time of tunnels with wireguard-go; needs root
     Tunnel(tunnel::Options),
+    /// Compare requests through a node and a tunnel with nginx in front of wireguard-go; needs root
+    Visitor(tunnel::visitor::Options),
     /// Measure how soon a site reconnects after node restarts, network failures and address changes; needs root
     Reconnect(reconnect::Options),
     /// Measure how soon thousands of sites reconnect at the same time; needs root
@@ -122,6 +123,7 @@ fn run(command: Command) -> Result<bool> {
             Command::Access => access::run(),
             Command::Dns(options) => dns::run(&options),
             Command::Edge(options) => edge::run(&options).await,
+            Command::Visitor(options) => tunnel::visitor::run(&options).await.map(|()| true),
             Command::Reconnect(options) => reconnect::run(&options).await,
             Command::Storm(options) => storm::run(&options).await,
             Command::ReconnectLab(options) => reconnect::run_lab(&options).await.map(|()| true),

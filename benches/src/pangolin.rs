@@ -1,6 +1,7 @@
 //! A cluster of three nodes of this product, and clients of its REST API with persistent connections.
 
 use std::{
+    fs,
     path::PathBuf,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
@@ -13,7 +14,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use pangolin_chaos::{
-    cluster::{Backend, Cluster, Node, Options, Timing},
+    cluster::{Backend, Cluster, Node, Options, START_TIMEOUT, Timing},
     https::Https,
     ports::{self, Ports},
 };
@@ -63,10 +64,36 @@ pub(crate) fn options(nodes: u8) -> Result<Options> {
     Ok(Options { addresses, ports, zone, backend: Backend::InProcess, log, timing: Timing::default() })
 }
 
+/// Writes the configuration of the nodes. Unlike in tests, leader leases have their default, which depends on the host.
+///
+/// # Errors
+/// The programs are not built, or the files can't be written.
+pub(crate) fn prepare(options: Options) -> Result<Cluster> {
+    let cluster = Cluster::prepare(options)?;
+    for config in cluster.nodes.iter().map(Node::config) {
+        fs::write(&config, fs::read_to_string(&config)?.replace("lease_reads = true\n", ""))?;
+    }
+    Ok(cluster)
+}
+
+/// Starts prepared nodes, and waits until all are up and vote.
+///
+/// # Errors
+/// A step fails.
+pub(crate) async fn start(mut cluster: Cluster) -> Result<Cluster> {
+    cluster.init().await?;
+    for position in 1..cluster.nodes.len() {
+        cluster.join(position).await?;
+    }
+    cluster.wait_until_healthy(START_TIMEOUT).await?;
+    Ok(cluster)
+}
+
 impl Pangolin {
-    /// Starts three nodes and creates `keys` targets.
-    pub(crate) async fn start(keys: usize) -> Result<Self> {
-        let cluster = Cluster::start(options(3)?).await?;
+    /// Starts three nodes and creates `keys` targets. With `leases`, the leader uses a lease on any host.
+    pub(crate) async fn start(keys: usize, leases: bool) -> Result<Self> {
+        let cluster = if leases { Cluster::prepare(options(3)?)? } else { prepare(options(3)?)? };
+        let cluster = start(cluster).await?;
         let client = cluster.any_node()?.client().with_deadline(REQUEST_TIMEOUT);
         let _: Org = client.put("/org", &CreateOrg { org_id: ORG.parse()?, name: None }).await?;
         let domain = CreateDomain { base_domain: cluster.options.zone.parse()? };

@@ -49,6 +49,9 @@ pub(crate) struct Options {
     /// How clients connect to this product
     #[arg(long = "road", value_enum, default_value_t = ClientTransport::Socket)]
     transport: ClientTransport,
+    /// Use leader leases also in a virtual machine, where they are off by default
+    #[arg(long)]
+    leases: bool,
     /// Path of etcd
     #[arg(long, default_value = "/usr/bin/etcd")]
     etcd: PathBuf,
@@ -148,7 +151,7 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     print_line(&json!({
         "bench": "raft", "etcd": etcd_version, "road": format!("{:?}", options.transport).to_lowercase(),
         "value_bytes": options.value, "keys": options.keys, "seconds": options.seconds, "rounds": options.rounds,
-        "runs": rows,
+        "leases": if options.leases { "on" } else { "default" }, "runs": rows,
         "rss_mb_max": memory.iter().map(|(system, mb)| (system.name(), mb)).collect::<BTreeMap<_, _>>(),
         "checks": checks, "ok": ok,
     }).to_string());
@@ -169,7 +172,7 @@ impl Systems {
                     }
                     systems.etcd = Some(etcd);
                 }
-                System::Api => systems.nodes = Some(Pangolin::start(options.keys).await?),
+                System::Api => systems.nodes = Some(Pangolin::start(options.keys, options.leases).await?),
             }
         }
         systems.dir = Some(dir);

@@ -77,6 +77,12 @@ pub(crate) fn round(number: f64) -> f64 {
     (number * 100.0).round() / 100.0
 }
 
+/// Returns the median, or the higher of the two middle values; none without values.
+pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied()
+}
+
 /// Returns the quantile of a sorted list, by the nearest-rank method.
 fn quantile(sorted: &[u64], share: f64) -> u64 {
     let rank = (share * sorted.len() as f64).ceil() as usize;

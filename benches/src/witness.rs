@@ -3,17 +3,22 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use pangolin_chaos::cluster::{Cluster, START_TIMEOUT};
+use pangolin_chaos::{
+    cluster::{COMMAND_TIMEOUT, Cluster, START_TIMEOUT},
+    site::{ORG, Site},
+};
 use pangolin_core::record::NodeRole;
 use pangolin_wire::{CreateOrg, Org};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
-use crate::{check::Check, large, pangolin, print_line, processes};
+use crate::{check::Check, pangolin, print_line, processes};
 
 /// Limit for the memory, so that a witness can run on a small host.
 const RESIDENT_MB_MAX: f64 = 64.0;
 /// Position of the witness among the nodes.
 const WITNESS: usize = 2;
+/// Number of resources in one manifest, so that each request needs only a few seconds.
+const MANIFEST_RESOURCES: usize = 2500;
 /// Time limit for a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause between writes.
@@ -35,12 +40,9 @@ pub(crate) struct Options {
 /// # Errors
 /// The cluster does not start, or a write fails.
 pub(crate) async fn run(options: &Options) -> Result<bool> {
-    let mut cluster = Cluster::prepare(pangolin::options(3)?)?;
+    let mut cluster = pangolin::prepare(pangolin::options(3)?)?;
     cluster.init().await?;
-    if options.resources > 0 {
-        let revision = large::create_backup(&cluster, options.resources).await?;
-        large::restore(&cluster, revision, options.resources).await?;
-    }
+    create_resources(&cluster, options.resources).await?;
     cluster.join(1).await?;
     cluster.join_as(WITNESS, NodeRole::Witness).await?;
     cluster.wait_until_healthy(START_TIMEOUT).await?;
@@ -64,4 +66,28 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
         .to_string(),
     );
     Ok(check.ok)
+}
+
+/// Creates resources with one target each. Each manifest has its own site.
+async fn create_resources(cluster: &Cluster, count: usize) -> Result<()> {
+    Site::create_org(cluster).await?;
+    let client = cluster.nodes[0].client().with_deadline(COMMAND_TIMEOUT);
+    let limits = json!({ "objects": 10_000 + 2 * count });
+    let _: Value = client.post(&format!("/org/{ORG}/limits"), &limits).await?;
+    for first in (0..count).step_by(MANIFEST_RESOURCES) {
+        let name = format!("part-{first}");
+        let resource = |number: usize| {
+            let host = format!("r{number}.{}", cluster.options.zone);
+            let url = format!("http://10.{}.{}.{}:8080", number >> 16, (number >> 8) & 255, number & 255);
+            let targets = json!([{ "site": name, "url": url }]);
+            (format!("r{number}"), json!({ "host": host, "access": "public", "targets": targets }))
+        };
+        let resources: Map<String, Value> =
+            (first..count.min(first + MANIFEST_RESOURCES)).map(resource).collect();
+        let manifest = json!({
+            "version": 1, "manifest": name, "org": ORG, "sites": { name.as_str(): {} }, "resources": resources,
+        });
+        let _: Value = client.put(&format!("/org/{ORG}/manifest/{name}"), &manifest).await?;
+    }
+    Ok(())
 }

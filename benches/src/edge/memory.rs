@@ -2,22 +2,21 @@
 
 use std::{
     net::{Ipv4Addr, TcpListener},
-    path::Path,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result};
-use pangolin_chaos::{host::Host, server};
+use pangolin_chaos::{cluster::Cluster, host::Host, server};
 use pangolin_core::model::ServiceKind;
 use pangolin_wire::RequestPage;
 
-use super::{send, servers::Server};
+use super::client::{Client, HTTP1};
 use crate::{check::Check, print_line, processes::resident_mb, sample::round};
 
 /// Requests in each of the two phases: twice as many as the log keeps.
 const REQUESTS: u64 = 2 * 65_536;
 /// Duration of one run of the client, in seconds.
-const RUN_SECONDS: u32 = 5;
+const RUN_SECONDS: u32 = 2;
 /// Most growth while the log fills, in MB: its limit of 32 MiB, the queue, and one batch for Postgres.
 const FILLING_MAX: f64 = 64.0;
 /// Most growth after that, in MB. Without a limit, the entries would need 40 MB.
@@ -26,23 +25,23 @@ const FULL_MAX: f64 = 8.0;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects a new node to Postgres, kills Postgres, and sends requests as fast as the node answers.
-pub(super) async fn check(node: &Server, dir: &Path) -> Result<Vec<Check>> {
-    let cluster = node.cluster().context("this is not a node")?;
+pub(super) async fn check(cluster: &mut Cluster, client: &Client) -> Result<Vec<Check>> {
+    let pid = cluster.nodes[0].process().context("the node has ended")?.pid();
     let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
     let mut postgres = server::Server::create(ServiceKind::Postgres, address, Host::default()).await?;
     postgres.connect(cluster).await?;
     postgres.wait_until_used(cluster, CONNECT_TIMEOUT).await?;
     // The first requests create connections and buffers.
-    send(0, node, 1, dir)?;
+    client.send(HTTP1, 1)?;
     postgres.kill();
     let mut growth = [0.0; 2];
     for (phase, grown) in ["filling", "full"].into_iter().zip(&mut growth) {
-        let (before, mut requests, mut seconds) = (resident_mb(node.pid)?, 0, 0);
+        let (before, mut requests, mut seconds) = (resident_mb(pid)?, 0, 0);
         while requests < REQUESTS {
-            requests += send(0, node, RUN_SECONDS, dir)?;
+            requests += client.send(HTTP1, RUN_SECONDS)?.requests;
             seconds += u64::from(RUN_SECONDS);
         }
-        let after = resident_mb(node.pid)?;
+        let after = resident_mb(pid)?;
         *grown = round(after - before);
         print_line(&format!(
             "Postgres away, log {phase}: {} requests/s, {before} to {after} MB",

@@ -1,26 +1,51 @@
 //! Compares the CPU time of the edge per request with nginx, HAProxy and Caddy of Debian, in alternating rounds. Each proxy
-//! has one processor, terminates TLS and writes its usual log. The clients and the service have the other processor.
-//! It also measures what the request log costs.
+//! has one processor, terminates TLS 1.3 and writes its usual log. The clients and the service have the other processor.
+//! It also measures what the access check and the request log cost.
 
+pub(crate) mod client;
 mod memory;
-mod servers;
+pub(crate) mod resource;
+pub(crate) mod servers;
 
-use std::{collections::BTreeMap, fs, process::Command, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
+    time::Duration,
+};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
+use nix::{
+    sched::{CpuSet, sched_setaffinity},
+    unistd::Pid,
+};
+use pangolin_chaos::{cluster::Cluster, host::Host, site::Site};
 use serde_json::json;
-use servers::{HOST, Server};
 
-use crate::{check::Check, print_line, processes::cpu_seconds, sample::round};
+use self::{
+    client::{Client, Load},
+    resource::{Access, Settings},
+    servers::Server,
+};
+use crate::{
+    check::Check,
+    pangolin, print_line,
+    processes::cpu_seconds,
+    sample::{median, round},
+};
 
 /// A proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum System {
-    /// A node, with a PIN that is checked for each request, logs and metrics
+    /// A node with request log and metrics, and a visitor who has signed in with an account
     Pangolin,
     /// The same with the request log switched off
     Unlogged,
+    /// A node, and a visitor who has entered a PIN
+    Pin,
+    /// A node with a public resource
+    Public,
     Nginx,
     Haproxy,
     Caddy,
@@ -42,50 +67,69 @@ pub(crate) struct Options {
     no_memory: bool,
 }
 
-/// Kinds of load: name, program with its arguments, and path.
-const LOADS: [(&str, &[&str], &str); 4] = [
-    ("HTTP/1.1, 1 KiB", &["wrk", "-t1", "-c64"], "small"),
-    ("HTTP/2, 1 KiB", &["h2load", "-t1", "-c16", "-m8"], "small"),
-    ("HTTP/1.1, 1 MiB", &["wrk", "-t1", "-c16"], "large"),
-    ("a new connection for each request", &["wrk", "-t1", "-c16", "-H", "Connection: close"], "small"),
-];
-/// Maximum CPU time compared with nginx.
-const NGINX_MAX: f64 = 1.3;
+const LOADS: [Load; 4] = [client::HTTP1, client::HTTP2, client::LARGE, client::NEW_CONNECTIONS];
+/// Processor of the proxy.
+const PROXY: usize = 0;
+/// Processor of the clients and the service.
+const OTHERS: usize = 1;
+/// Maximum CPU time compared with nginx and with Caddy.
+const RATIO_MAX: f64 = 1.0;
 /// Minimum throughput with the request log, compared with none.
 const LOGGED_MIN: f64 = 0.9;
 
 /// The value of each round, by kind of load and system.
 type Samples = BTreeMap<(usize, System), Vec<f64>>;
 
+/// A running proxy.
+enum Proxy {
+    Node(Box<Cluster>),
+    Other(Server),
+}
+
+impl Proxy {
+    fn pid(&mut self) -> Result<u32> {
+        match self {
+            Self::Node(cluster) => Ok(cluster.nodes[0].process().context("the node has ended")?.pid()),
+            Self::Other(server) => Ok(server.process.pid()),
+        }
+    }
+}
+
 /// Measures, prints the results, and returns whether they are within the limits.
 ///
 /// # Errors
 /// A program is missing, or a server does not answer.
 pub(crate) async fn run(options: &Options) -> Result<bool> {
-    let all = [System::Pangolin, System::Unlogged, System::Nginx, System::Haproxy, System::Caddy];
-    let systems = options.systems.clone().unwrap_or(all.to_vec());
-    let dir = tempfile::tempdir()?;
-    servers::create_certificate(dir.path())?;
-    servers::pin_to_processor(1)?;
-    let service = servers::start_service(dir.path())?;
+    let systems = options.systems.as_deref().unwrap_or(System::value_variants());
+    pin_to_processor(OTHERS)?;
+    let service = free_address(Ipv4Addr::LOCALHOST.into())?;
+    let _service = servers::start_service(&Host::default(), service)?;
     let mut running = Vec::new();
     for system in systems {
-        running.push((system, servers::start_proxy(system, dir.path(), service.address).await?));
+        let (proxy, client) = start_proxy(*system, service).await.with_context(|| format!("{system:?}"))?;
+        running.push((*system, proxy, client));
     }
-    let mut costs = Samples::new();
-    let mut rates = costs.clone();
+    // The other proxies get requests of the same size.
+    let cookie = running.iter().find_map(|(_, _, client)| client.cookie.clone());
+    for (_, proxy, client) in &mut running {
+        if matches!(proxy, Proxy::Other(_)) {
+            client.cookie.clone_from(&cookie);
+        }
+    }
+    let (mut costs, mut rates) = (Samples::new(), Samples::new());
     for number in 0..options.rounds {
-        for (load, (name, ..)) in LOADS.iter().enumerate() {
-            for (system, server) in &running {
-                let before = cpu_seconds(&[server.pid])?;
-                let requests = send(load, server, options.seconds, dir.path())?;
-                let cost = round((cpu_seconds(&[server.pid])? - before) * 1e6 / requests as f64);
-                let rate = requests / u64::from(options.seconds);
+        for (position, load) in LOADS.into_iter().enumerate() {
+            for (system, proxy, client) in &mut running {
+                let pids = [proxy.pid()?];
+                let before = cpu_seconds(&pids)?;
+                let sent = client.send(load, options.seconds).with_context(|| format!("{system:?}"))?;
+                let cost = round((cpu_seconds(&pids)? - before) * 1e6 / sent.requests as f64);
                 print_line(&format!(
-                    "round {number}, {name}, {system:?}: {cost} us CPU per request, {rate} requests/s"
+                    "round {number}, {}, {system:?}: {cost} us CPU per request, {:.0} requests/s",
+                    load.name, sent.per_second
                 ));
-                costs.entry((load, *system)).or_default().push(cost);
-                rates.entry((load, *system)).or_default().push(rate as f64);
+                costs.entry((position, *system)).or_default().push(cost);
+                rates.entry((position, *system)).or_default().push(sent.per_second);
             }
             // Gives the kernel time to finish closed connections.
             std::thread::sleep(Duration::from_millis(200));
@@ -94,79 +138,88 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     drop(running);
     let mut checks = Vec::new();
     if !options.no_memory {
-        let node = servers::start_proxy(System::Pangolin, dir.path(), service.address).await?;
-        checks = memory::check(&node, dir.path()).await?;
+        let (mut cluster, client) = start_node(service, Access::Account, true).await?;
+        checks = memory::check(&mut cluster, &client).await?;
     }
     Ok(report(&costs, &rates, checks))
 }
 
-/// Sends requests as fast as the server answers, and returns their number.
-fn send(load: usize, server: &Server, seconds: u32, dir: &std::path::Path) -> Result<u64> {
-    let (_, program, path) = LOADS[load];
-    let hosts = dir.join("hosts");
-    fs::write(&hosts, format!("{} {HOST}\n", server.address.ip()))?;
-    let is_wrk = program[0] == "wrk";
-    let time = if is_wrk { format!("-d{seconds}s") } else { format!("-D{seconds}") };
-    // The clients take the server name of the TLS handshake from the URL, so the name must resolve.
-    let output = Command::new("unshare")
-        .args(["-m", "sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""])
-        .arg(&hosts)
-        .args(program)
-        .arg(&time)
-        .args(server.cookie.iter().flat_map(|cookie| ["-H".to_owned(), format!("Cookie: {cookie}")]))
-        .arg(format!("https://{HOST}:{}/{path}", server.address.port()))
-        // Ignores the configuration of this host, so that the key exchange is the default.
-        .env("OPENSSL_CONF", "/dev/null")
-        .output()
-        .context("can't start unshare")?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let count = |word: &str| {
-        let words: Vec<&str> = text.split_whitespace().collect();
-        let at = words.iter().position(|found| found.starts_with(word))?;
-        words.get(at.checked_sub(1)?)?.parse::<u64>().ok()
+/// Starts a proxy in front of the service, on its own processor.
+async fn start_proxy(system: System, service: SocketAddr) -> Result<(Proxy, Client)> {
+    let (access, is_logged) = match system {
+        System::Pangolin => (Access::Account, true),
+        System::Unlogged => (Access::Account, false),
+        System::Pin => (Access::Pin, true),
+        System::Public => (Access::Public, true),
+        System::Nginx => return start_other(|at| servers::start_nginx(&Host::default(), at, service)),
+        System::Haproxy => return start_other(|at| servers::start_haproxy(at, service)),
+        System::Caddy => return start_other(|at| servers::start_caddy(at, service)),
     };
-    let requests = if is_wrk { count("requests") } else { count("succeeded") };
-    match requests.filter(|requests| *requests > 0 && !text.contains("Non-2xx")) {
-        Some(requests) => Ok(requests),
-        None => bail!("{}: {text}{}", program[0], String::from_utf8_lossy(&output.stderr)),
-    }
+    let (cluster, client) = start_node(service, access, is_logged).await?;
+    Ok((Proxy::Node(Box::new(cluster)), client))
 }
 
-fn median(samples: &Samples, load: usize, system: System) -> Option<f64> {
-    let mut values = samples.get(&(load, system))?.clone();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
+fn start_other(start: impl FnOnce(SocketAddr) -> Result<Server>) -> Result<(Proxy, Client)> {
+    let proxy = free_address(Ipv4Addr::LOCALHOST.into())?;
+    pin_to_processor(PROXY)?;
+    let server = start(proxy)?;
+    pin_to_processor(OTHERS)?;
+    Ok((Proxy::Other(server), Client { host: Host::default(), proxy, cookie: None }))
+}
+
+/// Starts a node that exports metrics, and publishes the service.
+async fn start_node(service: SocketAddr, access: Access, is_logged: bool) -> Result<(Cluster, Client)> {
+    let cluster = pangolin::prepare(pangolin::options(1)?)?;
+    let (config, metrics) = (cluster.nodes[0].config(), free_address(cluster.nodes[0].address)?);
+    fs::write(&config, format!("{}\n[metrics]\nlisten = [\"{metrics}\"]\n", fs::read_to_string(&config)?))?;
+    pin_to_processor(PROXY)?;
+    let cluster = pangolin::start(cluster).await?;
+    pin_to_processor(OTHERS)?;
+    Site::create_org(&cluster).await?;
+    let settings = Settings { site: "--here", service, access, is_logged };
+    let client = resource::publish(&cluster, Host::default(), settings).await?;
+    Ok((cluster, client))
+}
+
+fn free_address(ip: IpAddr) -> Result<SocketAddr> {
+    Ok(TcpListener::bind((ip, 0))?.local_addr()?)
+}
+
+/// Moves this thread to a processor. Programs that it starts use the same processor.
+fn pin_to_processor(processor: usize) -> Result<()> {
+    let mut processors = CpuSet::new();
+    processors.set(processor)?;
+    sched_setaffinity(Pid::from_raw(0), &processors).context("this needs two processors")
 }
 
 /// Prints the results. Returns whether they are within the limits.
 fn report(costs: &Samples, rates: &Samples, mut checks: Vec<Check>) -> bool {
     let mut results = Vec::new();
-    for (load, (name, ..)) in LOADS.iter().enumerate() {
-        let [own, nginx, haproxy, caddy] = [System::Pangolin, System::Nginx, System::Haproxy, System::Caddy]
-            .map(|system| median(costs, load, system));
-        let [with_log, without_log] =
-            [System::Pangolin, System::Unlogged].map(|system| median(rates, load, system));
-        let throughput = with_log.zip(without_log).map(|(with, without)| round(with / without));
-        let unlogged = median(costs, load, System::Unlogged);
-        results.push(json!({
-            "load": name, "pangolin_us": own, "unlogged_us": unlogged, "throughput_with_log": throughput, "nginx_us": nginx,
-            "haproxy_us": haproxy, "caddy_us": caddy,
-        }));
-        checks.extend(throughput.map(|ratio| {
-            Check::at_least(
-                format!("{name}: throughput with the request log, compared with none"),
-                ratio,
-                LOGGED_MIN,
-            )
-        }));
-        let Some(own) = own else { continue };
-        let ratio = |other: f64| round(own / other);
-        checks.extend(nginx.map(|nginx| {
-            Check::at_most(format!("{name}: CPU time compared with nginx"), ratio(nginx), NGINX_MAX)
-        }));
-        checks.extend(
-            caddy.map(|caddy| Check::at_most(format!("{name}: compared with Caddy"), ratio(caddy), 1.0)),
-        );
+    for (position, Load { name, .. }) in LOADS.into_iter().enumerate() {
+        let of = |samples: &Samples, system: System| median(samples.get(&(position, system))?.clone());
+        let ratio = |samples: &Samples, other: System| {
+            Some(round(of(samples, System::Pangolin)? / of(samples, other)?))
+        };
+        let [nginx, haproxy, caddy] =
+            [System::Nginx, System::Haproxy, System::Caddy].map(|other| ratio(costs, other));
+        let throughput = ratio(rates, System::Unlogged);
+        let mut result = json!({
+            "load": name, "throughput_with_log": throughput, "compared_with_nginx": nginx,
+            "compared_with_haproxy": haproxy, "compared_with_caddy": caddy,
+        });
+        for system in System::value_variants() {
+            result[format!("{system:?}_us").to_lowercase()] = json!(of(costs, *system));
+        }
+        results.push(result);
+        if let Some(haproxy) = haproxy {
+            print_line(&format!("      {name}: CPU time compared with HAProxy: {haproxy}"));
+        }
+        for (other, ratio) in [("nginx", nginx), ("Caddy", caddy)] {
+            let what = format!("{name}: CPU time compared with {other}");
+            checks.extend(ratio.map(|ratio| Check::at_most(what, ratio, RATIO_MAX)));
+        }
+        let what = format!("{name}: throughput with the request log, compared with none");
+        checks.extend(throughput.map(|ratio| Check::at_least(what, ratio, LOGGED_MIN)));
     }
     checks.iter().for_each(|check| print_line(&check.line()));
     let ok = checks.iter().all(|check| check.ok);

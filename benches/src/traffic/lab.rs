@@ -23,6 +23,8 @@ use pangolin_core::NodeId;
 use pangolin_wire::{ClusterStatus, RaftPart, SiteStatus, TransferLeader, TransferredLeader};
 use tokio::time::sleep;
 
+use crate::pangolin;
+
 /// The default ports. Each host has its own network namespace.
 const PORTS: Ports = Ports { https: 443, http: 80, dns: 53, peers: 7420, tunnel: 51820 };
 /// Host of the site.
@@ -95,15 +97,11 @@ impl Lab {
             log: Some("info,openraft=warn,gotatun=warn".to_owned()),
             timing: Timing::default(),
         };
-        let mut cluster = Cluster::prepare(options)?;
+        let mut cluster = pangolin::prepare(options)?;
         for node in &mut cluster.nodes {
             node.host.network = Some(virtual_network.plug(&node.name)?.network.clone());
         }
-        cluster.init().await?;
-        for position in 1..cluster.nodes.len() {
-            cluster.join(position).await?;
-        }
-        cluster.wait_until_healthy(RECOVERY_TIMEOUT).await?;
+        let cluster = pangolin::start(cluster).await?;
         Site::create_org(&cluster).await?;
         let host =
             Host { network: Some(virtual_network.plug(SITE_HOST)?.network.clone()), ..Host::default() };
@@ -124,6 +122,11 @@ impl Lab {
     /// Host name of the published service.
     pub(crate) fn host(&self) -> &str {
         &self.site.host
+    }
+
+    /// Returns the process id of the connector, if it runs.
+    pub(crate) fn connector_pid(&mut self) -> Option<u32> {
+        Some(self.site.connector()?.pid())
     }
 
     /// Returns the network namespace of visitors and resolvers.
@@ -222,7 +225,7 @@ impl Lab {
         let expected = self.expected_tunnels();
         ensure!(site.home.is_some() && site.socket.is_some(), "the site is not attached: {site:?}");
         // The leader puts the only tunnel and the control socket on different nodes, so that one failure never hits both.
-        let separate = expected > 1 || site.socket != site.home;
+        let separate = members == 1 || expected > 1 || site.socket != site.home;
         ensure!(separate, "the only tunnel and the control socket are on the same node: {site:?}");
         let home = site.home.is_some_and(|home| site.tunnels.contains(&home));
         ensure!(expected > 1 || home, "the only tunnel is not at home: {site:?}");

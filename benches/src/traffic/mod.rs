@@ -6,6 +6,7 @@
 
 pub(crate) mod lab;
 mod resolver;
+mod series;
 pub(crate) mod visitor;
 
 use std::{
@@ -22,15 +23,16 @@ use pangolin_chaos::{
 use pangolin_core::NodeId;
 use pangolin_wire::ClusterStatus;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::sleep;
 
 use self::{
     lab::{Fault, Lab},
     resolver::Resolver,
+    series::Series,
     visitor::{AddressChoice, Visitor},
 };
-use crate::{check::Check, print_line, sample::Sample};
+use crate::{check::Check, print_line};
 
 /// Duration of the requests before the fault.
 const TIME_BEFORE: Duration = Duration::from_millis(1200);
@@ -77,20 +79,6 @@ pub(crate) struct TrafficOptions {
     shapes: Vec<Shape>,
 }
 
-/// Results of one shape and fault.
-struct Series {
-    shape: Shape,
-    fault: Fault,
-    /// Program that connects the site.
-    connector: String,
-    /// Longest time without a response, for each fault.
-    gaps: Vec<Duration>,
-    /// Time from the fault until the node reports the tunnel as dead.
-    tunnel_dead: Vec<Duration>,
-    /// Time from the end of the fault until the node reports the tunnel as alive.
-    tunnel_alive: Vec<Duration>,
-}
-
 /// Measures all selected shapes. Returns the results and the checks.
 ///
 /// # Errors
@@ -127,6 +115,7 @@ async fn measure(shape: Shape, count: usize) -> Result<Vec<Series>> {
         fault: *fault,
         connector: connector.to_string(),
         gaps: Vec::new(),
+        requests: (0, 0),
         tunnel_dead: Vec::new(),
         tunnel_alive: Vec::new(),
     };
@@ -200,6 +189,8 @@ async fn round(lab: &mut Lab, series: &mut Series) -> Result<()> {
         print_line(&format!("    {problem}"));
     }
     series.gaps.push(gap);
+    series.requests.0 += figures.total;
+    series.requests.1 += figures.failed;
     let repaired = Instant::now();
     lab.heal(setup.victim, fault).await?;
     if fault == Fault::TunnelCut {
@@ -344,33 +335,6 @@ fn name(what: impl std::fmt::Debug) -> String {
         name.extend(letter.to_lowercase());
     }
     name
-}
-
-impl Series {
-    fn to_json(&self) -> Value {
-        let brief = |sample: &[Duration]| {
-            let figures = Sample::of(sample).figures();
-            json!({ "n": figures.operations, "p50_ms": figures.p50_ms, "p99_ms": figures.p99_ms, "max_ms": figures.max_ms })
-        };
-        let mut result = json!({
-            "shape": name(self.shape), "fault": name(self.fault), "connector": self.connector, "gap": brief(&self.gaps),
-        });
-        if !self.tunnel_dead.is_empty() {
-            result["tunnel_dead"] = brief(&self.tunnel_dead);
-            result["tunnel_alive"] = brief(&self.tunnel_alive);
-        }
-        result
-    }
-
-    fn checks(&self) -> Vec<Check> {
-        let figures = Sample::of(&self.gaps).figures();
-        let (p50, p99) = self.shape.limits(self.fault);
-        let what =
-            |share: &str| format!("{}, {}: longest gap, {share} ms", name(self.shape), name(self.fault));
-        let p50 = p50.map(|limit| Check::at_most(what("p50"), figures.p50_ms, limit));
-        let p99 = p99.map(|limit| Check::at_most(what("p99"), figures.p99_ms, limit));
-        p50.into_iter().chain(p99).collect()
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Two hosts in network namespaces, and the loss and delay of the connection between them.
+//! The hosts of a node, a site and a visitor in network namespaces, and the loss and delay between the first two.
 
 use std::{net::SocketAddr, process::Command, time::Duration};
 
@@ -13,9 +13,10 @@ use serde::Serialize;
 
 /// Time limit for a tool.
 const TOOL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Positions of the two hosts.
+/// Positions of the hosts.
 const NODE: usize = 0;
 const SITE: usize = 1;
+const VISITOR: usize = 2;
 /// WireGuard port of the node.
 pub(super) const WIREGUARD_PORT: u16 = 51_820;
 
@@ -42,14 +43,14 @@ impl Conditions {
     }
 }
 
-/// The two hosts.
+/// The hosts.
 pub(super) struct Hosts {
     virtual_network: VirtualNetwork,
     wire: Option<Wire>,
 }
 
 impl Hosts {
-    /// Creates two hosts that are connected by a bridge.
+    /// Creates the hosts, which are connected by a bridge.
     ///
     /// # Errors
     /// This process is not root, or a tool is missing.
@@ -57,7 +58,7 @@ impl Hosts {
         if let Some(missing) = missing() {
             anyhow::bail!("can't measure tunnels: {missing}");
         }
-        let virtual_network = VirtualNetwork::new(&["node".to_owned(), "site".to_owned()])?;
+        let virtual_network = VirtualNetwork::new(&["node", "site", "visitor"].map(str::to_owned))?;
         Ok(Self { virtual_network, wire: None })
     }
 
@@ -67,6 +68,10 @@ impl Hosts {
 
     pub(super) fn site(&self) -> &VirtualHost {
         &self.virtual_network.plugs[SITE]
+    }
+
+    pub(super) fn visitor(&self) -> &VirtualHost {
+        &self.virtual_network.plugs[VISITOR]
     }
 
     /// WireGuard address of the node.
@@ -96,7 +101,7 @@ impl Hosts {
             wire.set_quality(Quality { delay, loss: conditions.loss, ..Quality::default() });
         }
         let state = if delayed || conditions.loss > 0.0 { "off" } else { "on" };
-        for plug in &self.virtual_network.plugs {
+        for plug in [self.node(), self.site()] {
             let mut command = tool("ethtool");
             command.args(["-K", "eth0"]);
             command.args(OFFLOADS.iter().flat_map(|offload| [*offload, state]));
@@ -127,7 +132,7 @@ impl Hosts {
         if conditions.loss == 0.0 || conditions.delay_ms > 0 {
             return Ok(());
         }
-        for plug in &self.virtual_network.plugs {
+        for plug in [self.node(), self.site()] {
             let mut command = tool("nft");
             command.args(["-j", "list", "table", "inet", LOSS_TABLE]);
             plug.network.enter(&mut command);

@@ -7,6 +7,7 @@ mod load;
 pub(crate) mod peers;
 mod relay;
 mod system;
+pub(crate) mod visitor;
 
 use std::{collections::BTreeMap, process::Command, time::Duration};
 
@@ -214,9 +215,7 @@ fn run_case(hosts: &Hosts, running: &RunningSystem, case: &Case, options: &Optio
 }
 
 fn median(runs: &[Run], of: impl Fn(&Run) -> f64) -> f64 {
-    let mut values: Vec<f64> = runs.iter().map(of).collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+    crate::sample::median(runs.iter().map(of).collect()).unwrap_or(f64::NAN)
 }
 
 /// Checks the results against those of wireguard-go.

@@ -107,10 +107,15 @@ impl RunningSystem {
         Ok(running)
     }
 
+    /// Returns the process ids of the node's end and of the site's end; none without a tunnel.
+    pub(super) fn pids(&self) -> Vec<u32> {
+        self.processes.iter().map(Process::pid).collect()
+    }
+
     /// Returns the CPU time so far in seconds, of the programs of the tunnel and of this program, which runs the load and the
     /// plain far end.
     pub(super) fn cpu(&self) -> Result<f64> {
-        let mut pids: Vec<u32> = self.processes.iter().map(Process::pid).collect();
+        let mut pids = self.pids();
         pids.push(std::process::id());
         cpu_seconds(&pids)
     }
