@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Measures what a node needs: resident memory (idle, and at its peak), the size of its state directory with backups, processor
-# time (idle, and for one edit), and the time from its start until it serves a resource. Each figure is that of the node with the
-# highest one, except for the start. There is one site for 10 resources, and five sites have a connector. There is no traffic, and
-# neither Postgres nor Valkey. The last line is one JSON object. It needs Node.js 20 or newer.
+# time (idle, for changing a weight, and for disabling or enabling a resource), the time until an edit is in effect at a follower,
+# and the time from its start until it serves a resource. Except for these two times, each figure is the highest of all nodes. There
+# is one site for 10 resources, and five sites have a connector. There is no traffic, and neither Postgres nor Valkey.
+# The last line is JSON, with "ok" at the end. It needs Node.js 20 or newer.
 #
 #     hardware.sh [--programs DIR] [--resources 10,1000,20000] [--nodes 3] [--seconds 15]
 #
@@ -12,8 +13,9 @@ set -euo pipefail
 root="$(cd "$(dirname "$0")/../.." && pwd)"
 
 if [[ ${1:-} == -h || ${1:-} == --help ]]; then
-    sed -n '2,10s/^# \{0,1\}//p' "$0"
+    sed -n '2,11s/^# \{0,1\}//p' "$0"
     exit 0
 fi
-[[ " $* " == *" --programs"* ]] || cargo build --manifest-path "$root/Cargo.toml" --locked --release --workspace --bins
-exec node "$root/tests/dashboard/support/hardware.js" --programs "${CARGO_TARGET_DIR:-$root/target}/release" "$@"
+# shellcheck source=scripts/bench/programs.sh
+source "$root/scripts/bench/programs.sh"
+exec node "$root/tests/dashboard/support/hardware.js" --programs "$programs" "$@"

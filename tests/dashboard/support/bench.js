@@ -6,7 +6,7 @@ const http2 = require('node:http2');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { LAUNCH, chromium, openProfile } = require('./browser');
 const { crawl, linksIn } = require('./crawl');
-const { measureProcessor, readOptions, round, settle } = require('./measure');
+const { measureProcessor, median, readOptions, round, settle } = require('./measure');
 const { populate } = require('./population');
 const { createRunDirectory, removeRunDirectory, until } = require('./processes');
 const { startCluster } = require('./setup');
@@ -16,8 +16,6 @@ const DEFAULTS = { resources: 20_000, sites: 2000, pages: 100, users: 10, second
 /** Requests for each kind of page, of which the median counts. */
 const REPETITIONS = 5;
 const OPEN_PAGES = ['/', '/resources', '/', '/sites', '/resources/lab/app-0', '/nodes', '/events', '/sites/lab/branch-0', '/requests', '/'];
-
-const median = numbers => round(numbers.toSorted((a, b) => a - b)[numbers.length >> 1]);
 
 async function openOverview(cluster, browser, node) {
   const { context, close } = await openProfile(browser, cluster, await sharedUser(cluster, 'administrator'), { node });

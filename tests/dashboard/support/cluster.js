@@ -153,7 +153,7 @@ class Cluster {
   }
 
   /** Sends one HTTP request to a node. Returns `{ status, headers, text }`. */
-  request(target, { method = 'GET', host = this.controlHost, headers = {}, body, node = this.node, local = false } = {}) {
+  request(target, { method = 'GET', host = this.controlHost, headers = {}, body, node = this.node, local = false, agent = false } = {}) {
     const remote = () => ({ host: node.address, port: this.ports.https, servername: host, ca: fs.readFileSync(this.caFile) });
     const length = body === undefined ? {} : { 'content-length': Buffer.byteLength(body) };
     const options = {
@@ -161,7 +161,7 @@ class Cluster {
       method,
       path: target,
       headers: { host: `${host}:${this.ports.https}`, ...length, ...headers },
-      agent: false,
+      agent,
       signal: AbortSignal.timeout(2 * TIMEOUT_MS),
     };
     return new Promise((resolve, reject) => {

@@ -1,16 +1,17 @@
 // What the benchmarks for the dashboard and for the hardware share.
-const { execFileSync } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { parseArgs } = require('node:util');
 const { until } = require('./processes');
 
-const TICKS_PER_SECOND = Number(execFileSync('getconf', ['CLK_TCK']));
+/** The counter of a thread disappears with the thread. Idle threads of a node end after 10 seconds, so this is often enough. */
+const SAMPLE_MS = 2000;
 /** The leader records a problem after 8 seconds, and looks for problems at least every 3 seconds. */
 const QUIET_MS = 12_000;
 
 const round = number => Math.round(number * 100) / 100;
+const median = numbers => round(numbers.toSorted((a, b) => a - b)[numbers.length >> 1]);
 
 /** Returns `programs`, and the options with these defaults. They are numbers, or lists of numbers. */
 function readOptions(defaults) {
@@ -20,12 +21,27 @@ function readOptions(defaults) {
   return { ...Object.fromEntries(options), programs: path.resolve(values.programs) };
 }
 
+/** Returns a function that returns the processor time of a process so far, in seconds. It has a resolution of nanoseconds. */
+function processorClock(pid) {
+  const threads = new Map();
+  return () => {
+    for (const thread of fs.readdirSync(`/proc/${pid}/task`)) {
+      try {
+        threads.set(thread, parseInt(fs.readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8')));
+      } catch (error) {
+        if (!['ENOENT', 'ESRCH'].includes(error.code)) throw error;
+      }
+    }
+    return [...threads.values()].reduce((sum, time) => sum + time) / 1e9;
+  };
+}
+
 /** Runs `work`. Returns its duration, and the processor time that each node has used meanwhile, all in seconds. */
 async function measureProcessor(cluster, work) {
-  const times = ({ pid }) => fs.readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1].split(' ').slice(11, 13);
-  const used = () => cluster.nodes.map(times).map(([user, system]) => (Number(user) + Number(system)) / TICKS_PER_SECOND);
-  const [before, began] = [used(), performance.now()];
-  await work();
+  const clocks = cluster.nodes.map(({ pid }) => processorClock(pid));
+  const used = () => clocks.map(read => read());
+  const [before, began, sampling] = [used(), performance.now(), setInterval(used, SAMPLE_MS)];
+  await work().finally(() => clearInterval(sampling));
   return { seconds: (performance.now() - began) / 1000, used: used().map((after, n) => after - before[n]) };
 }
 
@@ -42,4 +58,4 @@ async function settle(cluster) {
   for (const node of cluster.nodes) await cluster.api('PUT', '/node/backup', {}, { node });
 }
 
-module.exports = { measureProcessor, readOptions, round, settle };
+module.exports = { measureProcessor, median, readOptions, round, settle };

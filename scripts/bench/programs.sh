@@ -1,0 +1,29 @@
+# shellcheck shell=bash
+# For `source`: sets `programs` to the directory with the programs of the cluster and `pangolin-bench`.
+# It removes `--programs DIR` from the arguments of the script. Without this option, it builds the programs with the profile in
+# $PANGOLIN_PROFILE (default: release).
+
+programs=""
+others=()
+while [[ $# -gt 0 ]]; do
+    case "$1" in
+        --programs) programs="${2:?needs a directory}"; shift ;;
+        --programs=*) programs="${1#*=}" ;;
+        *) others+=("$1") ;;
+    esac
+    shift
+done
+set -- "${others[@]}"
+
+if [[ -z $programs ]]; then
+    workspace="$(dirname "${BASH_SOURCE[0]}")/../.."
+    profile="${PANGOLIN_PROFILE:-release}"
+    # rustup selects the toolchain by the working directory.
+    programs="$(cd "$workspace" && cargo build --locked --profile "$profile" --workspace --bins >&2 && realpath "${CARGO_TARGET_DIR:-target}")"
+    if [[ $profile == dev ]]; then programs+=/debug; else programs+="/$profile"; fi
+fi
+if [[ ! -x $programs/pangolind ]]; then
+    echo "error: $programs does not contain pangolind: use the directory of a build, such as target/release" >&2
+    exit 2
+fi
+programs="$(realpath "$programs")"
