@@ -3,13 +3,13 @@
 # simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night",
 # "problems" and "data" (root), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, the dashboard in every
 # view, WireGuard in Debian's kernel under QEMU, and the installation of the release packages, archives and containers (root).
-# This takes several hours on two cores.
+# It also runs the benchmarks (root). This takes several hours on two cores.
 #
 #     night.sh [--quick] [--only PART,PART...] [--out DIR]
 #
 #     --quick        a tenth of each, to test this script
 #     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, data, fuzz, api, sign-in, dashboard, kernel,
-#                    packages, databases, downloads
+#                    packages, databases, downloads, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
 # A part that can't run here prints a line `skipped: REASON`. The last line is one JSON object with the result of each part.
@@ -115,6 +115,7 @@ if wanted kernel; then part kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_D
 if wanted packages; then part packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation; fi
 if wanted databases; then part databases ./scripts/ci/install-test.sh --release --stories databases; fi
 if wanted downloads; then part downloads ./scripts/ci/install-test.sh --release --stories downloads; fi
+if wanted benchmarks; then part benchmarks ./scripts/bench/all.sh --programs "${CARGO_TARGET_DIR:-target}/release" --out "$out/benchmarks"; fi
 if [[ ${#results[@]} -eq 0 ]]; then
     echo "error: unknown part $only; see --help" >&2
     exit 2

@@ -17,5 +17,6 @@ if [[ ${1:-} == -h || ${1:-} == --help ]]; then
 fi
 # shellcheck source=scripts/ci/browser-tools.sh
 source "$root/scripts/ci/browser-tools.sh"
-[[ " $* " == *" --programs"* ]] || cargo build --manifest-path "$root/Cargo.toml" --locked --release --workspace --bins
-exec node "$root/tests/dashboard/support/bench.js" --programs "${CARGO_TARGET_DIR:-$root/target}/release" "$@"
+# shellcheck source=scripts/bench/programs.sh
+source "$root/scripts/bench/programs.sh"
+exec node "$root/tests/dashboard/support/bench.js" --programs "$programs" "$@"

@@ -2,8 +2,10 @@
 # Measures CPU time, rate and latency of the DNS server, compared with NSD, Knot and gdnsd of Debian in the same run. Each server has
 # one thread on core 0, queries come from core 1, rounds alternate, and all serve the same zone with 10,000 names. Arguments are passed
 # to `pangolin-bench dns` (`--help` lists them). The last line is JSON, with "ok" at the end.
+# With `--programs DIR`, it uses the programs in DIR instead of building them.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/bench/programs.sh
+source "$(dirname "$0")/programs.sh"
 
 # command:package
 SERVERS=(nsd:nsd knotd:knot gdnsd:gdnsd)
@@ -23,6 +25,4 @@ if [[ " $* " != *" --systems"* ]]; then
     fi
 fi
 
-PROFILE="${PANGOLIN_PROFILE:-release}"
-cargo build --locked --profile "$PROFILE" --workspace --bins >&2
-exec taskset -c 1 "${CARGO_TARGET_DIR:-target}/$PROFILE/pangolin-bench" dns "$@"
+exec taskset -c 1 "$programs/pangolin-bench" dns "$@"

@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
 # Measures the CPU time of the edge per request, compared with nginx, HAProxy and Caddy of Debian in the same run. Needs root and
 # two processors. Arguments are passed to `pangolin-bench edge` (`--help` lists them). The last line is JSON, with "ok" at the end.
-# It also compares a node with and without the request log, and checks its memory while Postgres is away.
+# The visitor has signed in with an account. It also measures a PIN, a public resource and a node without the request log, and checks
+# the memory of a node while Postgres is away.
+# With `--programs DIR`, it uses the programs in DIR instead of building them.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/bench/programs.sh
+source "$(dirname "$0")/programs.sh"
 
 missing=()
-for package in nginx haproxy caddy wrk nghttp2-client openssl postgresql; do
+for package in nginx haproxy caddy wrk nghttp2-client openssl curl postgresql; do
     dpkg -s "$package" > /dev/null 2>&1 || missing+=("$package")
 done
 if [[ ${#missing[@]} -gt 0 ]]; then
@@ -15,6 +18,4 @@ if [[ ${#missing[@]} -gt 0 ]]; then
     apt-get install -y --no-install-recommends "${missing[@]}"
 fi
 
-PROFILE="${PANGOLIN_PROFILE:-release}"
-cargo build --locked --profile "$PROFILE" --workspace --bins >&2
-exec "${CARGO_TARGET_DIR:-target}/$PROFILE/pangolin-bench" edge "$@"
+exec "$programs/pangolin-bench" edge "$@"

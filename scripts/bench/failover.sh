@@ -3,9 +3,9 @@
 # measures how long visitors get no response after a failure of the node that serves them: killed or isolated, in network namespaces
 # (root; `--count 0` skips this, `--count 10` is a short run). Arguments are passed to `pangolin-bench failover` (`--help` lists
 # them). The last line is JSON, with "ok" at the end.
+# With `--programs DIR`, it uses the programs in DIR instead of building them.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/bench/programs.sh
+source "$(dirname "$0")/programs.sh"
 
-PROFILE="${PANGOLIN_PROFILE:-release}"
-cargo build --locked --profile "$PROFILE" --workspace --bins >&2
-exec "${CARGO_TARGET_DIR:-target}/$PROFILE/pangolin-bench" failover "$@"
+exec "$programs/pangolin-bench" failover "$@"

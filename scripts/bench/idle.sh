@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# Measures memory and CPU time of three idle nodes with one site, and of a witness while two other nodes receive writes. Uses a
-# release build.
+# Measures memory and CPU time of three idle nodes with one site, and of a witness while two other nodes receive writes.
+#
+#     idle.sh [--programs DIR] [SECONDS]
+#
 # The last line is JSON: {"rss_mb_max":…,"cpu_percent_max":…,"witness_rss_mb":…,"witness_rss_mb_max":…,"seconds":…,"ok":…}.
 # Memory is VmRSS of /proc/PID/status at the end. CPU time is user + system time of /proc/PID/stat.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/bench/programs.sh
+source "$(dirname "$0")/programs.sh"
 
 SECONDS_IDLE="${1:-60}"
 RSS_MB_MAX=64
@@ -20,11 +23,11 @@ cleanup() {
 }
 trap cleanup EXIT
 
-./scripts/demo.sh --no-dashboard --log warn < "$fifo" > "$log" 2>&1 &
+"$programs/pangolin-chaos" demo --no-dashboard --log warn < "$fifo" > "$log" 2>&1 &
 demo=$!
 # Keeps the standard input of the demo open.
 exec 9> "$fifo"
-for ((i = 0; i < 1800; i++)); do
+for ((i = 0; i < 300; i++)); do
     grep -q 'Press Ctrl-C to end the demo' "$log" && break
     if ! kill -0 "$demo" 2> /dev/null; then
         cat "$log" >&2
@@ -33,7 +36,6 @@ for ((i = 0; i < 1800; i++)); do
     sleep 1
 done
 
-# demo.sh replaces itself by pangolin-chaos, which starts the nodes.
 mapfile -t nodes < <(pgrep -P "$demo" -x pangolind)
 if [[ ${#nodes[@]} -eq 0 ]]; then
     echo "error: no node is running" >&2
@@ -61,11 +63,11 @@ for pid in "${nodes[@]}"; do
     cpu_max="$(awk -v a="$cpu_max" -v b="$cpu" 'BEGIN { print (a > b ? a : b) }')"
 done
 # The demo must not use CPU time while the witness is measured.
-kill -TERM "$demo" && wait "$demo" 2> /dev/null || true
+kill -TERM "$demo"
+wait "$demo" 2> /dev/null || true
 demo=
-bench="${CARGO_TARGET_DIR:-target}/${PANGOLIN_PROFILE:-release}/pangolin-bench"
 # The exit status also shows whether a witness needs too much, but this is checked below.
-witness="$("$bench" witness --seconds "$SECONDS_IDLE" | tail -n 1)" || true
+witness="$("$programs/pangolin-bench" witness --seconds "$SECONDS_IDLE" | tail -n 1)" || true
 witness_rss="$(sed -n 's/.*"rss_mb":\([0-9.]*\).*/\1/p' <<< "$witness")"
 witness_max="$(sed -n 's/.*"rss_mb_max":\([0-9.]*\).*/\1/p' <<< "$witness")"
 if [[ -z $witness_rss || -z $witness_max ]]; then

@@ -2,8 +2,10 @@
 # Measures linearizable writes and reads, and memory, of three nodes on this host, compared with three nodes of Debian's etcd-server
 # in the same run. Rounds alternate, values have 256 bytes, and every write is durable.
 # Arguments are passed to `pangolin-bench raft` (`--help` lists them). The last line is JSON, with "ok" at the end.
+# With `--programs DIR`, it uses the programs in DIR instead of building them.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/bench/programs.sh
+source "$(dirname "$0")/programs.sh"
 
 wanted=true
 [[ " $* " == *" --etcd"* ]] && wanted=false
@@ -18,6 +20,4 @@ if [[ $wanted == true ]] && ! command -v etcd > /dev/null; then
     apt-get install -y --no-install-recommends etcd-server
 fi
 
-PROFILE="${PANGOLIN_PROFILE:-release}"
-cargo build --locked --profile "$PROFILE" --workspace --bins >&2
-exec ./scripts/bench/journaled.sh "${CARGO_TARGET_DIR:-target}/$PROFILE/pangolin-bench" raft "$@"
+exec "$(dirname "$0")/journaled.sh" "$programs/pangolin-bench" raft "$@"

@@ -5,14 +5,14 @@
 #                                                        address, in turn: 1,000 times on 4 clusters take half an hour
 #   scripts/bench/reconnect.sh storm [--sites N] [--tunnels N]
 #                                                        2,000 sites lose their node and their connections together
+# With `--programs DIR`, it uses the programs in DIR instead of building them.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/bench/programs.sh
+source "$(dirname "$0")/programs.sh"
 
 VERB=reconnect
 if [[ "${1:-}" == storm ]]; then
     VERB=storm
     shift
 fi
-PROFILE="${PANGOLIN_PROFILE:-release}"
-cargo build --locked --profile "$PROFILE" --workspace --bins >&2
-exec "${CARGO_TARGET_DIR:-target}/$PROFILE/pangolin-bench" "$VERB" "$@"
+exec "$programs/pangolin-bench" "$VERB" "$@"

@@ -2,9 +2,9 @@
 # Measures throughput and CPU time of a tunnel between two hosts in network namespaces (root), compared with Debian's wireguard-go at
 # both ends and with no tunnel. Also measures new connections per second, and 5,000 sites on one node. Arguments are passed to
 # `pangolin-bench tunnel` (`--help` lists them; `--quick` is a short run). The last line is JSON, with "ok" at the end.
+# With `--programs DIR`, it uses the programs in DIR instead of building them.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/bench/programs.sh
+source "$(dirname "$0")/programs.sh"
 
-PROFILE="${PANGOLIN_PROFILE:-release}"
-cargo build --locked --profile "$PROFILE" --workspace --bins >&2
-exec "${CARGO_TARGET_DIR:-target}/$PROFILE/pangolin-bench" tunnel "$@"
+exec "$programs/pangolin-bench" tunnel "$@"

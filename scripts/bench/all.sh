@@ -1,0 +1,117 @@
+#!/usr/bin/env bash
+# Runs the benchmarks for the figures in docs/development/benchmarks.md and docs/requirements.md, and continues after a failure.
+# Needs root and a machine without other load. This takes about 22 minutes on two cores, so the runs are shorter than the defaults
+# of each script.
+#
+#     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
+#
+#     --programs DIR   the directory with the programs of a release build (default: build them)
+#     --only LIST      only these parts: edge, visitor, hardware, raft, apply, access, dns, tunnel, failover, traffic, reconnect, storm,
+#                      witness, dashboard
+#     --out DIR        directory for the log of each run, and for result.json (default: target/bench)
+#
+# The last line is one JSON object with the result of each run. Its verdict is "ok", "missed" (a target) or "failed".
+# The exit status is 0 only if none failed.
+set -euo pipefail
+bench="$(cd "$(dirname "$0")" && pwd)"
+
+if [[ " $* " == *" -h "* || " $* " == *" --help "* ]]; then
+    sed -n '2,14s/^# \{0,1\}//p' "$0"
+    exit 0
+fi
+if [[ $EUID -ne 0 ]]; then
+    echo "skipped: the benchmarks need root"
+    exit 0
+fi
+# shellcheck source=scripts/bench/programs.sh
+source "$bench/programs.sh"
+
+PARTS=(edge visitor hardware raft apply access dns tunnel failover traffic reconnect storm witness dashboard)
+parts=("${PARTS[@]}") out="$bench/../../target/bench"
+while [[ $# -gt 0 ]]; do
+    case "$1" in
+        --only) IFS=, read -ra parts <<< "${2:?needs a list}"; shift 2 ;;
+        --out) out="${2:?needs a directory}"; shift 2 ;;
+        *) echo "error: unknown option $1; see --help" >&2; exit 2 ;;
+    esac
+done
+for part in "${parts[@]}"; do
+    [[ " ${PARTS[*]} " == *" $part "* ]] || { echo "error: unknown part $part; see --help" >&2; exit 2; }
+done
+mkdir -p "$out"
+"$bench/../ci/install-tools.sh" jq curl ip nft ethtool unbound wireguard-go node
+
+names=() pids=() results=()
+trap '[[ ${#pids[@]} -eq 0 ]] || kill "${pids[@]}" 2> /dev/null || true' EXIT
+
+# start NAME SECONDS COMMAND...: starts a script of this directory or a command of pangolin-bench in the background. It is stopped
+# after three times its usual duration.
+start() {
+    local name="$1" seconds="$2" command=("$programs/pangolin-bench" "${@:3}")
+    [[ $3 != *.sh ]] || command=("$bench/$3" "${@:4}" --programs "$programs")
+    echo "--- $name, about $seconds s: ${*:3}"
+    [[ ${#pids[@]} -gt 0 ]] || began=$SECONDS
+    timeout --verbose --kill-after 10 "$((3 * seconds))" "${command[@]}" > "$out/$name.log" 2>&1 &
+    names+=("$name") pids+=("$!")
+}
+
+# finish: waits for the started runs, and records their results.
+finish() {
+    local n log status result verdict
+    for n in "${!pids[@]}"; do
+        log="$out/${names[n]}.log" status=0 verdict=failed
+        wait "${pids[n]}" || status=$?
+        result="$(jq -Rn -c '[inputs | fromjson? | objects] | last' "$log")"
+        if [[ $(jq .ok <<< "$result") == false ]]; then
+            verdict=missed
+        elif [[ $status -eq 0 && $result != null ]]; then
+            verdict=ok
+        fi
+        echo "${names[n]}: $verdict after $((SECONDS - began)) s"
+        if [[ $verdict == failed ]]; then tail -n 5 "$log"; else grep '^FAIL' "$log" || true; fi
+        results+=("{\"name\":\"${names[n]}\",\"verdict\":\"$verdict\",\"seconds\":$((SECONDS - began)),\"result\":$result}")
+    done
+    names=() pids=()
+}
+
+# Only the part "visitor" uses Newt. In the others, a single tunnel is that of `pangolin-connector --plain` on every machine.
+newt="${NEWT_BIN:-}"
+unset NEWT_BIN
+
+# Runs that mostly wait, or measure only memory, share the machine. Each has its own cluster.
+for part in "${parts[@]}"; do
+    case "$part" in
+        edge) start edge 200 edge.sh --rounds 3 --seconds 2 ;;
+        visitor) NEWT_BIN="$newt" start visitor 115 visitor.sh --rounds 3 --seconds 2 ;;
+        hardware) start hardware 180 hardware.sh --seconds 10 ;;
+        raft) start raft 80 raft.sh --rounds 3 --seconds 1 ;;
+        apply) start apply 15 apply ;;
+        access) start access 15 access ;;
+        dns) start dns 55 dns.sh --rounds 5 --seconds 1 ;;
+        tunnel)
+            start tunnel 70 tunnel.sh --clean --rounds 3 --seconds 1
+            finish
+            start tunnel-loss 45 tunnel.sh --losses 0.01 --systems pangolin,wireguard-go --rounds 1 --seconds 2 --requests 0
+            ;;
+        failover) start failover 55 failover.sh --kills 11 --transfers 15 --count 0 ;;
+        traffic)
+            for shape in own relay resolver single single-leader tunnel; do
+                start "traffic-$shape" 120 failover.sh --kills 0 --transfers 0 --count 5 --shapes "$shape"
+            done
+            start failover-wan 120 failover.sh --timing wan --distance-ms 100 --kills 5 --transfers 3 --count 0
+            ;;
+        reconnect)
+            start reconnect 85 reconnect.sh --cycles 60 --labs 3
+            start reconnect-plain 85 reconnect.sh --stock --cycles 40 --labs 2
+            ;;
+        storm) start storm 115 reconnect.sh storm ;;
+        witness) for count in 0 1000 10000; do start "witness-$count" 40 witness --seconds 15 --resources "$count"; done ;;
+        dashboard) start dashboard 150 dashboard.sh --seconds 10 --kills 2 ;;
+    esac
+    finish
+done
+
+commit="$(git -C "$bench" rev-parse --short HEAD 2> /dev/null || true)"
+printf '%s\n' "${results[@]}" | jq -s -c --arg commit "$commit" --arg at "$(date -u +%F)" --argjson seconds "$SECONDS" \
+    '{$commit, $at, $seconds, runs: ., ok: all(.verdict == "ok")}' | tee "$out/result.json"
+jq -e 'all(.runs[]; .verdict != "failed")' "$out/result.json" > /dev/null

@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Measures requests through a node and a tunnel to an application, with pangolin-connector and with Newt. Compares them with nginx in
+# front of wireguard-go, and with nginx alone. Needs root. It uses the Newt in $NEWT_BIN, or the one that .ci/run has built.
+# Arguments are passed to `pangolin-bench visitor` (`--help` lists them). The last line is JSON, with "ok" at the end.
+# With `--programs DIR`, it uses the programs in DIR instead of building them.
+set -euo pipefail
+# shellcheck source=scripts/bench/programs.sh
+source "$(dirname "$0")/programs.sh"
+
+missing=()
+for package in nginx wireguard-go wrk nghttp2-client openssl curl; do
+    dpkg -s "$package" > /dev/null 2>&1 || missing+=("$package")
+done
+if [[ ${#missing[@]} -gt 0 ]]; then
+    # The package starts this service, which would disturb the measurement.
+    systemctl mask nginx > /dev/null 2>&1 || true
+    apt-get install -y --no-install-recommends "${missing[@]}"
+fi
+
+if [[ -z ${NEWT_BIN:-} ]]; then
+    cache="${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}"
+    newt="$(printf '%s\n' "$cache"/newt-*/newt | sort --version-sort | tail -n 1)"
+    if [[ -x $newt ]]; then export NEWT_BIN="$newt"; else unset NEWT_BIN; fi
+fi
+[[ -z ${NEWT_BIN:-} ]] || echo "Newt: $NEWT_BIN"
+exec "$programs/pangolin-bench" visitor "$@"
