@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    sync::Arc,
     time::Duration,
 };
 
@@ -270,17 +271,17 @@ impl Report {
     }
 }
 
-/// The last report of each node, with the time of its arrival according to the local monotonic clock.
+/// The last report of each node, with the time of its arrival according to the local monotonic clock. A clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
-    reports: BTreeMap<NodeId, (Timestamp, Report)>,
+    reports: BTreeMap<NodeId, (Timestamp, Arc<Report>)>,
 }
 
 impl Observations {
     /// Stores a report that arrived at `now`, according to the local monotonic clock. With the wall clock, a time
     /// change could make old reports current.
     pub fn insert(&mut self, node: NodeId, now: Timestamp, report: Report) {
-        self.reports.insert(node, (now, report));
+        self.reports.insert(node, (now, Arc::new(report)));
     }
 
     /// Removes the report of a node.
@@ -298,7 +299,7 @@ impl Observations {
         self.reports
             .iter()
             .filter(move |(_, (arrived, _))| now.since(*arrived) <= REPORT_LIFETIME)
-            .map(|(node, (_, report))| (*node, report))
+            .map(|(node, (_, report))| (*node, &**report))
     }
 
     /// Returns the nodes with a live tunnel to a site, sorted by ID.

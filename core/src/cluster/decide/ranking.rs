@@ -23,30 +23,38 @@ const BALANCE_SLACK: u64 = 8;
 /// … and this many times as many, relative to the weights.
 const BALANCE_FACTOR: u64 = 2;
 
-/// Number of sites per home node.
-pub(super) struct Load(BTreeMap<NodeId, u64>);
+/// Number of sites per home node, and the capacities of the nodes.
+pub(super) struct Load {
+    sites: BTreeMap<NodeId, u64>,
+    /// A copy, because the ranking of each site reads it many times.
+    capacities: BTreeMap<NodeId, CapacitySpec>,
+}
 
 impl Load {
     pub(super) fn of(state: &ClusterState, candidates: &[NodeId]) -> Self {
-        let mut load: BTreeMap<_, _> = candidates.iter().map(|id| (*id, 0)).collect();
+        let mut sites: BTreeMap<_, _> = candidates.iter().map(|id| (*id, 0)).collect();
         for placement in state.placements().values() {
-            if let Some(count) = load.get_mut(&placement.home) {
+            if let Some(count) = sites.get_mut(&placement.home) {
                 *count += 1;
             }
         }
-        Self(load)
+        Self { sites, capacities: state.nodes().keys().map(|id| (*id, state.capacity(*id))).collect() }
     }
 
     fn sites(&self, node: NodeId) -> u64 {
-        self.0.get(&node).copied().unwrap_or(0)
+        self.sites.get(&node).copied().unwrap_or(0)
+    }
+
+    fn capacity(&self, node: NodeId) -> CapacitySpec {
+        self.capacities.get(&node).cloned().unwrap_or_default()
     }
 
     /// Records the move of a site.
     pub(super) fn moves(&mut self, from: Option<NodeId>, to: NodeId) {
-        if let Some(count) = from.and_then(|from| self.0.get_mut(&from)) {
+        if let Some(count) = from.and_then(|from| self.sites.get_mut(&from)) {
             *count = count.saturating_sub(1);
         }
-        *self.0.entry(to).or_default() += 1;
+        *self.sites.entry(to).or_default() += 1;
     }
 }
 
@@ -95,10 +103,10 @@ impl<'a> Ranking<'a> {
             region: state.site_spec(site).and_then(|spec| spec.region.as_ref()),
             distances: seen.distances(site, now),
             home: state.placements().get(&site).map(|placement| placement.home),
-            best: candidates.to_vec(),
+            best: Vec::new(),
         };
         let mut best = candidates.to_vec();
-        best.sort_by_key(|id| {
+        best.sort_by_cached_key(|id| {
             (ranking.is_full(*id), ranking.suitability(*id), ranking.relative_load(*id), *id)
         });
         ranking.best = best;
@@ -119,8 +127,8 @@ impl<'a> Ranking<'a> {
     }
 
     fn is_elsewhere(&self, node: NodeId) -> bool {
-        let region = self.state.nodes().get(&node).and_then(|node| node.spec.region.as_ref());
-        self.region.is_some_and(|wanted| region != Some(wanted))
+        let region = || self.state.nodes().get(&node).and_then(|node| node.spec.region.as_ref());
+        self.region.is_some_and(|wanted| region() != Some(wanted))
     }
 
     fn distance(&self, node: NodeId) -> Distance {
@@ -136,13 +144,13 @@ impl<'a> Ranking<'a> {
     /// its capacity.
     pub(super) fn is_full(&self, node: NodeId) -> bool {
         let others = self.load.sites(node).saturating_sub(u64::from(self.home == Some(node)));
-        self.state.capacity(node).sites.is_some_and(|most| others >= u64::from(most))
+        self.load.capacity(node).sites.is_some_and(|most| others >= u64::from(most))
     }
 
     /// Returns the load of the node with this site, relative to its weight, in units of 1/65,536.
     fn relative_load(&self, node: NodeId) -> u64 {
         let others = self.load.sites(node).saturating_sub(u64::from(self.home == Some(node)));
-        (others + 1) * 65_536 / u64::from(self.state.capacity(node).weight.max(1))
+        (others + 1) * 65_536 / u64::from(self.load.capacity(node).weight.max(1))
     }
 
     /// Returns the reason for moving the site from one node in service to another one with free capacity, or `None` if
@@ -165,7 +173,7 @@ impl<'a> Ranking<'a> {
             _ => {}
         }
         let sites = |node| self.load.sites(node);
-        let weight = |node| u64::from(self.state.capacity(node).weight);
+        let weight = |node| u64::from(self.load.capacity(node).weight);
         let uneven = sites(from) >= sites(to) + BALANCE_SLACK
             && sites(from) * weight(to) >= BALANCE_FACTOR * (sites(to) + 1) * weight(from);
         uneven.then_some(Gain::Balance)
@@ -180,8 +188,7 @@ impl<'a> Ranking<'a> {
         if let Some(distance) = self.distances.get(&node).filter(|_| self.distance(node) == Distance::Near) {
             texts.push(format!("is {distance} ms away"));
         }
-        let weighted =
-            self.state.nodes().keys().any(|id| self.state.capacity(*id) != CapacitySpec::default());
+        let weighted = self.state.nodes().keys().any(|id| self.load.capacity(*id) != CapacitySpec::default());
         let weight = if weighted { " for its weight and capacity" } else { "" };
         texts.push(format!("has the fewest sites{weight}"));
         texts.join(", ")
@@ -194,7 +201,7 @@ impl<'a> Ranking<'a> {
         let (here, there) = (name(from), name(to));
         match gain {
             Gain::Room => {
-                let most = self.state.capacity(from).sites.unwrap_or_default();
+                let most = self.load.capacity(from).sites.unwrap_or_default();
                 format!("{here} has more sites than its capacity of {most}, and {there} has free capacity")
             }
             Gain::Region => {
@@ -210,8 +217,8 @@ impl<'a> Ranking<'a> {
                 "{here} has {} sites and {there} has {}, with weights {} and {}",
                 self.load.sites(from),
                 self.load.sites(to),
-                self.state.capacity(from).weight,
-                self.state.capacity(to).weight
+                self.load.capacity(from).weight,
+                self.load.capacity(to).weight
             ),
         }
     }
