@@ -12,6 +12,7 @@ use facts::{
 };
 use pangolin_core::{
     Body, ClusterState, NodeId, Refusal, ResourceId, Revision, SiteId, TargetId,
+    certificates::certificates_wanted,
     model::{Batch, Fault, Form, Key, Kind, ResourceSpec, Shape, Spec, TargetSpec},
     record::RecordKind,
 };
@@ -377,5 +378,12 @@ proptest! {
             prop_assert_eq!(other.record_sets(), state.record_sets());
         }
         prop_assert_eq!(&ClusterState::decode(&state.encode()?)?, &state);
+        // These two read indexes instead of all resources.
+        let ports: usize = state.resource_specs().map(|(_, spec)| spec.ports.len()).sum();
+        prop_assert_eq!(state.open_ports().count(), ports);
+        let wanted = certificates_wanted(&state).concat();
+        for host in state.resources().values().filter(|resource| resource.enabled).map(|resource| &resource.host) {
+            prop_assert!(wanted.iter().any(|name| name == host || name.covers(host)), "{}", host);
+        }
     }
 }

@@ -7,7 +7,7 @@ mod facts;
 
 use facts::{applied, beginning, command, created, host, sealed, slug, spec};
 use pangolin_core::{
-    Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Outcome, Refusal, ResourceId,
+    Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Outcome, Refusal, ResourceId, SiteId,
     access::tenancy::{Limits, usage},
     certificates::CertificatesChange,
     cluster::tunnels::TunnelsChange,
@@ -20,7 +20,7 @@ use pangolin_core::{
         dns::DnsChange as D,
         traffic::{PortKind, PortRules},
     },
-    record::{Digest, KeyScope, NodeSpec, RecordData, RecordKind, RecordSet},
+    record::{Digest, KeyScope, Method, NodeSpec, RecordData, RecordKind, RecordSet},
 };
 
 const KEY: &str = "KEYOFACMEABCDEF";
@@ -212,6 +212,21 @@ fn organisations_have_limits() {
     assert!(!refused(domain("a.example.org")) && refused(domain("b.example.org")), "certificates");
     assert!(!refused(record("a.example.org", address())) && refused(record("b.example.org", address())));
     assert!(refused(record("a.example.org", text())));
+    let target = C::TargetCreated {
+        id: None,
+        resource: ResourceId(4),
+        site: SiteId(2),
+        method: Method::Http,
+        host: "10.0.0.9".to_owned(),
+        port: 80,
+        health_check: None,
+    };
+    assert!(refused(catalog(target)), "a target of an unchanged resource");
+    assert!(!refused(catalog(C::ResourceChanged {
+        id: ResourceId(4),
+        name: "Hi".to_owned(),
+        enabled: true
+    })));
 
     // Existing objects remain after the limit is reduced, and can be removed.
     let limits = Limits { objects: 1, ..limits };

@@ -3,14 +3,15 @@
 //! Administrators of the cluster have no limits. `apply` calls [`check`], and the API calls [`check_claims`] before it
 //! proposes a command.
 
-use std::collections::BTreeSet;
+mod counting;
 
 use imbl::OrdMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::counting::usage;
 use crate::{
-    access::{Accesses, device::DeviceChange, people::PeopleChange},
+    access::{device::DeviceChange, people::PeopleChange},
     certificates::CertificatesChange,
     cluster::tunnels::TunnelsChange,
     command::{Actor, Body, Command},
@@ -19,7 +20,7 @@ use crate::{
         commands::{CatalogChange, RoutingChange, TrafficChange},
         object::{Action, Patch},
     },
-    model::{self, AccessSpec, Fault, Key, Problem, dns::DnsChange, traffic::PortKind},
+    model::{self, Fault, Key, Problem, dns::DnsChange, traffic::PortKind},
     name::{HostName, Slug},
     outcome::Refusal,
     record::{KeyScope, RecordData, RecordKind},
@@ -28,8 +29,6 @@ use crate::{
 
 /// First label of names that certificate authorities query for DNS-01 challenges (RFC 8555 §8.4).
 const PROOF: &str = "_acme-challenge";
-/// Number of bytes in a DNS record, header field or redirect that count as one object.
-const RECORD_UNIT: usize = 512;
 
 /// Number of bytes by which settings can grow even if the state is full, for example to disable an object.
 const GROWTH_MAX: usize = 32;
@@ -101,6 +100,9 @@ pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Comma
     if let Body::Batch(batch) = &command.body {
         let keys = batch.changes().map(|operation| &operation.key);
         super::claims::check((before, after), &org, keys).map_err(Refusal::Batch)?;
+    }
+    if !counting::might_grow(before, after, &org) {
+        return Ok(());
     }
     let (limits, now) = (before.limits_of(&org), usage(after, &org));
     let exceeded = |now: u64, limit: u32| now > u64::from(limit);
@@ -453,80 +455,6 @@ impl OwnNames {
 fn forbidden(name: &HostName, own: &HostName) -> Refusal {
     let why = if name == own { String::new() } else { format!(", because the cluster needs {own}") };
     Refusal::Forbidden(format!("only administrators of the cluster can change {name}{why}"))
-}
-
-/// Returns the number of objects of an organisation.
-#[must_use]
-pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
-    let domains: BTreeSet<&str> = state
-        .domains()
-        .values()
-        .filter(|domain| domain.org == *org)
-        .map(|domain| domain.name.as_str())
-        .collect();
-    // Each domain has a certificate with a wildcard. Resources more than one level below it need their own
-    // certificates.
-    let below =
-        |host: &HostName| host.as_str().split_once('.').is_some_and(|(_, parent)| domains.contains(parent));
-    let (mut targets, mut hosts, mut ports, mut apart, mut routing, mut access) = (0, 0, 0, 0, 0, 0);
-    for resource in state.resources().values().filter(|resource| resource.org == *org) {
-        hosts += 1;
-        targets += state.targets_of(resource.id).count() as u64;
-        if let Some(spec) = state.resource_spec(resource.id) {
-            ports += spec.ports.len() as u64;
-            let headers = spec.request_headers.iter().chain(&spec.response_headers);
-            routing += headers.map(|field| units(field.value.len())).sum::<u64>();
-            routing += spec.redirects.iter().map(|redirect| units(redirect.to.len())).sum::<u64>();
-            access += access_weight(&spec.access);
-        }
-        apart += u64::from(!below(&resource.host) && !domains.contains(resource.host.as_str()));
-    }
-    let Accesses { keys, .. } = state.accesses();
-    let is_own = |id| state.resources().get(id).is_some_and(|resource| resource.org == *org);
-    access += keys.values().filter(|key| is_own(&key.resource)).count() as u64;
-    let scope = KeyScope::Org(org.clone());
-    let sites = state.sites().values().filter(|site| site.org == *org).count();
-    let roles = state.roles().values().filter(|role| role.org == *org).count();
-    let api_keys = state.api_keys().values().filter(|key| key.scope == scope).count();
-    let provisioning_keys = state.tunnels().provisioning_keys.values().filter(|key| key.org == *org).count();
-    let of_org = |name: &str| {
-        let parents = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
-        std::iter::once(name).chain(parents).any(|name| domains.contains(name))
-    };
-    let sets =
-        state.record_sets().iter().filter(|((name, _), _)| !domains.is_empty() && of_org(name.as_str()));
-    let records: u64 = sets.flat_map(|(_, set)| &set.data).map(weight).sum();
-    // Nodes with an earlier version do not count them.
-    let subjects =
-        if state.feature_level() >= feature::THIRD { state.identity().subjects_of(org) } else { 0 };
-    Usage {
-        objects: hosts
-            + targets
-            + routing
-            + access
-            + records
-            + (sites + roles + api_keys + subjects + domains.len()) as u64,
-        ports,
-        provisioning_keys: provisioning_keys as u64,
-        certificates: apart + domains.len() as u64,
-    }
-}
-
-fn access_weight(settings: &AccessSpec) -> u64 {
-    let rules: u64 = settings.rules.iter().map(|rule| units(rule.len())).sum();
-    rules + (settings.basic.len() + settings.origins.len() + settings.guests.len()) as u64
-}
-
-fn weight(data: &RecordData) -> u64 {
-    let bytes = match data {
-        RecordData::Txt(bytes) | RecordData::Other(_, bytes) => bytes.len(),
-        _ => 0,
-    };
-    units(bytes)
-}
-
-fn units(bytes: usize) -> u64 {
-    1 + (bytes / RECORD_UNIT) as u64
 }
 
 impl Limits {

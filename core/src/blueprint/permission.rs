@@ -118,7 +118,7 @@ impl BlueprintNeeds {
 /// A resource that an operator has disabled or given middlewares stays, disabled: otherwise it would return without them.
 #[must_use]
 pub fn withdrawn(state: &ClusterState, now: Timestamp) -> Option<Batch> {
-    let due = state.resource_specs().filter_map(|(id, spec)| {
+    let due = state.unusual_resources().filter_map(|(id, spec)| {
         let origin = origin_of(state, spec)?;
         let allowed = permission(state, SiteId(origin.site));
         let is_allowed = allowed.is_some_and(|allowed| origin.needs.are_within(allowed));

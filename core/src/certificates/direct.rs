@@ -91,11 +91,12 @@ pub(crate) fn uses_certificate(state: &ClusterState, resource: &Resource) -> boo
     resource.enabled && (is_web.max() != Some(false) || redirects())
 }
 
-/// Returns the names that visitors open with HTTPS: the control host, and then resources, the newest first.
-pub(crate) fn web_names(state: &ClusterState) -> impl Iterator<Item = &HostName> {
-    let resources = state.resources().values().rev().filter(|resource| uses_certificate(state, resource));
+/// Returns the names of the control host, and then those of resources, the newest first. Visitors open a name with HTTPS if
+/// it has no resource, or if that [uses a certificate](uses_certificate). That is slow to find out, so callers check it last.
+pub(crate) fn published_names(state: &ClusterState) -> impl Iterator<Item = (&HostName, Option<&Resource>)> {
+    let resources = state.resources().values().rev().map(|resource| (&resource.host, Some(resource)));
     let control_host = state.settings().map(|settings| &settings.control_host);
-    control_host.into_iter().chain(state.control_aliases()).chain(resources.map(|resource| &resource.host))
+    control_host.into_iter().chain(state.control_aliases()).map(|name| (name, None)).chain(resources)
 }
 
 /// Names in certificates, to find out quickly whether one of them covers a host.

@@ -160,7 +160,8 @@ pub fn certificates_wanted(state: &ClusterState) -> Vec<Vec<HostName>> {
         // A wildcard sorts before every other name.
         wanted.insert(vec![wildcard, zone.clone()]);
     }
-    let hosts = state.resources().values().filter(|resource| resource.enabled).map(|resource| &resource.host);
+    let uncovered = state.resources_not_below(&with_wildcard);
+    let hosts = uncovered.into_iter().filter(|resource| resource.enabled).map(|resource| &resource.host);
     for host in std::iter::once(&settings.control_host).chain(state.control_aliases()).chain(hosts) {
         let parent = host.as_str().split_once('.').map(|(_, parent)| parent);
         if !parent.is_some_and(|parent| with_wildcard.contains(parent)) && covered.insert(host) {

@@ -10,7 +10,7 @@ use crate::{
     id::{NodeId, ResourceId, SiteId, TargetId},
     model::{TargetSpec, routing::PathRule},
     record::{Method, NodeRole, Resource, Site, Target},
-    state::{ClusterState, changes::Record as _, url},
+    state::{ClusterState, TargetsByResource, changes::Record as _, url},
     time::Timestamp,
 };
 
@@ -34,11 +34,13 @@ pub(super) fn sites_and_applications(situation: &Situation) -> Vec<ClusterProble
     let paused: BTreeSet<ResourceId> = state.in_maintenance(situation.clock).collect();
     // Sites with targets of resources in maintenance.
     let mut excused = BTreeSet::new();
+    let enabled: Vec<SiteId> =
+        state.sites().values().filter(|site| site.enabled).map(|site| site.id).collect();
+    let is_used = |target: &&Target| target.enabled && enabled.binary_search(&target.site).is_ok();
+    let (all_targets, mut targets) = (TargetsByResource::new(state), Vec::<&Target>::new());
     for resource in state.resources().values().filter(|resource| resource.enabled) {
-        let is_used = |target: &&Target| {
-            target.enabled && state.sites().get(&target.site).is_some_and(|site| site.enabled)
-        };
-        let targets: Vec<&Target> = state.targets_of(resource.id).filter(is_used).collect();
+        targets.clear();
+        targets.extend(all_targets.of(resource.id).filter(is_used));
         if paused.contains(&resource.id) {
             excused.extend(targets.iter().map(|target| target.site));
             continue;
@@ -53,18 +55,21 @@ pub(super) fn sites_and_applications(situation: &Situation) -> Vec<ClusterProble
         }
         let served: BTreeSet<Group> =
             targets.iter().filter(|target| !is_lost(target)).map(|target| group(state, target)).collect();
-        let is_needed = |target: &Target| !served.contains(&group(state, target));
-        let (offline, online): (Vec<&Target>, _) =
-            targets.iter().partition(|target| sites.contains_key(&target.site));
-        for target in offline {
-            let Some(problem) = sites.get_mut(&target.site) else { continue };
+        let is_needed = |target: &Target| served.is_empty() || !served.contains(&group(state, target));
+        let mut failing: Vec<(&Target, &Failure)> = Vec::new();
+        for &target in &targets {
+            let Some(problem) = sites.get_mut(&target.site) else {
+                failing.extend(failures.get(&target.id).map(|failure| (target, failure)));
+                continue;
+            };
             let list = if is_needed(target) { &mut problem.fails } else { &mut problem.degrades };
             if list.last() != Some(&resource.id) {
                 list.push(resource.id);
             }
         }
-        let failing: Vec<(&Target, &Failure)> =
-            online.into_iter().filter_map(|target| Some((target, failures.get(&target.id)?))).collect();
+        if failing.is_empty() {
+            continue;
+        }
         let needed = failing.iter().find(|(target, _)| is_needed(target));
         let effect = match needed.map(|(target, _)| group(state, target)) {
             None => format!("has lost {} of {} targets", failing.len(), targets.len()),

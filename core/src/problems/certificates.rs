@@ -8,8 +8,8 @@ use std::{
 use super::{ClusterProblem, ProblemKind, Severity, Situation, Texts, delegation::quoted};
 use crate::{
     certificates::{
-        CoveredNames, Issuer, RenewalState, Source, ends_soon, is_direct, is_fallback, must_wait, status_of,
-        uses_certificate, validated_name, web_names,
+        CoveredNames, Issuer, RenewalState, Source, ends_soon, is_direct, is_fallback, must_wait,
+        published_names, status_of, uses_certificate, validated_name,
     },
     cluster::delegation::{DelegationState, Delegations, Validation, WAITING_MAX},
     feature::THIRD,
@@ -202,8 +202,11 @@ fn names_without_proof(
     if covered.is_empty() {
         return Vec::new();
     }
-    let untrusted: Vec<&HostName> =
-        web_names(state).filter(|name| is_covered(name) && !trusted.covers(name)).collect();
+    let untrusted: Vec<&HostName> = published_names(state)
+        .filter(|(name, _)| is_covered(name) && !trusted.covers(name))
+        .filter(|(_, resource)| resource.is_none_or(|resource| uses_certificate(state, resource)))
+        .map(|(name, _)| name)
+        .collect();
     let left_out =
         untrusted.iter().copied().filter(|name| !state.direct_names().contains(*name) || name.is_wildcard());
     let (names, unchecked): (Vec<_>, Vec<_>) =
@@ -277,13 +280,14 @@ fn add_resources(
         positions.extend(certificate.names.iter().map(|name| (name.as_str(), position)));
     }
     let mut wildcard = String::new();
-    for resource in state.resources().values().filter(|resource| uses_certificate(state, resource)) {
+    for resource in state.resources().values() {
         let host = resource.host.as_str();
         wildcard.clear();
         wildcard.extend(["*.", host.split_once('.').map_or("", |(_, parent)| parent)]);
         let name =
             if positions.contains_key(host) || trusted.contains(host) { host } else { wildcard.as_str() };
-        let Some((candidate, problem)) = positions.get(name).and_then(|at| found.get_mut(*at)) else {
+        let position = positions.get(name).filter(|_| uses_certificate(state, resource));
+        let Some((candidate, problem)) = position.and_then(|at| found.get_mut(*at)) else {
             continue;
         };
         if !matches!(candidate.concern, Concern::Expired | Concern::Untrusted) {

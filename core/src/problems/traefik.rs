@@ -5,10 +5,11 @@ use crate::{id::ResourceId, model::ResourceSpec, state::changes::Record as _};
 
 pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
-    let enabled_with = |is_meant: fn(&ResourceSpec) -> bool| -> Vec<ResourceId> {
-        state.resource_specs().filter(|(_, spec)| spec.enabled && is_meant(spec)).map(|(id, _)| id).collect()
+    let with_middlewares = |is_meant: fn(&ResourceSpec) -> bool| -> Vec<ResourceId> {
+        let enabled = state.unusual_resources().filter(|(_, spec)| spec.enabled);
+        enabled.filter(|(_, spec)| !spec.middlewares.is_empty() && is_meant(spec)).map(|(id, _)| id).collect()
     };
-    let dependent = enabled_with(|spec| !spec.middlewares.is_empty());
+    let dependent = with_middlewares(|_| true);
     let hosts = |resources: &[ResourceId]| {
         let first = &state.resources().get(resources.first()?)?.host;
         Some(match resources.len() - 1 {
@@ -42,7 +43,7 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
         if works_somewhere { &mut problem.degrades } else { &mut problem.fails }.extend(&dependent);
         problems.push(problem.critical_if(!dependent.is_empty()));
     }
-    let with_devices = enabled_with(|spec| spec.access.device && !spec.middlewares.is_empty());
+    let with_devices = with_middlewares(|spec| spec.access.device);
     problems.extend(with_devices.iter().filter_map(|id| state.resources().get(id)).map(|resource| {
         let texts = (
             format!("{} refuses all requests", resource.host),

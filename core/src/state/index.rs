@@ -1,7 +1,7 @@
 //! Indexes for frequent lookups, so that commands and plans do not become slower with more objects. They are derived
 //! from the records and not stored.
 
-use std::ops::RangeInclusive;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use imbl::{OrdMap, OrdSet};
 
@@ -21,6 +21,8 @@ pub(crate) struct Index {
     connectors: OrdMap<String, SiteId>,
     tunnel_keys: OrdMap<TunnelKey, SiteId>,
     hosts: OrdMap<HostName, ResourceId>,
+    /// Resources by their host name without its first label. No set is empty.
+    parents: OrdMap<String, OrdSet<ResourceId>>,
     nice_ids: OrdMap<(Slug, Slug), ResourceId>,
     of_resource: OrdSet<(ResourceId, TargetId)>,
     at_site: OrdSet<(SiteId, TargetId)>,
@@ -30,6 +32,28 @@ pub(crate) struct Index {
 /// Returns the range of all pairs that start with a key.
 fn of<K: Copy>(key: K) -> RangeInclusive<(K, TargetId)> {
     (key, TargetId(0))..=(key, TargetId(u64::MAX))
+}
+
+/// Returns the host name of a resource without its first label.
+fn parent_of(resource: &Resource) -> &str {
+    resource.host.as_str().split_once('.').map_or("", |(_, parent)| parent)
+}
+
+/// All targets, for a pass over all resources. There, it is several times faster than [`ClusterState::targets_of`].
+pub(crate) struct TargetsByResource<'a>(Vec<(ResourceId, &'a Target)>);
+
+impl<'a> TargetsByResource<'a> {
+    pub(crate) fn new(state: &'a ClusterState) -> Self {
+        let mut targets: Vec<_> = state.targets.values().map(|target| (target.resource, target)).collect();
+        targets.sort_by_key(|(resource, _)| *resource);
+        Self(targets)
+    }
+
+    /// Returns the targets of a resource, sorted by ID.
+    pub(crate) fn of(&self, resource: ResourceId) -> impl Iterator<Item = &'a Target> {
+        let rest = self.0.iter().skip(self.0.partition_point(|(other, _)| *other < resource));
+        rest.take_while(move |(other, _)| *other == resource).map(|(_, target)| *target)
+    }
 }
 
 impl Index {
@@ -89,11 +113,18 @@ impl Index {
 
     pub(crate) fn add_resource(&mut self, resource: &Resource) {
         self.hosts.insert(resource.host.clone(), resource.id);
+        self.parents.entry(parent_of(resource).to_owned()).or_default().insert(resource.id);
         self.nice_ids.insert((resource.org.clone(), resource.nice_id.clone()), resource.id);
     }
 
     pub(crate) fn remove_resource(&mut self, resource: &Resource) {
         self.hosts.remove(&resource.host);
+        if let Some(siblings) = self.parents.get_mut(parent_of(resource)) {
+            siblings.remove(&resource.id);
+            if siblings.is_empty() {
+                self.parents.remove(parent_of(resource));
+            }
+        }
         self.nice_ids.remove(&(resource.org.clone(), resource.nice_id.clone()));
     }
 
@@ -167,6 +198,14 @@ impl ClusterState {
             self.index.resource_at(&format!("*.{parent}").parse().ok()?)
         };
         self.resources.get(&self.index.resource_at(host).or_else(wildcard)?)
+    }
+
+    /// Returns the resources that are not directly below one of these names, sorted by ID.
+    pub(crate) fn resources_not_below(&self, names: &BTreeSet<&str>) -> Vec<&Resource> {
+        let groups = self.index.parents.iter().filter(|(parent, _)| !names.contains(parent.as_str()));
+        let mut ids: Vec<ResourceId> = groups.flat_map(|(_, ids)| ids.iter().copied()).collect();
+        ids.sort_unstable();
+        ids.iter().filter_map(|id| self.resources.get(id)).collect()
     }
 
     /// Returns the targets of a resource, sorted by ID.

@@ -50,12 +50,13 @@ pub(crate) use identity::is_guest;
 pub use identity::{CLAIM_ROLES_MAX, GUESTS_MAX, PROVIDERS_MAX};
 use imbl::{OrdMap, OrdSet};
 use index::Index;
+pub(crate) use index::TargetsByResource;
 pub(crate) use issuers::check_issuer;
 pub use lineage::begin_index;
 pub(crate) use nodes::{DOWN_TIME_MIN_S, STABLE_MAX_MS};
 pub use requests::{REQUEST_LIFETIME, REQUESTS_MAX};
-use specs::NamedFields;
 pub use specs::SpecChange;
+use specs::{NamedFields, UnusualResources};
 pub use staging::{CATALOG_MAX, STAGED_PART_MAX};
 
 use crate::{
@@ -157,6 +158,8 @@ pub struct ClusterState {
     databases: OrdMap<Kind, Database>,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
+    /// Derived from `specs`.
+    unusual: UnusualResources,
     /// Derived from the records.
     pub(crate) index: Index,
 }

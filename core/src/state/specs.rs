@@ -1,6 +1,9 @@
 //! Reads the settings of objects. They are derived from the tables and from the fields that are stored by name.
 
-use std::{collections::BTreeSet, sync::LazyLock};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, LazyLock},
+};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
@@ -18,6 +21,16 @@ use crate::{
 /// The fields that the tables do not contain, as JSON with sorted keys and without defaults. An object that uses no such field
 /// has no entry.
 pub(super) type NamedFields = OrdMap<Key, String>;
+
+/// The resources with ports, maintenance, middlewares or an origin in a blueprint. Periodic tasks only look for these.
+pub(super) type UnusualResources = OrdMap<ResourceId, Arc<ResourceSpec>>;
+
+fn is_unusual(spec: &ResourceSpec) -> bool {
+    !spec.ports.is_empty()
+        || spec.maintenance.is_set()
+        || !spec.middlewares.is_empty()
+        || spec.origin.is_some()
+}
 
 /// An object whose settings differ between two states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +75,7 @@ impl ClusterState {
 
     /// Returns the resources that an operator has put into maintenance for this time.
     pub fn in_maintenance(&self, now: Timestamp) -> impl Iterator<Item = ResourceId> {
-        self.resource_specs().filter(move |(_, spec)| spec.maintenance.is_active(now)).map(|(id, _)| id)
+        self.unusual_resources().filter(move |(_, spec)| spec.maintenance.is_active(now)).map(|(id, _)| id)
     }
 
     /// Returns the settings of an organisation.
@@ -95,6 +108,11 @@ impl ClusterState {
         all.filter_map(|(key, spec)| Some((ResourceId(key.id()?), ResourceSpec::of(spec)?)))
     }
 
+    /// Returns the settings of the resources with ports, maintenance, middlewares or an origin in a blueprint, sorted by ID.
+    pub(crate) fn unusual_resources(&self) -> impl Iterator<Item = (ResourceId, &ResourceSpec)> {
+        self.unusual.iter().map(|(id, spec)| (*id, &**spec))
+    }
+
     /// Returns who has access to a resource. One that does not exist counts as public.
     #[must_use]
     pub fn access_of(&self, id: ResourceId) -> &AccessSpec {
@@ -109,7 +127,7 @@ impl ClusterState {
 
     /// Returns the open ports of all resources.
     pub fn open_ports(&self) -> impl Iterator<Item = (ResourceId, PortKind, &PortSpec)> {
-        self.resource_specs()
+        self.unusual_resources()
             .flat_map(|(id, spec)| spec.ports.iter().map(move |(name, port)| (id, name.0, port)))
     }
 
@@ -200,8 +218,18 @@ impl ClusterState {
             keys.insert(key.clone());
         }
         for key in keys {
-            match self.read_spec(&key) {
-                Some(spec) if self.specs.get(&key) == Some(&spec) => {}
+            let spec = self.read_spec(&key);
+            if spec.is_some() && spec.as_ref() == self.specs.get(&key) {
+                continue;
+            }
+            match (&key, &spec) {
+                (Key::Resource(id), Some(Spec::Resource(spec))) if is_unusual(spec) => {
+                    self.unusual.insert(*id, Arc::clone(spec));
+                }
+                (Key::Resource(id), _) => drop(self.unusual.remove(id)),
+                _ => {}
+            }
+            match spec {
                 Some(spec) => drop(self.specs.insert(key, spec)),
                 None => {
                     self.specs.remove(&key);

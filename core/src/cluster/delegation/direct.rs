@@ -10,7 +10,7 @@ use super::{
     records::address_record,
 };
 use crate::{
-    certificates::{CoveredNames, Source, is_direct, web_names},
+    certificates::{CoveredNames, Source, is_direct, published_names, uses_certificate},
     name::HostName,
     plan::CHALLENGE_LABEL,
     record::{Node, NodeHealth},
@@ -78,11 +78,13 @@ impl<'a> Delegations<'a> {
                         || !matches!(self.dns_validation(&certificate.names), Validation::Impossible(..)))
             }
         });
-        for name in web_names(state).filter(|name| !name.is_wildcard()) {
+        for (name, resource) in published_names(state).filter(|(name, _)| !name.is_wildcard()) {
             let Some(zone) = self.zone_of(name).filter(|zone| undelegated.contains(zone)) else { continue };
             let count = waiting.get(zone).map_or(0, Vec::len);
             let is_sample = count < SAMPLES && state.direct_names().contains(name);
-            if is_sample || (count < WAITING_MAX && !supplied.covers(name)) {
+            if (is_sample || (count < WAITING_MAX && !supplied.covers(name)))
+                && resource.is_none_or(|resource| uses_certificate(state, resource))
+            {
                 waiting.entry(zone).or_default().push(name);
             }
         }
