@@ -24,11 +24,11 @@ use pangolin_tunnel::{
 use tokio::{
     io::AsyncReadExt,
     sync::watch,
-    time::{MissedTickBehavior, interval, timeout},
+    time::{MissedTickBehavior, interval, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock, context::NodeContext, relay::direct::DirectDialer};
+use crate::{clock, context::NodeContext, pace::rest_after, relay::direct::DirectDialer};
 
 /// How often the list of checks is updated. A change of the plan updates it immediately.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
@@ -125,7 +125,12 @@ impl Checks {
         let mut unreported = UnreportedTargets::default();
         let mut update = interval(UPDATE_INTERVAL);
         update.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut rest_until = Instant::now();
         loop {
+            let new_plan = async {
+                sleep_until(rest_until.into()).await;
+                self.reached.changed().await
+            };
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = &mut running => return Ok(()),
@@ -133,9 +138,10 @@ impl Checks {
                     self.results.publish(&healths.borrow_and_update());
                     continue;
                 }
-                Ok(()) = self.reached.changed() => {}
+                Ok(()) = new_plan => {}
                 _ = update.tick() => {}
             }
+            let began = Instant::now();
             let next = self.planned_checks(&mut unreported);
             let (checks, new): (BTreeMap<_, _>, BTreeMap<_, _>) =
                 next.into_iter().map(|(id, (check, destination))| ((id, check), (id, destination))).unzip();
@@ -146,6 +152,7 @@ impl Checks {
                 *before = checks;
                 changed
             });
+            rest_until = Instant::now() + rest_after(began.elapsed());
         }
     }
 

@@ -8,6 +8,7 @@ mod file;
 use std::{
     convert::Infallible,
     path::PathBuf,
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -26,7 +27,7 @@ use tracing::warn;
 pub use self::file::TraefikFile;
 use crate::{keys::Keys, membership::check::reaches, pace::rest_after, reports::findings::Findings, seal};
 
-/// Time between two checks of the file and of Traefik's port, if the plan does not change.
+/// Time between two checks of the file and of Traefik's port, if no change of the plan affects the file.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The section `[traefik]` of the configuration.
@@ -42,7 +43,7 @@ pub struct TraefikConfig {
     pub link: TraefikLink,
 }
 
-/// Writes the file after each change of the plan.
+/// Writes the file after each change of the plan that affects it.
 pub struct TraefikSync {
     /// The configuration.
     pub config: TraefikConfig,
@@ -72,7 +73,9 @@ impl TraefikSync {
             loop {
                 reached.borrow_and_update();
                 let (began, writer) = (Instant::now(), Arc::clone(&sync));
-                let written = spawn_blocking(move || writer.write()).await;
+                let plan = sync.plan.load_full();
+                let used = Arc::clone(&plan);
+                let written = spawn_blocking(move || writer.write(&used)).await;
                 let rest = rest_after(began.elapsed());
                 let mut result = written.unwrap_or_else(|error| Err(error.to_string()));
                 if let Some(address) = sync.config.link.address.filter(|_| result.is_ok())
@@ -87,9 +90,13 @@ impl TraefikSync {
                     warn!(reason, "failed to use Traefik; it might not serve the current names");
                 }
                 sleep(rest).await;
-                tokio::select! {
-                    Ok(()) = reached.changed() => {}
-                    () = sleep(INTERVAL) => {}
+                let is_current = || result.is_ok() && document::is_same_for(&plan, &sync.plan.load());
+                let mut next_check = pin!(sleep(INTERVAL));
+                loop {
+                    tokio::select! {
+                        Ok(()) = reached.changed() => if !is_current() { break },
+                        () = &mut next_check => break,
+                    }
                 }
             }
         };
@@ -97,13 +104,13 @@ impl TraefikSync {
         Ok(())
     }
 
-    fn write(&self) -> Result<(), String> {
-        let (plan, keyring) = (self.plan.load_full(), self.keyring.now());
+    fn write(&self, plan: &EdgePlan) -> Result<(), String> {
+        let keyring = self.keyring.now();
         let open = |certificate: &PlannedCertificate| {
             let key = keyring.open(&certificate.key, &seal::certificate(&certificate.names));
             key.map_err(|error| format!("cannot decrypt the key of certificate {}: {error}", certificate.id))
         };
-        let document = document::build(&self.config, &plan, &self.client, &open)?;
+        let document = document::build(&self.config, plan, &self.client, &open)?;
         // JSON is also YAML. Indented, it has no two braces in a row, which would begin an action of a Go template.
         TraefikFile::new(&self.config.directory, &self.node).replace(&format!("{document:#}\n"))
     }
