@@ -195,6 +195,11 @@ fn withdrawn_access_stays_withdrawn() {
         let undone = undo(&now, &then, &now, &|_| None).expect("prepared");
         assert_eq!(widened(&now, &undone.after).len(), usize::from(*key != user), "{change}");
     }
+    // A port tls that stays excludes the earlier compression.
+    let compressed = edited(&then, &[(&open, json!({ "compression": true }))]);
+    let tls = json!({ "compression": false, "ports": { "tls": { "allow": ["192.0.2.0/24"] } } });
+    let now = edited(&compressed, &[(&open, tls)]);
+    assert_eq!(restored(&now, &compressed).0.spec(&open), now.spec(&open));
     // The authorities of the system don't replace the earlier certificates.
     let now = edited(&full, &[(&target, json!({ "tlsRoots": [] }))]);
     assert_eq!(restored(&now, &full).0.spec(&target), full.spec(&target));

@@ -1,4 +1,4 @@
-//! Routing by path, and changes by the edge: header fields and redirects.
+//! Routing by path, and changes by the edge: header fields, redirects and compression.
 
 use std::net::SocketAddr;
 
@@ -111,6 +111,28 @@ async fn header_fields_and_redirects_are_set_at_every_node() {
 
     ctl_ok(cluster, &[&redirect[..], &["--path", "/old", "--remove"]].concat());
     wait_for_page(cluster, &https, &host, "/old/a", &["web\nget /old/a http"]).await;
+
+    ctl_ok(cluster, &[&headers[..], &["--response", "Content-Type: text/plain"]].concat());
+    ctl_ok(cluster, &["resource", "update", &host, "--compression", "true"]);
+    assert!(ctl(cluster, &["export"]).stdout.contains("compression: true"));
+    let refused = ctl(cluster, &["port", "open", "tls", "--resource", &host]);
+    assert!(!refused.success && refused.stderr.contains("compression can't apply"), "{refused:?}");
+    // The backend returns the request, so a long field makes the response large enough.
+    let long = format!("x-long: {}", "a".repeat(2000));
+    for (node, coding) in cluster.nodes.iter().zip(["zstd", "gzip"]) {
+        wait_for(&format!("curl decodes {coding}"), || async {
+            let mut curl = tokio::process::Command::new("curl");
+            curl.args(["-sik", "--compressed", "--noproxy", "*", "-H", &long, "-H"]);
+            curl.arg(format!("accept-encoding: {coding}"))
+                .arg("--connect-to")
+                .arg(format!("::{}", node.https()));
+            let output = curl.arg(format!("https://{host}/")).output().await.expect("curl");
+            let text = String::from_utf8_lossy(&output.stdout);
+            let is_decoded = text.contains(&format!("content-encoding: {coding}")) && text.contains(&long);
+            (output.status.success() && is_decoded).then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

@@ -123,6 +123,9 @@ test('settings are changed in the same way by forms, commands and files', async 
   const page = await open('administrator', { javaScript: false });
   assert.match(await visit(page, `${SHOP}/edit`), /belongs to the manifest store/);
   await change(page, 'edit', { Name: 'Web shop', Balancing: 'cookie', answers: 'all', requestLog: false });
+  assert.equal((await change(page, 'edit', { compression: true })).compression, true);
+  assert.match(await visit(page, SHOP), /Compression\s+On/);
+  assert.equal((await change(page, 'edit', { compression: false })).compression, undefined);
   assert.deepEqual((await change(page, 'edit', { middlewares: ['crowdsec@file', 'gzip'] })).middlewares, ['crowdsec@file', 'gzip']);
   assert.equal((await change(page, 'edit', { middlewares: [] })).middlewares, undefined);
   await change(page, 'headers', { requestHeaders: ['X-Key: top secret'], responseHeaders: ['Server:'] });

@@ -61,6 +61,9 @@ pub(crate) enum Verb {
         /// Whether its requests are logged. Usage is counted in any case
         #[arg(long, value_name = "true|false")]
         request_log: Option<bool>,
+        /// Whether nodes compress its responses with zstd or gzip
+        #[arg(long, value_name = "true|false")]
+        compression: Option<bool>,
         /// Let Traefik apply this middleware, such as crowdsec@file (can be repeated). Replaces all middlewares; '' removes
         /// them
         #[arg(long, value_name = "NAME")]
@@ -190,6 +193,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("targets", list(&resource.target_ids)),
                     ("traffic", traffic),
                     ("request log", yes(resource.request_log).to_owned()),
+                    ("compression", yes(resource.compression).to_owned()),
                     ("maintenance", maintenance::describe(&resource.maintenance)),
                     ("DNS answers", resource.answers.to_string()),
                     ("balancing", resource.balancing.to_string()),
@@ -202,11 +206,11 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 ])
             })
         }
-        Verb::Update { resource, name, enabled, request_log, middleware } => {
+        Verb::Update { resource, name, enabled, request_log, compression, middleware } => {
             let id = names::resource(session, &resource).await?;
             let middlewares =
                 middleware.map(|names| names.into_iter().filter(|name| !name.is_empty()).collect());
-            let update = UpdateResource { name, enabled, request_log, middlewares };
+            let update = UpdateResource { name, enabled, request_log, compression, middlewares };
             session.done(&session.send(PostResource(id), &update).await?)
         }
         Verb::Balance { resource, balancing } => {

@@ -74,6 +74,10 @@ pub struct ResourceSpec {
     #[serde(default = "super::enabled")]
     #[schemars(extend("x-level" = 3))]
     pub request_log: bool,
+    /// Whether nodes compress its responses with zstd or gzip. Streams, ranges and compressed content stay unchanged.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 3))]
+    pub compression: bool,
     /// When visitors get a maintenance page.
     #[serde(default)]
     #[schemars(extend("x-level" = 3))]
@@ -161,6 +165,7 @@ impl ResourceSpec {
             response_headers: Vec::new(),
             redirects: Vec::new(),
             request_log: true,
+            compression: false,
             maintenance: MaintenanceSpec::default(),
             middlewares: Vec::new(),
             origin: None,
@@ -228,6 +233,10 @@ impl Settings for ResourceSpec {
         self.response_headers = header_fields(&self.response_headers).map_err(refused("responseHeaders"))?;
         self.maintenance.prepare().map_err(|error| error.within("maintenance"))?;
         self.check_middlewares()?;
+        if self.compression && self.ports.contains_key(&PortName(PortKind::Tls)) {
+            let reason = "compression can't apply to the port tls, whose connections stay encrypted: use only one of them";
+            return Err(InvalidSetting::new("compression", reason));
+        }
         self.prepare_redirects()
     }
 }

@@ -80,6 +80,8 @@ pub struct Route {
     pub settings: BTreeMap<TargetId, Arc<TargetSpec>>,
     /// Header fields of the resource. Empty in routes for paths.
     pub headers: HeaderFields,
+    /// Whether the edge compresses responses. False in routes for paths.
+    pub compression: bool,
     /// Redirects all requests, instead of sending them to a target.
     pub redirect: Option<Redirect>,
     /// Routes for certain paths, the most specific first.
@@ -414,7 +416,12 @@ fn route_by_path(state: &ClusterState, resource: &Resource) -> Route {
         |rule: &PathRule| (rule.clone(), Route { redirect: redirects.get(rule).cloned(), ..of(Some(rule)) });
     let headers =
         HeaderFields { request: spec.request_headers.clone(), response: spec.response_headers.clone() };
-    Route { headers, paths: rules.into_iter().map(of_path).collect(), ..of(None) }
+    Route {
+        headers,
+        compression: spec.compression,
+        paths: rules.into_iter().map(of_path).collect(),
+        ..of(None)
+    }
 }
 
 /// Returns the route to those targets of a resource for which `is_meant` returns true.
@@ -452,6 +459,7 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
             .filter_map(|target| Some((target.id, settings(target.id)?.clone())))
             .collect(),
         headers: HeaderFields::default(),
+        compression: false,
         redirect: None,
         paths: Vec::new(),
         access: None,

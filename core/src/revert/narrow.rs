@@ -123,6 +123,8 @@ fn resource(resource: &mut ResourceSpec, now: &ResourceSpec, state: &ClusterStat
             None => {}
         }
     }
+    // The port tls might have stayed, and it excludes compression.
+    resource.compression &= !resource.ports.keys().any(|name| name.0 == PortKind::Tls);
 }
 
 fn port(port: &mut PortSpec, now: &PortSpec) {

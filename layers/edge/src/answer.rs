@@ -16,6 +16,7 @@ use rustls::pki_types::CertificateDer;
 use crate::{
     access::{self, AccessOutcome, RequestInfo, device::ClientChain},
     body::{EdgeBody, RunningRequest},
+    compression::Negotiation,
     connection::Activity,
     context::EdgeContext,
     headers::{self, ClientFields},
@@ -210,7 +211,7 @@ impl ClientConnection {
         let chain = self.chain.as_ref().filter(|_| forwarded.is_none());
         let info =
             RequestInfo { resource: route.resource, host, client, source, request_id: id, chain, trace };
-        let (request, claims, user) =
+        let (mut request, claims, user) =
             match access::admit(&self.context, route.access.as_deref(), request, info).await {
                 AccessOutcome::Forward(request, claims, user) => (request, claims, user),
                 AccessOutcome::Respond(response) => return Ok(response),
@@ -243,6 +244,7 @@ impl ClientConnection {
                 Some(spec) => Problem { page: page::maintenance(&spec, None), ..problem },
                 None => problem,
             };
+        let negotiation = route.compression.then(|| Negotiation::begin(&mut request));
         let mut response = tokio::select! {
             biased;
             response = proxy::forward(&self.context, &route, request, &client) => response.map_err(replace_page)?,
@@ -252,6 +254,9 @@ impl ClientConnection {
             access::clean_set_cookies(response.headers_mut());
         }
         route.response_fields.apply(response.headers_mut());
+        if let Some(negotiation) = negotiation {
+            negotiation.apply(&mut response, &self.context.compressors, trace);
+        }
         Ok(response.map(|body| body.until_withdrawn(open)))
     }
 

@@ -11,6 +11,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     access::{cluster_rate::ClusterRates, open::OpenRequests, rate::RateLimits},
     body::EdgeBody,
+    compression::Compressors,
     config::Limits,
     counters::Counters,
     gate::Gate,
@@ -35,6 +36,7 @@ pub(crate) struct EdgeContext {
     pub(crate) rates: RateLimits,
     pub(crate) cluster_rates: ClusterRates,
     pub(crate) open: OpenRequests,
+    pub(crate) compressors: Compressors,
     pub(crate) counters: Arc<Counters>,
     pub(crate) requests: Arc<RequestQueue>,
     pub(crate) limiter: Arc<ConnectionLimiter>,

@@ -61,6 +61,7 @@ pub fn request(bytes: &[u8]) {
         assert!(!host.name.is_empty() && !host.name.contains(['/', '@', ' ']), "{:?}", host.name);
     }
     access::fuzz(request.into_parts().0);
+    crate::compression::fuzz(&headers);
     let _ = sticky::take_number(&mut headers);
     let upgrade = wanted_upgrade(&headers);
     clean_request(&mut headers, upgrade);
@@ -125,7 +126,7 @@ mod tests {
         fn random_requests_are_handled(
             target in "(https?://)?[a-z0-9.:/@?*-]{0,20}",
             fields in prop::collection::vec(
-                ("(host|cookie|connection|upgrade|te|x-forwarded-[a-z]{1,4}|remote-user|authorization|[a-z-]{1,9})",
+                ("(host|cookie|connection|upgrade|te|x-forwarded-[a-z]{1,4}|remote-user|authorization|accept-encoding|if-none-match|etag|content-type|[a-z-]{1,9})",
                     "((basic |__Host-pangolin_visit=)?[ -~]{0,30})"),
                 0..8,
             ),

@@ -19,6 +19,7 @@ mod balance;
 mod body;
 mod certificates;
 mod client_address;
+mod compression;
 mod config;
 mod connection;
 mod connection_auth;

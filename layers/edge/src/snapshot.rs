@@ -43,6 +43,7 @@ pub(crate) struct Route {
     /// Set in all requests to targets, and in all responses.
     pub(crate) request_fields: SetFields,
     pub(crate) response_fields: SetFields,
+    pub(crate) compression: bool,
     pub(crate) redirect: Option<Redirect>,
     /// Routes for certain paths, the most specific first.
     pub(crate) paths: Box<[(PathRule, Arc<Self>)]>,
@@ -70,6 +71,7 @@ impl Route {
             target_changes,
             request_fields: SetFields::of(&planned.headers.request),
             response_fields: SetFields::of(&planned.headers.response),
+            compression: planned.compression,
             redirect: planned.redirect.clone(),
             paths: paths.collect(),
             resource: planned.resource,

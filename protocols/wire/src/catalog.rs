@@ -314,6 +314,9 @@ response! {
         /// Whether its requests are logged. Missing: the version of the node has no request log.
         #[serde(default)]
         request_log: bool,
+        /// Whether nodes compress its responses.
+        #[serde(default)]
+        compression: bool,
         /// The middlewares that Traefik applies to its requests.
         #[serde(default)]
         middlewares: Vec<String>,
@@ -577,6 +580,9 @@ request! {
         /// Off = its requests are counted, but not logged.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         request_log: Option<bool>,
+        /// On = nodes compress its responses with zstd or gzip.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        compression: Option<bool>,
         /// Replaces the middlewares that Traefik applies to its requests. Only for administrators of the cluster.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         middlewares: Option<Vec<String>>,

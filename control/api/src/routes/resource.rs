@@ -175,16 +175,24 @@ async fn show(call: CallTo<GetResource>) -> Reply<GetResource> {
 
 async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     let PostResource(id) = call.path();
-    let (UpdateResource { name, enabled, request_log, middlewares }, more) =
+    let (UpdateResource { name, enabled, request_log, compression, middlewares }, more) =
         call.body_with(ResourceChange::read)?;
-    if name.is_none() && enabled.is_none() && request_log.is_none() && middlewares.is_none() && more.is_none()
+    if name.is_none()
+        && enabled.is_none()
+        && request_log.is_none()
+        && compression.is_none()
+        && middlewares.is_none()
+        && more.is_none()
     {
-        return Err(ApiFailure::invalid("nothing to change: set name, enabled, requestLog or middlewares"));
+        return Err(ApiFailure::invalid(
+            "nothing to change: set name, enabled, requestLog, compression or middlewares",
+        ));
     }
     let change = |resource: &mut ResourceSpec| {
         assign(&mut resource.name, &name);
         assign(&mut resource.enabled, &enabled);
         assign(&mut resource.request_log, &request_log);
+        assign(&mut resource.compression, &compression);
         assign(&mut resource.middlewares, &middlewares);
         more.as_ref().map_or(Ok(()), |more| more.apply(call.view(), resource))
     };
@@ -242,6 +250,7 @@ pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resou
         answers: spec.answers,
         balancing: spec.balancing,
         request_log: spec.request_log,
+        compression: spec.compression,
         middlewares: spec.middlewares,
         maintenance: Maintenance::new(spec.maintenance, access::now()),
         ports: spec.ports.keys().map(ToString::to_string).collect(),

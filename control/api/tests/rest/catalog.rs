@@ -230,7 +230,13 @@ async fn a_resource_is_published_by_its_full_name_or_below_a_domain() {
         .expect("the apex");
     assert_eq!((apex.full_domain.as_str(), apex.subdomain), ("lab.example.org", None));
     let path = format!("/resource/{}", wiki.resource_id);
-    let update = UpdateResource { name: None, enabled: Some(false), request_log: None, middlewares: None };
+    let update = UpdateResource {
+        name: None,
+        enabled: Some(false),
+        request_log: None,
+        compression: None,
+        middlewares: None,
+    };
     let updated: Resource = client.post(&path, &update).await.expect("an update");
     assert!(!updated.enabled && updated.name == "Wiki");
     assert_eq!(client.get::<Resource>(&path).await.expect("the resource"), updated);

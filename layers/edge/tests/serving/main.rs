@@ -3,6 +3,7 @@
 mod abuse;
 mod access;
 mod balancing;
+mod compression;
 mod connection_auth;
 mod devices;
 mod failover;

@@ -161,6 +161,7 @@ fn settings(resource: &Resource, spec: &ResourceSpec) -> Markup {
             ("DNS answers", html! { (answers.unwrap_or_default()) }),
             ("Maintenance page", html! { @if resource.maintenance.automatic { "Whenever no target works" } }),
             ("Request log", html! { @if resource.request_log { "On" } @else { "Off" } }),
+            ("Compression", html! { @if resource.compression { "On" } @else { "Off" } }),
             ("Middlewares", html! { (resource.middlewares.join(", ")) }),
             ("Request headers", names(&resource.request_headers)),
             ("Response headers", names(&resource.response_headers)),

@@ -42,6 +42,8 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
                 .required(),
             Field::check("requestLog", "Record its requests in the request log")
                 .hint("Requests are counted in any case."),
+            Field::check("compression", "Compress its responses")
+                .hint("With zstd or gzip. Leave it off if pages show secrets together with input from the request."),
         ])
         .fields(ctx.can_change(None).then(|| {
             Field::lines("middlewares", "Middlewares of Traefik").hint(
@@ -55,7 +57,7 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
         .action(move |submission| async move {
             // Only the first request can be invalid.
             let body = &submission.body;
-            let mut update = json!({ "name": body["name"], "requestLog": body["requestLog"] });
+            let mut update = json!({ "name": body["name"], "requestLog": body["requestLog"], "compression": body["compression"] });
             if !body["middlewares"].is_null() {
                 update["middlewares"] = body["middlewares"].clone();
             }
@@ -70,11 +72,12 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
         })
         .command(move |command| {
             command
-                .if_changed(&["name", "requestLog", "middlewares"], |command| {
+                .if_changed(&["name", "requestLog", "compression", "middlewares"], |command| {
                     edited
                         .run(command, "resource update")
                         .option("--name", "name")
                         .option("--request-log", "requestLog")
+                        .if_changed(&["compression"], |command| command.option("--compression", "compression"))
                         .if_changed(&["middlewares"], |command| {
                             match command.value("middlewares") == &json!([]) {
                                 true => command.with("--middleware", ""),
