@@ -87,9 +87,10 @@ impl SessionActivity {
     pub(crate) fn record(self: &Arc<Self>, session: SessionKey, address: IpAddr, host: &HostName) -> OpenUse {
         let last = LastUse { at: clock::now(), address, host: host.clone(), node_id: self.node };
         let (mut table, now) = (self.table.lock(), Some(Instant::now()));
-        let mut open = table.sessions.remove(&session).map(|known| known.open).unwrap_or_default();
-        *open.entry(self.node).or_default() += 1;
-        table.sessions.insert(session, Activity { last, open, changed: now });
+        let new = || Activity { last: last.clone(), open: BTreeMap::new(), changed: None };
+        let activity = table.sessions.entry(session).or_insert_with(new);
+        *activity.open.entry(self.node).or_default() += 1;
+        (activity.last, activity.changed) = (last, now);
         table.changed = now;
         OpenUse(Arc::clone(self), session)
     }
