@@ -46,7 +46,7 @@ use crate::{
 /// can't exhaust the edge's memory.
 const OPEN_MAX: usize = 1024;
 /// Maximum number of idle HTTP/1.1 connections.
-const IDLE_MAX: usize = 128;
+const IDLE_MAX: usize = 256;
 /// How long to keep them. Many servers close idle connections after 5 s. If the edge closes them first, no request
 /// fails.
 const IDLE_TIME: Duration = Duration::from_secs(4);

@@ -64,7 +64,12 @@ pub(super) async fn show(ctx: PageContext, kind: ServiceKind) -> Shown {
         (failover::members(&ctx, &database))
         #live-connections {
             @for (position, connection) in connections.iter().enumerate() { (details(&ctx, position, connection)) }
-            @if connections.is_empty() { p { (state(Tone::Off, "not connected", None)) } p.soft { "The cluster also works without " (kind) "." } }
+            @if connections.is_empty() {
+                (section("Connection of the cluster", html! {}, html! {
+                    p { (state(Tone::Off, "not connected", None)) }
+                    p.soft { "The cluster also works without " (kind) "." }
+                }))
+            }
         }
         @if let Some(retention) = retention {
             (section("Retention of requests", action(&ctx, "Change", "the retention", &format!("{path}/retention")), html! {
