@@ -27,6 +27,7 @@ mod context;
 mod cookies;
 mod counters;
 mod dial;
+mod early_response;
 mod edge;
 mod error;
 #[cfg(any(test, fuzzing))]

@@ -7,7 +7,8 @@ use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
 
 use crate::{
-    access::open::OpenRequest, context::EdgeContext, limits::Permit, pool::Lease, request_log::CountedStream,
+    access::open::OpenRequest, context::EdgeContext, early_response::ReadToEnd, limits::Permit, pool::Lease,
+    request_log::CountedStream,
 };
 
 /// Connects both sides after the upgrade. The client's permit and the target's connection stay in use until the end.
@@ -21,8 +22,9 @@ pub(crate) fn join(
     let held = (permit, Arc::clone(&lease.upstream), lease.pool.begin());
     context.background.spawn(async move {
         let _held = held;
-        let (Ok(client), Some(mut target)) = tokio::join!(client, lease.into_upgraded()) else { return };
+        let (Ok(client), Some(target)) = tokio::join!(client, lease.into_upgraded()) else { return };
         let mut client = CountedStream { inner: TokioIo::new(client), trace: &open.trace };
+        let mut target = ReadToEnd::new(target);
         tokio::select! {
             result = copy_bidirectional(&mut client, &mut target) => {
                 if let Err(error) = result {

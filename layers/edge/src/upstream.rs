@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::{
     dial::{BoxedDatagrams, BoxedIo, DialError, Dialed, Dialer, Via},
+    early_response::ReadToEnd,
     http1,
     old_tls::FirstBytes,
     request_body::UpstreamBody,
@@ -166,7 +167,7 @@ impl Connector {
             .max_header_list_size(HEAD_MAX)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .handshake(TokioIo::new(io))
+            .handshake(TokioIo::new(ReadToEnd::new(io)))
             .await?;
         self.tasks.spawn(async move {
             let _ = connection.await;

@@ -24,9 +24,12 @@ use tokio::task::JoinHandle;
 pub(crate) use self::response::fuzz;
 use self::response::{BodyDecoder, HeadDecoder, InvalidResponse};
 pub(crate) use self::stream::SharedStream;
-use crate::{dial::BoxedIo, outgoing::RequestHead, ports::PrefixedStream, request_body::UpstreamBody};
+use crate::{
+    dial::BoxedIo, outgoing::RequestHead, ports::PrefixedStream, request_body::UpstreamBody,
+    upstream_connection::UpstreamConnection,
+};
 
-/// Sizes of one read, in bytes. The size doubles while the target fills it.
+/// Sizes of one read, in bytes. Between them, the size follows that of the previous read.
 const READ_MIN: usize = 8 * 1024;
 const READ_MAX: usize = 256 * 1024;
 
@@ -51,6 +54,8 @@ pub(crate) struct Connection {
     /// What was received but not decoded.
     input: BytesMut,
     read_size: usize,
+    /// Whether `input` has more memory than an idle connection should keep.
+    is_large: bool,
     /// None while a request waits for its response.
     body: Option<BodyDecoder>,
     /// Whether another request can follow the current one.
@@ -65,6 +70,7 @@ impl Connection {
             stream: Arc::new(SharedStream::new(io)),
             input: BytesMut::new(),
             read_size: READ_MIN,
+            is_large: false,
             body: Some(BodyDecoder::Length(0)),
             is_persistent: true,
             upload: None,
@@ -75,13 +81,24 @@ impl Connection {
         &self.stream
     }
 
-    /// Starts to send a request. The connection must be ready.
-    pub(crate) fn begin(&mut self, head: &RequestHead<'_>, body: UpstreamBody) {
+    /// Starts to send a request. The connection must be ready. It counts as open while `upstream` has references.
+    pub(crate) fn begin(
+        &mut self,
+        head: &RequestHead<'_>,
+        body: UpstreamBody,
+        upstream: &Arc<UpstreamConnection>,
+    ) {
         self.body = None;
         let mut upload = Box::pin(request::send(Arc::clone(&self.stream), head, body));
         match upload.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(is_sent) => self.is_persistent &= is_sent,
-            Poll::Pending => self.upload = Some(tokio::spawn(upload)),
+            Poll::Pending => {
+                let upstream = Arc::clone(upstream);
+                self.upload = Some(tokio::spawn(async move {
+                    let _open = upstream;
+                    upload.await
+                }));
+            }
         }
     }
 
@@ -112,9 +129,6 @@ impl Connection {
             if body.is_complete() {
                 break;
             }
-            if let BodyDecoder::Length(rest) = body {
-                self.read_size = (*rest).clamp(READ_MIN as u64, READ_MAX as u64) as usize;
-            }
             if ready!(self.poll_read(cx))? == 0 {
                 let Some(BodyDecoder::UntilClose) = self.body else {
                     return Poll::Ready(Some(Err(ExchangeError::Closed)));
@@ -139,13 +153,13 @@ impl Connection {
 
     fn poll_read(&mut self, cx: &Context<'_>) -> Poll<Result<usize, ExchangeError>> {
         // The same memory for each response is more likely to be in the processor's cache.
-        if !(self.input.is_empty() && self.input.try_reclaim(self.read_size)) {
-            self.input.reserve(self.read_size / 2);
+        let is_reclaimed = self.input.is_empty() && self.input.try_reclaim(self.read_size);
+        if !is_reclaimed && self.input.capacity() - self.input.len() < READ_MIN / 2 {
+            self.input.reserve(self.read_size);
+            self.is_large |= self.input.capacity() > READ_MIN;
         }
         let read = ready!(self.stream.poll_read(cx, &mut self.input))?;
-        if read >= self.read_size / 2 {
-            self.read_size = READ_MAX.min(self.read_size * 2);
-        }
+        self.read_size = read.saturating_mul(4).clamp(READ_MIN, READ_MAX);
         Poll::Ready(Ok(read))
     }
 
@@ -153,7 +167,8 @@ impl Connection {
     pub(crate) fn finish(&mut self) -> bool {
         // Bytes after a response would become the response to the next visitor.
         self.is_persistent &= self.is_end_stream() && self.input.is_empty();
-        if std::mem::replace(&mut self.read_size, READ_MIN) > READ_MIN {
+        self.read_size = READ_MIN;
+        if std::mem::take(&mut self.is_large) {
             self.input = BytesMut::new();
         }
         self.is_persistent
@@ -190,12 +205,41 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        match &self.upload {
-            // An upload can last longer than its response.
-            Some(_) if self.is_end_stream() => {}
-            Some(upload) => upload.abort(),
-            None if self.is_end_stream() => self.stream.shut_down(),
-            None => {}
+        // An upload can last longer than its response.
+        if self.is_end_stream() {
+            self.stream.set_complete();
+        } else if let Some(upload) = &self.upload {
+            upload.abort();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt as _, DuplexStream, duplex};
+
+    use super::*;
+
+    /// Returns a connection after a complete response, and the end of the target.
+    async fn after_response(bytes: &[u8]) -> (Connection, DuplexStream) {
+        let (near, mut far) = duplex(1024);
+        let mut connection = Connection::new(Box::new(near));
+        far.write_all(bytes).await.expect("written");
+        connection.response(&Method::HEAD).await.expect("a response");
+        (connection, far)
+    }
+
+    #[tokio::test]
+    async fn bytes_after_a_response_never_reach_the_next_request() {
+        let response = "HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n";
+        assert!(!after_response(format!("{response}a").as_bytes()).await.0.finish());
+
+        let (mut connection, mut far) = after_response(response.as_bytes()).await;
+        assert!(connection.finish() && !connection.is_closed());
+        far.write_all(b"a").await.expect("written");
+        while tokio::task::coop::has_budget_remaining() {
+            tokio::task::coop::consume_budget().await;
+        }
+        assert!(connection.is_closed());
     }
 }

@@ -1,16 +1,23 @@
 //! A stream to a target that one task reads, another one writes, and anyone can close.
 
 use std::{
+    future::poll_fn,
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, Wake, Waker},
 };
 
 use bytes::{Buf, BytesMut};
-use futures_util::task::AtomicWaker;
+use futures_util::{FutureExt as _, task::AtomicWaker};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
+use tokio::{
+    io::{AsyncRead as _, AsyncWrite as _, ReadBuf},
+    task::coop::unconstrained,
+};
 use tokio_util::io::{poll_read_buf, poll_write_buf};
 
 use super::ExchangeError;
@@ -22,6 +29,7 @@ pub(crate) struct SharedStream {
     tasks: Arc<Tasks>,
     /// Wakes both tasks, because some streams keep only one waker for both directions.
     waker: Waker,
+    is_complete: AtomicBool,
 }
 
 #[derive(Default)]
@@ -40,7 +48,12 @@ impl Wake for Tasks {
 impl SharedStream {
     pub(super) fn new(io: BoxedIo) -> Self {
         let tasks = Arc::<Tasks>::default();
-        Self { io: Mutex::new(Ok(io)), waker: Arc::clone(&tasks).into(), tasks }
+        Self {
+            io: Mutex::new(Ok(io)),
+            waker: Arc::clone(&tasks).into(),
+            tasks,
+            is_complete: AtomicBool::new(false),
+        }
     }
 
     /// Closes the stream, unless the caller keeps the result. The reader gets `reason`.
@@ -50,14 +63,16 @@ impl SharedStream {
         io.ok()
     }
 
-    /// Tells the target that nothing follows, if that is possible without waiting. TLS servers log its absence as an error.
-    pub(super) fn shut_down(&self) {
-        let _ = self.poll_open(|io, cx| io.poll_shutdown(cx));
+    /// Makes the stream end gracefully when it is dropped.
+    pub(super) fn set_complete(&self) {
+        self.is_complete.store(true, Relaxed);
     }
 
     /// Returns whether the stream is open and has nothing to read.
     pub(crate) fn is_silent(&self) -> bool {
-        self.poll_open(|io, cx| io.poll_read(cx, &mut ReadBuf::new(&mut [0]))).is_pending()
+        let read = poll_fn(|_| self.poll_open(|io, cx| io.poll_read(cx, &mut ReadBuf::new(&mut [0]))));
+        // Tokio would otherwise hide the data from a task that has been busy for long.
+        unconstrained(read).now_or_never().is_none()
     }
 
     pub(super) fn poll_read(
@@ -101,6 +116,15 @@ impl SharedStream {
         match &mut *self.io.lock() {
             Ok(io) => poll(Pin::new(io), &mut Context::from_waker(&self.waker)),
             Err(_) => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+}
+
+impl Drop for SharedStream {
+    /// Tells the target that nothing follows, if that is possible without waiting. TLS servers log its absence as an error.
+    fn drop(&mut self) {
+        if *self.is_complete.get_mut() {
+            let _ = self.poll_open(|io, cx| io.poll_shutdown(cx));
         }
     }
 }

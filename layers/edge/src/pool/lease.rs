@@ -100,9 +100,9 @@ impl Lease {
                         "the target closed the connection, or sent data before the request".to_owned();
                     return Err(SendError::Broken { reason, unsent: Some(body) });
                 }
-                connection.begin(&head, body);
+                connection.begin(&head, body, &self.upstream);
                 connection.response(head.method).await.map_err(|error| match error {
-                    ExchangeError::RequestBody => SendError::RequestBody,
+                    ExchangeError::RequestBody | ExchangeError::Revoked => SendError::RequestBody,
                     error => SendError::Broken { reason: error.to_string(), unsent: None },
                 })
             }

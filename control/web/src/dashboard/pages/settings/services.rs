@@ -65,7 +65,7 @@ pub(super) async fn show(ctx: PageContext, kind: ServiceKind) -> Shown {
         #live-connections {
             @for (position, connection) in connections.iter().enumerate() { (details(&ctx, position, connection)) }
             @if connections.is_empty() {
-                (section("Connection of the cluster", html! {}, html! {
+                (section("Connection of the cluster", "", html! {
                     p { (state(Tone::Off, "not connected", None)) }
                     p.soft { "The cluster also works without " (kind) "." }
                 }))
