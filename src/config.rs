@@ -111,6 +111,8 @@ pub struct Config {
     pub https: Vec<SocketAddr>,
     /// Addresses for HTTP, which redirects to HTTPS.
     pub http: Vec<SocketAddr>,
+    /// Whether the edge also serves HTTP/3, on the UDP ports with the addresses for HTTPS.
+    pub http3: bool,
     /// The HTTPS port for visitors, if a proxy on this host forwards it to the edge.
     pub public_port: Option<u16>,
     /// Limits and timeouts of the edge.

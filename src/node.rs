@@ -383,6 +383,9 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     })
 }
 
+/// Label from which the keys of QUIC's stateless resets are derived.
+const QUIC_RESETS: &str = "quic stateless resets";
+
 /// Starts DNS, tunnels and the edge. `first` is the first state that contains this node.
 async fn start_layers(
     core: &Core,
@@ -451,6 +454,9 @@ async fn start_layers(
     tasks.spawn("gate", gate.clone().run(shutdown.clone()));
     let host = ControlHost::new(control.clone(), &gate, api, &core.ctx, shutdown.clone());
     certify_addresses(&mut edge, core, &keyring.now(), first);
+    if core.config.http3 {
+        edge.enable_http3(keyring.now().derive_one(QUIC_RESETS).as_slice());
+    }
     let traefik = match core.config.traefik.clone() {
         Some(config) => Some(TraefikSync {
             client: edge.bind_traefik(config.link.clone())?,

@@ -14,6 +14,7 @@ mod cases;
 mod datagrams;
 mod dns;
 mod hosts;
+mod http3;
 mod import;
 mod issuance;
 mod keyring;

@@ -254,6 +254,16 @@ impl Node {
         process.terminate(limit)
     }
 
+    /// Adds HTTP/3 to the configuration. Earlier versions don't know the key. It takes effect at the next start.
+    ///
+    /// # Errors
+    /// The file can't be read or written.
+    pub fn enable_http3(&self) -> Result<()> {
+        let text = std::fs::read_to_string(self.config())?.replace("[edge]\n", "[edge]\nhttp3 = true\n");
+        std::fs::write(self.config(), text)
+            .with_context(|| format!("cannot write {}", self.config().display()))
+    }
+
     /// Writes the configuration again, for example after a change of the address. It takes effect at the next start.
     ///
     /// # Errors

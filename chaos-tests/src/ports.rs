@@ -37,8 +37,8 @@ impl Ports {
         [self.https, self.http, self.dns, self.peers]
     }
 
-    fn udp(&self) -> [u16; 2] {
-        [self.dns, self.tunnel]
+    fn udp(&self) -> [u16; 3] {
+        [self.https, self.dns, self.tunnel]
     }
 
     /// Returns a port that is in use on one of these addresses, if there is one.

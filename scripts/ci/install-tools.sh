@@ -6,7 +6,7 @@
 set -euo pipefail
 
 # command:package
-NEEDED=(cc:gcc make:make curl:curl dig:dnsutils jq:jq sqlite3:sqlite3 ip:iproute2 nft:nftables ps:procps nsd:nsd unbound:unbound pebble:pebble promtool:prometheus wireguard-go:wireguard-go dnsviz:dnsviz ethtool:ethtool file:file patch:patch systemd-analyze:systemd mmdebstrap:mmdebstrap openssl:openssl python3:python3 pgrep:procps initdb:postgresql pgbouncer:pgbouncer redis-cli:redis-server chromium:chromium chromium-headless-shell:chromium-headless-shell node:nodejs npm:npm)
+NEEDED=(cc:gcc make:make curl:curl dig:dnsutils jq:jq sqlite3:sqlite3 ip:iproute2 nft:nftables ps:procps nsd:nsd unbound:unbound pebble:pebble promtool:prometheus wireguard-go:wireguard-go dnsviz:dnsviz ethtool:ethtool file:file patch:patch systemd-analyze:systemd mmdebstrap:mmdebstrap openssl:openssl python3:python3 pgrep:procps initdb:postgresql pgbouncer:pgbouncer redis-cli:redis-server chromium:chromium chromium-headless-shell:chromium-headless-shell gtlsclient:ngtcp2-client node:nodejs npm:npm)
 # These are installed only if their command is named.
 [[ $# -eq 0 ]] || NEEDED+=(qemu-system-x86_64:qemu-system-x86 busybox:busybox-static depmod:kmod xz:xz-utils)
 

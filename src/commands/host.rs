@@ -29,6 +29,13 @@ http = [\"127.0.0.1:7480\"]
 public_port = 443
 ";
 
+/// The section of all other new configurations.
+const WITH_HTTP3: &str = "
+[edge]
+# Browsers can also use HTTP/3, on UDP port 443. If a firewall blocks it, they use TCP.
+http3 = true
+";
+
 /// Settings of this host for a new configuration.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct HostArgs {
@@ -83,7 +90,7 @@ impl Host {
         }
         anyhow::ensure!(
             !args.behind_web_server || config.public_port.is_some(),
-            "{} contradicts --behind-web-server: add these lines, or leave the option out\n{BEHIND_WEB_SERVER}",
+            "{} contradicts --behind-web-server: use this section instead of its [edge], or leave the option out\n{BEHIND_WEB_SERVER}",
             path.display()
         );
         Ok(Some(Self { config, is_new: text.starts_with(MARK), text: None }))
@@ -110,7 +117,7 @@ impl Host {
         };
         let text = file(&name, &addresses, args.region.as_ref(), interfaces.main_address(true))
             + &tunnel_section(args)
-            + if args.behind_web_server { BEHIND_WEB_SERVER } else { "" };
+            + if args.behind_web_server { BEHIND_WEB_SERVER } else { WITH_HTTP3 };
         let config = Config::of_host(&text, path)?;
         Ok(Self { config, is_new: true, text: Some(text) })
     }

@@ -295,12 +295,13 @@ fn welcome(zone: &HostName, config: &Config, is_public: bool, prepared: &Prepare
     } else {
         "The cluster issues its own certificates. `pangolinctl ca` prints the one to trust.".to_owned()
     };
+    let http3 = if config.http3 { "443 and " } else { "" };
     let records = records_step(zone, config);
     let joins: Vec<String> = tokens.iter().map(|token| format!("sudo pangolinctl join {token}")).collect();
     format!(
         "The node runs. Next:
 
-1. Open these ports of {address}: TCP 80 and 443, UDP 51820, and TCP 7420 for further nodes.{forwarded}
+1. Open these ports of {address}: TCP 80 and 443, UDP {http3}51820, and TCP 7420 for further nodes.{forwarded}
 
 2. {records}
 

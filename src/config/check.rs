@@ -236,6 +236,18 @@ impl V1 {
             return Err(bad("edge.https", "connectors and users need at least one address".into()));
         }
         let public_port = self.edge.public_port.map(std::num::NonZeroU16::get);
+        let http3 = self.edge.http3.unwrap_or_default();
+        if http3 && public_port.is_some() {
+            let reason = "HTTP/3 does not work behind the proxy that edge.public_port describes: remove one of the two keys";
+            return Err(bad("edge.http3", reason.into()));
+        }
+        if http3 && https.iter().any(|address| address.port() == tunnel_listen.port()) {
+            let reason = format!(
+                "tunnel.listen already uses UDP port {}: change it, or remove this key",
+                tunnel_listen.port()
+            );
+            return Err(bad("edge.http3", reason));
+        }
         let traefik = self.traefik.map(|section| section.check(&https, public_port)).transpose();
         let traefik = traefik.map_err(|(key, reason)| bad(key, reason))?;
         let LocalTargetsSection { allow, deny } = self.local_targets;
@@ -261,6 +273,7 @@ impl V1 {
             check_ports: self.node.check_ports.unwrap_or(true),
             https,
             http,
+            http3,
             public_port,
             traefik,
             edge_limits,

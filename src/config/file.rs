@@ -77,6 +77,7 @@ pub(super) struct PeerSection {
 pub(super) struct EdgeSection {
     pub(super) https: Option<Vec<SocketAddr>>,
     pub(super) http: Option<Vec<SocketAddr>>,
+    pub(super) http3: Option<bool>,
     pub(super) public_port: Option<NonZeroU16>,
     pub(super) request_timeout: Option<u32>,
     pub(super) response_timeout: Option<u32>,
@@ -214,6 +215,7 @@ impl V1 {
         self.edge = EdgeSection {
             https: Some(config.https.clone()),
             http: Some(config.http.clone()),
+            http3: Some(config.http3),
             public_port: self.edge.public_port,
             request_timeout: seconds(config.edge_limits.request_timeout),
             response_timeout: seconds(config.edge_limits.response_timeout),

@@ -16,6 +16,7 @@ fn a_name_and_an_address_are_sufficient() {
     assert_eq!(config.peer_advertise, "192.0.2.1:7420".parse().expect("an address"));
     assert_eq!(config.tunnel_endpoint, "192.0.2.1:51820");
     assert_eq!(config.https, ["192.0.2.1:443".parse().expect("an address")]);
+    assert!(!config.http3);
 }
 
 #[test]
@@ -67,6 +68,8 @@ fn errors_contain_the_key_of_invalid_values() {
         (format!("{MINIMAL}[tunnel]\ninterface = \"a/b\"\n"), "tunnel.interface"),
         (format!("{MINIMAL}[tunnel]\nendpoint = \"host\"\n"), "tunnel.endpoint"),
         (format!("{MINIMAL}[edge]\nhttps = []\n"), "edge.https"),
+        (format!("{MINIMAL}[edge]\nhttp3 = true\npublic_port = 443\n"), "edge.http3"),
+        (format!("{MINIMAL}[edge]\nhttp3 = true\n[tunnel]\nlisten = \"0.0.0.0:443\"\n"), "edge.http3"),
         (format!("{MINIMAL}[edge]\nrequest_timeout = 0\n"), "edge.request_timeout"),
         (format!("{MINIMAL}[edge]\nstream_timeout = 604801\n"), "edge.stream_timeout"),
         (format!("{MINIMAL}[dns]\nlisten = [\"192.0.2.1:53\", \"0.0.0.0:53\"]\n"), "dns.listen"),

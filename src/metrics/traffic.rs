@@ -160,9 +160,11 @@ fn edge(page: &Page, state: &ClusterState, edge: &EdgeCounters) -> Result<(), pr
             "Failed TLS handshakes, including those for unknown server names.",
             edge.failed_handshakes,
         ),
+        ("pangolin_edge_http3_requests_total", "Requests that arrived over HTTP/3.", edge.http3_requests),
     ] {
         page.counter(name, help, count)?;
     }
+    page.gauge("pangolin_edge_http3", "1 if the node accepts HTTP/3.", f64::from(u8::from(edge.has_http3)))?;
     page.gauge("pangolin_edge_connections", "Open client connections.", edge.active_connections as f64)
 }
 

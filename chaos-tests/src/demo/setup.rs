@@ -73,6 +73,9 @@ impl DemoCluster {
         steps.begin("creating the cluster with the first node");
         let mut cluster = Cluster::prepare(options)?;
         keep_dns_queries_local(&cluster)?;
+        for node in &cluster.nodes {
+            node.enable_http3()?;
+        }
         cluster.init().await?;
         for node in 1..cluster.nodes.len() {
             steps.begin(&format!("adding node {} with a join token", cluster.nodes[node].name));

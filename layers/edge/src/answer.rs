@@ -37,6 +37,8 @@ pub(crate) struct ClientConnection {
     context: Arc<EdgeContext>,
     peer: SocketAddr,
     origin: Origin,
+    /// Whether responses can announce HTTP/3.
+    can_use_http3: bool,
     fields: ClientFields,
     /// Server name of the TLS handshake.
     name: Box<str>,
@@ -70,7 +72,7 @@ impl ClientConnection {
     pub(crate) fn new(
         context: &Arc<EdgeContext>,
         (peer, permit): (SocketAddr, Permit),
-        origin: Origin,
+        (origin, can_use_http3): (Origin, bool),
         tls: TlsSession<'_>,
         activity: &Arc<Activity>,
     ) -> Self {
@@ -78,6 +80,7 @@ impl ClientConnection {
             context: Arc::clone(context),
             peer,
             origin,
+            can_use_http3,
             fields: ClientFields::new(peer),
             name: tls.name.into(),
             was_asked: tls.was_asked,
@@ -253,6 +256,7 @@ impl ClientConnection {
         if route.access.is_some() {
             access::clean_set_cookies(response.headers_mut());
         }
+        self.context.http3.announce(response.headers_mut(), host, self.can_use_http3);
         route.response_fields.apply(response.headers_mut());
         if let Some(negotiation) = negotiation {
             negotiation.apply(&mut response, &self.context.compressors, trace);
@@ -300,6 +304,7 @@ impl ClientConnection {
         fields.insert(headers::REQUEST_ID, id.clone());
         fields.insert(header::HOST, host.value.clone());
         let mut response = self.context.local.call(request, client).await;
+        self.context.http3.announce(response.headers_mut(), host, self.can_use_http3);
         // hyper sets the version that the client uses.
         *response.version_mut() = Version::HTTP_11;
         response

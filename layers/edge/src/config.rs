@@ -45,14 +45,14 @@ pub struct Limits {
     pub header_count: usize,
     /// Time from accepting a connection to the end of the TLS handshake. Default 10 s.
     pub handshake_timeout: Duration,
-    /// Time from the first to the last byte of an HTTP/1 header section. Default 15 s.
+    /// Time from the first to the last byte of an HTTP/1 or HTTP/3 header section. Default 15 s.
     pub header_timeout: Duration,
     /// How long a connection can be without requests. Default 75 s: longer than browsers keep connections for reuse.
     pub idle_timeout: Duration,
     /// How long a client can pause while it sends a request. Default 60 s. For HTTP/2 requests of unknown length,
     /// such as those of gRPC, `stream_timeout` applies instead.
     pub request_timeout: Duration,
-    /// Maximum number of concurrent HTTP/2 requests on one connection. Default 128.
+    /// Maximum number of concurrent HTTP/2 or HTTP/3 requests on one connection. Default 128.
     pub streams_per_connection: u32,
     /// How long a target can take to read more of a request, or to begin its response. Default 600 s: some reports
     /// take minutes, and broken connections are detected immediately.

@@ -16,6 +16,7 @@ use crate::{
     counters::Counters,
     gate::Gate,
     headers,
+    http3::Http3,
     limits::ConnectionLimiter,
     local_service::LocalService,
     page::RenderPage,
@@ -47,6 +48,7 @@ pub(crate) struct EdgeContext {
     pub(crate) tls: Arc<ServerConfig>,
     /// Whether clients that send no server name get a certificate.
     pub(crate) has_own_certificate: bool,
+    pub(crate) http3: Http3,
     /// The Traefik on this host, if the node uses one.
     pub(crate) traefik: Option<Traefik>,
     /// Cancelled when the edge starts to accept clients.

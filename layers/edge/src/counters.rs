@@ -33,6 +33,10 @@ pub struct EdgeCounters {
     pub refused_connections: u64,
     /// Failed TLS handshakes, including those with unknown server names.
     pub failed_handshakes: u64,
+    /// Requests that arrived over HTTP/3.
+    pub http3_requests: u64,
+    /// Whether the edge accepts and announces HTTP/3 now.
+    pub has_http3: bool,
 }
 
 /// The current counters. Requests only use atomics. The map is locked once per connection to a target.
@@ -43,6 +47,7 @@ pub(crate) struct Counters {
     pub(crate) retries: AtomicU64,
     pub(crate) refused_connections: AtomicU64,
     pub(crate) failed_handshakes: AtomicU64,
+    pub(crate) http3_requests: AtomicU64,
     paths: Mutex<BTreeMap<(SiteId, Via), Arc<AtomicU64>>>,
 }
 
@@ -57,7 +62,7 @@ impl Counters {
         Arc::clone(self.paths.lock().entry((site, via)).or_default())
     }
 
-    pub(crate) fn read(&self, active_connections: u64) -> EdgeCounters {
+    pub(crate) fn read(&self, active_connections: u64, has_http3: bool) -> EdgeCounters {
         let mut by_class = [0; 5];
         for (sum, counter) in by_class.iter_mut().zip(&self.by_class) {
             *sum = counter.load(Relaxed);
@@ -71,6 +76,8 @@ impl Counters {
             active_connections,
             refused_connections: self.refused_connections.load(Relaxed),
             failed_handshakes: self.failed_handshakes.load(Relaxed),
+            http3_requests: self.http3_requests.load(Relaxed),
+            has_http3,
         }
     }
 }

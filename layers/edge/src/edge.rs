@@ -44,6 +44,7 @@ use crate::{
     dial::{BoxedIo, Dialer, Via},
     error::{EdgeError, EdgeProblem},
     gate::Gate,
+    http3::{self, Http3},
     limits::ConnectionLimiter,
     listen,
     local_service::LocalService,
@@ -77,6 +78,7 @@ pub struct BoundEdge {
     http: Vec<(SocketAddr, Socket)>,
     tls: ServerConfig,
     has_own_certificate: bool,
+    http3: Http3,
     tickets: Arc<Tickets>,
     snapshot: Arc<ArcSwap<Snapshot>>,
     upstream_tls: UpstreamTls,
@@ -119,6 +121,7 @@ impl BoundEdge {
             node_header,
             tls,
             has_own_certificate: false,
+            http3: Http3::default(),
             tickets,
             snapshot,
             upstream_tls: UpstreamTls::new()?,
@@ -148,6 +151,12 @@ impl BoundEdge {
         self.tls.cert_resolver = Arc::new(Resolver { snapshot: Arc::clone(&self.snapshot), own });
         self.has_own_certificate = true;
         Ok(())
+    }
+
+    /// Also serves HTTP/3, on the UDP ports with the addresses of HTTPS. The edge binds them when it runs, and works without
+    /// them if that fails. If `secret` is the same after a restart, clients learn at once that their connections are lost.
+    pub fn enable_http3(&mut self, secret: &[u8]) {
+        self.http3 = Http3::new(&self.local_addrs().https, &self.config.node_name, secret);
     }
 
     /// Returns the addresses on which it listens.
@@ -186,6 +195,7 @@ impl BoundEdge {
             node_header: self.node_header,
             tls: Arc::new(self.tls),
             has_own_certificate: self.has_own_certificate,
+            http3: self.http3,
             traefik,
             serving: CancellationToken::new(),
             stop: CancellationToken::new(),
@@ -346,7 +356,11 @@ impl Edge {
     /// can then open the free ones, even if it has seen a program on them before. Blocks, and needs a Tokio runtime.
     #[must_use]
     pub fn check_ports(&self, ports: &[PortKind], is_dry_run: bool) -> Vec<(PortKind, String)> {
-        foreign::check(&self.0.open_ports, ports, is_dry_run)
+        // HTTP/3 releases its port when a resource publishes it.
+        let http3 = &self.0.context.http3;
+        let is_own = |port: &PortKind| http3.is_listening() && http3.ports().any(|own| own == *port);
+        let ports: Vec<PortKind> = ports.iter().copied().filter(|port| !is_own(port)).collect();
+        foreign::check(&self.0.open_ports, &ports, is_dry_run)
     }
 
     /// Returns the ports that can't be opened, with the reason. The edge retries them every second, except those of other
@@ -400,7 +414,8 @@ impl Edge {
     /// Returns the counters since the start.
     #[must_use]
     pub fn counters(&self) -> EdgeCounters {
-        self.0.context.counters.read(self.0.context.limiter.open() as u64)
+        let context = &self.0.context;
+        context.counters.read(context.limiter.open() as u64, context.http3.is_listening())
     }
 }
 
@@ -438,6 +453,7 @@ impl EdgeTask {
         let _stop = context.stop.clone().drop_guard();
         let _close = context.close.clone().drop_guard();
         let mut listeners = spawn_listeners(context, https, http, for_traefik);
+        context.background.spawn(http3::listen(Arc::clone(context)));
         let mut watching = pin!(open::watch(context));
         let ended = tokio::select! {
             () = shutdown.cancelled() => Ok(()),

@@ -37,6 +37,7 @@ mod headers;
 mod health_record;
 mod hello;
 mod http1;
+mod http3;
 mod limits;
 mod listen;
 mod local_service;

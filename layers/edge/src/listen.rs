@@ -1,6 +1,10 @@
 //! Listening sockets, and options of accepted connections.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{
+    io,
+    net::{SocketAddr, UdpSocket},
+    time::Duration,
+};
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::TcpStream;
@@ -9,6 +13,8 @@ use crate::error::EdgeError;
 
 /// Maximum number of connections that wait to be accepted. The kernel limits it to `net.core.somaxconn`.
 pub(crate) const BACKLOG: i32 = 1024;
+/// Receive buffer of the kernel for a UDP socket, in bytes: enough for a burst of a few thousand datagrams.
+const RECEIVE_BUFFER: usize = 4 << 20;
 /// Pause after accepting a connection failed because a resource is exhausted, such as file descriptors or memory.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// TCP keepalive: time without data before the first probe. After three probes without a response, the connection is
@@ -48,6 +54,19 @@ fn open(address: SocketAddr) -> io::Result<Socket> {
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     Ok(socket)
+}
+
+/// Binds a UDP socket that does not block.
+pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    // The kernel limits it to `net.core.rmem_max`.
+    let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER);
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
 }
 
 /// Returns whether the client closed the connection before it was accepted.

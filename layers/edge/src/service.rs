@@ -38,6 +38,7 @@ use crate::{
     context::EdgeContext,
     counters::bump,
     hello::ClientHello,
+    http3,
     limits::Permit,
     plain,
     ports::{IncomingConnection, PrefixedStream, proxy_connection},
@@ -129,7 +130,10 @@ pub(crate) async fn serve_http(
         chain: session.peer_certificates(),
     };
     let activity = Arc::new(Activity::new(Instant::now()));
-    let client = Arc::new(ClientConnection::new(&context, (peer, permit), origin, tls, &activity));
+    let is_direct =
+        origin == Origin::Direct && http3::is_direct(&context, stream.get_ref().0.inner().socket());
+    let client =
+        Arc::new(ClientConnection::new(&context, (peer, permit), (origin, is_direct), tls, &activity));
     let io = TokioIo::new(ClientStream::new(
         stream,
         |tls| tls.get_ref().0.inner().socket(),

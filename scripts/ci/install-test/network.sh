@@ -2,7 +2,7 @@
 # The network of the installation test: hosts, routers, and the links between them. Sourced by story.sh.
 
 # The ports of a node, as in docs/installation.md.
-NODE_TCP=53,80,443,7420,7421,7422 NODE_UDP=53,51820
+NODE_TCP=53,80,443,7420,7421,7422 NODE_UDP=53,443,51820
 RESOLVER=203.0.113.54
 
 # machine NAME...: a network namespace for each.

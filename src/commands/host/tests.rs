@@ -98,3 +98,13 @@ fn a_node_behind_a_web_server_has_only_local_http_ports() {
     assert!(config.https.iter().chain(&config.http).all(|address| address.ip().is_loopback()));
     assert_eq!(config.public_port, Some(443));
 }
+
+#[test]
+fn new_nodes_use_http3_unless_they_are_behind_a_web_server() {
+    for behind_web_server in [false, true] {
+        let (name, addresses) = (Some(slug("n1")), vec![ip("127.0.0.1")]);
+        let args = HostArgs { name, addresses, behind_web_server, ..HostArgs::default() };
+        let host = Host::new(Path::new("pangolin.toml"), &args, None, &[]).expect("a configuration");
+        assert_eq!(host.config.http3, !behind_web_server);
+    }
+}

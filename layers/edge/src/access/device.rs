@@ -43,13 +43,18 @@ impl DeviceControl {
         Self { authorities: Arc::clone(authorities), verifier: builder.build().ok(), tls: OnceLock::new() }
     }
 
+    /// Returns the issuers whose certificates browsers offer.
+    pub(crate) fn issuers(&self) -> Vec<DistinguishedName> {
+        let others = self.verifier.iter().flat_map(|verifier| verifier.root_hint_subjects()).cloned();
+        std::iter::once(DEVICE_ISSUER.to_vec().into()).chain(others).collect()
+    }
+
     /// Returns the usual TLS settings with a request for a certificate. They neither issue nor accept session tickets: a resumed
     /// session would skip the request, and a copy of a ticket would replace the key of the device.
     pub(crate) fn tls(&self, usual: &ServerConfig) -> Option<Arc<ServerConfig>> {
         let create = || {
             let provider = Arc::clone(usual.crypto_provider());
-            let others = self.verifier.iter().flat_map(|verifier| verifier.root_hint_subjects()).cloned();
-            let issuers = std::iter::once(DEVICE_ISSUER.to_vec().into()).chain(others).collect();
+            let issuers = self.issuers();
             let verifier = AnyCertificate { issuers, algorithms: provider.signature_verification_algorithms };
             let builder =
                 ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;

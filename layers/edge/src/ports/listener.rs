@@ -7,7 +7,7 @@ use std::{
 };
 
 use pangolin_core::model::traffic::PortKind;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::Socket;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;
 
@@ -23,9 +23,6 @@ use crate::{
     listen::{self, ACCEPT_PAUSE},
     request_log::Trace,
 };
-
-/// Receive buffer of the kernel, in bytes: enough for a burst of a few thousand datagrams.
-const RECEIVE_BUFFER: usize = 4 << 20;
 
 /// Binds a port on every address, and serves it when the edge accepts clients. The error contains a solution.
 pub(super) fn open(
@@ -84,18 +81,8 @@ pub(super) fn try_bind(kind: PortKind, ip: IpAddr) -> Result<(), EdgeError> {
 }
 
 fn bind_udp(address: SocketAddr) -> Result<Arc<PortSocket>, EdgeError> {
-    let open = || -> io::Result<PortSocket> {
-        let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-        if address.is_ipv6() {
-            socket.set_only_v6(true)?;
-        }
-        // The kernel limits it to `net.core.rmem_max`.
-        let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER);
-        socket.set_nonblocking(true)?;
-        socket.bind(&address.into())?;
-        PortSocket::new(UdpSocket::from_std(socket.into())?)
-    };
-    open().map(Arc::new).map_err(|error| listen::problem(address, error))
+    let socket = listen::bind_udp(address).and_then(UdpSocket::from_std).and_then(PortSocket::new);
+    socket.map(Arc::new).map_err(|error| listen::problem(address, error))
 }
 
 /// Accepts connections until the port is closed or the edge stops.

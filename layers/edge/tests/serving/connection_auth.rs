@@ -220,3 +220,12 @@ async fn idle_private_connections_leave_room_for_other_visitors() {
     lab.publish(HOST, Method::Http, 2, &[]);
     wait_until("a removed target has no connections", || open.load(Relaxed) == 0).await;
 }
+
+#[tokio::test]
+async fn http3_clients_must_repeat_a_handshake_over_http1() {
+    let mut lab = Lab::with_http3(pangolin_edge::Limits::default()).await;
+    lab.publish(HOST, Method::Http, 1, &[&[(Via::Local, start_target().await.0)]]);
+    let mut client = lab.http3(HOST).await.expect("a handshake");
+    let result = client.ask(("GET", "/"), &[("authorization", "NTLM begin ann")], &[]).await;
+    assert_eq!(crate::http3_client::reset_code(&result), Some(h3::error::Code::H3_VERSION_FALLBACK));
+}

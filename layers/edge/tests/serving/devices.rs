@@ -9,6 +9,7 @@ use std::{
 };
 
 use pangolin_core::{access::AccessSettings, model::Der, record::Method};
+use pangolin_edge::Limits;
 use pangolin_peer::keys::{IssuedDevice, read_client_certificate};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustls::{
@@ -112,6 +113,33 @@ async fn connections_and_sessions_from_before_the_requirement_are_replaced() {
             assert_eq!((is_resumed, client.get("/").await.status.as_u16()), (false, status));
         }
     }
+}
+
+#[tokio::test]
+async fn http3_asks_for_the_same_names_and_does_not_resume_their_sessions() {
+    let (over_tcp, target) = lab_for_devices().await;
+    let mut lab = Lab::with_http3(Limits::default()).await;
+    lab.publish_local(HOST, Method::Http, 1, &target);
+    lab.publish_local(OTHER, Method::Http, 2, &target);
+    lab.plan = over_tcp.plan.clone();
+    lab.apply();
+    let device = add_device(&lab, "ann@example.com");
+    let (with_device, keychain) = config(b"h3", &[&device.certificate], &device.key_pkcs8);
+    let mut earlier = lab.http3_with(HOST, &with_device).await.expect("a handshake");
+    assert_eq!(earlier.get("/").await.status, 200);
+    require_device(&mut lab);
+    assert_eq!(earlier.get("/").await.status, 421);
+    assert!(earlier.ask(("GET", "/"), &[], &[]).await.is_err(), "the connection is closed");
+
+    let mut shared = lab.http3_with(OTHER, &with_device).await.expect("a handshake");
+    assert_eq!(shared.get("/").await.status, 200);
+    shared.host = HOST.into();
+    assert_eq!((shared.get("/").await.status.as_u16(), keychain.asked.load(Relaxed)), (421, 0));
+    for asked in [1, 2] {
+        let mut client = lab.http3_with(HOST, &with_device).await.expect("a handshake");
+        assert_eq!((client.get("/").await.status.as_u16(), keychain.asked.load(Relaxed)), (200, asked));
+    }
+    assert_eq!(lab.http3(HOST).await.expect("a handshake").get("/").await.text(), "device_required\n");
 }
 
 #[tokio::test]

@@ -418,8 +418,21 @@ impl Lab {
 
     pub(crate) fn with(limits: Limits) -> Self {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        Self::run(BoundEdge::bind(EdgeConfig { http: vec![any], limits, ..config(any) }).expect("an edge"))
+    }
+
+    /// It has its own loopback address, because a port that is free for TCP might be in use for UDP.
+    pub(crate) async fn with_http3(limits: Limits) -> Self {
+        let any = SocketAddr::from(([127, 3, rand::random(), rand::random::<u8>() | 1], 0));
         let config = EdgeConfig { http: vec![any], limits, ..config(any) };
         let mut bound = BoundEdge::bind(config).expect("an edge");
+        bound.enable_http3(b"secret");
+        let lab = Self::run(bound);
+        wait_until("the edge accepts HTTP/3", || lab.edge.counters().has_http3).await;
+        lab
+    }
+
+    fn run(mut bound: BoundEdge) -> Self {
         let own = make_certificate(&["127.0.0.1"]);
         bound.set_own_certificate(&[own.chain], &own.key).expect("a certificate");
         let addresses = bound.local_addrs();

@@ -7,6 +7,8 @@ mod compression;
 mod connection_auth;
 mod devices;
 mod failover;
+mod http3;
+mod http3_client;
 mod http_rules;
 mod lab;
 mod lifecycle;

@@ -23,7 +23,7 @@ use tokio::{
 
 use crate::lab::{Lab, Target, TargetProtocol, connect, in_time, make_certificate, name, wait_until};
 
-const HOST: &str = "raw.test.example";
+pub(crate) const HOST: &str = "raw.test.example";
 const WEB: &str = "app.test.example";
 
 /// Returns a port that is probably free, below the range that the system uses for outgoing connections.
@@ -69,7 +69,7 @@ async fn start_refusing_target() -> SocketAddr {
 }
 
 /// Starts a UDP target that returns each datagram with its name in front.
-async fn start_udp_target(name: &'static str) -> SocketAddr {
+pub(crate) async fn start_udp_target(name: &'static str) -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let at = socket.local_addr().expect("an address");
     tokio::spawn(async move {
@@ -83,7 +83,7 @@ async fn start_udp_target(name: &'static str) -> SocketAddr {
 }
 
 /// Adds a port to the plan, with one target for each address.
-fn plan(lab: &mut Lab, resource: u16, kind: PortKind, rules: PortRules, targets: &[SocketAddr]) {
+pub(crate) fn plan(lab: &mut Lab, resource: u16, kind: PortKind, rules: PortRules, targets: &[SocketAddr]) {
     let method = if matches!(kind, PortKind::Udp(_)) { Method::Udp } else { Method::Tcp };
     let planned = (resource..).zip(targets).map(|(port, at)| {
         lab.dialer.set(port, &[(Via::Local, *at)]);

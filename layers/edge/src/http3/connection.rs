@@ -1,0 +1,188 @@
+//! Serves one HTTP/3 connection: its handshake, its requests, and its end.
+
+use std::{
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use quinn::Incoming;
+use rustls::pki_types::CertificateDer;
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    time::{sleep, timeout},
+};
+use tokio_util::task::TaskTracker;
+
+use super::{
+    request,
+    streams::{EXCESSIVE_LOAD, NO_ERROR, REQUEST_REJECTED, Streams},
+    tls::Handshake,
+};
+use crate::{
+    accept::admit_client,
+    answer::{ClientConnection, TlsSession},
+    body::RunningRequest,
+    connection::{Activity, LINGER, TimeoutStatus},
+    context::EdgeContext,
+    counters::bump,
+    limits::Permit,
+    traefik::Origin,
+};
+
+/// After this number of requests, the client must open another connection. h3 and quinn keep some bytes for each stream
+/// that was reset, until the connection ends.
+const REQUESTS_MAX: u32 = 10_000;
+/// How often to check the address of the client.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client can delay an acknowledgement by default (RFC 9000 §18.2).
+const ACK_DELAY: Duration = Duration::from_millis(25);
+
+type Server = h3::server::Connection<Streams, Bytes>;
+
+/// What a client occupies during its handshake.
+pub(super) enum Admission {
+    Validated(Permit),
+    /// The address might be forged.
+    Unvalidated(OwnedSemaphorePermit),
+}
+
+/// What the requests of a connection share.
+pub(super) struct Connection {
+    pub(super) context: Arc<EdgeContext>,
+    pub(super) client: ClientConnection,
+    /// Requests, and uploads that last longer than their response.
+    pub(super) requests: TaskTracker,
+    quic: quinn::Connection,
+    /// The address of the client during the handshake.
+    address: IpAddr,
+    activity: Arc<Activity>,
+}
+
+/// Serves a client until its connection ends, a timeout expires, or the edge closes.
+pub(super) async fn serve(context: Arc<EdgeContext>, incoming: Incoming, admission: Admission) {
+    let opening = timeout(context.limits.handshake_timeout, open(&context, incoming, admission));
+    let (connection, mut server) = match context.stop.run_until_cancelled(opening).await {
+        Some(Ok(Some(opened))) => opened,
+        Some(Err(_)) => return bump(&context.counters.failed_handshakes),
+        Some(Ok(None)) | None => return,
+    };
+    let serving = async {
+        connection.accept_requests(&mut server).await;
+        connection.shut_down(&mut server).await;
+    };
+    tokio::select! {
+        biased;
+        () = context.close.cancelled() => {}
+        () = connection.activity.aborted() => {}
+        _ = connection.quic.closed() => {}
+        () = connection.moved() => {}
+        () = serving => {}
+    }
+    connection.quic.close(NO_ERROR, b"");
+}
+
+/// Completes the handshakes of QUIC and HTTP/3.
+async fn open(
+    context: &Arc<EdgeContext>,
+    incoming: Incoming,
+    admission: Admission,
+) -> Option<(Arc<Connection>, Server)> {
+    let (peer, handshake) = (incoming.remote_address(), Handshake::new(context));
+    let connecting = async { incoming.accept_with(Arc::new(handshake.config().ok()?)).ok()?.await.ok() };
+    let Some(quic) = connecting.await else {
+        bump(&context.counters.failed_handshakes);
+        return None;
+    };
+    let permit = match admission {
+        Admission::Validated(permit) => Some(permit),
+        // Only the owner of the address can complete a handshake.
+        Admission::Unvalidated(_slot) => admit_client(context, peer.ip()),
+    };
+    let Some(permit) = permit else {
+        quic.close(EXCESSIVE_LOAD, b"too many connections");
+        return None;
+    };
+    let limit = u64::from(context.limits.header_list_size());
+    let mut builder = h3::server::builder();
+    builder.max_field_section_size(limit).send_grease(false);
+    let server = builder.build(Streams::new(&quic, limit)).await.ok()?;
+    let chain = quic.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
+    let chain = chain.as_deref().map(Vec::as_slice);
+    let tls = TlsSession { name: handshake.name(), was_asked: handshake.asks(), chain };
+    let activity = Arc::new(Activity::new(Instant::now()));
+    let connection = Connection {
+        context: Arc::clone(context),
+        client: ClientConnection::new(context, (peer, permit), (Origin::Direct, true), tls, &activity),
+        requests: TaskTracker::new(),
+        quic,
+        address: peer.ip(),
+        activity,
+    };
+    Some((Arc::new(connection), server))
+}
+
+impl Connection {
+    /// Starts a task for each request, until the connection must not accept further ones.
+    async fn accept_requests(self: &Arc<Self>, server: &mut Server) {
+        let mut accepted = 0;
+        while accepted < REQUESTS_MAX
+            && let TimeoutStatus::Wait(wait) =
+                self.activity.check_timeouts(self.context.limits.idle_timeout, None)
+        {
+            let next = tokio::select! {
+                biased;
+                () = self.activity.retired() => return,
+                () = self.context.stop.cancelled() => return,
+                next = server.accept() => next,
+                () = sleep(wait) => continue,
+            };
+            let (Ok(Some(resolver)), Some(stream)) = (next, server.inner.conn.accepted.take()) else {
+                return;
+            };
+            if self.has_moved() {
+                stream.reset(REQUEST_REJECTED);
+                return;
+            }
+            accepted += 1;
+            let running = RunningRequest::begin(&self.activity);
+            let serving = request::serve(Arc::clone(self), resolver, stream, running);
+            self.requests.spawn(serving);
+        }
+    }
+
+    /// Sends GOAWAY, and waits for the open requests. The client can repeat later ones on another connection.
+    async fn shut_down(&self, server: &mut Server) {
+        // The frame contains the first stream that is not served: one after the last accepted.
+        let _ = timeout(self.context.limits.header_timeout, server.shutdown(1)).await;
+        self.requests.close();
+        let finished = async {
+            self.requests.wait().await;
+            // Closing discards what was not sent yet, such as GOAWAY and the resets of streams.
+            sleep(LINGER.min(self.quic.rtt() * 2 + ACK_DELAY)).await;
+        };
+        // h3 would still accept the stream that the frame names.
+        let rejecting = async {
+            while let Ok((mut response, _)) = self.quic.accept_bi().await {
+                let _ = response.reset(REQUEST_REJECTED);
+            }
+        };
+        tokio::select! {
+            () = finished => {}
+            () = rejecting => {}
+        }
+    }
+
+    /// Returns whether the client now has another address than the one that rules and limits use. Only its port can
+    /// change, which happens behind NAT.
+    fn has_moved(&self) -> bool {
+        self.quic.remote_address().ip() != self.address
+    }
+
+    async fn moved(&self) {
+        while !self.has_moved() {
+            sleep(ADDRESS_INTERVAL).await;
+        }
+    }
+}
