@@ -18,7 +18,12 @@ use std::{
 use arc_swap::ArcSwap;
 use old_lineage::detect_new_lineage;
 use pangolin_api::Api;
-use pangolin_core::{ClusterState, error_text::error_text, plan::plan, record::NodeRole};
+use pangolin_core::{
+    ClusterState,
+    error_text::error_text,
+    plan::{peers_of, plan},
+    record::NodeRole,
+};
 use pangolin_dns::{DnsServer, GeoFiles};
 use pangolin_edge::{BoundEdge, ClientPlace, PlaceQuery};
 use pangolin_pages::gate::NodeGate;
@@ -249,7 +254,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     state_dir.note_begun()?;
     let state = cluster.state();
     if state.cluster().is_some() {
-        peers.set_plan(plan(&state, node).peers);
+        peers.set_plan(peers_of(&state));
     }
     if bootstrap.is_some() && !cluster.is_bootstrapped() {
         cluster.bootstrap().await?;
@@ -396,11 +401,8 @@ async fn start_layers(
     tasks: &mut Tasks,
 ) -> anyhow::Result<Arc<ControlService>> {
     let shutdown = tasks.shutdown();
-    let first_plan = plan(first, core.ctx.node);
-    let (address, network) = first_plan
-        .tunnel
-        .address
-        .zip(first_plan.tunnel.network)
+    let (address, network) = Some(plan(first, core.ctx.node).tunnel)
+        .and_then(|tunnel| tunnel.address.zip(tunnel.network))
         .ok_or_else(|| anyhow::anyhow!("the state knows no tunnel address for node {}", core.ctx.node))?;
 
     let state_dir = StateDir::new(&core.config.state_dir);

@@ -14,6 +14,22 @@ pub(crate) fn rest_after(took: Duration) -> Duration {
     took.saturating_mul(REST_FACTOR).min(REST_MAX)
 }
 
+/// Pauses of a loop whose changes must take effect immediately. On average, they are as long as [`rest_after`], but a few runs
+/// in a row need none.
+#[derive(Default)]
+pub(crate) struct Pacer {
+    /// The sum of the pauses that have not passed yet. Up to [`REST_MAX`] is postponed.
+    due: Duration,
+}
+
+impl Pacer {
+    /// Returns the pause after a run. `idle` is the time between the previous run and this one.
+    pub(crate) fn rest_after(&mut self, idle: Duration, took: Duration) -> Duration {
+        self.due = (self.due.saturating_sub(idle) + rest_after(took)).min(2 * REST_MAX);
+        self.due.saturating_sub(REST_MAX)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -27,6 +43,15 @@ mod tests {
                 Duration::from_micros(rest_us),
                 "{took_us}"
             );
+        }
+    }
+
+    #[test]
+    fn only_many_runs_in_a_row_need_pauses() {
+        let (mut pacer, ms) = (Pacer::default(), Duration::from_millis);
+        for (idle, took, rest) in [(0, 5, 0), (0, 5, 0), (0, 5, 35), (35, 5, 95), (95, 99, 250), (999, 99, 0)]
+        {
+            assert_eq!(pacer.rest_after(ms(idle), ms(took)), ms(rest), "{idle} {took}");
         }
     }
 }

@@ -435,7 +435,7 @@ proptest! {
             let plan = plan(&state, node);
             prop_assert_eq!(plan.revision, state.revision());
             for zone in &plan.dns.zones {
-                for (owner, sets) in &zone.sets {
+                for (owner, sets) in zone.sets.iter() {
                     prop_assert!(owner.is_within(&zone.apex));
                     prop_assert!(sets.values().all(|set| !set.data.is_empty()));
                     for (kind, set) in sets {

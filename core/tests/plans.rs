@@ -2,6 +2,8 @@
 
 #[allow(dead_code, reason = "each test file uses only a part of the sample data")]
 mod facts;
+#[path = "plans/updates.rs"]
+mod updates;
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 

@@ -8,7 +8,7 @@ use pangolin_core::{
     Body, Cause, Command, Fence, NodeId, Object, Slug, TokenId,
     command::{Actor, NodeAdmitted},
     model::{Connection, ServiceKind},
-    plan::plan,
+    plan::peers_of,
     record::{Digest, JoinToken, NodeRole, NodeSpec, TunnelKey},
     why::decision::Aspect,
 };
@@ -287,7 +287,7 @@ impl JoinHandler {
     fn welcome(&self, node: NodeId, csr: &[u8]) -> Result<Welcome, Declined> {
         let state = self.backend.ctx.cluster.state();
         let cluster = state.cluster().ok_or_else(uninitialised)?;
-        let peers = plan(&state, node).peers;
+        let peers = peers_of(&state);
         let gone = || Declined::Refused("the node is not in the membership any more".to_owned());
         let admitted = &state.nodes().get(&node).ok_or_else(gone)?.spec;
         let certificate = self.certify(node, csr, admitted.spki)?;

@@ -11,7 +11,7 @@ use std::{
 use pangolin_core::{
     Body, Cause, ClusterId, Command, Fence, NodeId, Outcome, Revision, Timestamp,
     command::{Actor, LineageBegun},
-    plan::plan,
+    plan::peers_of,
     state::begin_index,
 };
 use pangolin_peer::keys::{AuthorityKey, NodeIdentity, RecoveryKey};
@@ -116,7 +116,7 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
         certificate,
         key,
     };
-    let (peers, resources) = (plan(&state, node).peers, state.resources().len());
+    let (peers, resources) = (peers_of(&state), state.resources().len());
     if state.recovery_key().is_none() {
         // The state of this backup does not contain the recovery key yet, so this node records it, as after `init`.
         state_dir.store_recovery(&options.key.public())?;

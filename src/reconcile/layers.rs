@@ -8,9 +8,10 @@ use std::{
 
 use arc_swap::ArcSwap;
 use pangolin_core::{
-    NodeId, Revision, SiteId, TargetId,
+    ClusterState, NodeId, Revision, SiteId, TargetId,
     cluster::observation::TargetHealth,
-    plan::{EdgePlan, Plan, PlannedCertificate, TunnelPlan, plan},
+    model::Kind,
+    plan::{EdgePlan, Plan, PlannedCertificate, Planner, TunnelPlan},
 };
 use pangolin_dns::{CookieSecret, DnsServer, Secret};
 use pangolin_edge::Edge;
@@ -19,13 +20,21 @@ use pangolin_raft::CONTACT_LOST;
 use pangolin_tunnel::{TunnelLayer, control::ControlService};
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::{debug, error, warn};
 use zeroize::Zeroizing;
 
-use crate::{clock, context::NodeContext, keys::Keys, pace::rest_after, seal};
+use crate::{
+    clock,
+    context::NodeContext,
+    keys::Keys,
+    pace::{Pacer, rest_after},
+    seal,
+};
 
 /// How often the plan is applied again although it has not changed.
 const SLOW: Duration = Duration::from_secs(30);
+/// How often every part of the plan is derived again. This takes a tenth of a second or more for 20,000 resources.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
 /// How often the contact with the leader is checked.
 const CONTACT_EVERY: Duration = Duration::from_secs(1);
 /// An isolated node detects this after at most this time. Until then, its DNS server returns challenge records from an
@@ -65,16 +74,30 @@ impl Layers {
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), std::convert::Infallible> {
         let mut states = self.ctx.cluster.watch();
         let mut keyrings = self.keyring.watch();
+        let mut former = states.borrow().clone();
+        let mut planner = Planner::new(&former, self.ctx.node);
+        let (mut pacer, mut ended, mut repaired) = (Pacer::default(), Instant::now(), Instant::now());
         loop {
             keyrings.borrow_and_update();
             let began = Instant::now();
             let state = states.borrow_and_update().clone();
-            let plan = plan(&state, self.ctx.node);
-            drop(state);
-            self.apply_plan(plan, began.elapsed()).await;
+            planner.update(&state);
+            // Connectors' sockets also check their credentials, which the plan does not contain.
+            let sites_changed = former.sites() != state.sites() || former.connectors() != state.connectors();
+            former = state;
+            self.apply_plan(planner.plan(), sites_changed, began.elapsed()).await;
+            let rest = pacer.rest_after(began - ended, began.elapsed());
+            ended = Instant::now();
+            if repaired.elapsed() >= REPAIR_INTERVAL {
+                repaired = ended;
+                if planner.repair() {
+                    error!(revision = %former.revision(), "repaired an outdated part of the plan; please report this bug");
+                    continue;
+                }
+            }
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = sleep(rest_after(began.elapsed())) => {}
+                () = sleep(rest) => {}
             }
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
@@ -87,11 +110,11 @@ impl Layers {
     }
 
     /// `planned` is the time that the plan took to calculate.
-    async fn apply_plan(&self, plan: Plan, planned: Duration) {
+    async fn apply_plan(&self, plan: &Plan, sites_changed: bool, planned: Duration) {
         let revision = plan.revision;
         let began = Instant::now();
         self.ctx.reports.retain(&plan.peers.nodes.keys().copied().collect::<Vec<_>>());
-        self.ctx.peers.set_plan(plan.peers);
+        self.ctx.peers.set_plan(plan.peers.clone());
         if let Err(error) = self.dns.apply(revision, &plan.dns, &|secret| self.open_dns(secret)) {
             warn!(%revision, %error, "failed to apply the plan to DNS");
         }
@@ -100,13 +123,16 @@ impl Layers {
         if let Err(error) = self.tunnel.apply(revision, &plan.tunnel).await {
             warn!(%revision, %error, "failed to apply the plan to the tunnels");
         }
-        self.tunnel_plan.send_replace(Arc::new(plan.tunnel));
+        // This wakes the socket of every connector.
+        if sites_changed || **self.tunnel_plan.borrow() != plan.tunnel {
+            self.tunnel_plan.send_replace(Arc::new(plan.tunnel.clone()));
+        }
         let open = |certificate: &PlannedCertificate| self.open(certificate);
         for problem in self.edge.apply(revision, &plan.edge, &open) {
             warn!(%revision, %problem, "failed to apply the plan to the edge");
         }
         super::proofs::apply(&self.edge, &plan.edge.proofs, &self.keyring.now());
-        self.edge_plan.store(Arc::new(plan.edge));
+        self.edge_plan.store(Arc::new(plan.edge.clone()));
         self.reached.send_replace(revision);
         debug!(%revision, ?planned, ?dns, all = ?began.elapsed(), "applied the plan");
     }
@@ -157,6 +183,7 @@ impl LiveUpdates {
         let mut tunnels = self.tunnel.seen();
         let (mut known_health, mut known_sites) = (BTreeMap::new(), None);
         let (mut carried, mut gone) = (BTreeSet::new(), BTreeSet::new());
+        let (mut states, mut remote) = (self.ctx.cluster.watch(), RemoteSites::default());
         let mut period = None;
         let mut keyrings = self.keyring.watch();
         loop {
@@ -168,7 +195,8 @@ impl LiveUpdates {
                 known_health.clone_from(&health);
                 self.edge.set_target_health(health);
             }
-            let unreachable = self.unreachable_sites();
+            remote.update(self.ctx.cluster.state());
+            let unreachable = self.unreachable_sites(&remote.ids);
             if known_sites.as_ref() != Some(&unreachable) {
                 known_sites = Some(unreachable.clone());
                 self.edge.set_unreachable(unreachable);
@@ -217,6 +245,10 @@ impl LiveUpdates {
                     Ok(()) = keyrings.changed() => keyrings.mark_changed(),
                     Ok(()) = peers.changed() => {}
                     Ok(()) = tunnels.changed() => {}
+                    Ok(()) = states.changed() => if !remote.update(self.ctx.cluster.state()) {
+                        self.update_dns();
+                        continue;
+                    },
                     // A loss of contact causes no event.
                     () = sleep(CONTACT_EVERY) => {
                         self.update_dns();
@@ -249,15 +281,12 @@ impl LiveUpdates {
     }
 
     /// The sites to which no node has a live tunnel, as far as this node knows.
-    fn unreachable_sites(&self) -> BTreeSet<SiteId> {
+    fn unreachable_sites(&self, remote: &BTreeSet<SiteId>) -> BTreeSet<SiteId> {
         let reached = self.ctx.reports.reached_sites(|node| self.ctx.peers.is_suspect(node));
         let own = self.tunnel.seen();
         let own = own.borrow();
         let carries = |site: &SiteId| own.get(site).is_some_and(|seen| seen.alive);
-        let state = self.ctx.cluster.state();
-        let local = |site: &SiteId| state.local_nodes(*site).is_some();
-        let is_unreachable = |site: &SiteId| !reached.contains(site) && !carries(site) && !local(site);
-        state.sites().keys().filter(|site| is_unreachable(site)).copied().collect()
+        remote.iter().filter(|site| !reached.contains(*site) && !carries(site)).copied().collect()
     }
 
     /// Without contact to the leader, DNS answers from the last state. For names whose targets this node can't reach, it
@@ -288,6 +317,26 @@ impl LiveUpdates {
         if let Err(error) = self.dns.put_last(own, names) {
             warn!(%error, "failed to update the order of addresses in DNS answers");
         }
+    }
+}
+
+/// The sites that nodes reach through tunnels.
+#[derive(Default)]
+struct RemoteSites {
+    state: Arc<ClusterState>,
+    ids: BTreeSet<SiteId>,
+}
+
+impl RemoteSites {
+    /// Returns whether the settings of a site have changed.
+    fn update(&mut self, state: Arc<ClusterState>) -> bool {
+        let changed = self.state.spec_changes(&state).any(|change| change.key.kind() == Kind::Site);
+        if changed {
+            self.ids =
+                state.sites().keys().filter(|site| state.local_nodes(**site).is_none()).copied().collect();
+        }
+        self.state = state;
+        changed
     }
 }
 

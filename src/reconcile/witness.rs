@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pangolin_core::{Revision, plan::plan};
+use pangolin_core::{Revision, plan::peers_of};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +28,7 @@ impl Witness {
         let mut states = self.ctx.cluster.watch();
         loop {
             let state = states.borrow_and_update().clone();
-            let peers = plan(&state, self.ctx.node).peers;
+            let peers = peers_of(&state);
             self.ctx.reports.retain(&peers.nodes.keys().copied().collect::<Vec<_>>());
             self.ctx.peers.set_plan(peers);
             self.reached.send_replace(state.revision());

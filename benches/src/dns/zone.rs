@@ -1,8 +1,6 @@
 //! Zone and queries of the measurement. Like the cache misses of a resolver, most queries are for addresses, and some are for
 //! names that don't exist.
 
-use std::collections::BTreeMap;
-
 use pangolin_core::{
     HostName,
     plan::{DnsPlan, PlannedSet, RecordSets, ZonePlan},
@@ -21,10 +19,10 @@ fn host(name: &str) -> HostName {
 
 /// Returns a plan with this number of names. 90 % of them have addresses, the others are aliases.
 pub(crate) fn plan(names: usize) -> DnsPlan {
-    let mut sets = RecordSets::new();
+    let mut sets = RecordSets::default();
     let mut put = |name: String, ttl: u32, data: Vec<RecordData>| {
         let kind = data[0].kind();
-        sets.entry(host(&name)).or_default().insert(kind, PlannedSet { ttl, data });
+        sets.get_or_default(host(&name)).insert(kind, PlannedSet { ttl, data });
     };
     let v4 = |n: usize, last: u8| RecordData::A([10, (n >> 8) as u8, n as u8, last].into());
     for n in 0..names {
@@ -50,8 +48,8 @@ pub(crate) fn plan(names: usize) -> DnsPlan {
         serial: 7,
         negative_ttl: 30,
         sets,
-        regional: BTreeMap::new(),
-        fail_open: BTreeMap::new(),
+        regional: Default::default(),
+        fail_open: Default::default(),
         key: None,
         secondaries: Vec::new(),
         next_key: None,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::{NameSets, PlannedSet};
 use crate::{
     certificates::{Account, Issuance, Phase, validated_name},
     name::{DnsName, HostName},
@@ -120,34 +121,22 @@ pub(super) fn caa_records(state: &ClusterState) -> Vec<RecordData> {
     allowed
 }
 
-/// Adds challenges to a zone's record sets. They are added to TXT records of operators. A CNAME record of an operator
+/// Adds challenges to the record sets of a name. They are added to TXT records of operators. A CNAME record of an operator
 /// stays, and points elsewhere.
-pub(super) fn add_challenges(proofs: Vec<(HostName, Vec<RecordData>)>, sets: &mut super::RecordSets) {
-    for (name, data) in proofs {
-        let at = sets.entry(name).or_default();
-        if at.contains_key(&RecordKind::Cname) {
-            continue;
-        }
-        let set = at.entry(RecordKind::Txt).or_insert(super::PlannedSet { ttl: 0, data: Vec::new() });
-        set.ttl = 0;
-        set.data.extend(data);
-        set.data.sort_unstable();
-        set.data.dedup();
-    }
-}
-
-/// Adds the CAA records to a zone's record sets. If operators have created CAA records, only those are used.
-pub(super) fn add_caa_records(
-    apex: &HostName,
-    ttl: u32,
-    allowed: &[RecordData],
-    sets: &mut super::RecordSets,
-) {
-    if allowed.is_empty() {
+pub(super) fn add_challenges(proofs: &[RecordData], sets: &mut NameSets) {
+    if sets.contains_key(&RecordKind::Cname) {
         return;
     }
-    let at = sets.entry(apex.clone()).or_default();
-    if !at.contains_key(&RecordKind::Cname) {
-        at.entry(RecordKind::Caa).or_insert_with(|| super::PlannedSet { ttl, data: allowed.to_vec() });
+    let set = sets.entry(RecordKind::Txt).or_insert(PlannedSet { ttl: 0, data: Vec::new() });
+    set.ttl = 0;
+    set.data.extend_from_slice(proofs);
+    set.data.sort_unstable();
+    set.data.dedup();
+}
+
+/// Adds the CAA records to the record sets of an apex. If operators have created CAA records, only those are used.
+pub(super) fn add_caa_records(ttl: u32, allowed: &[RecordData], sets: &mut NameSets) {
+    if !allowed.is_empty() && !sets.contains_key(&RecordKind::Cname) {
+        sets.entry(RecordKind::Caa).or_insert_with(|| PlannedSet { ttl, data: allowed.to_vec() });
     }
 }

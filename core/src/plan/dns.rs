@@ -7,7 +7,10 @@ use std::{
 
 use ipnet::IpNet;
 
-use super::challenges;
+use super::{
+    Interner, SharedMap,
+    dns_names::{NamePlanner, SharedSets, name_servers},
+};
 use crate::{
     id::{NodeId, ResourceId},
     model::{
@@ -15,7 +18,7 @@ use crate::{
         dns::{AnswerPolicy, ZoneKey},
     },
     name::{HostName, Slug},
-    record::{AdminState, Node, NodeHealth, NodeRole, RecordData, RecordKind, RecordSet, Sealed, Settings},
+    record::{AdminState, Node, NodeHealth, NodeRole, RecordData, RecordKind, Sealed},
     state::ClusterState,
 };
 
@@ -40,8 +43,11 @@ pub struct PlannedSet {
     pub data: Vec<RecordData>,
 }
 
+/// The record sets of one name, by type.
+pub type NameSets = BTreeMap<RecordKind, PlannedSet>;
+
 /// Record sets by owner name and type. Owner names can have any characters, see [`DnsName`](crate::DnsName).
-pub type RecordSets = BTreeMap<HostName, BTreeMap<RecordKind, PlannedSet>>;
+pub type RecordSets = SharedMap<HostName, NameSets>;
 
 /// A zone for which every node is authoritative.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +66,7 @@ pub struct ZonePlan {
     /// within the apex, and can be wildcards.
     pub sets: RecordSets,
     /// Record sets for the clients of a region. They replace those in `sets`.
-    pub regional: BTreeMap<HostName, BTreeMap<Slug, BTreeMap<RecordKind, PlannedSet>>>,
+    pub regional: SharedMap<HostName, BTreeMap<Slug, NameSets>>,
     /// Record sets for secondaries, whose answers do not depend on health. They replace those in `sets`. Empty without
     /// secondaries.
     pub fail_open: RecordSets,
@@ -92,10 +98,23 @@ pub struct DnsPlan {
     pub transfer_keys: BTreeMap<HostName, Sealed>,
 }
 
-/// Returns the DNS plan, which is the same for every node.
-pub(super) fn plan(state: &ClusterState) -> DnsPlan {
+/// Returns the DNS plan, which is the same for every node. Names that are not `outdated` keep their former record sets.
+pub(super) fn plan(
+    state: &ClusterState,
+    former: DnsPlan,
+    outdated: &BTreeSet<HostName>,
+    shared: &mut SharedSets,
+) -> DnsPlan {
     let dns = state.dns();
-    let zones = state.settings().map(|settings| zones(state, settings)).unwrap_or_default();
+    let mut zones = zones(state, former.zones);
+    if let Some(settings) = state.settings().filter(|_| !outdated.is_empty()) {
+        let mut planner = NamePlanner::new(state, settings, shared);
+        for name in outdated {
+            if let Some(zone) = zone_of(&mut zones, name) {
+                planner.update(zone, name);
+            }
+        }
+    }
     DnsPlan {
         zones,
         regions: state.cluster_spec().into_iter().flat_map(|spec| spec.regions.clone()).collect(),
@@ -121,173 +140,37 @@ pub(crate) fn apexes(state: &ClusterState) -> Vec<&HostName> {
     apexes
 }
 
-/// Content of one zone.
-#[derive(Default)]
-struct Content<'a> {
-    /// Names that the edge serves, each with its resource.
-    published: Vec<(&'a HostName, Option<ResourceId>)>,
-    /// Record sets of operators.
-    written: Vec<(&'a HostName, RecordKind, &'a RecordSet)>,
-    /// TXT records of DNS-01 challenges.
-    proofs: Vec<(HostName, Vec<RecordData>)>,
-}
-
-/// Returns the content of each zone by name. All data is read only once for all zones, because this runs for every
-/// revision.
-fn contents<'a>(state: &'a ClusterState, apexes: &[&'a HostName]) -> BTreeMap<&'a str, Content<'a>> {
-    let mut contents: BTreeMap<&str, Content<'_>> =
-        apexes.iter().map(|apex| (apex.as_str(), Content::default())).collect();
-    for (host, resource) in published(state) {
-        if let Some(content) = content_of(&mut contents, host) {
-            content.published.push((host, resource));
-        }
-    }
-    for ((name, kind), set) in state.record_sets() {
-        if let Some(content) = content_of(&mut contents, name) {
-            content.written.push((&**name, *kind, set));
-        }
-    }
-    for (name, data) in challenges::proofs(state) {
-        if let Some(content) = content_of(&mut contents, &name) {
-            content.proofs.push((name, data));
-        }
-    }
-    contents
-}
-
-/// Returns the content of the zone that contains a name.
-fn content_of<'c, 'a>(
-    contents: &'c mut BTreeMap<&'a str, Content<'a>>,
-    name: &HostName,
-) -> Option<&'c mut Content<'a>> {
+/// Returns the zone that contains a name. `zones` are sorted by apex.
+fn zone_of<'a>(zones: &'a mut [ZonePlan], name: &HostName) -> Option<&'a mut ZonePlan> {
     let mut names = std::iter::successors(Some(name.as_str()), |name| Some(name.split_once('.')?.1));
-    let apex = names.find(|name| contents.contains_key(*name))?;
-    contents.get_mut(apex)
+    let position = names.find_map(|name| zones.binary_search_by(|zone| zone.apex.as_str().cmp(name)).ok())?;
+    zones.get_mut(position)
 }
 
-/// Data for all zones.
-struct ZoneContext<'a> {
-    state: &'a ClusterState,
-    name_servers: Vec<(&'a Node, HostName)>,
-    serving: Serving<'a>,
-    all_data_nodes: Serving<'a>,
-    /// TTL of addresses: the configured one, and the current one.
-    usual_ttl: u32,
-    ttl: u32,
-    /// CAA records.
-    issuers: Vec<RecordData>,
-}
-
-fn zones(state: &ClusterState, settings: &Settings) -> Vec<ZonePlan> {
-    let apexes = apexes(state);
-    let mut contents = contents(state, &apexes);
-    let named = |node: &Node| settings.zone.child(node.spec.name.as_str()).ok();
-    let name_servers = name_server_nodes(state).into_iter();
-    let serving = Serving::of(state);
-    let common = ZoneContext {
-        state,
-        name_servers: name_servers.filter_map(|node| Some((node, named(node)?))).collect(),
-        usual_ttl: settings.ttl,
-        ttl: serving.ttl(settings.ttl),
-        serving,
-        all_data_nodes: Serving::all_data_nodes(state),
-        issuers: challenges::caa_records(state),
-    };
-    let planned = apexes.into_iter().map(|apex| {
-        let content = contents.remove(apex.as_str()).unwrap_or_default();
-        common.zone(apex, content)
-    });
-    planned.collect()
-}
-
-impl ZoneContext<'_> {
-    fn zone(&self, apex: &HostName, content: Content<'_>) -> ZonePlan {
-        let state = self.state;
-        let dns = state.dns();
+/// Returns the zones, sorted by apex, with the record sets of the former ones.
+fn zones(state: &ClusterState, former: Vec<ZonePlan>) -> Vec<ZonePlan> {
+    let mut former: BTreeMap<HostName, _> =
+        former.into_iter().map(|zone| (zone.apex, (zone.sets, zone.regional, zone.fail_open))).collect();
+    let primary = name_servers(state).into_iter().next().map(|(_, name)| name);
+    let planned = apexes(state).into_iter().map(|apex| {
+        let (sets, regional, fail_open) = former.remove(apex).unwrap_or_default();
         let spec = state.get::<ZoneSpec>(&Key::Zone(apex.clone()));
-        let secondaries: Vec<(SocketAddr, HostName)> =
-            spec.into_iter().flat_map(|spec| spec.secondaries.clone()).collect();
-        let mut sets = Sets { apex, by_name: BTreeMap::new() };
-        let mut fail_open = Sets { apex, by_name: BTreeMap::new() };
-        let mut regional: BTreeMap<HostName, BTreeMap<Slug, BTreeMap<RecordKind, PlannedSet>>> =
-            BTreeMap::new();
-
-        for (node, name) in &self.name_servers {
-            sets.addresses(name, NAME_SERVER_TTL, &[*node]);
-        }
-        for (host, resource) in content.published {
-            sets.service(host, self.ttl, &nodes_in_order(state, resource, &self.serving));
-            if !secondaries.is_empty() {
-                fail_open.service(
-                    host,
-                    self.usual_ttl,
-                    &nodes_in_order(state, resource, &self.all_data_nodes),
-                );
-            }
-            for (region, nodes) in nodes_by_region(state, resource, &self.serving) {
-                let mut near = Sets { apex, by_name: BTreeMap::new() };
-                near.service(host, self.ttl, &nodes);
-                if let Some(near) = near.by_name.remove(host) {
-                    regional.entry(host.clone()).or_default().insert(region, near);
-                }
-            }
-        }
-        let mut servers: Vec<RecordData> =
-            self.name_servers.iter().map(|(_, name)| RecordData::Ns(name.clone())).collect();
-        // Records of operators replace generated ones.
-        for (name, kind, set) in content.written {
-            if set.data.is_empty() {
-                continue;
-            }
-            if kind == RecordKind::Ns && name == apex {
-                // Secondaries are additional name servers.
-                servers.extend(
-                    set.data.iter().filter(|server| !servers.contains(server)).cloned().collect::<Vec<_>>(),
-                );
-                continue;
-            }
-            let set = PlannedSet { ttl: set.ttl, data: set.data.clone() };
-            if fail_open.by_name.contains_key(name) {
-                fail_open.put_operator_set(name, kind, set.clone());
-            }
-            sets.put_operator_set(name, kind, set);
-            if let Some(near) = regional.get_mut(name) {
-                near.values_mut().for_each(|sets| remove_conflicting(sets, kind));
-                // Without differences, the answers do not need to depend on the region.
-                if near.values().all(BTreeMap::is_empty) {
-                    regional.remove(name);
-                }
-            }
-        }
-        challenges::add_challenges(content.proofs, &mut sets.by_name);
-        challenges::add_caa_records(apex, self.usual_ttl, &self.issuers, &mut sets.by_name);
-        if !servers.is_empty() {
-            sets.put(apex, RecordKind::Ns, PlannedSet { ttl: NAME_SERVER_TTL, data: servers });
-        }
-        let primary = self.name_servers.first().map_or_else(|| apex.clone(), |(_, name)| name.clone());
         ZonePlan {
-            primary,
+            apex: apex.clone(),
+            primary: primary.as_ref().unwrap_or(apex).clone(),
             contact: apex.child("hostmaster").unwrap_or_else(|_| apex.clone()),
             // RFC 1982: derived from the log index within the lineage, so it never decreases.
             serial: serial(state),
             negative_ttl: NEGATIVE_TTL,
-            sets: sets.by_name,
+            sets,
             regional,
-            fail_open: fail_open.by_name,
-            key: dns.zone_keys.get(apex).cloned(),
-            secondaries,
+            fail_open,
+            key: state.dns().zone_keys.get(apex).cloned(),
+            secondaries: spec.into_iter().flat_map(|spec| spec.secondaries.clone()).collect(),
             next_key: state.rollovers().zone_keys.get(apex).cloned(),
-            apex: apex.clone(),
         }
-    }
-}
-
-/// Returns the names that the edge serves, each with its resource. The control host has none.
-fn published(state: &ClusterState) -> impl Iterator<Item = (&HostName, Option<ResourceId>)> {
-    let control = state.settings().map(|settings| (&settings.control_host, None));
-    let enabled = state.resources().values().filter(|resource| resource.enabled);
-    let aliases = state.control_aliases().map(|alias| (alias, None));
-    control.into_iter().chain(aliases).chain(enabled.map(|resource| (&resource.host, Some(resource.id))))
+    });
+    planned.collect()
 }
 
 /// Returns the nodes for NS records, up or down. Leaving nodes are included only if there are no others.
@@ -332,7 +215,7 @@ impl<'a> Serving<'a> {
     }
 
     /// Returns every data node, for answers that do not depend on health.
-    fn all_data_nodes(state: &'a ClusterState) -> Self {
+    pub(super) fn all_data_nodes(state: &'a ClusterState) -> Self {
         let nodes = state.nodes().values().filter(|node| node.spec.role == NodeRole::Data).collect();
         Self { nodes, degraded: false, open: true }
     }
@@ -372,7 +255,7 @@ pub(crate) fn nodes_in_order<'a>(
 }
 
 /// Returns the nodes for clients of each region, if a resource is answered with the nearest nodes.
-fn nodes_by_region<'a>(
+pub(super) fn nodes_by_region<'a>(
     state: &ClusterState,
     resource: Option<ResourceId>,
     serving: &Serving<'a>,
@@ -422,66 +305,9 @@ fn home_first<'a>(state: &ClusterState, resource: ResourceId, serving: &Serving<
     nodes
 }
 
-/// Removes generated records that can't exist together with an operator's record set of this type.
-fn remove_conflicting(sets: &mut BTreeMap<RecordKind, PlannedSet>, kind: RecordKind) {
-    sets.remove(&kind);
-    match kind {
-        RecordKind::Cname => sets.clear(),
-        // The operator's addresses might support other protocols, so the HTTPS record is removed, too.
-        RecordKind::A | RecordKind::Aaaa => {
-            sets.remove(&RecordKind::HTTPS);
-        }
-        _ => {}
-    }
-}
-
-struct Sets<'a> {
-    apex: &'a HostName,
-    by_name: BTreeMap<HostName, BTreeMap<RecordKind, PlannedSet>>,
-}
-
-impl Sets<'_> {
-    fn put(&mut self, name: &HostName, kind: RecordKind, set: PlannedSet) {
-        if name.is_within(self.apex) {
-            self.by_name.entry(name.clone()).or_default().insert(kind, set);
-        }
-    }
-
-    /// Adds a record set of an operator. It replaces generated records that can't exist together with it.
-    fn put_operator_set(&mut self, name: &HostName, kind: RecordKind, set: PlannedSet) {
-        if let Some(sets) = self.by_name.get_mut(name) {
-            remove_conflicting(sets, kind);
-        }
-        self.put(name, kind, set);
-    }
-
-    /// Adds addresses and the HTTPS record of a name that the edges of these nodes serve.
-    fn service(&mut self, name: &HostName, ttl: u32, nodes: &[&Node]) {
-        self.addresses(name, ttl, nodes);
-        if let Some(binding) = service_binding(nodes) {
-            self.put(name, RecordKind::HTTPS, PlannedSet { ttl, data: vec![binding] });
-        }
-    }
-
-    fn addresses(&mut self, name: &HostName, ttl: u32, nodes: &[&Node]) {
-        let (v4, v6): (Vec<RecordData>, Vec<RecordData>) = addresses_of(nodes)
-            .into_iter()
-            .map(|address| match address {
-                IpAddr::V4(address) => RecordData::A(address),
-                IpAddr::V6(address) => RecordData::Aaaa(address),
-            })
-            .partition(|data| data.kind() == RecordKind::A);
-        for (kind, data) in [(RecordKind::A, v4), (RecordKind::Aaaa, v6)] {
-            if !data.is_empty() {
-                self.put(name, kind, PlannedSet { ttl, data });
-            }
-        }
-    }
-}
-
 /// Returns the HTTPS record (RFC 9460) of a name that these nodes serve: protocols, port, and addresses as hints.
 /// `None` if the nodes have different ports or no address.
-fn service_binding(nodes: &[&Node]) -> Option<RecordData> {
+pub(super) fn service_binding(nodes: &[&Node]) -> Option<RecordData> {
     const HTTPS_PORT: u16 = 443;
     let port = nodes.first()?.spec.https_port;
     if nodes.iter().any(|node| node.spec.https_port != port) {
@@ -554,7 +380,7 @@ impl DnsPlan {
             RecordData::Aaaa(address) => own.contains(&IpAddr::V6(*address)),
             _ => false,
         };
-        let move_own_last = |sets: &mut BTreeMap<RecordKind, PlannedSet>| {
+        let move_own_last = |sets: &mut NameSets| {
             for set in sets.values_mut() {
                 set.data.sort_by_key(is_own);
                 for data in &mut set.data {
@@ -567,14 +393,18 @@ impl DnsPlan {
             }
         };
         let mut plan = self.clone();
-        for zone in &mut plan.zones {
-            let is_unreachable = |name: &HostName| without_tunnel.contains(name);
-            for (_, sets) in zone.sets.iter_mut().filter(|(name, _)| is_unreachable(name)) {
-                move_own_last(sets);
-            }
-            let regional = zone.regional.iter_mut().filter(|(name, _)| is_unreachable(name));
-            for sets in regional.flat_map(|(_, by_region)| by_region.values_mut()) {
-                move_own_last(sets);
+        let (mut general, mut regional) =
+            (Interner::<NameSets>::default(), Interner::<BTreeMap<Slug, NameSets>>::default());
+        for name in without_tunnel {
+            for zone in plan.zones.iter_mut().filter(|zone| name.is_within(&zone.apex)) {
+                if let Some(mut sets) = zone.sets.get(name).cloned() {
+                    move_own_last(&mut sets);
+                    zone.sets.set(name, Some(general.intern(sets)));
+                }
+                if let Some(mut by_region) = zone.regional.get(name).cloned() {
+                    by_region.values_mut().for_each(move_own_last);
+                    zone.regional.set(name, Some(regional.intern(by_region)));
+                }
             }
         }
         plan

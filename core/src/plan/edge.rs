@@ -9,18 +9,17 @@ use std::{
 use ipnet::IpNet;
 
 use super::{
+    SharedMap,
+    access::{self, SharedAccess},
     challenges::{PlannedProof, edge_proofs},
+    outdated::OutdatedKeys,
     tunnel::{self, TunnelTarget},
 };
 use crate::{
-    access::device::PlannedDevices,
-    access::{
-        AccessKey, AccessSettings, PlannedAccess,
-        account::{PlannedSignIn, needs_second_factor},
-    },
+    access::PlannedAccess,
     id::{CertificateId, NodeId, ResourceId, SiteId, TargetId},
     model::{
-        Der, Key, MaintenanceSpec, Operator, Spec, TargetSpec,
+        Der, Key, MaintenanceSpec, Operator, PortName, Spec, TargetSpec,
         routing::{HeaderFields, PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
@@ -136,17 +135,17 @@ pub struct EdgePlan {
     pub control_aliases: Vec<HostName>,
     /// Routes of enabled resources by host name. A wildcard matches one label. A name that a wildcard must not match has
     /// an empty route.
-    pub routes: BTreeMap<HostName, Route>,
+    pub routes: SharedMap<HostName, Route>,
     /// Certificates.
     pub certificates: Vec<PlannedCertificate>,
     /// Open challenges of certificate authorities.
     pub proofs: Vec<PlannedProof>,
     /// Home and standbys of each site, in the order in which they are tried for a relay.
-    pub placements: BTreeMap<SiteId, Vec<NodeId>>,
+    pub placements: SharedMap<SiteId, Vec<NodeId>>,
     /// Open ports of enabled resources, by resource and port.
     pub ports: Vec<PlannedPort>,
     /// Enabled sites whose targets nodes reach directly.
-    pub local_sites: BTreeMap<SiteId, LocalSite>,
+    pub local_sites: SharedMap<SiteId, LocalSite>,
     /// Addresses of this node, and the tunnel network. Targets of local sites can't have such an address.
     pub own_networks: Vec<IpNet>,
     /// Networks of trusted proxies, which can report the address of the client.
@@ -172,18 +171,23 @@ pub struct LocalSite {
     pub former: BTreeSet<u16>,
 }
 
-pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
-    let mut access = access(state);
-    let routes = state
-        .resources()
-        .values()
-        .filter(|resource| resource.enabled)
-        .map(|resource| {
-            let route = Route { access: access.remove(&resource.id), ..route_by_path(state, resource) };
-            (resource.host.clone(), route)
-        })
-        .chain(withheld_names(state).map(|host| (host.clone(), Route::default())))
-        .collect();
+/// Returns the edge plan of a node. Routes, resources and sites that are not `outdated` keep their former entries.
+pub(super) fn plan(
+    state: &ClusterState,
+    node: NodeId,
+    mut plan: EdgePlan,
+    outdated: &OutdatedKeys,
+    shared: &mut SharedAccess,
+) -> EdgePlan {
+    update_routes(&mut plan.routes, state, &outdated.hosts, shared);
+    update_resources(&mut plan, state, &outdated.resources);
+    for site in &outdated.sites {
+        let placement = state.placements().get(site);
+        let nodes: Option<Vec<NodeId>> =
+            placement.map(|p| std::iter::once(p.home).chain(p.standbys.iter().copied()).collect());
+        plan.placements.set(site, nodes);
+        plan.local_sites.set(site, local_site(state, *site));
+    }
     let certificates = state
         .certificates()
         .values()
@@ -196,39 +200,78 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> EdgePlan {
             key: certificate.key.clone(),
         })
         .collect();
-    let placements = state
-        .placements()
-        .iter()
-        .map(|(site, placement)| {
-            (*site, std::iter::once(placement.home).chain(placement.standbys.iter().copied()).collect())
-        })
-        .collect();
     EdgePlan {
         control_host: state.settings().map(|settings| settings.control_host.clone()),
         control_aliases: state.control_aliases().cloned().collect(),
-        routes,
+        routes: plan.routes,
         certificates,
         proofs: edge_proofs(state.issuance()),
-        placements,
-        ports: ports(state),
-        local_sites: local_sites(state),
+        placements: plan.placements,
+        ports: plan.ports,
+        local_sites: plan.local_sites,
         own_networks: own_networks(state, node),
-        unlogged: state.resource_specs().filter(|(_, spec)| !spec.request_log).map(|(id, _)| id).collect(),
-        maintenance: state
-            .resource_specs()
-            .filter(|(_, spec)| spec.maintenance.is_set())
-            .map(|(id, spec)| (id, Arc::new(spec.maintenance.clone())))
-            .collect(),
-        middlewares: state
-            .resource_specs()
-            .filter(|(_, spec)| !spec.middlewares.is_empty())
-            .map(|(id, spec)| (id, spec.middlewares.clone()))
-            .collect(),
+        unlogged: plan.unlogged,
+        maintenance: plan.maintenance,
+        middlewares: plan.middlewares,
         operator: Arc::new(state.cluster_spec().map(Operator::of).unwrap_or_default()),
         proxies: TrustedProxies(
             state.cluster_spec().into_iter().flat_map(|spec| spec.proxies.clone()).collect(),
         ),
     }
+}
+
+fn update_routes(
+    routes: &mut SharedMap<HostName, Route>,
+    state: &ClusterState,
+    hosts: &BTreeSet<HostName>,
+    shared: &mut SharedAccess,
+) {
+    let resources: Vec<Option<&Resource>> = hosts.iter().map(|host| state.resource_at(host)).collect();
+    let mut keys = access::keys_of(state, &resources.iter().flatten().map(|resource| resource.id).collect());
+    for (host, resource) in hosts.iter().zip(resources) {
+        let route = resource.and_then(|resource| {
+            if !resource.enabled {
+                return is_withheld(state, resource).then(Route::default);
+            }
+            let access = access::plan(state, resource, keys.remove(&resource.id).unwrap_or_default(), shared);
+            Some(Route { access, ..route_by_path(state, resource) })
+        });
+        routes.set(host, route);
+    }
+}
+
+/// Replaces the ports and the options of resources.
+fn update_resources(plan: &mut EdgePlan, state: &ClusterState, resources: &BTreeSet<ResourceId>) {
+    plan.ports.retain(|port| !resources.contains(&port.route.resource));
+    for id in resources {
+        plan.unlogged.remove(id);
+        plan.maintenance.remove(id);
+        plan.middlewares.remove(id);
+        let Some((resource, spec)) = state.resources().get(id).zip(state.resource_spec(*id)) else {
+            continue;
+        };
+        if !spec.request_log {
+            plan.unlogged.insert(*id);
+        }
+        if spec.maintenance.is_set() {
+            plan.maintenance.insert(*id, Arc::new(spec.maintenance.clone()));
+        }
+        if !spec.middlewares.is_empty() {
+            plan.middlewares.insert(*id, spec.middlewares.clone());
+        }
+        for (&PortName(kind), port) in spec.ports.iter().filter(|_| resource.enabled) {
+            let targets = port_targets(state, *id, kind);
+            let route = route(state, resource, |target| targets.contains(&target.id));
+            plan.ports.push(PlannedPort {
+                host: resource.host.clone(),
+                kind,
+                rules: port.rules(kind),
+                route,
+            });
+        }
+    }
+    // The sort is stable, so the ports of a resource keep their order.
+    plan.ports.sort_by_key(|port| port.route.resource);
 }
 
 /// Returns whether a resource refuses some of the clients that connect to its name.
@@ -257,74 +300,10 @@ fn enabled_wildcard<'a>(state: &'a ClusterState, host: &HostName) -> Option<&'a 
     state.resource_for(&wildcard).filter(|resource| resource.enabled)
 }
 
-/// Returns the names of disabled resources that a wildcard must not serve: it might lead to the same service, without
+/// Returns whether a wildcard must not serve the name of a disabled resource: it might lead to the same service, without
 /// the restrictions.
-fn withheld_names(state: &ClusterState) -> impl Iterator<Item = &HostName> {
-    let disabled = state.resources().values().filter(|resource| !resource.enabled);
-    let restricted = disabled.filter(|resource| is_restricted(state, resource.id));
-    restricted.map(|resource| &resource.host).filter(|host| enabled_wildcard(state, host).is_some())
-}
-
-/// Returns the access settings of resources. Resources without settings and keys are omitted.
-fn access(state: &ClusterState) -> BTreeMap<ResourceId, PlannedAccess> {
-    let mut keys: BTreeMap<ResourceId, BTreeMap<String, AccessKey>> = BTreeMap::new();
-    for (id, key) in &state.accesses().keys {
-        keys.entry(key.resource).or_default().insert(id.clone(), key.clone());
-    }
-    let planned = state.edge_settings().iter().filter_map(|(id, settings)| {
-        let resource = state.resources().get(id)?;
-        let keys = Arc::new(keys.remove(id).unwrap_or_default());
-        let sign_in = PlannedSignIn::of(state, resource).map(Arc::new);
-        let mut settings = settings.clone();
-        let mut guests = state.access_of(*id).guests.clone();
-        // Without the methods that have one factor, the edge neither accepts them nor asks for them.
-        if needs_second_factor(state, resource) {
-            (settings.pin, settings.password, guests) = (None, None, BTreeSet::new());
-            // With users, the policy refuses Basic credentials, and the edge can still remove them from requests.
-            if sign_in.is_none() {
-                settings.basic.clear();
-            }
-        }
-        let (settings, guests) = (Arc::new(settings), Arc::new(guests));
-        let devices = PlannedDevices::default();
-        Some((
-            *id,
-            PlannedAccess { settings, keys, sign_in, guests, cluster_requests_per_minute: None, devices },
-        ))
-    });
-    let mut planned: BTreeMap<ResourceId, PlannedAccess> = planned.collect();
-    let public = |keys| PlannedAccess {
-        settings: Arc::new(AccessSettings::public()),
-        keys: Arc::new(keys),
-        sign_in: None,
-        guests: Arc::default(),
-        cluster_requests_per_minute: None,
-        devices: PlannedDevices::default(),
-    };
-    // The edge removes links and tokens from requests, also while their resource is public.
-    planned.extend(keys.into_iter().map(|(id, keys)| (id, public(keys))));
-    let mut authorities = BTreeMap::new();
-    for (id, resource) in state.resource_specs() {
-        let (most, required) = (resource.access.cluster_requests_per_minute, resource.access.device);
-        if most.is_none() && !required && resource.access.rules.is_empty() {
-            continue;
-        }
-        let own = || {
-            Arc::new(
-                state
-                    .org_spec(&resource.org_id)
-                    .map(|org| org.device_authorities.clone())
-                    .unwrap_or_default(),
-            )
-        };
-        let access = planned.entry(id).or_insert_with(|| public(BTreeMap::new()));
-        access.cluster_requests_per_minute = most;
-        access.devices = PlannedDevices {
-            required,
-            authorities: Arc::clone(authorities.entry(&resource.org_id).or_insert_with(own)),
-        };
-    }
-    planned
+fn is_withheld(state: &ClusterState, resource: &Resource) -> bool {
+    is_restricted(state, resource.id) && enabled_wildcard(state, &resource.host).is_some()
 }
 
 fn own_networks(state: &ClusterState, node: NodeId) -> Vec<IpNet> {
@@ -333,28 +312,16 @@ fn own_networks(state: &ClusterState, node: NodeId) -> Vec<IpNet> {
     own.copied().map(IpNet::from).chain(tunnels).collect()
 }
 
-fn local_sites(state: &ClusterState) -> BTreeMap<SiteId, LocalSite> {
-    let data = || state.nodes().values().filter(|node| node.spec.role == NodeRole::Data).map(|node| node.id);
-    let planned = state.sites().values().filter(|site| site.enabled).filter_map(|site| {
-        let named = state.local_nodes(site.id)?;
-        let nodes = data().filter(|node| named.is_empty() || named.contains(node)).collect();
-        let targets = tunnel::targets(state, site.id);
-        let former = targets.iter().filter(|target| state.is_former_target(target.id));
-        let former = former.map(|target| target.tunnel_port).collect();
-        let targets = targets.into_iter().map(|target| (target.tunnel_port, target)).collect();
-        Some((site.id, LocalSite { nodes, targets, former }))
-    });
-    planned.collect()
-}
-
-fn ports(state: &ClusterState) -> Vec<PlannedPort> {
-    let planned = state.open_ports().filter_map(|(id, kind, port)| {
-        let resource = state.resources().get(&id).filter(|resource| resource.enabled)?;
-        let targets = port_targets(state, id, kind);
-        let route = route(state, resource, |target| targets.contains(&target.id));
-        Some(PlannedPort { host: resource.host.clone(), kind, rules: port.rules(kind), route })
-    });
-    planned.collect()
+fn local_site(state: &ClusterState, site: SiteId) -> Option<LocalSite> {
+    let named =
+        state.local_nodes(site).filter(|_| state.sites().get(&site).is_some_and(|site| site.enabled))?;
+    let data = state.nodes().values().filter(|node| node.spec.role == NodeRole::Data).map(|node| node.id);
+    let nodes = data.filter(|node| named.is_empty() || named.contains(node)).collect();
+    let targets = tunnel::targets(state, site);
+    let former = targets.iter().filter(|target| state.is_former_target(target.id));
+    let former = former.map(|target| target.tunnel_port).collect();
+    let targets = targets.into_iter().map(|target| (target.tunnel_port, target)).collect();
+    Some(LocalSite { nodes, targets, former })
 }
 
 /// Returns the targets that receive the traffic of a port, also disabled ones: those with this public port, or else those
@@ -430,7 +397,7 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
         Some(Spec::Target(settings)) => Some(settings),
         _ => None,
     };
-    let targets: Vec<RouteTarget> = state
+    let mut targets: Vec<RouteTarget> = state
         .targets_of(resource.id)
         .filter(|target| target.enabled && is_meant(target))
         .filter_map(|target| {
@@ -446,6 +413,7 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
             })
         })
         .collect();
+    targets.shrink_to_fit();
     let shares = targets.iter().filter_map(|target| {
         let TargetSpec { weight, priority, .. } = **settings(target.id)?;
         Some((target.id, Share { weight, priority })).filter(|(_, share)| *share != Share::default())

@@ -1,22 +1,36 @@
 //! Plans: everything that one node has to serve, derived from the state. Plans are never stored.
+//!
+//! The large parts of a plan are maps by name, resource or site. A [`Planner`] derives only the entries whose input has
+//! changed. If an entry starts to depend on another part of the state, add this part to `state/outdated.rs`.
 
+mod access;
 mod challenges;
 mod dns;
+mod dns_names;
 mod edge;
+mod interner;
 mod nearest;
+mod outdated;
 mod peers;
+mod planner;
+mod shared_map;
 mod tunnel;
 
 pub(crate) use challenges::challenge_obstacle;
 pub use challenges::{CHALLENGE_LABEL, PlannedProof, challenge_names};
-pub use dns::{DnsPlan, PlannedSet, RecordSets, ZonePlan, served_below};
+pub use dns::{DnsPlan, NameSets, PlannedSet, RecordSets, ZonePlan, served_below};
 pub(crate) use dns::{NAME_SERVER_TTL, Serving, addresses_of, apexes, name_server_nodes, nodes_in_order};
 pub(crate) use edge::ports_to;
 pub use edge::{
     EdgePlan, LocalSite, PlannedCertificate, PlannedPort, Route, RouteTarget, Verification, is_restricted,
     is_routed, port_targets, serving_resource,
 };
+pub use interner::Interner;
+pub(crate) use outdated::{Keys, Outdated};
 pub use peers::{PeerPlan, PlannedPeer};
+pub use planner::Planner;
+pub use shared_map::{EntryChange, SharedMap};
+pub(crate) use tunnel::tunnel_target;
 pub use tunnel::{SiteTunnel, TunnelNode, TunnelPlan, TunnelTarget};
 
 use crate::{
@@ -25,7 +39,7 @@ use crate::{
 };
 
 /// The plan of one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The revision of the state from which the plan is derived.
     pub revision: Revision,
@@ -42,17 +56,18 @@ pub struct Plan {
 /// Returns the DNS plan, which is the same for every node.
 #[must_use]
 pub fn dns_of(state: &ClusterState) -> DnsPlan {
-    dns::plan(state)
+    let names = dns_names::all_names(state).collect();
+    dns::plan(state, DnsPlan::default(), &names, &mut dns_names::SharedSets::default())
+}
+
+/// Returns the peer plan, which is the same for every node.
+#[must_use]
+pub fn peers_of(state: &ClusterState) -> PeerPlan {
+    peers::plan(state)
 }
 
 /// Returns the plan of a node. It is empty if the node is not (or no longer) in the state.
 #[must_use]
 pub fn plan(state: &ClusterState, node: NodeId) -> Plan {
-    Plan {
-        revision: state.revision(),
-        peers: peers::plan(state),
-        dns: dns::plan(state),
-        tunnel: tunnel::plan(state, node),
-        edge: edge::plan(state, node),
-    }
+    Planner::new(state, node).plan
 }

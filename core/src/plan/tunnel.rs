@@ -1,14 +1,18 @@
 //! Tunnels of a node, and the configuration of connectors.
 
-use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    sync::Arc,
+};
 
 use ipnet::Ipv4Net;
 
-use super::edge::Verification;
+use super::{SharedMap, edge::Verification};
 use crate::{
     id::{Epoch, NodeId, SiteId, TargetId},
     name::Slug,
-    record::{AdminState, HealthCheck, Method, Node, NodeHealth, NodeRole, TunnelKey},
+    record::{AdminState, HealthCheck, Method, Node, NodeHealth, NodeRole, Site, Target, TunnelKey},
     state::ClusterState,
 };
 
@@ -80,17 +84,22 @@ pub struct TunnelPlan {
     /// Network of all addresses inside the tunnels.
     pub network: Option<Ipv4Net>,
     /// Enabled sites.
-    pub sites: BTreeMap<SiteId, SiteTunnel>,
+    pub sites: SharedMap<SiteId, SiteTunnel>,
     /// Nodes that can have tunnels. Nodes that are down are included, because a connector might still reach them.
     pub nodes: BTreeMap<NodeId, TunnelNode>,
 }
 
-pub(super) fn plan(state: &ClusterState, node: NodeId) -> TunnelPlan {
+/// Returns the tunnel plan of a node. Sites that are not `outdated` keep their former tunnel.
+pub(super) fn plan(
+    state: &ClusterState,
+    node: NodeId,
+    former: TunnelPlan,
+    outdated: &BTreeSet<SiteId>,
+) -> TunnelPlan {
     let (Some(settings), Some(me)) = (state.settings(), state.nodes().get(&node)) else {
         return TunnelPlan::default();
     };
-    let tunnel_nodes = tunnel_nodes(state);
-    let nodes: BTreeMap<NodeId, TunnelNode> = tunnel_nodes
+    let nodes: BTreeMap<NodeId, TunnelNode> = tunnel_nodes(state)
         .iter()
         .map(|node| {
             let control = node.spec.public_addresses.first().map_or_else(
@@ -108,53 +117,53 @@ pub(super) fn plan(state: &ClusterState, node: NodeId) -> TunnelPlan {
             (node.id, planned)
         })
         .collect();
-    let sites = state
-        .sites()
-        .values()
+    let mut sites = former.sites;
+    for id in outdated {
         // Nodes reach the targets of local sites directly.
-        .filter(|site| site.enabled && state.local_nodes(site.id).is_none())
-        .map(|site| {
-            let placement = state.placements().get(&site.id);
-            let connector = state.connectors().get(&site.id);
-            let mut offers: Vec<NodeId> = placement
-                .into_iter()
-                .flat_map(|p| std::iter::once(p.home).chain(p.standbys.iter().copied()))
-                .filter(|id| nodes.contains_key(id))
-                .collect();
-            for node in &tunnel_nodes {
-                if !offers.contains(&node.id) {
-                    offers.push(node.id);
-                }
-            }
-            // The only tunnel of a site might be at a node that is not marked as up yet.
-            let single = connector.is_some_and(|connector| !connector.multi_homed);
-            let keeps = |id: &NodeId| single && placement.is_some_and(|placement| placement.home == *id);
-            // The sort is stable, so the order of equal nodes does not change.
-            offers.sort_by_key(|id| {
-                let node = state.nodes().get(id);
-                (
-                    node.is_none_or(|node| node.admin != AdminState::Active),
-                    node.is_none_or(|node| node.verdict == NodeHealth::Down) && !keeps(id),
-                )
-            });
-            let tunnel = SiteTunnel {
-                site: site.id,
-                address: site.address,
-                key: connector.map(|c| c.tunnel_key),
-                multi_homed: connector.is_some_and(|c| c.multi_homed),
-                offers,
-                epoch: placement.map(|p| p.epoch).unwrap_or_default(),
-                config_version: site.config_version,
-                targets: targets(state, site.id),
-            };
-            (site.id, tunnel)
-        })
-        .collect();
+        let site = state.sites().get(id).filter(|site| site.enabled && state.local_nodes(site.id).is_none());
+        sites.set(id, site.map(|site| site_tunnel(state, site, &nodes)));
+    }
     TunnelPlan {
         address: (me.spec.role == NodeRole::Data).then_some(me.tunnel_address),
         network: Some(settings.tunnel_network),
         sites,
         nodes,
+    }
+}
+
+fn site_tunnel(state: &ClusterState, site: &Site, nodes: &BTreeMap<NodeId, TunnelNode>) -> SiteTunnel {
+    let placement = state.placements().get(&site.id);
+    let connector = state.connectors().get(&site.id);
+    let mut offers: Vec<NodeId> = placement
+        .into_iter()
+        .flat_map(|p| std::iter::once(p.home).chain(p.standbys.iter().copied()))
+        .filter(|id| nodes.contains_key(id))
+        .collect();
+    for id in nodes.keys() {
+        if !offers.contains(id) {
+            offers.push(*id);
+        }
+    }
+    // The only tunnel of a site might be at a node that is not marked as up yet.
+    let single = connector.is_some_and(|connector| !connector.multi_homed);
+    let keeps = |id: &NodeId| single && placement.is_some_and(|placement| placement.home == *id);
+    // The sort is stable, so the order of equal nodes does not change.
+    offers.sort_by_key(|id| {
+        let node = state.nodes().get(id);
+        (
+            node.is_none_or(|node| node.admin != AdminState::Active),
+            node.is_none_or(|node| node.verdict == NodeHealth::Down) && !keeps(id),
+        )
+    });
+    SiteTunnel {
+        site: site.id,
+        address: site.address,
+        key: connector.map(|c| c.tunnel_key),
+        multi_homed: connector.is_some_and(|c| c.multi_homed),
+        offers,
+        epoch: placement.map(|p| p.epoch).unwrap_or_default(),
+        config_version: site.config_version,
+        targets: targets(state, site.id),
     }
 }
 
@@ -168,17 +177,21 @@ fn tunnel_nodes(state: &ClusterState) -> Vec<&Node> {
 
 /// Returns the enabled targets of a site.
 pub(super) fn targets(state: &ClusterState, site: SiteId) -> Vec<TunnelTarget> {
-    state
-        .targets_at(site)
-        .filter(|target| target.enabled)
-        .map(|target| TunnelTarget {
-            id: target.id,
-            method: target.method,
-            tunnel_port: target.tunnel_port,
-            host: target.host.clone(),
-            port: target.port,
-            health_check: target.health_check.clone(),
-            verification: Verification::of(state, target.id),
-        })
-        .collect()
+    let mut targets: Vec<TunnelTarget> =
+        state.targets_at(site).filter_map(|target| tunnel_target(state, target)).collect();
+    targets.shrink_to_fit();
+    targets
+}
+
+/// Returns a target as its site has it. `None` if it is disabled.
+pub(crate) fn tunnel_target(state: &ClusterState, target: &Target) -> Option<TunnelTarget> {
+    target.enabled.then(|| TunnelTarget {
+        id: target.id,
+        method: target.method,
+        tunnel_port: target.tunnel_port,
+        host: target.host.clone(),
+        port: target.port,
+        health_check: target.health_check.clone(),
+        verification: Verification::of(state, target.id),
+    })
 }

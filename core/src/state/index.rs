@@ -190,6 +190,11 @@ impl ClusterState {
         self.users.get(&self.index.user_of(&email.trim().to_lowercase())?)
     }
 
+    /// Returns the resource with exactly this host name.
+    pub(crate) fn resource_at(&self, host: &HostName) -> Option<&Resource> {
+        self.resources.get(&self.index.resource_at(host)?)
+    }
+
     /// Returns the resource that serves a host: the one with this name, or with the wildcard above it.
     #[must_use]
     pub fn resource_for(&self, host: &HostName) -> Option<&Resource> {

@@ -23,6 +23,7 @@ mod lineage;
 mod node_authority;
 pub(crate) mod nodes;
 mod origins;
+mod outdated;
 mod people;
 mod provider_links;
 mod relations;

@@ -2,7 +2,6 @@
 //! fuzzing and tests, which also run them with random input.
 
 use std::{
-    collections::BTreeMap,
     net::IpAddr,
     sync::{Arc, LazyLock},
 };
@@ -17,8 +16,8 @@ use pangolin_core::{
     id::Revision,
     model::dns::ZoneKey,
     name::HostName,
-    plan::{DnsPlan, PlannedSet, ZonePlan},
-    record::{RecordData, RecordKind, Sealed},
+    plan::{DnsPlan, PlannedSet, RecordSets, ZonePlan},
+    record::{RecordData, Sealed},
 };
 
 use crate::{
@@ -50,11 +49,11 @@ fn host(name: &str) -> HostName {
     name.parse().expect("a host name")
 }
 
-fn sets(records: Vec<(&str, RecordData)>) -> BTreeMap<HostName, BTreeMap<RecordKind, PlannedSet>> {
-    let mut sets: BTreeMap<HostName, BTreeMap<_, _>> = BTreeMap::new();
+fn sets(records: Vec<(&str, RecordData)>) -> RecordSets {
+    let mut sets = RecordSets::default();
     for (owner, data) in records {
         let set = PlannedSet { ttl: 30, data: vec![data.clone()] };
-        sets.entry(host(owner)).or_default().insert(data.kind(), set);
+        sets.get_or_default(host(owner)).insert(data.kind(), set);
     }
     sets
 }
@@ -67,8 +66,8 @@ fn zone(apex: &str, records: Vec<(&str, RecordData)>) -> ZonePlan {
         serial: 7,
         negative_ttl: 30,
         sets: sets(records),
-        regional: BTreeMap::new(),
-        fail_open: BTreeMap::new(),
+        regional: Default::default(),
+        fail_open: Default::default(),
         key: None,
         secondaries: Vec::new(),
         next_key: None,

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `config` | settings and their limits |
 //! | `name`, `request`, `reply` | parsing queries, writing replies |
-//! | `wire_set`, `store`, `build`, `defect` | record sets in wire form |
+//! | `wire_set`, `store`, `build`, `name_table`, `defect` | record sets in wire form |
 //! | `answer`, `resolve` | answering queries (RFC 1034 §4.3.2) |
 //! | `region` | mapping clients to regions |
 //! | `geo` | databases with countries and autonomous systems |
@@ -43,6 +43,7 @@ mod geo;
 mod inspect;
 mod limit;
 mod name;
+mod name_table;
 mod network;
 mod notify;
 mod parent;

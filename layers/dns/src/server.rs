@@ -26,13 +26,14 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    CookieSecret, DnsConfig, DnsCounters, DnsError, GeoDatabase, Policy, Protocol, Signers, Transport,
+    CookieSecret, DnsConfig, DnsCounters, DnsError, GeoDatabase, Policy, Protocol, Signers, Store, Transport,
     ZoneSigner,
     bind::{Listening, bind_all},
-    build::{DefectiveSet, build, rebuild_soa, same_sets},
+    build::same_zones,
     counters::Counters,
     geo,
     limit::Limiter,
+    name_table::DefectiveSet,
     notify,
     shared::{Shared, unix_seconds},
     tcp,
@@ -51,7 +52,6 @@ struct AppliedPlan {
     /// The plan as served, after [`DnsServer::put_last`], and the signers used.
     served: Option<(Arc<DnsPlan>, Signers)>,
     last: DeferredAddresses,
-    defects: BTreeSet<DefectiveSet>,
     signers: Signers,
     transfer_keys: BTreeMap<HostName, (Sealed, TransferKey)>,
     /// Whether a key of the plan could not be opened.
@@ -120,8 +120,8 @@ impl DnsServer {
     }
 
     /// Serves `plan`, derived from `revision`, from the next query on. `open` decrypts its keys. Ignores a plan that is
-    /// not newer than the current one, unless a key of that one could not be opened: then it tries again. Takes
-    /// milliseconds for thousands of names.
+    /// not newer than the current one, unless a key of that one could not be opened: then it tries again. Encodes
+    /// only the names that differ from the previous plan.
     ///
     /// # Errors
     /// The plan is inconsistent. The server continues with the previous one.
@@ -240,17 +240,19 @@ impl AppliedPlan {
             true => Arc::clone(plan),
             false => Arc::new(plan.alone(&self.last.own, &self.last.names)),
         };
-        let current = shared.store.load();
-        let same = |(served, signers): &(Arc<DnsPlan>, Signers)| {
-            same_sets(served, &plan) && same_signers(signers, &self.signers)
-        };
-        if self.served.as_ref().is_some_and(same) {
-            shared.store.store(Arc::new(rebuild_soa(&current, revision, &plan, &self.signers)?));
-        } else {
-            let (store, defects) = build(revision, &plan, &self.signers)?;
+        let current = shared.store.load_full();
+        let former = self
+            .served
+            .as_ref()
+            .filter(|(served, signers)| same_zones(served, &plan) && same_signers(signers, &self.signers));
+        let store = Arc::new(match former {
+            Some((former, _)) => current.updated(former, revision, &plan, &self.signers)?,
+            None => Store::build(revision, &plan, &self.signers)?,
+        });
+        shared.store.store(Arc::clone(&store));
+        if !Arc::ptr_eq(&current.names, &store.names) {
             tracing::debug!(%revision, zones = plan.zones.len(), names = store.names(), "updated the DNS zones");
-            shared.store.store(Arc::new(store));
-            self.log_defects(defects);
+            store.names.defects.difference(&current.names.defects).for_each(log_defect);
             shared.changes.send_modify(|count| *count += 1);
         }
         self.served = Some((plan, self.signers.clone()));
@@ -302,18 +304,12 @@ impl AppliedPlan {
             }
         }
     }
+}
 
-    /// Logs defects that the previous plan did not have.
-    fn log_defects(&mut self, defects: Vec<DefectiveSet>) {
-        let defects: BTreeSet<DefectiveSet> = defects.into_iter().collect();
-        for defect in defects.difference(&self.defects) {
-            let DefectiveSet { owner, kind, what } = defect;
-            match kind {
-                Some(kind) => tracing::warn!(name = %owner, ?kind, reason = %what, "invalid DNS record set"),
-                None => tracing::warn!(name = %owner, reason = %what, "invalid DNS name"),
-            }
-        }
-        self.defects = defects;
+fn log_defect(DefectiveSet { owner, kind, what }: &DefectiveSet) {
+    match kind {
+        Some(kind) => tracing::warn!(name = %owner, ?kind, reason = %what, "invalid DNS record set"),
+        None => tracing::warn!(name = %owner, reason = %what, "invalid DNS name"),
     }
 }
 

@@ -3,14 +3,16 @@
 //! The table contains every name between a zone's apex and an owner name. So the first match on the way up from a name
 //! is its closest encloser (RFC 4592 §3.3.1), which also identifies the zone.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use domain::base::iana::Rtype;
-use pangolin_core::id::Revision;
+use imbl::HashMap;
+use pangolin_core::{id::Revision, plan::Interner};
 
 use crate::{
     distance::nearest,
     name::{NAME_MAX, WireName},
+    name_table::DefectiveSet,
     region::{Location, Rules},
     sign::ZoneSigner,
     wire_set::WireSet,
@@ -40,17 +42,20 @@ pub(crate) struct Zone {
     pub(crate) signer: Option<Arc<ZoneSigner>>,
 }
 
-/// The part of the store that changes only with the record sets.
-#[derive(Debug, Default)]
+/// The part of the store that changes only with the record sets. Its copies share unchanged entries.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct NameTable {
     pub(crate) by_wire: HashMap<Box<[u8]>, NameEntry>,
-    pub(crate) cuts: Vec<ZoneCut>,
-    /// Highest number of labels of a name in the table. Longer suffixes need no lookup.
+    pub(crate) cuts: Vec<Arc<ZoneCut>>,
+    /// No name in the table has more labels. Longer suffixes need no lookup.
     pub(crate) labels: usize,
+    pub(crate) defects: BTreeSet<DefectiveSet>,
+    /// Record sets that names share.
+    pub(crate) shared: Interner<[WireSet]>,
 }
 
 /// A name and its record sets.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NameEntry {
     /// Index of the zone.
     pub(crate) zone: usize,
@@ -58,14 +63,18 @@ pub(crate) struct NameEntry {
     pub(crate) cut: Option<usize>,
     /// Whether the name has a wildcard child `*`.
     pub(crate) wildcard: bool,
+    /// Whether it is an apex, or the plan contains it. Other names exist only as long as they have children.
+    pub(crate) is_owner: bool,
+    /// Number of names directly below it.
+    pub(crate) children: u32,
     /// Empty for an empty non-terminal.
-    pub(crate) sets: Vec<WireSet>,
+    pub(crate) sets: Arc<[WireSet]>,
     /// Record sets by region, instead of `sets`.
-    pub(crate) regional: Vec<(Box<str>, Vec<WireSet>)>,
+    pub(crate) regional: Box<[(Box<str>, Arc<[WireSet]>)]>,
 }
 
 /// A delegation to the name servers of a child zone.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ZoneCut {
     /// Owner name in wire form.
     pub(crate) owner: Box<[u8]>,

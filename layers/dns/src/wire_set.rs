@@ -36,7 +36,7 @@ const SOA_RETRY: u32 = 3_600;
 const SOA_EXPIRE: u32 = 1_209_600;
 
 /// A record set in wire form. The owner name of its records is a pointer to the question.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WireSet {
     pub(crate) kind: Rtype,
     /// Number of records. 0 marks a set that can't be encoded and gets SERVFAIL.
@@ -47,7 +47,7 @@ pub(crate) struct WireSet {
 }
 
 /// A name in the data of a record.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TargetName {
     /// Offset of the name in the set's wire form.
     pub(crate) offset: u16,

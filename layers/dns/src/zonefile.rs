@@ -172,8 +172,6 @@ impl Importer {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use pangolin_core::plan::{PlannedSet, ZonePlan};
 
     use super::*;
@@ -236,9 +234,9 @@ svc IN HTTPS 1 . alpn=h2
             contact: host("hostmaster.z.test"),
             serial: 7,
             negative_ttl: 30,
-            sets: pangolin_core::plan::RecordSets::new(),
-            regional: BTreeMap::new(),
-            fail_open: BTreeMap::new(),
+            sets: pangolin_core::plan::RecordSets::default(),
+            regional: Default::default(),
+            fail_open: Default::default(),
             key: None,
             secondaries: Vec::new(),
             next_key: None,
@@ -249,10 +247,10 @@ svc IN HTTPS 1 . alpn=h2
     fn a_printed_zone_can_be_read_again() {
         let zone = host("z.test");
         let imported = read_zone(&zone, FILE).expect("a zone");
-        let mut sets = pangolin_core::plan::RecordSets::new();
+        let mut sets = pangolin_core::plan::RecordSets::default();
         for (name, set) in &imported.sets {
             let planned = PlannedSet { ttl: set.ttl, data: set.data.clone() };
-            sets.entry((**name).clone()).or_default().insert(set.data[0].kind(), planned);
+            sets.get_or_default((**name).clone()).insert(set.data[0].kind(), planned);
         }
         let plan = ZonePlan { sets, ..bare(&zone) };
         let text = print_zone(&plan).expect("a zone file");

@@ -543,7 +543,7 @@ fn nested_zones_are_rejected() {
 fn record_sets_that_exceed_a_message_get_servfail() {
     let mut big = plan(1);
     let text: Vec<RecordData> = (0..20_u8).map(|n| RecordData::Txt(vec![n; 4096])).collect();
-    let sets = big.zones[0].sets.entry(host("big.z.test")).or_default();
+    let sets = big.zones[0].sets.get_or_default(host("big.z.test"));
     sets.insert(RecordKind::Txt, PlannedSet { ttl: 1, data: text });
     let store = Store::build(at(1), &big, &Signers::new()).expect("a plan");
     for transport in [Transport::Udp, Transport::Tcp] {
@@ -560,7 +560,7 @@ fn the_longest_names_are_served() {
     assert_eq!(longest.len(), 253);
     let mut plan = plan(1);
     let address = PlannedSet { ttl: 30, data: vec![zone::a("192.0.2.1")] };
-    let sets = plan.zones[0].sets.entry(longest.parse::<HostName>().expect("a name")).or_default();
+    let sets = plan.zones[0].sets.get_or_default(longest.parse::<HostName>().expect("a name"));
     sets.insert(RecordKind::A, address);
     let store = Store::build(at(1), &plan, &Signers::new()).expect("a plan");
     let reply =

@@ -115,7 +115,7 @@ fn plan() -> DnsPlan {
         other("sub.z.test", 43, &[0, 1, 13, 2, 0xaa]),
     ] {
         let set = pangolin_core::plan::PlannedSet { ttl: 60, data: vec![data.clone()] };
-        sets.entry(zone::host(&name)).or_default().insert(data.kind(), set);
+        sets.get_or_default(zone::host(&name)).insert(data.kind(), set);
     }
     plan
 }

@@ -33,7 +33,7 @@ fn plan(rules: &[(&str, &str)]) -> DnsPlan {
         let set = set(address);
         (region.parse().expect("a region"), BTreeMap::from([(set.data[0].kind(), set)]))
     });
-    zone.regional = BTreeMap::from([(host("app.z.test"), BTreeMap::from(near))]);
+    zone.regional = [(host("app.z.test"), BTreeMap::from(near))].into();
     let read = |(network, region): &(&str, &str)| {
         (network.parse().expect("a network"), region.parse().expect("a region"))
     };

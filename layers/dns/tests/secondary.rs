@@ -44,7 +44,7 @@ fn plan(serial: u32, secondary: SocketAddr, address: &str) -> DnsPlan {
     let v6 = |address| (RecordKind::Aaaa, PlannedSet { ttl: 30, data: vec![zone::aaaa(address)] });
     let of_app = BTreeMap::from([(RecordKind::A, set(&[address, "192.0.2.99"])), v6("2001:db8::99")]);
     let of_v6 = BTreeMap::from([v6("2001:db8::6")]);
-    z.fail_open = BTreeMap::from([(app, of_app), (zone::host("v6.z.test"), of_v6)]);
+    z.fail_open = [(app, of_app), (zone::host("v6.z.test"), of_v6)].into();
     z.secondaries = vec![(secondary, zone::host("transfer.key"))];
     let sealed = Sealed { kek: 0, wrapped_key: Vec::new(), content: SECRET.to_vec() };
     plan.transfer_keys = BTreeMap::from([(zone::host("transfer.key"), sealed)]);

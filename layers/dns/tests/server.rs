@@ -181,7 +181,9 @@ fn servfail_before_the_first_plan_and_older_plans_are_ignored() {
     assert_eq!(by_udp(address, &query("app.z.test.", Rtype::A, None)), APP);
 
     let mut moved = plan(9);
-    moved.zones[0].sets.extend(zone("z.test", 0, &[("app.z.test", 15, vec![a("192.0.2.1")])]).sets);
+    let (app, other) =
+        (zone::host("app.z.test"), zone("z.test", 0, &[("app.z.test", 15, vec![a("192.0.2.1")])]));
+    moved.zones[0].sets.insert(app.clone(), other.sets[&app].clone());
     server.apply(at(9), &moved, &no_keys).expect("a plan with other sets");
     let app = || by_udp(address, &query("app.z.test.", Rtype::A, None));
     assert_eq!(app(), "NOERROR aa\nan app.z.test. 15 A 192.0.2.1");

@@ -57,7 +57,8 @@ use crate::{
     proofs::{Proof, Proofs},
     request_log::RequestQueue,
     resolver::Resolver,
-    snapshot::{Pools, Snapshot},
+    snapshot::Snapshot,
+    target_pools::Pools,
     tickets::Tickets,
     traefik::{Traefik, TraefikLink},
     upstream::{Connector, Protocol},
@@ -320,7 +321,13 @@ impl Edge {
     /// Returns the targets for which the last request, connection or probe has failed, each with the time.
     #[must_use]
     pub fn failed_targets(&self) -> BTreeMap<TargetId, Instant> {
-        self.0.pools.lock().all().filter_map(|pool| Some((pool.target.id, pool.failed_at()?))).collect()
+        self.0
+            .pools
+            .lock()
+            .used(None)
+            .iter()
+            .filter_map(|pool| Some((pool.target.id, pool.failed_at()?)))
+            .collect()
     }
 
     /// Tests whether a target responds to a request with this `Host` and path. `has_failed`: the previous probe has failed.
@@ -373,14 +380,14 @@ impl Edge {
     /// Stops using a relay node that is suspect. Closes idle connections through it, and sends requests that still
     /// wait for a response through another path if that is safe. Others continue until their stream ends.
     pub fn forget_via(&self, node: NodeId) {
-        for pool in self.0.pools.lock().all() {
+        for pool in self.0.pools.lock().used(None) {
             pool.drop_path(Via::Relay(node));
         }
     }
 
     /// The same as [`Edge::forget_via`] for this node's own tunnel to a site, after it has failed.
     pub fn forget_local(&self, site: SiteId) {
-        for pool in self.0.pools.lock().all().filter(|pool| pool.target.site == site) {
+        for pool in self.0.pools.lock().used(Some(site)) {
             pool.drop_path(Via::Local);
         }
     }
@@ -388,7 +395,7 @@ impl Edge {
     /// Uses this node's own tunnel to a site for new requests, after it is available again. Closes idle connections
     /// through relays. Active requests continue.
     pub fn prefer_local(&self, site: SiteId) {
-        for pool in self.0.pools.lock().all().filter(|pool| pool.target.site == site) {
+        for pool in self.0.pools.lock().used(Some(site)) {
             pool.retire_relayed();
         }
     }
@@ -534,7 +541,7 @@ async fn sweep(control: &Control) {
     loop {
         tick.tick().await;
         let now = Instant::now();
-        let current: Vec<_> = pools.lock().all().cloned().collect();
+        let current = pools.lock().used(None);
         for pool in current {
             pool.sweep(now);
             pool.close_stalled(context.limits.stalled_per_address);

@@ -63,6 +63,7 @@ mod service;
 mod signal;
 mod snapshot;
 mod sticky;
+mod target_pools;
 mod tickets;
 pub mod traefik;
 mod transport;

@@ -12,7 +12,7 @@ use std::{
     future::poll_fn,
     net::IpAddr,
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -38,6 +38,7 @@ use crate::{
     health_record::HealthRecord,
     progress::Side,
     signal::Signal,
+    target_pools::UsedTargets,
     upstream::{Connector, Protocol, Sender1, Sender2, is_excluded},
     upstream_connection::{ActiveRequest, UpstreamConnection},
 };
@@ -132,8 +133,10 @@ pub(crate) struct TargetPool {
     /// Locked while an HTTP/2 connection is opened, so that simultaneous requests open only one.
     opening: tokio::sync::Mutex<()>,
     outage: Mutex<Option<Outage>>,
-    /// The path that was lost last. Active dials then start again, because they might use it.
-    lost: watch::Sender<Via>,
+    /// The path that was lost last. Active dials then start again, because they might use it. The channel is large,
+    /// so it is created on first use.
+    lost: OnceLock<watch::Sender<Via>>,
+    used: UsedTargets,
 }
 
 /// Why the last request or connection to a target failed.
@@ -161,7 +164,7 @@ struct Outage {
 const OUTAGE_MEMORY: Duration = Duration::from_secs(60);
 
 impl TargetPool {
-    pub(crate) fn new(target: RouteTarget, counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(target: RouteTarget, counters: Arc<Counters>, used: UsedTargets) -> Self {
         Self {
             target,
             counters,
@@ -180,8 +183,18 @@ impl TargetPool {
             upstreams: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
             outage: Mutex::default(),
-            lost: watch::Sender::new(Via::Local),
+            lost: OnceLock::new(),
+            used,
         }
+    }
+
+    /// Returns the sender of lost paths. Must be called before the pool gets a connection or a problem: the edge sweeps and
+    /// notifies only the pools that are marked as used.
+    fn mark_used(&self) -> &watch::Sender<Via> {
+        self.lost.get_or_init(|| {
+            self.used.lock().insert(self.target.id);
+            watch::Sender::new(Via::Local)
+        })
     }
 
     /// Returns the current state of the target.
@@ -217,6 +230,7 @@ impl TargetPool {
 
     /// Records that a visitor got an error because of this target or the path to it.
     pub(crate) fn note_problem(&self, status: Option<StatusCode>, reason: &str) {
+        self.mark_used();
         let status = status.map(|status| status.as_u16());
         *self.problem.lock() = Some(TargetProblem { status, reason: reason.to_owned(), at: Instant::now() });
         self.marked.store(true, Relaxed);
@@ -242,6 +256,7 @@ impl TargetPool {
 
     /// Records that a visitor has stopped waiting for a response. This only causes a probe.
     pub(crate) fn note_abandoned(&self) {
+        self.mark_used();
         *self.abandoned.lock() = Some(Instant::now());
         self.marked.store(true, Relaxed);
     }
@@ -283,7 +298,7 @@ impl TargetPool {
 
     /// Returns a channel with lost paths, for connections that can use another one.
     pub(crate) fn lost(&self) -> watch::Receiver<Via> {
-        self.lost.subscribe()
+        self.mark_used().subscribe()
     }
 
     /// Returns the number of active requests and connections.
@@ -356,7 +371,7 @@ impl TargetPool {
         if self.open.load(Relaxed) >= OPEN_MAX {
             return Err(AcquireError::Busy);
         }
-        let (mut lost, own, mut exclude) = (self.lost.subscribe(), connector.own_node(), exclude.to_vec());
+        let (mut lost, own, mut exclude) = (self.lost(), connector.own_node(), exclude.to_vec());
         // If a path is lost now, the dialer might be using it. Dialing again immediately does not count as a retry,
         // because several nodes and tunnels can fail at the same time.
         let dialed = loop {
@@ -522,7 +537,7 @@ impl TargetPool {
     /// Stops using connections over `via`. Requests that wait for a response use another path if possible.
     pub(crate) fn drop_path(&self, via: Via) {
         // Must be first. Then a connection that is opened now is either notified or already in the list.
-        self.lost.send_replace(via);
+        self.mark_used().send_replace(via);
         self.idle.lock().retain(|idle| idle.upstream.via != via);
         self.shared.lock().retain(|shared| shared.upstream.via != via);
         for upstream in

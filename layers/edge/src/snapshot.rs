@@ -1,32 +1,33 @@
-//! Immutable state for requests, built from the plan of one revision and replaced as a whole.
+//! Immutable state for requests, built from the plan of one revision and replaced as a whole. A snapshot shares
+//! unchanged routes with the previous one.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
 };
 
+use imbl::HashMap;
 use pangolin_core::{
-    HostName, ResourceId, Revision, SiteId, TargetId,
-    cluster::observation::TargetHealth,
+    HostName, ResourceId, Revision,
     model::{
         MaintenanceSpec, Operator,
         routing::{PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
-    plan::{self, EdgePlan, RouteTarget},
+    plan::{self, EdgePlan, RouteTarget, SharedMap},
 };
 
 use crate::{
     access::{control::AccessControl, device::DeviceControl},
     balance::{Candidate, Selector, choose},
     certificates::Certificates,
-    counters::Counters,
     pool::TargetPool,
     ports::state::{PortState, PortStates},
     routing::{RequestChanges, SetFields},
+    target_pools::Pools,
     traefik::middlewares_value,
 };
 
@@ -55,7 +56,7 @@ pub(crate) struct Route {
 impl Route {
     /// `former` is the previous route of the host.
     fn build(planned: &plan::Route, pools: &Pools, former: Option<&Self>) -> Arc<Self> {
-        let known = |target: &RouteTarget| pools.by_id.get(&target.id).cloned();
+        let known = |target: &RouteTarget| pools.get(target.id).cloned();
         let targets: Box<[Arc<TargetPool>]> = planned.targets.iter().filter_map(known).collect();
         let share = |pool: &Arc<TargetPool>| planned.shares.get(&pool.target.id).copied().unwrap_or_default();
         let changes = |pool: &Arc<TargetPool>| RequestChanges::of(planned.settings.get(&pool.target.id)?);
@@ -137,7 +138,7 @@ pub(crate) struct Port {
 }
 
 /// Values by host name. A wildcard matches one label.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct ByName<T> {
     exact: HashMap<Box<str>, T>,
     /// Key: the name after `*.`.
@@ -150,11 +151,18 @@ impl<T> Default for ByName<T> {
     }
 }
 
-impl<T> ByName<T> {
+impl<T: Clone> ByName<T> {
     fn insert(&mut self, host: &str, value: T) {
         match host.strip_prefix("*.") {
             Some(parent) => self.wildcards.insert(parent.into(), value),
             None => self.exact.insert(host.into(), value),
+        };
+    }
+
+    fn remove(&mut self, host: &str) {
+        match host.strip_prefix("*.") {
+            Some(parent) => self.wildcards.remove(parent),
+            None => self.exact.remove(host),
         };
     }
 
@@ -189,6 +197,8 @@ pub(crate) struct Snapshot {
     pub(crate) control_host: Option<Box<str>>,
     control_aliases: Vec<Box<str>>,
     routes: ByName<Arc<Route>>,
+    /// The routes of the plan, from which `routes` are built.
+    planned: SharedMap<HostName, plan::Route>,
     /// Open ports of the node, by number.
     pub(crate) ports: BTreeMap<PortKind, Arc<Port>>,
     /// Ports with TLS passthrough, by server name.
@@ -252,7 +262,7 @@ impl Snapshot {
         self.tls.find(name).filter(|_| !own && (self.tls.is_exact(name) || !self.routes.is_exact(name)))
     }
 
-    /// `former` is the previous snapshot.
+    /// `former` is the previous snapshot. Only the routes that differ from its plan are built.
     pub(crate) fn build(
         revision: Revision,
         plan: &EdgePlan,
@@ -264,6 +274,8 @@ impl Snapshot {
             revision,
             control_host: plan.control_host.as_ref().map(|host| host.as_str().into()),
             control_aliases: plan.control_aliases.iter().map(|host| host.as_str().into()).collect(),
+            routes: former.routes.clone(),
+            planned: plan.routes.clone(),
             certificates,
             proxies: plan.proxies.clone(),
             unlogged: plan.unlogged.clone(),
@@ -272,9 +284,13 @@ impl Snapshot {
             middlewares: plan.middlewares.iter().map(|(id, names)| (*id, middlewares_value(names))).collect(),
             ..Self::default()
         };
-        for (host, planned) in &plan.routes {
-            let former = former.routes.get(host.as_str()).map(|route| &**route);
-            snapshot.routes.insert(host.as_str(), Route::build(planned, pools, former));
+        for change in former.planned.changes(&plan.routes) {
+            let host = change.key.as_str();
+            let former = former.routes.get(host).map(|route| &**route);
+            match change.after {
+                Some(planned) => snapshot.routes.insert(host, Route::build(planned, pools, former)),
+                None => snapshot.routes.remove(host),
+            }
         }
         for planned in &plan.ports {
             let route = Route::build(&planned.route, pools, None);
@@ -290,152 +306,5 @@ impl Snapshot {
     }
 }
 
-/// The pools of all targets. They outlive snapshots, so that a new revision closes no connections.
-#[derive(Default)]
-pub(crate) struct Pools {
-    by_id: BTreeMap<TargetId, Arc<TargetPool>>,
-    /// The last reported health, also for targets that are added later.
-    health: BTreeMap<TargetId, TargetHealth>,
-    unreachable: BTreeSet<SiteId>,
-}
-
-impl Pools {
-    /// Keeps the pools of unchanged targets, creates new ones, and closes those of removed or changed targets. Active
-    /// requests can finish.
-    pub(crate) fn update(&mut self, plan: &EdgePlan, counters: &Arc<Counters>) {
-        let mut old = std::mem::take(&mut self.by_id);
-        let routes = plan.routes.values().chain(plan.ports.iter().map(|port| &port.route));
-        for target in routes.flat_map(|route| route.all_targets()) {
-            // A target can belong to several ports.
-            if self.by_id.contains_key(&target.id) {
-                continue;
-            }
-            let pool = match old.remove(&target.id) {
-                Some(pool) if pool.target == *target => pool,
-                changed => {
-                    let new = TargetPool::new(target.clone(), Arc::clone(counters));
-                    new.set_health(self.health.get(&target.id).copied().unwrap_or_default());
-                    new.set_reachable(!self.unreachable.contains(&target.site));
-                    if let Some(pool) = changed {
-                        pool.close();
-                    }
-                    Arc::new(new)
-                }
-            };
-            self.by_id.insert(target.id, pool);
-        }
-        for pool in old.into_values() {
-            pool.close();
-        }
-    }
-
-    /// Sets the health of all targets. Targets that are not in the map are unknown.
-    pub(crate) fn set_health(&mut self, health: BTreeMap<TargetId, TargetHealth>) {
-        self.health = health;
-        for pool in self.by_id.values() {
-            pool.set_health(self.health.get(&pool.target.id).copied().unwrap_or_default());
-        }
-    }
-
-    /// Sets the sites to which no node has a live tunnel.
-    pub(crate) fn set_unreachable(&mut self, sites: BTreeSet<SiteId>) {
-        self.unreachable = sites;
-        for pool in self.by_id.values() {
-            pool.set_reachable(!self.unreachable.contains(&pool.target.site));
-        }
-    }
-
-    pub(crate) fn get(&self, target: TargetId) -> Option<&Arc<TargetPool>> {
-        self.by_id.get(&target)
-    }
-
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<TargetPool>> {
-        self.by_id.values()
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use std::net::Ipv4Addr;
-
-    use pangolin_core::{
-        SiteId,
-        plan::{PlannedPort, Route as PlannedRoute, RouteTarget},
-        record::Method,
-    };
-
-    use super::*;
-
-    fn plan(hosts: &[(&str, u16)]) -> EdgePlan {
-        let route = |n: u64, port| PlannedRoute {
-            resource: ResourceId(n),
-            targets: vec![RouteTarget {
-                id: TargetId(n),
-                site: SiteId(1),
-                method: Method::Http,
-                address: Ipv4Addr::LOCALHOST,
-                port,
-                host: "t".into(),
-                verification: None,
-            }],
-            ..PlannedRoute::default()
-        };
-        let routes = hosts
-            .iter()
-            .zip(1..)
-            .map(|((host, port), n)| (host.parse().expect("a host"), route(n, *port)))
-            .collect();
-        EdgePlan { routes, ..EdgePlan::default() }
-    }
-
-    #[test]
-    fn exact_routes_are_preferred_to_wildcards() {
-        let plan = plan(&[("x.a.example", 1), ("*.a.example", 2)]);
-        let mut pools = Pools::default();
-        pools.update(&plan, &Arc::default());
-        let snapshot = Snapshot::build(
-            Revision::default(),
-            &plan,
-            (&pools, &PortStates::new()),
-            Certificates::default(),
-            &Snapshot::default(),
-        );
-        let resource = |host: &str| snapshot.route(host).map(|route| route.resource.0);
-        assert_eq!(resource("x.a.example"), Some(1));
-        assert_eq!(resource("y.a.example"), Some(2));
-        assert_eq!(resource("a.example"), None);
-        assert_eq!(resource("z.y.a.example"), None);
-    }
-
-    #[test]
-    fn a_wildcard_tls_port_never_gets_the_control_host() {
-        let control_host = Some("control.a.example".parse().expect("a host"));
-        let port = PlannedPort {
-            host: "*.a.example".parse().expect("a host"),
-            kind: PortKind::Tls,
-            rules: PortRules::usual(PortKind::Tls),
-            route: PlannedRoute::default(),
-        };
-        let plan = EdgePlan { control_host, ports: vec![port], ..EdgePlan::default() };
-        let snapshot = Snapshot::build(
-            Revision::default(),
-            &plan,
-            (&Pools::default(), &PortStates::new()),
-            Certificates::default(),
-            &Snapshot::default(),
-        );
-        assert!(snapshot.tls("mail.a.example").is_some());
-        assert!(snapshot.tls("control.a.example").is_none());
-    }
-
-    #[test]
-    fn unchanged_targets_keep_their_pools() {
-        let mut pools = Pools::default();
-        pools.update(&plan(&[("a.example", 1), ("b.example", 2)]), &Arc::default());
-        let before: Vec<_> = pools.all().cloned().collect();
-        pools.update(&plan(&[("a.example", 1), ("b.example", 3)]), &Arc::default());
-        let after: Vec<_> = pools.all().cloned().collect();
-        assert!(Arc::ptr_eq(&before[0], &after[0]));
-        assert!(!Arc::ptr_eq(&before[1], &after[1]));
-    }
-}
+mod tests;

@@ -2,7 +2,6 @@
 //! plan immediately.
 
 use std::{
-    collections::BTreeMap,
     convert::Infallible,
     net::{Ipv4Addr, SocketAddr},
     path::Path,
@@ -194,7 +193,7 @@ pub(crate) async fn cluster(nodes: u64) -> (Arc<SharedState>, Vec<Node>) {
         config_version: 1,
         targets: Vec::new(),
     };
-    let plan = TunnelPlan { sites: BTreeMap::from([(SITE, site)]), ..TunnelPlan::default() };
+    let plan = TunnelPlan { sites: [(SITE, site)].into(), ..TunnelPlan::default() };
     let certificate = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let plan = watch::Sender::new((1, Arc::new(plan)));
     let shared = Arc::new(SharedState { plan, certificate, second_is_suspect: AtomicBool::new(false) });

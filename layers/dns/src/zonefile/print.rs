@@ -35,7 +35,7 @@ pub fn print_zone(zone: &ZonePlan) -> Result<String, DnsError> {
     let keys: Vec<_> = keys.map(|set| (apex.clone(), set)).collect();
     let made = std::iter::once((apex, soa)).chain(keys);
     let mut text = String::new();
-    for (owner, set) in made.chain(zone_sets(zone, &std::collections::BTreeMap::new())) {
+    for (owner, set) in made.chain(zone_sets(zone, &pangolin_core::plan::RecordSets::default())) {
         for data in set.data() {
             // Writing to a string can't fail.
             let _ = writeln!(text, "{}", print_record(&owner, set.kind, set.ttl(), data));

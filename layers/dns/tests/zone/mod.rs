@@ -1,7 +1,7 @@
 //! Test zones with all kinds of records, and helpers for messages.
 #![allow(dead_code, reason = "each test uses only a part")]
 
-use std::{collections::BTreeMap, fmt::Write, net::SocketAddr};
+use std::{fmt::Write, net::SocketAddr};
 
 use domain::{
     base::{
@@ -15,7 +15,7 @@ use pangolin_core::{
     id::Revision,
     model::dns::ZoneKey,
     name::HostName,
-    plan::{DnsPlan, PlannedSet, ZonePlan},
+    plan::{DnsPlan, PlannedSet, RecordSets, ZonePlan},
     record::{RecordData, Sealed},
 };
 use pangolin_dns::{
@@ -33,10 +33,10 @@ pub(crate) fn at(index: u64) -> Revision {
 
 /// Creates a zone from owner names, TTLs and data.
 pub(crate) fn zone(apex: &str, serial: u32, sets: &[(&str, u32, Vec<RecordData>)]) -> ZonePlan {
-    let mut by_name: BTreeMap<HostName, BTreeMap<_, _>> = BTreeMap::new();
+    let mut by_name = RecordSets::default();
     for (owner, ttl, data) in sets {
         let set = PlannedSet { ttl: *ttl, data: data.clone() };
-        by_name.entry(host(owner)).or_default().insert(data[0].kind(), set);
+        by_name.get_or_default(host(owner)).insert(data[0].kind(), set);
     }
     ZonePlan {
         apex: host(apex),
@@ -45,8 +45,8 @@ pub(crate) fn zone(apex: &str, serial: u32, sets: &[(&str, u32, Vec<RecordData>)
         serial,
         negative_ttl: 30,
         sets: by_name,
-        regional: BTreeMap::new(),
-        fail_open: BTreeMap::new(),
+        regional: Default::default(),
+        fail_open: Default::default(),
         key: None,
         secondaries: Vec::new(),
         next_key: None,

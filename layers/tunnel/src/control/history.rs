@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use pangolin_core::{
     SiteId, Timestamp,
-    plan::{SiteTunnel, TunnelPlan, TunnelTarget},
+    plan::{TunnelPlan, TunnelTarget},
 };
 
 /// A Newt that was disconnected for longer gets its whole configuration.
@@ -39,11 +39,10 @@ impl History {
             earlier.retain(|earlier| now.since(earlier.until) < LIFETIME);
             !earlier.is_empty()
         });
-        let changed = |old: &&SiteTunnel| {
-            let new = plan.sites.get(&old.site);
-            !old.multi_homed && new.is_some_and(|new| new.config_version != old.config_version)
-        };
-        for old in before.sites.values().filter(changed) {
+        let changed = before.sites.changes(&plan.sites).filter_map(|change| change.before.zip(change.after));
+        for (old, _) in
+            changed.filter(|(old, new)| !old.multi_homed && new.config_version != old.config_version)
+        {
             let earlier = self.sites.entry(old.site).or_default();
             if earlier.len() == EARLIER_MAX {
                 earlier.remove(0);
@@ -63,7 +62,7 @@ impl History {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use pangolin_core::Epoch;
+    use pangolin_core::{Epoch, plan::SiteTunnel};
 
     use super::*;
 

@@ -330,7 +330,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// its tunnel.
     fn handle(&mut self, event: Event) -> (Vec<Action>, Option<NodeId>) {
         let mut history = self.history.lock();
-        let plan = Arc::clone(&self.plan.borrow_and_update());
+        // A new plan stays unseen, so that `Event::PlanChanged` still follows.
+        let plan = Arc::clone(&self.plan.borrow());
         history.update(&plan, (self.now)());
         let site = plan.sites.get(&self.site);
         let offers = site.map_or(&[][..], |site| &site.offers);

@@ -97,6 +97,8 @@ struct Inner {
 
 struct State {
     revision: Option<Revision>,
+    /// The last plan, from which `sites` are derived.
+    plan: TunnelPlan,
     sites: BTreeMap<SiteId, SitePeer>,
     by_address: HashMap<Ipv4Addr, SiteId>,
     liveness: Liveness<SiteId>,
@@ -136,6 +138,7 @@ impl TunnelLayer {
             applying: tokio::sync::Mutex::new(()),
             state: Mutex::new(State {
                 revision: None,
+                plan: TunnelPlan::default(),
                 sites: BTreeMap::new(),
                 by_address: HashMap::new(),
                 liveness: Liveness::new(),
@@ -190,13 +193,15 @@ impl TunnelLayer {
         if let Some(planned) = plan.address.filter(|planned| *planned != self.0.address) {
             return Err(TunnelError::OtherAddress { planned, opened: self.0.address });
         }
-        let wanted = peers::wanted(plan, self.0.key);
+        let are_same = peers::are_same(&self.0.state.lock().plan, plan);
+        let wanted = (!are_same).then(|| peers::wanted(plan, self.0.key));
         let change = {
             let mut state = self.0.state.lock();
             if let Some(applied) = state.revision.filter(|applied| revision < *applied) {
                 return Err(TunnelError::OldRevision { given: revision, applied });
             }
-            let mut change = peers::change(&state.sites, &wanted);
+            let mut change =
+                wanted.as_ref().map(|wanted| peers::change(&state.sites, wanted)).unwrap_or_default();
             for peer in &mut change.add {
                 peer.endpoint = state.endpoints.take_previous(peer.key);
             }
@@ -212,7 +217,9 @@ impl TunnelLayer {
         let restored: Vec<Ipv4Addr> = restored.map(|peer| peer.address).collect();
         self.0.device.change(change).await?;
         let mut state = self.0.state.lock();
-        state.set_plan(revision, wanted);
+        (state.revision, state.plan) = (Some(revision), plan.clone());
+        let Some(wanted) = wanted else { return Ok(()) };
+        state.set_sites(wanted);
         if !restored.is_empty() {
             tracing::info!(sites = restored.len(), "starting handshakes with sites after a restart");
             state.handshake_queue.extend(restored);
@@ -280,7 +287,7 @@ impl TunnelLayer {
 }
 
 impl State {
-    fn set_plan(&mut self, revision: Revision, wanted: BTreeMap<SiteId, SitePeer>) {
+    fn set_sites(&mut self, wanted: BTreeMap<SiteId, SitePeer>) {
         let wall = wall_clock();
         for (site, peer) in &self.sites {
             if wanted.get(site) != Some(peer) {
@@ -294,7 +301,6 @@ impl State {
         }
         self.by_address = wanted.iter().map(|(site, peer)| (peer.address, *site)).collect();
         self.sites = wanted;
-        self.revision = Some(revision);
     }
 
     fn sites_by_key(&self) -> HashMap<TunnelKey, SiteId> {

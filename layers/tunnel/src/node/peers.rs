@@ -5,7 +5,11 @@ use std::{
     net::Ipv4Addr,
 };
 
-use pangolin_core::{id::SiteId, plan::TunnelPlan, record::TunnelKey};
+use pangolin_core::{
+    id::SiteId,
+    plan::{SiteTunnel, TunnelPlan},
+    record::TunnelKey,
+};
 
 use crate::wireguard::{Peer, PeerChange};
 
@@ -17,6 +21,19 @@ pub(super) struct SitePeer {
     pub key: Option<TunnelKey>,
     /// Whether its connector is known to send probes. All connectors with several tunnels do.
     pub sends_probes: bool,
+}
+
+impl SitePeer {
+    fn of(tunnel: &SiteTunnel) -> Self {
+        Self { address: tunnel.address, key: tunnel.key, sends_probes: tunnel.multi_homed }
+    }
+}
+
+/// Returns whether [`wanted`] is the same for two plans. Reads only the sites that differ.
+pub(super) fn are_same(before: &TunnelPlan, after: &TunnelPlan) -> bool {
+    let mut changes = before.sites.changes(&after.sites);
+    before.address == after.address
+        && changes.all(|change| change.before.map(SitePeer::of) == change.after.map(SitePeer::of))
 }
 
 /// Returns the sites of a plan. Each key can belong to only one peer. If several sites have the same key, the first one
@@ -40,7 +57,7 @@ pub(super) fn wanted(plan: &TunnelPlan, own: TunnelKey) -> BTreeMap<SiteId, Site
                 }
                 is_free
             });
-            (*site, SitePeer { address: tunnel.address, key, sends_probes: tunnel.multi_homed })
+            (*site, SitePeer { key, ..SitePeer::of(tunnel) })
         })
         .collect()
 }
@@ -69,7 +86,7 @@ pub(super) fn change(
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::{id::Epoch, plan::SiteTunnel};
+    use pangolin_core::id::Epoch;
 
     use super::*;
 
@@ -93,6 +110,23 @@ mod tests {
             address: Some(Ipv4Addr::new(10, 0, 0, 1)),
             sites: sites.collect(),
             ..TunnelPlan::default()
+        }
+    }
+
+    #[test]
+    fn only_changes_of_peers_need_an_update() {
+        let before = plan(&[(1, 11, Some(1))]);
+        let mut reconfigured = before.clone();
+        reconfigured.sites.get_mut(&SiteId(1)).unwrap().config_version += 1;
+        for (after, expected) in [
+            (reconfigured, true),
+            (plan(&[]), false),
+            (plan(&[(1, 12, Some(1))]), false),
+            (plan(&[(1, 11, None)]), false),
+            (plan(&[(1, 11, Some(1)), (2, 12, None)]), false),
+            (TunnelPlan { address: None, ..before.clone() }, false),
+        ] {
+            assert_eq!(are_same(&before, &after), expected, "{after:?}");
         }
     }
 

@@ -204,7 +204,7 @@ async fn a_connector_can_arrive_before_its_new_site_is_in_the_plan() {
     let mut newt = Newt::sign_in(&server, HOME_LAB).await;
     newt.register("c1").await;
     server.node.change(|_| ());
-    server.node.change(|plan| drop(plan.sites.insert(HOME_LAB.0, site)));
+    server.node.change(|plan| plan.sites.insert(HOME_LAB.0, site));
     newt.receive_type("newt/wg/connect").await;
 }
 

@@ -109,7 +109,7 @@ impl Node {
 
     pub(crate) async fn admit(&self, index: u64, site: &Site) {
         let mut plan = plan(self.address, &[(SITE, SITE_ADDRESS, site.key)]);
-        plan.sites.values_mut().for_each(|tunnel| tunnel.multi_homed = site.multi_homed);
+        plan.sites.get_mut(&SITE).unwrap().multi_homed = site.multi_homed;
         self.layer.apply(revision(index), &plan).await.unwrap();
     }
 

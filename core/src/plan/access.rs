@@ -1,0 +1,82 @@
+//! The access settings of a route.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Interner;
+use crate::{
+    access::{
+        AccessKey, AccessSettings, PlannedAccess,
+        account::{PlannedSignIn, needs_second_factor},
+        device::PlannedDevices,
+    },
+    id::ResourceId,
+    model::Der,
+    record::Resource,
+    state::ClusterState,
+};
+
+/// Share links and access tokens, by the public half of their text.
+type AccessKeys = BTreeMap<String, AccessKey>;
+
+/// The values that resources with equal access settings share.
+#[derive(Default)]
+pub(super) struct SharedAccess {
+    settings: Interner<AccessSettings>,
+    keys: Interner<AccessKeys>,
+    sign_in: Interner<PlannedSignIn>,
+    guests: Interner<BTreeSet<String>>,
+    authorities: Interner<Vec<Der>>,
+}
+
+/// Returns the share links and access tokens of these resources.
+pub(super) fn keys_of(
+    state: &ClusterState,
+    resources: &BTreeSet<ResourceId>,
+) -> BTreeMap<ResourceId, AccessKeys> {
+    let mut keys: BTreeMap<ResourceId, AccessKeys> = BTreeMap::new();
+    if !resources.is_empty() {
+        for (id, key) in state.accesses().keys.iter().filter(|(_, key)| resources.contains(&key.resource)) {
+            keys.entry(key.resource).or_default().insert(id.clone(), key.clone());
+        }
+    }
+    keys
+}
+
+/// Returns the access settings of a resource. `None` if it has no settings and no keys.
+pub(super) fn plan(
+    state: &ClusterState,
+    resource: &Resource,
+    keys: AccessKeys,
+    shared: &mut SharedAccess,
+) -> Option<PlannedAccess> {
+    let access = state.access_of(resource.id);
+    let has_conditions =
+        access.cluster_requests_per_minute.is_some() || access.device || !access.rules.is_empty();
+    let (mut settings, sign_in, mut guests) = match state.edge_settings().get(&resource.id) {
+        Some(settings) => (settings.clone(), PlannedSignIn::of(state, resource), access.guests.clone()),
+        None if keys.is_empty() && !has_conditions => return None,
+        // The edge removes links and tokens from requests, also while their resource is public.
+        None => (AccessSettings::public(), None, BTreeSet::new()),
+    };
+    // Without the methods that have one factor, the edge neither accepts them nor asks for them.
+    if needs_second_factor(state, resource) {
+        (settings.pin, settings.password, guests) = (None, None, BTreeSet::new());
+        // With users, the policy refuses Basic credentials, and the edge can still remove them from requests.
+        if sign_in.is_none() {
+            settings.basic.clear();
+        }
+    }
+    let org = has_conditions.then(|| state.org_spec(&resource.org)).flatten();
+    let authorities: Vec<Der> = org.map(|org| org.device_authorities.clone()).unwrap_or_default();
+    Some(PlannedAccess {
+        settings: shared.settings.intern(settings),
+        keys: shared.keys.intern(keys),
+        sign_in: sign_in.map(|sign_in| shared.sign_in.intern(sign_in)),
+        guests: shared.guests.intern(guests),
+        cluster_requests_per_minute: access.cluster_requests_per_minute,
+        devices: PlannedDevices {
+            required: access.device,
+            authorities: shared.authorities.intern(authorities),
+        },
+    })
+}

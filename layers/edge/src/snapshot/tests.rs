@@ -1,0 +1,166 @@
+//! Snapshots and pools for plans with a few routes.
+
+use std::net::Ipv4Addr;
+
+use pangolin_core::{
+    SiteId, TargetId,
+    access::{AccessSettings, PlannedAccess},
+    plan::{PlannedPort, Route as PlannedRoute, RouteTarget},
+    record::Method,
+};
+
+use proptest::{collection::vec, option, prelude::*, sample::select, test_runner::RngSeed};
+
+use super::*;
+
+fn plan(hosts: &[(&str, u16)]) -> EdgePlan {
+    let route = |n: u64, port| PlannedRoute {
+        resource: ResourceId(n),
+        targets: vec![RouteTarget {
+            id: TargetId(n),
+            site: SiteId(1),
+            method: Method::Http,
+            address: Ipv4Addr::LOCALHOST,
+            port,
+            host: "t".into(),
+            verification: None,
+        }],
+        ..PlannedRoute::default()
+    };
+    let routes = hosts
+        .iter()
+        .zip(1..)
+        .map(|((host, port), n)| (host.parse().expect("a host"), route(n, *port)))
+        .collect();
+    EdgePlan { routes, ..EdgePlan::default() }
+}
+
+#[test]
+fn exact_routes_are_preferred_to_wildcards() {
+    let plan = plan(&[("x.a.example", 1), ("*.a.example", 2)]);
+    let mut pools = Pools::default();
+    pools.update(&plan, &Arc::default());
+    let snapshot = Snapshot::build(
+        Revision::default(),
+        &plan,
+        (&pools, &PortStates::new()),
+        Certificates::default(),
+        &Snapshot::default(),
+    );
+    let resource = |host: &str| snapshot.route(host).map(|route| route.resource.0);
+    assert_eq!(resource("x.a.example"), Some(1));
+    assert_eq!(resource("y.a.example"), Some(2));
+    assert_eq!(resource("a.example"), None);
+    assert_eq!(resource("z.y.a.example"), None);
+}
+
+#[test]
+fn a_wildcard_tls_port_never_gets_the_control_host() {
+    let control_host = Some("control.a.example".parse().expect("a host"));
+    let port = PlannedPort {
+        host: "*.a.example".parse().expect("a host"),
+        kind: PortKind::Tls,
+        rules: PortRules::usual(PortKind::Tls),
+        route: PlannedRoute::default(),
+    };
+    let plan = EdgePlan { control_host, ports: vec![port], ..EdgePlan::default() };
+    let snapshot = Snapshot::build(
+        Revision::default(),
+        &plan,
+        (&Pools::default(), &PortStates::new()),
+        Certificates::default(),
+        &Snapshot::default(),
+    );
+    assert!(snapshot.tls("mail.a.example").is_some());
+    assert!(snapshot.tls("control.a.example").is_none());
+}
+
+#[test]
+fn unchanged_targets_keep_their_pools() {
+    let mut pools = Pools::default();
+    pools.update(&plan(&[("a.example", 1), ("b.example", 2)]), &Arc::default());
+    let before: Vec<_> = pools.all().cloned().collect();
+    pools.update(&plan(&[("a.example", 1), ("b.example", 3)]), &Arc::default());
+    let after: Vec<_> = pools.all().cloned().collect();
+    assert!(Arc::ptr_eq(&before[0], &after[0]));
+    assert!(!Arc::ptr_eq(&before[1], &after[1]));
+}
+
+/// Returns the snapshot that follows `former`.
+fn apply(plan: &EdgePlan, pools: &mut Pools, former: &Snapshot) -> Snapshot {
+    pools.update(plan, &Arc::default());
+    Snapshot::build(Revision::default(), plan, (pools, &PortStates::new()), Certificates::default(), former)
+}
+
+#[test]
+fn unchanged_routes_are_shared_with_the_previous_snapshot() {
+    let mut pools = Pools::default();
+    let before = apply(&plan(&[("a.example", 1), ("b.example", 2)]), &mut pools, &Snapshot::default());
+    let after = apply(&plan(&[("a.example", 1), ("b.example", 3)]), &mut pools, &before);
+    let is_shared = |host| Arc::ptr_eq(before.route(host).unwrap(), after.route(host).unwrap());
+    assert_eq!((is_shared("a.example"), is_shared("b.example")), (true, false));
+}
+
+#[test]
+fn only_pools_with_connections_or_problems_count_as_used() {
+    let mut pools = Pools::default();
+    pools.update(&plan(&[("a.example", 1), ("b.example", 2), ("c.example", 3)]), &Arc::default());
+    let used =
+        |pools: &Pools, site| -> Vec<u64> { pools.used(site).iter().map(|pool| pool.target.id.0).collect() };
+    assert!(used(&pools, None).is_empty());
+    drop(pools.get(TargetId(1)).unwrap().lost());
+    pools.get(TargetId(3)).unwrap().note_problem(None, "no path");
+    assert_eq!(used(&pools, Some(SiteId(1))), [1, 3]);
+    assert!(used(&pools, Some(SiteId(2))).is_empty());
+    pools.update(&plan(&[("a.example", 1)]), &Arc::default());
+    assert_eq!(used(&pools, None), [1]);
+}
+
+const HOSTS: &[&str] = &["a.example", "*.a.example", "x.a.example", "b.example"];
+
+/// Returns a plan with a route for each resource that has a host. Of two resources with the same host, the later one gets it.
+fn plan_of(resources: &[Option<(&str, u16, bool)>]) -> EdgePlan {
+    let all: Vec<(String, u16)> = resources
+        .iter()
+        .zip(0..)
+        .map(|(resource, n)| (format!("r{n}.test"), resource.map_or(0, |(_, port, _)| port)))
+        .collect();
+    let all = plan(&all.iter().map(|(host, port)| (host.as_str(), *port)).collect::<Vec<_>>());
+    let routes = all.routes.values().zip(resources).filter_map(|(route, resource)| {
+        let (host, _, is_protected) = (*resource)?;
+        let access = is_protected.then(|| PlannedAccess {
+            settings: Arc::new(AccessSettings::default()),
+            keys: Arc::default(),
+            sign_in: None,
+            guests: Arc::default(),
+            cluster_requests_per_minute: None,
+            devices: Default::default(),
+        });
+        Some((host.parse().expect("a host"), PlannedRoute { access, ..route.clone() }))
+    });
+    EdgePlan { routes: routes.collect(), ..EdgePlan::default() }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 100, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn an_updated_snapshot_equals_a_new_one(
+        edits in vec((0..5usize, option::of((select(HOSTS), 1..3u16, any::<bool>()))), 1..30),
+    ) {
+        let (mut resources, mut pools, mut snapshot) = ([None; 5], Pools::default(), Snapshot::default());
+        for (position, resource) in edits {
+            resources[position] = resource;
+            let (plan, mut new_pools) = (plan_of(&resources), Pools::default());
+            snapshot = apply(&plan, &mut pools, &snapshot);
+            let new = apply(&plan, &mut new_pools, &Snapshot::default());
+            for host in ["a.example", "x.a.example", "y.a.example", "b.example"] {
+                prop_assert_eq!(format!("{:?}", snapshot.route(host)), format!("{:?}", new.route(host)));
+                for pool in snapshot.route(host).iter().flat_map(|route| route.targets.iter()) {
+                    prop_assert!(pools.get(pool.target.id).is_some_and(|current| Arc::ptr_eq(current, pool)));
+                }
+            }
+            prop_assert!(pools.all().map(|pool| &pool.target).eq(new_pools.all().map(|pool| &pool.target)));
+        }
+    }
+}
