@@ -200,6 +200,13 @@ impl ClientConnection {
         };
         let source = forwarded.map_or_else(|| self.permit.source(), limits::client_network);
         let version = request.version();
+        // Some browsers, such as Firefox, send no certificate over HTTP/3. They would be refused from the second request on.
+        let keep_devices_on_tcp = |mut response: Response<EdgeBody>| {
+            if route.devices().is_some() {
+                self.context.http3.revoke_announcement(response.headers_mut());
+            }
+            response
+        };
         if route.devices().is_some() {
             // Browsers share connections between names, but select a certificate for one name.
             if host.name != *self.name {
@@ -207,7 +214,8 @@ impl ClientConnection {
             }
             if !self.was_asked {
                 trace.refused("the connection was opened without a certificate", None);
-                return Ok(self.close_after(page::response(&self.context, &page::NOT_ASKED, id), version));
+                let response = keep_devices_on_tcp(page::response(&self.context, &page::NOT_ASKED, id));
+                return Ok(self.close_after(response, version));
             }
         }
         // The certificate of a proxy says nothing about its clients.
@@ -217,8 +225,10 @@ impl ClientConnection {
         let (mut request, claims, user) =
             match access::admit(&self.context, route.access.as_deref(), request, info).await {
                 AccessOutcome::Forward(request, claims, user) => (request, claims, user),
-                AccessOutcome::Respond(response) => return Ok(response),
-                AccessOutcome::RespondLast(response) => return Ok(self.close_after(response, version)),
+                AccessOutcome::Respond(response) => return Ok(keep_devices_on_tcp(response)),
+                AccessOutcome::RespondLast(response) => {
+                    return Ok(self.close_after(keep_devices_on_tcp(response), version));
+                }
             };
         // After the access check, because the text is only for people with access.
         let maintenance = self.context.snapshot.load().maintenance.get(&route.resource).cloned();
@@ -257,6 +267,7 @@ impl ClientConnection {
             access::clean_set_cookies(response.headers_mut());
         }
         self.context.http3.announce(response.headers_mut(), host, self.can_use_http3);
+        response = keep_devices_on_tcp(response);
         route.response_fields.apply(response.headers_mut());
         if let Some(negotiation) = negotiation {
             negotiation.apply(&mut response, &self.context.compressors, trace);

@@ -66,6 +66,13 @@ impl Http3 {
             None => response.remove(header::ALT_SVC),
         };
     }
+
+    /// Replaces the announcement, so that browsers also forget earlier ones for this name (RFC 7838 §3).
+    pub(crate) fn revoke_announcement(&self, response: &mut HeaderMap) {
+        if self.is_listening() {
+            response.insert(header::ALT_SVC, HeaderValue::from_static("clear"));
+        }
+    }
 }
 
 /// Returns the announcement of the port that the client has used. A router might forward it to another one.

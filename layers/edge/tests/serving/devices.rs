@@ -139,7 +139,10 @@ async fn http3_asks_for_the_same_names_and_does_not_resume_their_sessions() {
         let mut client = lab.http3_with(HOST, &with_device).await.expect("a handshake");
         assert_eq!((client.get("/").await.status.as_u16(), keychain.asked.load(Relaxed)), (200, asked));
     }
-    assert_eq!(lab.http3(HOST).await.expect("a handshake").get("/").await.text(), "device_required\n");
+    let refused = lab.http3(HOST).await.expect("a handshake").get("/").await;
+    assert_eq!((refused.text(), refused.header("alt-svc")), ("device_required\n", "clear"));
+    let served = lab.http3_with(HOST, &with_device).await.expect("a handshake").get("/").await;
+    assert_eq!((served.status.as_u16(), served.header("alt-svc")), (200, "clear"));
 }
 
 #[tokio::test]
