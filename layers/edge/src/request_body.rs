@@ -26,6 +26,12 @@ use crate::{
 /// are not repeated once the target has received a part.
 pub(crate) const REPLAY_MAX: usize = 64 * 1024;
 
+/// How many frames of a body are kept as they arrive. Further ones are copied, because a frame of one byte can keep a whole
+/// read buffer in memory.
+const UNCOPIED_MAX: usize = 8;
+/// Maximum number of frames to keep for a retry.
+const REPLAY_FRAMES_MAX: usize = 1024;
+
 /// Error of a body.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -103,9 +109,18 @@ impl ClientBody {
         if self.size_hint().exact().is_none_or(|length| length > REPLAY_MAX as u64) {
             return Ok(());
         }
+        let (mut rest, mut trailers) = (Vec::<u8>::new(), None);
         while let Some(frame) = std::future::poll_fn(|cx| self.poll_client(cx)).await {
-            self.buffered.push_back(frame?);
+            match frame?.into_data() {
+                Ok(data) if self.buffered.len() < UNCOPIED_MAX => self.buffered.push_back(Frame::data(data)),
+                Ok(data) => rest.extend_from_slice(&data),
+                Err(frame) => trailers = Some(Box::new(frame)),
+            }
         }
+        if !rest.is_empty() {
+            self.buffered.push_back(Frame::data(Bytes::from(rest)));
+        }
+        self.buffered.extend(trailers.map(|frame| *frame));
         Ok(())
     }
 
@@ -296,12 +311,13 @@ impl<B: Body<Data = Bytes> + Unpin> Recording<B> {
     }
 
     fn keep(&mut self, data: &Bytes) {
-        if self.overflowed || self.kept + data.len() > REPLAY_MAX {
+        if self.overflowed || self.kept + data.len() > REPLAY_MAX || self.chunks.len() == REPLAY_FRAMES_MAX {
             self.overflowed = true;
             self.chunks = Vec::new();
         } else {
             self.kept += data.len();
-            self.chunks.push(data.clone());
+            let is_early = self.chunks.len() < UNCOPIED_MAX;
+            self.chunks.push(if is_early { data.clone() } else { Bytes::copy_from_slice(data) });
         }
     }
 }
@@ -355,6 +371,16 @@ mod tests {
         assert_eq!(read(&mut recording), ["one", "two"]);
         assert_eq!(read(&mut recording), ["one", "two"]);
         assert!(!recording.overflowed);
+    }
+
+    #[test]
+    fn the_number_of_kept_frames_is_limited() {
+        for (count, kept) in [(REPLAY_FRAMES_MAX, REPLAY_FRAMES_MAX), (REPLAY_FRAMES_MAX + 1, 0)] {
+            let frames = (0..count).map(|_| Ok::<_, BodyError>(Frame::data(Bytes::from("x"))));
+            let mut recording = Recording::new(StreamBody::new(futures_util::stream::iter(frames)));
+            assert_eq!(read(&mut recording).len(), count);
+            assert_eq!((recording.chunks.len(), recording.overflowed), (kept, kept == 0));
+        }
     }
 
     #[test]

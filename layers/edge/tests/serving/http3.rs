@@ -55,6 +55,10 @@ async fn requests_reach_targets_and_the_control_host() {
         assert!(page.text().ends_with("body 3000000\n"), "{page:?}");
     }
 
+    let bytes = [b"x".as_slice(); 100];
+    let page = client.ask(("POST", "/"), &[("content-length", "100")], &bytes).await.expect("a response");
+    assert!(page.text().ends_with("body 100\n"), "{page:?}");
+
     let grpc = Target::start("grpc", TargetProtocol::H2c).await;
     lab.publish_local("grpc.test.example", Method::H2c, 2, &grpc);
     client.host = "grpc.test.example".into();
@@ -68,7 +72,7 @@ async fn requests_reach_targets_and_the_control_host() {
     assert_eq!((head.text(), head.header("content-length")), ("", &*page.body.len().to_string()));
     client.host = "own.example".into();
     assert_eq!(client.get("/").await.status, 421);
-    assert_eq!(lab.edge.counters().http3_requests, 7);
+    assert_eq!(lab.edge.counters().http3_requests, 8);
 }
 
 #[tokio::test]
