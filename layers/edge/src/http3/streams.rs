@@ -35,6 +35,8 @@ pub(super) const VERSION_FALLBACK: VarInt = VarInt::from_u32(0x110);
 
 /// Maximum number of bytes in one read. They are copied, because a single byte could keep a whole datagram in memory.
 const READ_MAX: usize = 16 * 1024;
+/// Maximum number of reads before other tasks can run. A client can send any number of frames that the filter removes.
+const READS_PER_TURN: usize = 4;
 
 type Accepted<T> = BoxStream<'static, Result<T, ConnectionError>>;
 
@@ -213,7 +215,7 @@ impl quic::RecvStream for Reader {
     type Buf = Bytes;
 
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StreamErrorIncoming>> {
-        loop {
+        for _ in 0..READS_PER_TURN {
             if let Some(piece) = self.filter.next_piece(&mut self.input).map_err(stream_error)? {
                 return Poll::Ready(Ok(Some(piece)));
             }
@@ -228,6 +230,8 @@ impl quic::RecvStream for Reader {
             }
             self.input = Bytes::copy_from_slice(&buffer[..length]);
         }
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 
     fn stop_sending(&mut self, code: u64) {

@@ -6,6 +6,7 @@
 use std::{
     fmt,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use quinn::{IdleTimeout, TransportConfig, crypto::rustls::QuicServerConfig};
@@ -22,10 +23,13 @@ use rustls::{
 
 use crate::{
     access::device::AnyCertificate,
-    config::{CONNECTION_WINDOW, PING_INTERVAL, PING_TIMEOUT, STREAM_WINDOW},
+    config::{CONNECTION_WINDOW, PING_INTERVAL, STREAM_WINDOW},
     context::EdgeContext,
 };
 
+/// After this time without a packet, both sides end a connection. A node that has crashed can't close it, so its clients
+/// might wait this long. It must be longer than [`PING_INTERVAL`].
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Clients need three unidirectional streams, and can open some of unknown types (RFC 9114 §6.2).
 const UNIDIRECTIONAL_MAX: u32 = 16;
 /// Maximum number of bytes that a client has not acknowledged: enough for 160 Mbit/s over 100 ms.
@@ -72,7 +76,7 @@ impl Handshake {
             .receive_window(CONNECTION_WINDOW.into())
             .send_window(SEND_WINDOW)
             .keep_alive_interval(Some(PING_INTERVAL))
-            .max_idle_timeout(IdleTimeout::try_from(PING_TIMEOUT).ok())
+            .max_idle_timeout(IdleTimeout::try_from(SILENCE_MAX).ok())
             .datagram_receive_buffer_size(None);
         let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
         config
