@@ -89,15 +89,14 @@ pub(super) fn build(
 
 /// Returns whether two plans are equal in everything that [`build`] reads.
 pub(super) fn is_same_for(a: &EdgePlan, b: &EdgePlan) -> bool {
-    let [hosts_of_a, hosts_of_b] =
-        [a, b].map(|plan| plan.routes.iter().map(|(host, route)| (host, route.resource)));
+    let mut routes = a.routes.changes(&b.routes).map(|change| change.before.zip(change.after));
     a.control_host == b.control_host
         && a.control_aliases == b.control_aliases
         && a.ports == b.ports
         && a.proofs == b.proofs
         && a.middlewares == b.middlewares
         && a.certificates == b.certificates
-        && hosts_of_a.eq(hosts_of_b)
+        && routes.all(|both| both.is_some_and(|(a, b)| a.resource == b.resource))
 }
 
 /// Returns the services that lead to the edge.
