@@ -66,6 +66,12 @@ const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("sled", "pangolin-storage"),
     ("bincode", "pangolin-core"),
     ("imbl", "pangolin-core"),
+    // They share the unchanged parts of their indexes between revisions.
+    ("imbl", "pangolin-dns"),
+    ("imbl", "pangolin-edge"),
+    ("quinn", "pangolin-edge"),
+    ("h3", "pangolin-edge"),
+    ("zstd", "pangolin-edge"),
     ("psl", "pangolin-core"),
     ("yamux", "pangolin-peer"),
     ("rcgen", "pangolin-peer"),
