@@ -70,7 +70,7 @@ impl EdgeBody {
 
     pub(crate) fn proxied(lease: Lease, progress: Arc<Progress>) -> Self {
         let (lease, timer) = (Some(lease), SilenceTimer::default());
-        let proxied = ProxiedBody { lease, ended: false, has_trailers: false, progress, timer };
+        let proxied = ProxiedBody { lease, error: None, ended: false, has_trailers: false, progress, timer };
         Self { kind: Kind::Proxied(Box::new(proxied)), running: None, open: None, trace: None }
     }
 
@@ -151,6 +151,7 @@ impl Body for EdgeBody {
 struct ProxiedBody {
     /// None after an error.
     lease: Option<Lease>,
+    error: Option<BodyError>,
     ended: bool,
     has_trailers: bool,
     progress: Arc<Progress>,
@@ -174,7 +175,10 @@ impl Body for ProxiedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
         let Some(lease) = &mut this.lease else {
-            return Poll::Ready(Some(Err("the response has failed".into())));
+            return Poll::Ready(Some(Err(this
+                .error
+                .take()
+                .unwrap_or_else(|| "the response has failed".into()))));
         };
         let Poll::Ready(frame) = Pin::new(lease).poll_frame(cx) else {
             this.progress.needs_response_data();
@@ -183,19 +187,24 @@ impl Body for ProxiedBody {
             this.lease = None;
             return Poll::Ready(Some(Err("neither side has sent anything for too long".into())));
         };
-        match &frame {
-            None => this.ended = true,
+        match frame {
+            None => {
+                this.ended = true;
+                Poll::Ready(None)
+            }
             Some(Ok(frame)) => {
                 this.has_trailers = frame.is_trailers();
                 this.progress.target_sent();
+                Poll::Ready(Some(Ok(frame)))
             }
-            Some(Err(_)) => {
-                if let Some(lease) = this.lease.take() {
-                    lease.mark_broken();
-                }
+            // hyper sends what it has only when the body waits. A client that gets nothing might repeat its request.
+            Some(Err(error)) => {
+                this.lease.take().into_iter().for_each(Lease::mark_broken);
+                this.error = Some(error);
+                cx.waker().wake_by_ref();
+                Poll::Pending
             }
         }
-        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
