@@ -196,7 +196,7 @@ fn withdrawn_access_stays_withdrawn() {
         assert_eq!(widened(&now, &undone.after).len(), usize::from(*key != user), "{change}");
     }
     // A port tls that stays excludes the earlier compression.
-    let compressed = edited(&then, &[(&open, json!({ "compression": true }))]);
+    let compressed = edited(&then, &[(&open, json!({ "compression": true, "ports": { "tls": null } }))]);
     let tls = json!({ "compression": false, "ports": { "tls": { "allow": ["192.0.2.0/24"] } } });
     let now = edited(&compressed, &[(&open, tls)]);
     assert_eq!(restored(&now, &compressed).0.spec(&open), now.spec(&open));

@@ -157,7 +157,7 @@ fn truncated_answers_are_complete_over_tcp() {
     let query = query("many.z.test.", Rtype::TXT, Some(1232));
     assert_eq!(by_udp(running.address(), &query), "NOERROR aa tc");
     assert_eq!(by_tcp(running.address(), &query).matches("\nan ").count(), 100);
-    assert_eq!(running.server.counters().truncated, 1);
+    eventually("the truncation is counted", || running.server.counters().truncated == 1);
     running.stop().expect("a clean end");
 }
 
