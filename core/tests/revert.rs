@@ -159,6 +159,7 @@ fn withdrawn_access_stays_withdrawn() {
     let target = find(&full, Kind::Target, "https://10.0.0.5:8443");
     let unverified = json!({ "tlsVerify": false, "tlsRoots": [] });
     let then = edited(&full, &[(&wiki, on), (&site, all_nodes), (&org, no_factor), (&target, unverified)]);
+    let then = edited(&then, &[(&open, json!({ "compression": false }))]);
     let port = |change: Value| json!({ "ports": { "2053/udp": change } });
     for (key, change) in [
         (&wiki, json!({ "enabled": false })),
@@ -196,7 +197,7 @@ fn withdrawn_access_stays_withdrawn() {
         assert_eq!(widened(&now, &undone.after).len(), usize::from(*key != user), "{change}");
     }
     // A port tls that stays excludes the earlier compression.
-    let compressed = edited(&then, &[(&open, json!({ "compression": true, "ports": { "tls": null } }))]);
+    let compressed = edited(&then, &[(&open, json!({ "compression": true }))]);
     let tls = json!({ "compression": false, "ports": { "tls": { "allow": ["192.0.2.0/24"] } } });
     let now = edited(&compressed, &[(&open, tls)]);
     assert_eq!(restored(&now, &compressed).0.spec(&open), now.spec(&open));
