@@ -112,7 +112,7 @@ impl BoundEdge {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(Resolver { snapshot: Arc::clone(&snapshot), own: None }));
-        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
         tls.session_storage = Arc::new(NoServerSessionStorage {});
         tls.ticketer = Arc::clone(&tickets) as _;
         Ok(Self {

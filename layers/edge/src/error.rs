@@ -10,7 +10,7 @@ pub enum EdgeError {
     /// Another program, or another node on this host, uses the address.
     #[error(
         "the edge cannot listen on {address}: the address is in use. Stop what listens there \
-         (ss -ltnp shows it) or configure another address"
+         (ss -ltunp shows it) or configure another address"
     )]
     InUse {
         /// The address.

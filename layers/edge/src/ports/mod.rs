@@ -57,6 +57,7 @@ pub(crate) struct OpenPorts {
     states: PortStates,
     listeners: BTreeMap<PortKind, CancellationToken>,
     pub(crate) foreign: ForeignPorts,
+    waits_for_http3: bool,
     problems: watch::Sender<BTreeMap<PortKind, String>>,
 }
 
@@ -70,6 +71,7 @@ impl OpenPorts {
             states: PortStates::new(),
             listeners: BTreeMap::new(),
             foreign: ForeignPorts::default(),
+            waits_for_http3: false,
             problems: watch::Sender::new(BTreeMap::new()),
         })
     }
@@ -101,6 +103,7 @@ impl OpenPorts {
             !close.is_cancelled()
         });
         let mut problems = BTreeMap::new();
+        self.waits_for_http3 = false;
         for kind in snapshot.ports.keys().copied() {
             if self.listeners.contains_key(&kind) {
                 continue;
@@ -114,6 +117,10 @@ impl OpenPorts {
                 Ok(()) => {
                     self.foreign.forget(kind);
                     self.listeners.insert(kind, close);
+                }
+                // HTTP/3 closes its socket within a second.
+                Err(_) if context.http3.is_listening() && context.http3.ports().any(|port| port == kind) => {
+                    self.waits_for_http3 = true;
                 }
                 Err(error) => {
                     self.foreign.note(kind, &error, Instant::now());
@@ -135,6 +142,8 @@ impl OpenPorts {
 
     /// Returns whether a port could not be opened and must be retried.
     pub(crate) fn has_problems(&self) -> bool {
-        !self.problems.borrow().is_empty() || self.listeners.values().any(CancellationToken::is_cancelled)
+        self.waits_for_http3
+            || !self.problems.borrow().is_empty()
+            || self.listeners.values().any(CancellationToken::is_cancelled)
     }
 }
