@@ -225,6 +225,7 @@ async fn a_published_udp_port_replaces_http3_until_it_is_closed() {
     lab.apply();
     in_time(client.quic.closed()).await;
     drop(client);
+    wait_until("HTTP/3 is off", || !lab.edge.counters().has_http3).await;
     wait_until("the port is open", || lab.edge.port_problems().borrow().is_empty()).await;
     assert_eq!(lab.get(HOST, "/").await.header("alt-svc"), "");
 
