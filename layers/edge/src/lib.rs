@@ -71,6 +71,7 @@ mod upgrade;
 mod upstream;
 mod upstream_connection;
 mod upstream_tls;
+mod write_batch;
 
 pub use access::{
     cluster_rate::{ClusterRates, RateUse},

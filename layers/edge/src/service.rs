@@ -48,6 +48,7 @@ use crate::{
     snapshot::Port,
     traefik::{self, Origin},
     transport::{ClientTls, Transport},
+    write_batch::WriteBatch,
 };
 
 /// Fatal TLS alert `unrecognized_name` (RFC 6066 §3), sent instead of a ServerHello.
@@ -134,11 +135,7 @@ pub(crate) async fn serve_http(
         origin == Origin::Direct && http3::is_direct(&context, stream.get_ref().0.inner().socket());
     let client =
         Arc::new(ClientConnection::new(&context, (peer, permit), (origin, is_direct), tls, &activity));
-    let io = TokioIo::new(ClientStream::new(
-        stream,
-        |tls| tls.get_ref().0.inner().socket(),
-        Arc::clone(&activity),
-    ));
+    let io = ClientStream::new(stream, |tls| tls.get_ref().0.inner().socket(), Arc::clone(&activity));
     let service = service_fn(move |request: Request<Incoming>| {
         let client = Arc::clone(&client);
         // Boxed, because hyper and Tokio move the future several times.
@@ -161,11 +158,12 @@ pub(crate) async fn serve_http(
             .initial_connection_window_size(CONNECTION_WINDOW)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
-        let connection = builder.serve_connection(io, service);
-        run(&context, connection, http2::Connection::graceful_shutdown, &activity, false).await;
+        let (io, batch) = WriteBatch::pair(io);
+        let connection = builder.serve_connection(TokioIo::new(io), service);
+        run(&context, connection, http2::Connection::graceful_shutdown, &activity, Some(batch)).await;
     } else {
-        let connection = http1_builder(&context).serve_connection(io, service).with_upgrades();
-        run(&context, connection, http1::UpgradeableConnection::graceful_shutdown, &activity, true).await;
+        let connection = http1_builder(&context).serve_connection(TokioIo::new(io), service).with_upgrades();
+        run(&context, connection, http1::UpgradeableConnection::graceful_shutdown, &activity, None).await;
     }
 }
 
@@ -189,7 +187,7 @@ pub(crate) async fn serve_plain(
         ))
     });
     let connection = http1_builder(&context).serve_connection(io, service);
-    run(&context, connection, http1::Connection::graceful_shutdown, &activity, true).await;
+    run(&context, connection, http1::Connection::graceful_shutdown, &activity, None).await;
 }
 
 fn http1_builder(context: &EdgeContext) -> http1::Builder {
@@ -314,10 +312,10 @@ async fn run<C: Future>(
     connection: C,
     shut_down: impl Fn(Pin<&mut C>),
     activity: &Activity,
-    is_http1: bool,
+    http2: Option<WriteBatch<ClientStream<Box<ClientTls>>>>,
 ) {
     let mut connection = pin!(connection);
-    let head = is_http1.then_some(context.limits.header_timeout);
+    let head = http2.is_none().then_some(context.limits.header_timeout);
     let (mut stopping, mut has_yielded) = (false, false);
     loop {
         let wait = match activity.check_timeouts(context.limits.idle_timeout, head) {
@@ -341,19 +339,22 @@ async fn run<C: Future>(
             }
         });
         let serving = poll_fn(|cx| {
-            // The tasks of other streams run first, so that their responses are sent with the same write.
+            let Some(batch) = &http2 else { return connection.as_mut().poll(cx).map(drop) };
+            // The tasks of other streams run first, so that their responses are in the same batch.
             has_yielded = !has_yielded && activity.running() > 1;
             if has_yielded {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            connection.as_mut().poll(cx)
+            let has_ended = connection.as_mut().poll(cx).is_ready();
+            let has_failed = matches!(batch.poll_send(cx), Poll::Ready(Err(_)));
+            if has_ended || has_failed { Poll::Ready(()) } else { Poll::Pending }
         });
         let event = tokio::select! {
             // The client must learn of the end before it gets the response, or it repeats the request on this connection.
             biased;
             event = event => event,
-            _ = serving => return,
+            () = serving => return,
         };
         match event {
             Event::Stop => {
