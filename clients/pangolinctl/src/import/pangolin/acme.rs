@@ -11,7 +11,8 @@ pub(super) fn read(text: &str) -> Result<Vec<Certificate>, String> {
     if text.trim().is_empty() {
         return Ok(Vec::new());
     }
-    let file: Value = serde_json::from_str(text).unwrap_or_default();
+    let file: Value =
+        serde_json::from_str(text).map_err(|error| format!("this is not valid JSON: {error}"))?;
     let is_resolver =
         |resolver: &Value| resolver.get("Certificates").or_else(|| resolver.get("Account")).is_some();
     let resolvers = file.as_object().filter(|resolvers| resolvers.values().all(is_resolver));
@@ -34,4 +35,20 @@ pub(super) fn read(text: &str) -> Result<Vec<Certificate>, String> {
             })
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_name_their_cause() {
+        for (text, expected) in [
+            ("{\"le\": {\"Certificates\": [\n{},]}}", "not valid JSON: trailing comma at line 2"),
+            ("{\"name\": 1}", "not an acme.json"),
+            ("{\"le\": {\"Certificates\": [{\"certificate\": \"!\"}]}}", "remove this entry"),
+        ] {
+            assert!(read(text).err().is_some_and(|error| error.contains(expected)), "{text}");
+        }
+    }
 }
