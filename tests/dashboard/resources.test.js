@@ -127,6 +127,8 @@ test('settings are changed in the same way by forms, commands and files', async 
   assert.match(await visit(page, SHOP), /Compression\s+On/);
   assert.equal((await change(page, 'edit', { compression: false })).compression, undefined);
   assert.deepEqual((await change(page, 'edit', { middlewares: ['crowdsec@file', 'gzip'] })).middlewares, ['crowdsec@file', 'gzip']);
+  await visit(page, `${SHOP}/edit`);
+  await screenshot(page, 'resources-edit');
   assert.equal((await change(page, 'edit', { middlewares: [] })).middlewares, undefined);
   await change(page, 'headers', { requestHeaders: ['X-Key: top secret'], responseHeaders: ['Server:'] });
   await change(page, 'redirects/new', { Path: 'old/', to: '/new', keepPath: true });

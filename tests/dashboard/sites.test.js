@@ -52,6 +52,8 @@ test('a site can be changed without JavaScript', async () => {
   assert.match(allowed.command, /site blueprints shed --org lab --allow apps.example.com --port 2222\/tcp --grace 60s$/);
   assert.deepEqual((await siteOf('shed')).blueprints.domains, ['apps.example.com']);
   assert.match(await visit(page, '/sites/lab/shed'), /apps.example.com and names below, only with a sign-in/);
+  await visit(page, '/sites/lab/shed/blueprints');
+  await screenshot(page, 'site-blueprints');
   assert.match((await submit(page, '/sites/lab/shed/blueprints', { Domains: '' })).command, /--off$/);
   assert.equal((await siteOf('shed')).blueprints, undefined);
 
