@@ -123,7 +123,7 @@ impl Layers {
         if let Err(error) = self.tunnel.apply(revision, &plan.tunnel).await {
             warn!(%revision, %error, "failed to apply the plan to the tunnels");
         }
-        // This wakes the socket of every connector.
+        // Within a second, this wakes the socket of every connector.
         if sites_changed || **self.tunnel_plan.borrow() != plan.tunnel {
             self.tunnel_plan.send_replace(Arc::new(plan.tunnel.clone()));
         }

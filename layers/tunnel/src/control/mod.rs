@@ -16,6 +16,7 @@ mod config;
 mod history;
 pub mod messages;
 mod over_tls;
+mod plan_wakers;
 mod service;
 mod session;
 mod socket;

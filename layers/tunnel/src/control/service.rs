@@ -37,6 +37,7 @@ use super::{
     attached::{AttachedSockets, SocketCommand},
     history::History,
     over_tls::{DatagramSlots, forward, limits as datagram_limits},
+    plan_wakers::PlanWakers,
     socket::{Socket, limits},
     token::{TokenError, Tokens},
 };
@@ -75,6 +76,7 @@ pub struct ControlService {
     now: Clock,
     attached: Arc<AttachedSockets>,
     history: Arc<Mutex<History>>,
+    plan_wakers: Arc<PlanWakers>,
     datagram_slots: DatagramSlots,
     sockets: TaskTracker,
     stop: CancellationToken,
@@ -171,12 +173,16 @@ impl ControlService {
                 }
             }
         }));
+        let plan_wakers = Arc::new(PlanWakers::default());
+        let (wakers, plan) = (Arc::clone(&plan_wakers), site_control.plan());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(async move { wakers.follow(plan).await }));
         Self {
             site_control,
             tokens: Tokens::new(&token_key),
             now,
             attached: AttachedSockets::new(),
             history,
+            plan_wakers,
             datagram_slots: DatagramSlots::default(),
             sockets: TaskTracker::new(),
             _stop_on_drop: stop.clone().drop_guard(),
@@ -360,11 +366,11 @@ impl ControlService {
             Err(error) => return error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
         };
         let (site_control, now, stop) = (Arc::clone(&self.site_control), self.now, self.stop.clone());
-        let history = Arc::clone(&self.history);
+        let plans = (Arc::clone(&self.history), self.plan_wakers.subscribe(signed_in.0));
         self.sockets.spawn(async move {
             let Some(upgraded) = upgraded(request).await else { return };
             let ws = WebSocketStream::from_raw_socket(upgraded, Role::Server, Some(limits())).await;
-            let socket = Socket::new(site_control, now, signed_in, guard, history, ws);
+            let socket = Socket::new(site_control, now, signed_in, guard, plans, ws);
             stop.run_until_cancelled(Box::pin(socket.run())).await;
         });
         switching_protocols(&accept)

@@ -70,6 +70,7 @@ pub(super) struct Socket<S> {
     guard: SocketGuard,
     commands: mpsc::Receiver<SocketCommand>,
     plan: watch::Receiver<Arc<TunnelPlan>>,
+    plan_waker: watch::Receiver<()>,
     history: Arc<Mutex<History>>,
     ws: WebSocketStream<S>,
     session: Session,
@@ -113,7 +114,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         now: Clock,
         (site, credential): (SiteId, Digest),
         (guard, commands): (SocketGuard, mpsc::Receiver<SocketCommand>),
-        history: Arc<Mutex<History>>,
+        (history, plan_waker): (Arc<Mutex<History>>, watch::Receiver<()>),
         ws: WebSocketStream<S>,
     ) -> Self {
         let (plan, start) = (site_control.plan(), Instant::now());
@@ -126,6 +127,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             guard,
             commands,
             plan,
+            plan_waker,
             history,
             ws,
             session,
@@ -158,7 +160,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         loop {
             let wake = tokio::select! {
                 frame = self.ws.next() => Wake::Frame(frame),
-                changed = self.plan.changed() => Wake::Plan(changed.is_ok()),
+                changed = self.plan_waker.changed() => Wake::Plan(changed.is_ok()),
                 result = finished(&mut self.commit) => Wake::Committed(result),
                 command = self.commands.recv() => Wake::SocketCommand(command),
                 Some(result) = self.blueprints.results.recv(), if self.session.is_configured() => Wake::Published(result),
@@ -330,7 +332,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// its tunnel.
     fn handle(&mut self, event: Event) -> (Vec<Action>, Option<NodeId>) {
         let mut history = self.history.lock();
-        // A new plan stays unseen, so that `Event::PlanChanged` still follows.
         let plan = Arc::clone(&self.plan.borrow());
         history.update(&plan, (self.now)());
         let site = plan.sites.get(&self.site);
