@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the benchmarks for the figures in docs/development/benchmarks.md and docs/requirements.md, and continues after a failure.
-# Needs root and a machine without other load. This takes about 22 minutes on two cores, so the runs are shorter than the defaults
+# Needs root and a machine without other load. This takes about 30 minutes on two cores. The runs are shorter than the defaults
 # of each script.
 #
 #     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
@@ -81,17 +81,19 @@ unset NEWT_BIN
 # Runs that mostly wait, or measure only memory, share the machine. Each has its own cluster.
 for part in "${parts[@]}"; do
     case "$part" in
-        edge) start edge 200 edge.sh --rounds 3 --seconds 2 ;;
+        edge) start edge 440 edge.sh --rounds 7 --seconds 2 ;;
         visitor) NEWT_BIN="$newt" start visitor 115 visitor.sh --rounds 3 --seconds 2 ;;
         hardware) start hardware 180 hardware.sh --seconds 10 ;;
-        raft) start raft 80 raft.sh --rounds 3 --seconds 1 ;;
+        raft) start raft 120 raft.sh --rounds 5 --seconds 1 ;;
         apply) start apply 15 apply ;;
         access) start access 15 access ;;
-        dns) start dns 55 dns.sh --rounds 5 --seconds 1 ;;
+        dns) start dns 90 dns.sh --rounds 9 --seconds 1 ;;
         tunnel)
             start tunnel 70 tunnel.sh --clean --rounds 3 --seconds 1
             finish
-            start tunnel-loss 45 tunnel.sh --losses 0.01 --systems pangolin,wireguard-go --rounds 1 --seconds 2 --requests 0
+            start tunnel-mtu 25 tunnel.sh --clean --mtu 1420 --systems pangolin --rounds 3 --seconds 1 --requests 0
+            finish
+            start tunnel-loss 110 tunnel.sh --losses 0.001,0.01 --systems pangolin,in-process,wireguard-go --rounds 1 --seconds 2 --requests 0
             ;;
         failover) start failover 55 failover.sh --kills 11 --transfers 15 --count 0 ;;
         traffic)
