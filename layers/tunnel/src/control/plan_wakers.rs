@@ -66,7 +66,6 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use pangolin_core::{Epoch, plan::SiteTunnel};
-    use tokio::time::sleep;
 
     use super::*;
 
@@ -85,30 +84,39 @@ mod tests {
         Arc::new(TunnelPlan { sites: [(site.site, site)].into(), ..TunnelPlan::default() })
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_changed_site_is_woken_each_time_and_the_others_once_a_second() {
-        let (wakers, plans) = (Arc::new(PlanWakers::default()), watch::Sender::new(plan(0)));
-        let mut sockets: Vec<_> = (0..1000).map(|site| wakers.subscribe(SiteId(site))).collect();
-        let changes = plans.subscribe();
-        let task = tokio::spawn(async move { wakers.follow(changes).await });
-        for (version, wait_ms, expected) in [
-            (Some(1), 10, 1000),
-            (Some(2), 10, 1),
-            (Some(2), 10, 0),
-            (Some(3), 10, 1),
-            (None, 1000, 1000),
-            (None, 5000, 0),
+    #[test]
+    fn only_changed_sites_are_woken_immediately() {
+        let wakers = PlanWakers::default();
+        let mut sockets = [0, 1].map(|site| wakers.subscribe(SiteId(site)));
+        let empty = Arc::new(TunnelPlan::default());
+        for (before, after, expected) in [
+            (&empty, &plan(1), true),
+            (&plan(1), &plan(1), false),
+            (&plan(1), &plan(2), true),
+            (&plan(2), &empty, true),
         ] {
-            if let Some(version) = version {
-                plans.send_replace(plan(version));
-            }
-            sleep(Duration::from_millis(wait_ms)).await;
-            let woken =
-                sockets.iter_mut().map(|socket| usize::from(socket.borrow_and_update().has_changed()));
-            assert_eq!(woken.sum::<usize>(), expected, "{version:?} {wait_ms}");
+            wakers.wake_changed(before, after);
+            let woken = sockets.each_mut().map(|socket| socket.borrow_and_update().has_changed());
+            assert_eq!(woken, [expected, false]);
         }
-        drop(plans);
-        task.await.unwrap();
-        assert!(sockets[0].changed().await.is_err());
+    }
+
+    #[test]
+    fn the_rest_grows_with_the_number_of_open_sockets() {
+        let wakers = PlanWakers::default();
+        let mut sockets: Vec<_> = (0..1000).map(|site| wakers.subscribe(SiteId(site))).collect();
+        assert_eq!(wakers.wake_all(), REST_MAX);
+        assert!(sockets.iter().all(|socket| socket.has_changed().unwrap()));
+        sockets.truncate(3);
+        assert_eq!(wakers.wake_all(), 3 * REST_PER_SITE);
+    }
+
+    #[tokio::test]
+    async fn the_channels_close_after_the_last_plan() {
+        let wakers = PlanWakers::default();
+        let socket = wakers.subscribe(SiteId(0));
+        let (_, plans) = watch::channel(plan(1));
+        wakers.follow(plans).await;
+        assert!(socket.has_changed().is_err());
     }
 }

@@ -478,7 +478,7 @@ impl Session {
         let version = version_of(site);
         let before = self.health.clone();
         let mut actions = self.publish_health(site, &before);
-        let is_planned = site.key == self.key();
+        let is_planned = site.key.is_some() && site.key == self.key();
         let was_planned = std::mem::replace(&mut self.key_planned, is_planned);
         if was_planned && !self.key_planned && self.pending.is_none() {
             actions.extend(self.wait_for_tunnels(view, site, String::new()));

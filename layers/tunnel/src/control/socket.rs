@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::{mpsc, watch},
-    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+    time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
 };
 use tokio_tungstenite::{
     WebSocketStream,
@@ -157,14 +157,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         // The site can be so new that the plan does not contain it yet.
         let site = self.site;
         let _ = timeout(PLAN_DELAY, self.plan.wait_for(|plan| plan.sites.contains_key(&site))).await;
+        let mut retry_at = None;
         loop {
+            // Other events must not postpone the retry.
+            let next_retry = retry_at.unwrap_or_else(|| Instant::now() + WAITING_INTERVAL);
+            retry_at = self.session.is_waiting().then_some(next_retry);
             let wake = tokio::select! {
                 frame = self.ws.next() => Wake::Frame(frame),
                 changed = self.plan_waker.changed() => Wake::Plan(changed.is_ok()),
                 result = finished(&mut self.commit) => Wake::Committed(result),
                 command = self.commands.recv() => Wake::SocketCommand(command),
                 Some(result) = self.blueprints.results.recv(), if self.session.is_configured() => Wake::Published(result),
-                () = sleep(WAITING_INTERVAL), if self.session.is_waiting() => Wake::RetryRegistration,
+                () = sleep_until(next_retry), if retry_at.is_some() => Wake::RetryRegistration,
                 _ = tick.tick() => Wake::Tick,
             };
             let step = match wake {
@@ -189,7 +193,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 Wake::Published(result) => {
                     self.step(Event::Send(Box::new(FromNode::BlueprintResult(result)))).await
                 }
-                Wake::RetryRegistration => self.step(Event::RetryRegistration).await,
+                Wake::RetryRegistration => {
+                    retry_at = None;
+                    self.step(Event::RetryRegistration).await
+                }
                 Wake::Tick => {
                     ticks = ticks.wrapping_add(1);
                     self.tick(ticks).await
@@ -235,6 +242,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         };
         self.last_received = Instant::now();
         self.check_rate()?;
+        self.check_credential().await?;
         let received = match &message {
             Message::Text(text) => decode::<FromConnector>(text.as_bytes()),
             Message::Binary(bytes) => decode_gzip(bytes),

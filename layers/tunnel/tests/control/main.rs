@@ -223,6 +223,17 @@ async fn a_changed_secret_invalidates_sockets_and_tokens() {
 }
 
 #[tokio::test]
+async fn a_socket_with_a_replaced_secret_cannot_register_before_the_plan_changes() {
+    let server = serve(FakeNode::new()).await;
+    let mut newt = Newt::sign_in(&server, HOME_LAB).await;
+    newt.wait_until_handled().await;
+    server.node.secrets.lock().get_mut(&HOME_LAB.0).unwrap().1 = "another".into();
+    newt.register("c1").await;
+    newt.receive_type("newt/wg/terminate").await;
+    assert!(server.node.registered.lock().is_empty());
+}
+
+#[tokio::test]
 async fn tokens_are_valid_at_all_nodes() {
     let (first, second) = (serve(FakeNode::new()).await, serve(FakeNode::new()).await);
     let (_, answer) = get_token(&first, HOME_LAB.1, HOME_LAB.2).await;
