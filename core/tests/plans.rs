@@ -17,7 +17,7 @@ use pangolin_core::{
         tables::TargetRouting,
     },
     model::{
-        Batch, Key,
+        Batch, Key, Secret, SiteSpec,
         dns::{AnswerPolicy, DnsChange},
         routing::{PathMatch, PathRule},
         traffic::{Balancing, PortKind, PortRules, Share},
@@ -25,7 +25,8 @@ use pangolin_core::{
     plan,
     plan::{PlannedSet, ZonePlan},
     record::{
-        AdminState, Method, NodeHealth, NodeRole, NodeSpec, RecordData, RecordKind, RecordSet, TunnelKey,
+        AdminState, Digest, Method, NodeHealth, NodeRole, NodeSpec, RecordData, RecordKind, RecordSet,
+        TunnelKey,
     },
 };
 
@@ -682,6 +683,28 @@ fn every_node_has_the_wireguard_peers_of_all_sites() {
     let addresses: Vec<_> = cluster.nodes.iter().map(|n| plan(&cluster.state, *n).tunnel.address).collect();
     assert!(addresses.iter().all(Option::is_some));
     assert!(addresses[0] != addresses[1] && addresses[1] != addresses[2]);
+}
+
+#[test]
+fn a_new_secret_removes_the_wireguard_peer_of_a_site() {
+    let mut cluster = Cluster::new();
+    let tunnel_key = TunnelKey([9; 32]);
+    cluster.apply(Body::ConnectorRegistered {
+        site: SITE,
+        tunnel_key,
+        version: "1.0.0".to_owned(),
+        multi_homed: true,
+    });
+    facts::upgrade(&mut cluster.state, feature::NEWEST);
+    let site = cluster.state.site_spec(SITE).expect("the site").clone();
+    let renamed = SiteSpec { name: "Renamed".to_owned(), ..site.clone() };
+    let replaced = SiteSpec { connector_secret: Some(Secret(Digest([77; 32]))), ..site };
+    for (site, expected) in [(renamed, Some(tunnel_key)), (replaced, None)] {
+        let mut batch = Batch::default();
+        batch.put(&cluster.state, Key::Site(SITE), &site.into());
+        facts::full::commit(&mut cluster.state, batch).expect("changed");
+        assert_eq!(cluster.plan().tunnel.sites[&SITE].key, expected);
+    }
 }
 
 #[test]
