@@ -189,7 +189,13 @@ fn check_installed(program: &str) -> Result<()> {
     Ok(())
 }
 
+/// Returns a port that is free for TCP and for UDP.
 fn free_port() -> Result<u16> {
-    let socket = std::net::UdpSocket::bind("127.0.0.1:0")?;
-    Ok(socket.local_addr()?.port())
+    loop {
+        let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        match std::net::UdpSocket::bind(address) {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {}
+            bound => return Ok(bound?.local_addr()?.port()),
+        }
+    }
 }
