@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the benchmarks for the figures in docs/development/benchmarks.md and docs/requirements.md, and continues after a failure.
-# Needs root and a machine without other load. This takes about 30 minutes on two cores. The runs are shorter than the defaults
+# Needs root and a machine without other load. This takes about 26 minutes on two cores. The runs are shorter than the defaults
 # of each script.
 #
 #     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
