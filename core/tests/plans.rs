@@ -10,7 +10,9 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 use facts::{admitted, beginning, certificate, command, host, slug, spec, token};
 use pangolin_core::{
     Body, ClusterState, DomainId, NodeId, Object, Outcome, Plan, ResourceId, SiteId, Slug, TargetId,
-    Timestamp, feature,
+    Timestamp,
+    cluster::tunnels::TunnelsChange,
+    feature,
     legacy::{
         commands::{CatalogChange as C, RoutingChange, TrafficChange},
         object::{Action, ObjectChange, Patch, TargetPatch},
@@ -705,6 +707,41 @@ fn a_new_secret_removes_the_wireguard_peer_of_a_site() {
         facts::full::commit(&mut cluster.state, batch).expect("changed");
         assert_eq!(cluster.plan().tunnel.sites[&SITE].key, expected);
     }
+}
+
+#[test]
+fn a_used_provisioning_key_gets_no_secret_after_the_operator_has_replaced_it() {
+    let (mut cluster, id) = (Cluster::new(), "a".repeat(15));
+    cluster.apply(Body::Tunnels(Box::new(TunnelsChange::ProvisioningKeyCreated {
+        id: id.clone(),
+        org: cluster.state.sites()[&SITE].org.clone(),
+        name: "branch".to_owned(),
+        secret: Digest([7; 32]),
+        uses: Some(1),
+        lifetime_s: None,
+    })));
+    let provision = |secret| {
+        let (key, connector_id, connector_secret) = (id.clone(), "b".repeat(15), Digest([secret; 32]));
+        Body::Tunnels(Box::new(TunnelsChange::SiteProvisioned {
+            key,
+            name: None,
+            connector_id,
+            connector_secret,
+        }))
+    };
+    // The second request repeats the first one after a lost response.
+    cluster.apply(provision(1));
+    cluster.apply(provision(2));
+    facts::upgrade(&mut cluster.state, feature::NEWEST);
+    let site = cluster.state.tunnels().provisioning_keys[&id].last.expect("a site");
+    let spec = cluster.state.site_spec(site).expect("the site").clone();
+    let replaced = SiteSpec { connector_secret: Some(Secret(Digest([77; 32]))), ..spec };
+    let mut batch = Batch::default();
+    batch.put(&cluster.state, Key::Site(site), &replaced.into());
+    facts::full::commit(&mut cluster.state, batch).expect("changed");
+    let (index, at) = (cluster.state.revision().index + 1, cluster.state.time().0 + 1);
+    let refusal = cluster.state.apply(index, &command(at, provision(3))).into_result().expect_err("refused");
+    assert!(refusal.to_string().contains("has been used up"), "{refusal}");
 }
 
 #[test]

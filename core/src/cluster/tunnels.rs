@@ -73,7 +73,7 @@ pub struct ProvisioningKey {
     pub uses: Option<u32>,
     /// Number of sites that it has created.
     pub used: u32,
-    /// The last of these sites.
+    /// The last of these sites, until an operator replaces its secret.
     pub last: Option<SiteId>,
     /// The key is invalid after this time. `None`: it does not expire.
     pub expires_at: Option<Timestamp>,

@@ -280,7 +280,7 @@ fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
                     .to_owned(),
             ),
             None => (
-                "no connector has connected yet".to_owned(),
+                "no connector has connected yet with its current secret".to_owned(),
                 format!("Install the connector: `pangolinctl site invite {} --org {}` prints the command.", site.nice_id, site.org),
             ),
         };

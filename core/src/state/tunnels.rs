@@ -162,6 +162,16 @@ impl ClusterState {
         Ok(Some(Object::Site(site)))
     }
 
+    /// Removes the WireGuard key of a site with a new secret, because its connector could ignore the end of its control socket.
+    /// The provisioning key that has created the site can't get a secret for it any more.
+    pub(crate) fn lock_out_connector(&mut self, site: SiteId) {
+        self.forget_connector(site);
+        if let Some(key) = self.tunnels.provisioning_keys.values().find(|key| key.last == Some(site)).cloned()
+        {
+            self.tunnels.provisioning_keys.insert(key.id.clone(), ProvisioningKey { last: None, ..key });
+        }
+    }
+
     /// Removes the settings of nodes, sites and organisations that no longer exist.
     pub(crate) fn tidy_tunnels(&mut self) {
         let (nodes, sites, orgs) = (&self.nodes, &self.sites, &self.orgs);

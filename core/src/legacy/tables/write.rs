@@ -242,9 +242,8 @@ impl ClusterState {
             config_version: same.map_or(self.revision().index, |site| site.config_version),
             created_at,
         };
-        // Otherwise a connector that ignores the end of its control socket would keep its tunnels.
         if known.is_some_and(|known| known.connector_secret != site.connector_secret) {
-            self.forget_connector(id);
+            self.lock_out_connector(id);
         }
         self.index.add_site(&site);
         self.sites.insert(id, site);

@@ -314,6 +314,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             match action {
                 Action::Send(message, version) => self.send(Message::text(encode(&message, version))).await?,
                 Action::Commit { key, version, multi_homed } => {
+                    self.check_credential().await?;
                     let (site_control, site) = (Arc::clone(&self.site_control), self.site);
                     let alone = end.is_none_or(|end| end == site_control.node() && !multi_homed);
                     self.commit = Some(Box::pin(async move {
