@@ -23,18 +23,15 @@ pub(super) async fn detect_removal(
     left: watch::Sender<bool>,
     shutdown: CancellationToken,
 ) -> Result<(), std::convert::Infallible> {
-    let mut since = None;
+    let mut since: Option<Instant> = None;
     loop {
-        if peers.is_disowned() {
-            let since = *since.get_or_insert_with(Instant::now);
-            // A leaving node expects this, and does not have to wait.
-            let own = cluster.state().nodes().get(&peers.node()).map(|node| node.admin);
-            if own == Some(AdminState::Leaving) || since.elapsed() >= REMOVED_AFTER {
-                warn!("the other nodes say that this one has been removed from the cluster");
-                left.send_replace(true);
-            }
-        } else {
-            since = None;
+        since = peers.is_disowned().then(|| since.unwrap_or_else(Instant::now));
+        // A leaving node expects this, and does not have to wait.
+        let own = cluster.state().nodes().get(&peers.node()).map(|node| node.admin);
+        let has_left = own == Some(AdminState::Leaving) && peers.was_disowned();
+        if has_left || since.is_some_and(|since| since.elapsed() >= REMOVED_AFTER) {
+            warn!("the other nodes say that this one has been removed from the cluster");
+            left.send_replace(true);
         }
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),

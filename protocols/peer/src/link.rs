@@ -81,6 +81,8 @@ pub(crate) struct Link {
     peer: PlannedPeer,
     cancel: CancellationToken,
     started: AtomicBool,
+    /// The other node has refused this one because it is not a member, and has not accepted it since.
+    has_disowned: AtomicBool,
     control: watch::Sender<LaneState<ControlClient>>,
     bulk: watch::Sender<LaneState<BulkClient>>,
     /// The other node has connected to this one: try immediately.
@@ -96,6 +98,7 @@ impl Link {
             peer: peer.clone(),
             cancel: CancellationToken::new(),
             started: AtomicBool::new(false),
+            has_disowned: AtomicBool::new(false),
             control: watch::Sender::new(LaneState::Connecting),
             bulk: watch::Sender::new(LaneState::Connecting),
             here: Notify::new(),
@@ -122,6 +125,10 @@ impl Link {
     /// Whether the other node has refused the last connection because this node is not a member.
     pub(crate) fn disowns(&self) -> bool {
         matches!(&*self.control.borrow(), LaneState::Down(reason) if reason.contains(NO_MEMBER))
+    }
+
+    pub(crate) fn has_disowned(&self) -> bool {
+        self.has_disowned.load(Ordering::Relaxed)
     }
 
     /// The reason if the other node has reported a new lineage without this node.
@@ -214,6 +221,7 @@ impl Link {
             match self.dial(shared, Lane::Control).await {
                 Ok(stream) => {
                     let (client, mut connection) = ControlConnection::new(self.node);
+                    self.has_disowned.store(false, Ordering::Relaxed);
                     self.control.send_replace(LaneState::Up(client));
                     shared.mark(self, true);
                     tracing::info!(node = %self.node, address = %self.peer.address, "connected to node");
@@ -236,6 +244,7 @@ impl Link {
 
     /// New requests fail immediately from now on, current ones when the connection is dropped.
     fn suspect(&self, shared: &Shared, reason: String) {
+        self.has_disowned.fetch_or(reason.contains(NO_MEMBER), Ordering::Relaxed);
         let before = self.control.send_replace(LaneState::Down(reason.as_str().into()));
         shared.mark(self, false);
         match before {

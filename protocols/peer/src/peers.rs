@@ -209,8 +209,19 @@ impl Peers {
     /// accepts it. The refusals are authentic, because TLS verifies the certificate first.
     #[must_use]
     pub fn is_disowned(&self) -> bool {
+        self.is_refused_by_half(Link::disowns)
+    }
+
+    /// Like [`Self::is_disowned`], but a refusal still counts when its node has become unreachable, for example because it has
+    /// left too. Use this only if the removal is expected: new nodes are also refused for a short time.
+    #[must_use]
+    pub fn was_disowned(&self) -> bool {
+        self.is_refused_by_half(Link::has_disowned)
+    }
+
+    fn is_refused_by_half(&self, refuses: fn(&Link) -> bool) -> bool {
         let links = self.shared.links();
-        let refusing = links.iter().filter(|link| link.disowns()).count();
+        let refusing = links.iter().filter(|link| refuses(link)).count();
         refusing > 0 && refusing * 2 >= links.len() && links.iter().all(|link| link.is_suspect())
     }
 

@@ -34,6 +34,31 @@ async fn a_removed_node_is_disconnected_and_refused() {
 }
 
 #[tokio::test]
+async fn a_refusal_is_remembered_after_its_node_has_stopped() {
+    let lab = Lab::new();
+    let Ok([a, b]) = <[Node; 2]>::try_from(lab.mesh(2).await) else { panic!() };
+    a.peers.set_plan(lab.plan(&[&a]));
+    wait_until("a refusal", || b.peers.is_disowned()).await;
+    a.stop().await;
+    wait_until("a failed connection", || !b.peers.is_disowned()).await;
+    assert!(b.peers.was_disowned());
+}
+
+#[tokio::test]
+async fn an_old_refusal_does_not_count_for_a_node_that_fails_later() {
+    let lab = Lab::new();
+    let Ok([a, b]) = <[Node; 2]>::try_from(lab.mesh(2).await) else { panic!() };
+    let id = a.id();
+    a.peers.set_plan(lab.plan(&[&a]));
+    wait_until("a refusal", || b.peers.is_disowned()).await;
+    a.peers.set_plan(lab.plan(&[&a, &b]));
+    b.wait_until_reachable(id).await;
+    a.stop().await;
+    wait_until("a failed connection", || b.peers.is_suspect(id)).await;
+    assert!(!b.peers.was_disowned());
+}
+
+#[tokio::test]
 async fn a_node_without_a_plan_refuses_all_others() {
     let lab = Lab::new();
     let (a, b) = (lab.node(1).await, lab.node(2).await);
