@@ -32,8 +32,11 @@ pub const SECOND: FeatureLevel = FeatureLevel(2);
 /// The level of version 0.3.
 pub const THIRD: FeatureLevel = FeatureLevel(3);
 
+/// The level of version 0.4.
+pub const FOURTH: FeatureLevel = FeatureLevel(4);
+
 /// The highest level that this version supports.
-pub const NEWEST: FeatureLevel = THIRD;
+pub const NEWEST: FeatureLevel = FOURTH;
 
 /// The feature level is higher than this version supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
