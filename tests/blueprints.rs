@@ -213,6 +213,9 @@ async fn publish_and_unpublish(program: Option<&Path>) {
     assert!(before[0] > 0);
     assert_eq!([lab.changes("web"), lab.changes("vault")], before);
 
+    // The sign-in that an operator adds must also stay at the next node.
+    lab.ctl("access set two --sign-in");
+
     // `one` has gone. The next node with the control socket must detect this, under another leader.
     let has_socket =
         async || lab.cluster.status().await.ok().filter(|status| status.sites[0].socket.is_some());
@@ -226,6 +229,9 @@ async fn publish_and_unpublish(program: Option<&Path>) {
     lab.allow("--without-login --grace 1s");
     lab.wait_until("one", Some(false)).await;
     assert!(lab.resource("web").await.is_some_and(|web| web.enabled));
+    let access = lab.ctl("access show two");
+    assert!(access.contains("site lab, with labels") && access.contains("protected, sign-in"), "{access}");
+    assert!(access.contains("all members"), "{access}");
 
     // Withdrawing the permission needs no connector.
     drop(connector);
@@ -248,4 +254,33 @@ async fn a_newt_publishes_a_blueprint_file_and_labels() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_connector_publishes_a_blueprint_file_and_labels() {
     Box::pin(publish_and_unpublish(None)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_protected_resource_is_handed_over_and_opens_only_when_its_restrictions_are_lifted() {
+    let (cluster, site) = newt::start_cluster().await;
+    let (lab, folder) = (Lab { cluster, site, node: 0 }, tempfile::tempdir().expect("a folder"));
+    let (socket, host) = (folder.path().join("docker.sock"), lab.host("web"));
+    let file = lab.cluster.dir().join("imported.yaml");
+    let target = json!({ "site": "lab", "url": format!("http://{}", lab.site.backend_at) });
+    let resources = json!({ "web": { "host": host, "access": { "sign_in": {} }, "targets": [target] } });
+    let manifest = json!({ "version": 1, "manifest": "pangolin", "org": ORG, "resources": resources });
+    std::fs::write(&file, manifest.to_string()).expect("a file");
+    lab.ctl(&format!("apply -f {}", file.display()));
+    lab.allow("--without-login");
+    let docker = Docker::start(&socket);
+    docker.run(&lab, &["web"]);
+    let _connector = lab.start_connector(&[("DOCKER_SOCKET", &socket.to_string_lossy())]).await;
+    let status = || pangolinctl(&lab.cluster, 0, &["status"]).stdout;
+    wait_for("the advice", async || status().contains("site hand-over lab").then_some(())).await;
+
+    assert!(lab.ctl("site hand-over lab --manifest pangolin").contains(&host));
+    docker.run(&lab, &["web", "other"]);
+    lab.wait_until_served("other", true).await;
+    wait_for("the problem", async || status().contains("overrules auth").then_some(())).await;
+    lab.wait_until_served("web", false).await;
+    assert!(lab.ctl("access restriction list").contains(&host));
+    lab.ctl(&format!("access restriction lift {host}"));
+    lab.wait_until_served("web", true).await;
+    wait_for("its end", async || (!status().contains("can't publish")).then_some(())).await;
 }

@@ -2,17 +2,20 @@
 
 #[allow(dead_code, reason = "each test file uses only a part of the sample data")]
 mod facts;
+#[path = "blueprints/restrictions.rs"]
+mod restrictions;
 
 use std::collections::BTreeSet;
 
 use facts::{
-    full::{commit, find, put, small_cluster},
+    full::{commit, find, put},
     slug,
 };
 use pangolin_core::{
-    ClusterState, HostName, SiteId, Timestamp,
+    Actor, Cause, ClusterState, Command, FeatureLevel, HostName, SiteId, Timestamp,
     access::principal::Principal,
     blueprint::{self, Container, Input, Outcome, Request},
+    feature,
     manifest::{self, Manifest, PlanOptions, SecretKind, Services},
     model::{Batch, BlueprintSource, Kind, ResourceSpec},
     record::{RecordData, RecordKind},
@@ -44,12 +47,18 @@ impl Services for PlainHashes {
 
 /// Returns a cluster with the sites `a` and `b`, which can use `apps.acme.example`, and the resource `blog` of a manifest.
 fn cluster() -> ClusterState {
+    cluster_at(feature::NEWEST)
+}
+
+fn cluster_at(level: FeatureLevel) -> ClusterState {
     let site = |id: &str| json!({ "credentials": { "id": id.repeat(15) }, "blueprints": { "domains": ["apps.acme.example"] } });
     let document = json!({
         "version": 1, "manifest": "m1", "org": "acme", "domains": { "acme.example": {} },
         "sites": { "a": site("a"), "b": site("b") }, "resources": { "blog": { "host": "blog.apps.acme.example" } },
     });
-    let (mut state, manifest) = (small_cluster(), Manifest::read(&document).expect("valid"));
+    let (mut state, manifest) =
+        (facts::applied(&facts::beginning()), Manifest::read(&document).expect("valid"));
+    facts::upgrade(&mut state, level);
     let plan =
         manifest::plan(&state, &manifest, &Principal::operator("root"), PlanOptions::default(), &PlainHashes);
     commit(&mut state, plan.expect("a plan").batch).expect("accepted");
@@ -58,9 +67,18 @@ fn cluster() -> ClusterState {
 
 fn edit(state: &mut ClusterState, kind: Kind, name: &str, changes: &Value) {
     let (key, mut batch) = (find(state, kind, name), Batch::default());
-    let changed = state.spec(&key).expect("there").merged(changes).expect("valid");
+    let changed = blueprint::edit_as_operator(state.spec(&key).expect("there"), |old| old.merged(changes))
+        .expect("valid");
     put(&mut batch, state, &key, &changed.to_json());
     commit(state, batch).expect("accepted");
+}
+
+fn commit_as(state: &mut ClusterState, actor: Actor, batch: Batch) {
+    for body in batch.into_bodies().expect("encoded") {
+        let command =
+            Command { cause: Cause::new(actor.clone(), ""), ..facts::command(state.time().0 + 1, body) };
+        state.apply(state.revision().index + 1, &command).into_result().expect("accepted");
+    }
 }
 
 fn send(state: &mut ClusterState, site: &str, input: Input<'_>, gone: &[&str]) -> Outcome {
@@ -70,7 +88,7 @@ fn send(state: &mut ClusterState, site: &str, input: Input<'_>, gone: &[&str]) -
     let gone: BTreeSet<_> = gone.iter().map(|name| slug(name)).collect();
     let request = Request { site, source, input, gone: &gone, now: NOW };
     let outcome = blueprint::plan(state, request, &PlainHashes).expect("allowed");
-    commit(state, outcome.batch.clone()).expect("accepted");
+    commit_as(state, Actor::Connector(site), outcome.batch.clone());
     outcome
 }
 
@@ -169,7 +187,7 @@ fn the_decisions_of_operators_last() {
         let mut state = state.clone();
         edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "domains": domains } }));
         let batch = blueprint::withdrawn(&state, NOW).expect("a batch");
-        commit(&mut state, batch).expect("accepted");
+        commit_as(&mut state, Actor::Leader(pangolin_core::NodeId(1)), batch);
         let all = |state: &ClusterState| ["wiki", "shop", "news", "blog"].map(|name| enabled(state, name));
         assert_eq!(all(&state), [Some(false), Some(false), None, Some(true)]);
         assert!(blueprint::withdrawn(&state, NOW).is_none());

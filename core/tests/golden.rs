@@ -162,7 +162,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 143;
+const VARIANTS: usize = 144;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -234,6 +234,8 @@ fn all_commands() -> Vec<Command> {
     let (added, removed) = (vec![host("*.demo.test"), host("a.demo.test")], vec![host("b.demo.test")]);
     list.push(command(at, Body::Certificates(Box::new(CertificatesChange::DirectNames { added, removed }))));
     list.push(command(at, Body::Database(Box::new(database()))));
+    let lifted = TunnelsChange::RestrictionLifted { org: slug("acme"), host: host("a.demo.test") };
+    list.push(command(at, Body::Tunnels(Box::new(lifted))));
     list
 }
 

@@ -15,7 +15,7 @@ use pangolin_core::{
     Actor, Body, Cause, Fence, HostName, SiteId, Slug,
     blueprint::{self, Container, Input, Outcome, Request},
     manifest::{SecretKind, Services},
-    model::{BlueprintSource, BlueprintSpec},
+    model::{BlueprintSource, BlueprintSpec, Restrictions},
     record::{RecordData, RecordKind},
 };
 use pangolin_identity::password;
@@ -97,6 +97,8 @@ struct Publisher {
     source: BlueprintSource,
     /// The input and the permission of the last attempt.
     last: Option<(Content, BlueprintSpec)>,
+    /// The restrictions of the site's organisation at the last attempt.
+    restrictions: Restrictions,
     retry_at: Option<Instant>,
     /// Number of attempts that have failed since the last success.
     failures: u32,
@@ -160,7 +162,18 @@ pub(super) async fn publish(
 impl Publisher {
     fn new(ctx: NodeContext, site: SiteId, source: BlueprintSource) -> Self {
         let (missing, hashes, reported) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        Self { ctx, site, source, last: None, retry_at: None, failures: 0, missing, hashes, reported }
+        Self {
+            ctx,
+            site,
+            source,
+            last: None,
+            restrictions: Restrictions::default(),
+            retry_at: None,
+            failures: 0,
+            missing,
+            hashes,
+            reported,
+        }
     }
 
     /// Applies the input if anything has changed or is due. Returns the result if it is new to the connector.
@@ -170,14 +183,17 @@ impl Publisher {
         let gone: BTreeSet<Slug> = gone.map(|(name, _)| name.clone()).collect();
         let is_new = self.last.as_ref().is_none_or(|(last, _)| !last.is_same(&content));
         let is_due = self.retry_at.is_some_and(|at| at <= Instant::now());
+        let state = self.ctx.cluster.state();
+        let restrictions = state.restrictions_of(&state.site_spec(self.site)?.org_id);
         if !is_new
+            && restrictions == self.restrictions
             && !is_due
             && (gone.is_empty() || self.failures > 0)
             && self.last.as_ref().is_some_and(|(_, last)| *last == allowed)
         {
             return None;
         }
-        self.last = Some((content.clone(), allowed));
+        (self.last, self.restrictions) = (Some((content.clone(), allowed)), restrictions);
         let errors = match self.apply(&content, gone).await {
             Ok((errors, missing)) => {
                 self.failures = 0;

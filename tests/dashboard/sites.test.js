@@ -76,6 +76,25 @@ test('a site can be changed without JavaScript', async () => {
   assert.match(await visit(page, '/sites/lab/office/remove'), /can't be removed while it has targets/);
 });
 
+test('a resource is handed to its site, and its restrictions are lifted', async () => {
+  const page = await open('org-administrator');
+  const { siteId } = await api('PUT', '/org/lab/site', { name: 'barn' });
+  await api('POST', `/site/${siteId}/settings`, { blueprints: { domains: ['lab.test'] } });
+  const { resourceId } = await api('PUT', '/org/lab/resource', { fullDomain: 'hay.lab.test', niceId: 'hay' });
+  await api('PUT', `/resource/${resourceId}/target`, { siteId, ip: '10.0.0.5', port: 80 });
+  await api('POST', `/resource/${resourceId}/access`, { pin: '123456' });
+
+  const { command } = await submit(page, '/sites/lab/barn/hand-over', { resourceIds: ['hay.lab.test'] });
+  assert.equal(command, `pangolinctl site hand-over barn ${resourceId} --org lab`);
+  assert.match(await visit(page, '/resources/lab/hay/access'), /Managed by site barn.*restrictions: protected, PIN/);
+  assert.match(await visit(page, '/sites/lab/barn'), /hay\.lab\.test\s+protected, PIN/);
+  await axe(page);
+  await submit(page, '/sites/lab/restrictions/hay.lab.test/lift');
+  assert.deepEqual((await api('GET', '/org/lab/restrictions')).hosts, []);
+  await api('DELETE', `/resource/${resourceId}`);
+  await api('DELETE', `/site/${siteId}`);
+});
+
 test('a provisioning key creates a site until it is removed', async () => {
   const page = await open('administrator');
   const values = { name: 'Kiosks', uses: 5, lifetimeSeconds: 'Never', orgId: 'lab' };

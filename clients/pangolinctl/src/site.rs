@@ -89,6 +89,9 @@ pub(crate) enum Verb {
     /// Set what a site can publish with blueprints and Docker labels. This replaces the earlier permission, and deletes the
     /// site's resources that the new one does not cover
     Blueprints(site_blueprints::Args),
+    /// Let a site manage existing resources with its blueprint or labels, for example after an import. They stay published,
+    /// and keep their protection
+    HandOver(site_blueprints::HandOverArgs),
     /// Print an invitation for `pangolin-connector install`. It works once. When it is used, the site's previous connector is
     /// disconnected
     Invite {
@@ -98,7 +101,8 @@ pub(crate) enum Verb {
         #[arg(long, default_value = "1d", value_parser = duration, value_name = "TIME")]
         ttl: Duration,
     },
-    /// Replace the secret of a site's connector. The previous secret stops working when the new one has been printed
+    /// Replace the secret of a site's connector. The previous secret and all invitations stop working when the new one
+    /// has been printed
     Secret {
         /// Id, short name or ORG/SHORT-NAME
         site: String,
@@ -172,6 +176,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             session.done(&session.send(PostSiteRegion(id), &SetSiteRegion { region }).await?)
         }
         Verb::Blueprints(args) => site_blueprints::run(session, args).await,
+        Verb::HandOver(args) => site_blueprints::hand_over(session, args).await,
         Verb::Invite { site, ttl } => {
             let id = names::site(session, &site).await?;
             let request = CreateInvitation { lifetime_seconds: Some(ttl.as_secs()) };

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    HostName, SiteId,
+    HostName, SiteId, Slug,
     model::{BlueprintSpec, Origin, PortName, traffic::PortKind},
     typed::host_name,
 };
 use pangolin_wire::{
-    Resource, SettingsChange, Site,
-    endpoints::{GetResourceSettings, GetResources, GetSite, PostSiteSettings},
+    HandOver, HandedOver, Resource, SettingsChange, Site,
+    endpoints::{GetResourceSettings, GetResources, GetSite, PostSiteHandOver, PostSiteSettings},
 };
 use serde_json::json;
 
@@ -40,6 +40,29 @@ pub(crate) struct Args {
     off: bool,
 }
 
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("which").required(true).multiple(true).args(["resources", "manifest"]))]
+pub(crate) struct HandOverArgs {
+    /// Id, short name or ORG/SHORT-NAME
+    site: String,
+    /// Resources: id, host or short name
+    #[arg(value_name = "RESOURCE")]
+    resources: Vec<String>,
+    /// Hand over each resource of this manifest that has a target in the site. An import creates the manifest pangolin
+    #[arg(long, value_name = "NAME")]
+    manifest: Option<Slug>,
+}
+
+pub(crate) async fn hand_over(session: &Session, args: HandOverArgs) -> Result<(), Failure> {
+    let id = names::site(session, &args.site).await?;
+    let mut request = HandOver { resource_ids: Vec::new(), manifest: args.manifest };
+    for resource in &args.resources {
+        request.resource_ids.push(names::resource(session, resource).await?);
+    }
+    let answer = session.send(PostSiteHandOver(id), &request).await?;
+    session.show(&answer, |done: HandedOver| format!("{}: {}", answer.message, print::list(&done.hosts)))
+}
+
 pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
     let id = names::site(session, &args.site).await?;
     let grace = args.grace.map(|grace| u32::try_from(grace.as_secs()).unwrap_or(u32::MAX));
@@ -63,7 +86,7 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
     if !hosts.is_empty() {
         print::remark(&format!(
             "These resources are unpublished, because the new permission replaces the earlier one and does not cover them:\n  {}\n\
-             Those that have middlewares or that you have disabled stay, disabled. The others are deleted.",
+             Those that have middlewares, that you have disabled, or whose name a wildcard would serve stay, disabled. The others are deleted.",
             hosts.join("\n  ")
         ));
     }

@@ -6,7 +6,9 @@ use std::{
 };
 
 use pangolin_core::{
-    ClusterState, Refusal, RequestId, feature,
+    ClusterState, Refusal, RequestId,
+    blueprint::edit_as_operator,
+    feature,
     id::ClientId,
     legacy,
     model::{Batch, Key, OfKind, Spec},
@@ -140,7 +142,8 @@ impl Call {
         change: impl Fn(&Spec) -> Result<Spec, ApiFailure>,
     ) -> Result<AppliedChange, ApiFailure> {
         let missing = || ApiFailure::not_found(&key.object());
-        self.replace(key, |state| change(state.spec(key).ok_or_else(missing)?).map(Some)).await
+        self.replace(key, |state| edit_as_operator(state.spec(key).ok_or_else(missing)?, &change).map(Some))
+            .await
     }
 
     /// Deletes an existing object.

@@ -159,7 +159,8 @@ fn owners<'a>(state: &'a ClusterState, body: &'a Body) -> Option<Vec<&'a Slug>> 
             _ => None,
         },
         Body::Tunnels(change) => match &**change {
-            TunnelsChange::ProvisioningKeyCreated { org, .. } => Some(org),
+            TunnelsChange::ProvisioningKeyCreated { org, .. }
+            | TunnelsChange::RestrictionLifted { org, .. } => Some(org),
             TunnelsChange::ProvisioningKeyRemoved(id) => {
                 state.tunnels().provisioning_keys.get(id).map(|key| &key.org)
             }

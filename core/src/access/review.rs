@@ -2,7 +2,7 @@
 
 use super::{
     parse::{ParsedRule, RuleError, split_rule},
-    rule::{Action, Condition, Values},
+    rule::{Action, Condition, Rule, Values},
 };
 use crate::{
     ClusterState,
@@ -53,6 +53,25 @@ pub fn rule_warnings(stored: &str) -> Vec<String> {
     let doubts = rule.conditions.iter().flat_map(|condition| doubts(condition, action));
     let doubts = doubts.chain(repeated_kind(&rule.conditions));
     doubts.map(|doubt| format!("rule {}: {doubt}", rule.priority)).collect()
+}
+
+/// Warns about stored rules that deny all IPv4 addresses, but not those of IPv6.
+#[must_use]
+pub fn ipv6_warning(stored: &[String]) -> Option<String> {
+    let rules = stored.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
+    let denying: Vec<Rule> = rules.filter(|rule| rule.action == Some(Action::Deny)).collect();
+    let denies_all = |rule: &Rule, is_ipv6: bool| {
+        rule.conditions.iter().any(|condition| {
+            matches!(&condition.values, Values::Networks(networks) if !condition.not
+                && networks.iter().any(|network| network.prefix_len() == 0 && network.addr().is_ipv6() == is_ipv6))
+        })
+    };
+    let is_closed = denying.iter().any(|rule| rule.conditions.is_empty() || denies_all(rule, true));
+    let rule = denying.iter().find(|rule| !is_closed && denies_all(rule, false))?;
+    Some(format!(
+        "the rule \"{}\" does not apply to visitors with IPv6: to deny them too, add ::/0",
+        rule.text()
+    ))
 }
 
 /// Names the rules from version 0.2.0 that have a mistake, or another meaning now.

@@ -112,7 +112,7 @@ impl Fields {
     pub(super) fn skip(&mut self, names: &[&str], warnings: &mut Vec<String>) {
         for name in names {
             if self.rest.remove(*name).is_some() {
-                warnings.push(self.error(name, "not supported, so it has no effect"));
+                warnings.push(self.error(name, super::NO_EFFECT));
             }
         }
     }

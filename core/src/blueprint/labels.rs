@@ -91,7 +91,7 @@ pub fn convert_labels(containers: &[Container], defaults: Defaults<'_>) -> Resul
                 }
             } else {
                 let shown = cut(label, 100);
-                blueprint.warnings.push(format!("label {shown:?}: not supported, so it has no effect"));
+                blueprint.warnings.push(format!("label {shown:?}: {}", super::NO_EFFECT));
                 unknown
                     .extend(label.split('.').nth(2).filter(|_| !is_skipped(label)).map(|key| (key, label)));
             }

@@ -6,18 +6,23 @@
 
 mod access;
 mod fields;
+mod hand_over;
 mod labels;
+mod owners;
 mod permission;
 mod plan;
 mod resource;
+mod restrict;
 mod rules;
 mod target;
 
 use std::collections::BTreeMap;
 
+pub use hand_over::{hand_over, imported_name};
 pub use labels::{Container, ContainerPort, convert_labels, is_own_label};
-pub use permission::{NO_PERMISSION, permission, sent_without_permission, withdrawn};
+pub use permission::{NO_PERMISSION, permission, refusals, sent_without_permission, withdrawn};
 pub use plan::{Input, Outcome, Request, plan};
+pub use restrict::edit_as_operator;
 pub use rules::{PRIVATE_NETWORKS, convert_match, convert_rule};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -34,6 +39,9 @@ pub const BLUEPRINT_MAX: usize = 256 << 10;
 const SECTIONS: [&str; 2] = ["public-resources", "proxy-resources"];
 /// The sections without an equivalent. They protect nothing that is published here.
 const SKIPPED: [&str; 4] = ["private-resources", "client-resources", "public-policies", "sites"];
+
+/// The end of each warning about a part that is skipped. All other warnings are [`refusals`].
+const NO_EFFECT: &str = "not supported, so it has no effect";
 
 /// The text of an error begins with the path of the field. It contains no secrets.
 type Result<T> = std::result::Result<T, String>;

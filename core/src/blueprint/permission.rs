@@ -4,13 +4,14 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::Value;
 
-use super::Result;
+use super::{NO_EFFECT, Result};
 use crate::{
     feature,
-    id::SiteId,
+    id::{ResourceId, SiteId},
     model::{Action, Batch, BlueprintNeeds, BlueprintSpec, Key, Origin, ResourceSpec},
     moment::Moment,
     name::HostName,
+    plan::is_withheld,
     state::ClusterState,
     time::Timestamp,
     why::decision::cut,
@@ -53,22 +54,49 @@ pub fn sent_without_permission(state: &ClusterState, id: SiteId) -> Option<Batch
     Some(batch)
 }
 
-pub(super) fn is_disabled_by_operator(spec: &ResourceSpec) -> bool {
-    !spec.enabled && spec.origin.as_ref().is_none_or(|origin| !origin.disabled_by_site)
+/// Returns why parts of what a site has declared are not published as declared.
+#[must_use]
+pub fn refusals(state: &ClusterState, id: SiteId) -> Vec<&str> {
+    let Some(site) = state.site_spec(id).filter(|_| permission(state, id).is_some()) else {
+        return Vec::new();
+    };
+    let of_sources = site.blueprint_warnings.iter().filter(|(source, _)| *source != NO_PERMISSION);
+    of_sources
+        .flat_map(|(_, texts)| texts)
+        .map(String::as_str)
+        .filter(|text| !text.ends_with(NO_EFFECT))
+        .collect()
+}
+
+pub(super) fn is_disabled_by_site(spec: &ResourceSpec) -> bool {
+    spec.origin.as_ref().is_some_and(|origin| origin.disabled_by_site)
+}
+
+pub(super) fn is_disabled_by_operator(state: &ClusterState, spec: &ResourceSpec) -> bool {
+    match state.feature_level() >= feature::FOURTH {
+        _ if spec.enabled => false,
+        true => state.restriction(&spec.org_id, &spec.full_domain).is_some_and(|found| found.is_disabled),
+        false => !is_disabled_by_site(spec),
+    }
+}
+
+/// Returns whether a resource must be disabled instead of deleted. A site can't create its middlewares again. And a restricted
+/// resource keeps a wildcard from serving its name, also while it is disabled.
+pub(super) fn must_stay(state: &ClusterState, id: ResourceId, spec: &ResourceSpec) -> bool {
+    !spec.middlewares.is_empty()
+        || state.resources().get(&id).is_some_and(|resource| is_withheld(state, resource))
 }
 
 /// Returns the settings of a resource that is disabled until its site publishes it again.
-pub(super) fn unpublished(spec: &ResourceSpec, origin: &Origin, now: Timestamp) -> ResourceSpec {
-    let (disabled_by_site, unpublished) = (!is_disabled_by_operator(spec), Some(Moment(now)));
+pub(super) fn unpublished(
+    state: &ClusterState,
+    spec: &ResourceSpec,
+    origin: &Origin,
+    now: Timestamp,
+) -> ResourceSpec {
+    let (disabled_by_site, unpublished) = (!is_disabled_by_operator(state, spec), Some(Moment(now)));
     let origin = Some(Origin { disabled_by_site, unpublished, ..origin.clone() });
     ResourceSpec { enabled: false, origin, ..spec.clone() }
-}
-
-/// Returns the origin of a resource that belongs to a site. One that a manifest has adopted does not.
-pub(super) fn origin_of<'a>(state: &ClusterState, spec: &'a ResourceSpec) -> Option<&'a Origin> {
-    let is_same_org =
-        |origin: &&Origin| state.site_spec(SiteId(origin.site)).is_none_or(|site| site.org_id == spec.org_id);
-    spec.origin.as_ref().filter(|_| spec.manifest.is_none()).filter(is_same_org)
 }
 
 impl BlueprintNeeds {
@@ -85,10 +113,10 @@ impl BlueprintNeeds {
         }
     }
 
-    /// Returns whether a permission covers these needs.
+    /// Returns whether a permission covers these needs. A resource that was handed over has none until the site declares it.
     #[must_use]
     pub fn are_within(&self, allowed: &BlueprintSpec) -> bool {
-        !allowed.domains.is_empty() && self.check(allowed).is_ok()
+        self.check(allowed).is_ok()
     }
 
     /// The error names the option of `pangolinctl site blueprints` that is missing.
@@ -115,23 +143,24 @@ impl BlueprintNeeds {
 }
 
 /// Returns the batch that deletes the resources which their sites can no longer publish, or have not declared for a week.
-/// A resource that an operator has disabled or given middlewares stays, disabled: otherwise it would return without them.
+/// A resource stays, disabled, if an operator has disabled it, or if its name would otherwise lose a protection.
 #[must_use]
 pub fn withdrawn(state: &ClusterState, now: Timestamp) -> Option<Batch> {
+    let off = BlueprintSpec::default();
     let due = state.unusual_resources().filter_map(|(id, spec)| {
-        let origin = origin_of(state, spec)?;
-        let allowed = permission(state, SiteId(origin.site));
-        let is_allowed = allowed.is_some_and(|allowed| origin.needs.are_within(allowed));
-        let is_old = !spec.enabled
-            && origin.disabled_by_site
-            && origin.unpublished.is_some_and(|at| now.since(at.0) >= KEPT_FOR);
+        let origin = state.origin_of(spec)?;
         let site = SiteId(origin.site);
-        let is_protected = is_disabled_by_operator(spec) || !spec.middlewares.is_empty();
-        if is_old || (!is_allowed && (!is_protected || state.site_spec(site).is_none())) {
+        let is_allowed = origin.needs.are_within(permission(state, site).unwrap_or(&off));
+        let is_old = !spec.enabled && origin.unpublished.is_some_and(|at| now.since(at.0) >= KEPT_FOR);
+        if is_allowed && !is_old {
+            return None;
+        }
+        let is_blocked = is_disabled_by_operator(state, spec) && state.site_spec(site).is_some();
+        if !is_blocked && !must_stay(state, id, spec) {
             return Some((id, site, None));
         }
-        let is_done = is_disabled_by_operator(spec) || (!spec.enabled && origin.unpublished.is_some());
-        (!is_allowed && !is_done).then(|| (id, site, Some(unpublished(spec, origin, now))))
+        let is_done = is_blocked || (!spec.enabled && origin.unpublished.is_some());
+        (!is_done).then(|| (id, site, Some(unpublished(state, spec, origin, now))))
     });
     let (mut batch, mut sites) = (Batch::default(), BTreeSet::new());
     for (id, site, kept) in due.take(DELETED_MAX) {

@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 use super::{
     BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, convert, convert_labels,
     labels::declared_names,
-    permission::{NO_PERMISSION, is_disabled_by_operator, origin_of, permission, unpublished},
+    permission::{NO_PERMISSION, is_disabled_by_operator, must_stay, permission, unpublished},
 };
 use crate::{
     access::{principal::Principal, rights::Rights},
     command::Actor,
     id::{ResourceId, SiteId},
-    manifest::{self, Manifest, ManifestError, OfSite, PlanOptions, Services},
+    manifest::{self, ErrorKind, Manifest, ManifestError, OfSite, PlanOptions, Services},
     model::{
-        Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Origin, ResourceSpec, SiteSpec,
-        WARNINGS_MAX,
+        Action, Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Origin, ResourceSpec, SiteSpec,
+        Spec, WARNINGS_MAX,
     },
     name::Slug,
     state::ClusterState,
@@ -65,12 +65,17 @@ pub struct Outcome {
     pub missing: BTreeSet<Slug>,
 }
 
-struct Planner<'a> {
-    state: &'a ClusterState,
-    request: Request<'a>,
-    site: &'a SiteSpec,
+/// A batch, and the warnings about declared settings that restrictions have replaced in it.
+type Planned = (Batch, Vec<String>);
+
+pub(super) struct Planner<'a> {
+    pub(super) state: &'a ClusterState,
+    pub(super) request: Request<'a>,
+    pub(super) site: &'a SiteSpec,
     /// The resources of the organisation.
-    existing: BTreeMap<&'a Slug, (ResourceId, &'a ResourceSpec)>,
+    pub(super) existing: BTreeMap<&'a Slug, (ResourceId, &'a ResourceSpec)>,
+    /// The short names in the input.
+    pub(super) declared: BTreeSet<Slug>,
     accepted: BTreeMap<Slug, Value>,
     refused: BTreeMap<Slug, String>,
     /// The resources from this source that the input no longer contains.
@@ -87,7 +92,8 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     let of_org = state.resource_specs().filter(|(_, spec)| spec.org_id == site.org_id);
     let existing = of_org.filter_map(|(id, spec)| Some((spec.nice_id.as_ref()?, (id, spec)))).collect();
     let (accepted, refused, absent) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-    let mut planner = Planner { state, request, site, existing, accepted, refused, absent };
+    let mut planner =
+        Planner { state, request, site, existing, declared: BTreeSet::new(), accepted, refused, absent };
     let mut warnings = Vec::new();
     let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first() };
     let blueprint = read(request.input, defaults);
@@ -99,7 +105,9 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     let planned = blueprint.and_then(|blueprint| {
         warnings = blueprint.warnings;
         planner.sort(blueprint.resources, allowed);
-        planner.publish(services).and_then(within_one_command)
+        let (batch, overruled) = planner.publish(services)?;
+        warnings.splice(..0, overruled);
+        within_one_command(batch)
     });
     let mut errors: Vec<String> =
         planned.as_ref().err().into_iter().chain(planner.refused.values()).cloned().collect();
@@ -121,6 +129,13 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     batch.operations.retain(|operation| operation.key != key);
     batch.put(state, key, &site.into());
     Some(Outcome { batch, errors, missing })
+}
+
+/// Returns the error for a resource that can't be published together with the restrictions of its name.
+fn conflict(name: &Slug, reason: impl std::fmt::Display) -> ManifestError {
+    let reason =
+        format!("with the restrictions of an operator, {reason}: see `pangolinctl access restriction list`");
+    ManifestError { path: format!("resources.{name}"), reason, kind: ErrorKind::Invalid }
 }
 
 fn within_one_command(batch: Batch) -> Result<Batch> {
@@ -149,10 +164,12 @@ fn read(input: Input<'_>, defaults: Defaults<'_>) -> Result<Blueprint> {
 
 impl<'a> Planner<'a> {
     /// Returns a resource that this site has created from this source.
-    fn own(&self, name: &Slug) -> Option<(ResourceId, &'a ResourceSpec, &'a Origin)> {
+    pub(super) fn own(&self, name: &Slug) -> Option<(ResourceId, &'a ResourceSpec, &'a Origin)> {
         let (id, spec) = *self.existing.get(name)?;
-        let origin = origin_of(self.state, spec)?;
-        (origin.site == self.request.site.0 && origin.source == self.request.source)
+        let origin = self.state.origin_of(spec)?;
+        (origin.needs.host.is_some()
+            && origin.site == self.request.site.0
+            && origin.source == self.request.source)
             .then_some((id, spec, origin))
     }
 
@@ -163,10 +180,10 @@ impl<'a> Planner<'a> {
 
     fn sort(&mut self, resources: BTreeMap<Slug, Result<Value>>, allowed: &BlueprintSpec) {
         self.find_absent(|name| resources.contains_key(name));
+        self.declared = resources.keys().cloned().collect();
         for (name, entry) in resources {
             let checked = entry.and_then(|entry| {
                 self.check(&name, &entry, allowed)
-                    .and_then(|()| self.check_host(&name, &entry))
                     .map(|()| entry)
                     .map_err(|reason| format!("{name}: {reason}"))
             });
@@ -177,51 +194,14 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn check(&self, name: &Slug, entry: &Value, allowed: &BlueprintSpec) -> Result<()> {
-        BlueprintNeeds::of_entry(entry).check(allowed)?;
-        let own = self.site.nice_id.as_ref().map(Slug::as_str);
-        if entry["targets"].as_array().into_iter().flatten().any(|target| target["site"].as_str() != own) {
-            return Err("a site can only publish its own targets: remove the field site".to_owned());
-        }
-        let Some((_, spec)) = self.existing.get(name).filter(|_| self.own(name).is_none()) else {
-            return Ok(());
-        };
-        let owner = match (origin_of(self.state, spec), &spec.manifest) {
-            (Some(origin), _) if origin.site != self.request.site.0 => {
-                format!("site {}", self.state.name_of(&Key::Site(SiteId(origin.site))).unwrap_or_default())
-            }
-            (Some(origin), _)
-                if origin.unpublished.is_some() || origin.source == BlueprintSource::Provisioning =>
-            {
-                return Ok(());
-            }
-            (Some(origin), _) => format!("the {} of this site", origin.source.as_str()),
-            (None, Some(manifest)) => format!("the manifest {manifest}"),
-            (None, None) => "an operator".to_owned(),
-        };
-        Err(format!("this resource belongs to {owner}: use another key"))
-    }
-
-    fn check_host(&self, name: &Slug, entry: &Value) -> Result<()> {
-        let Some((_, spec)) = self.existing.get(name) else { return Ok(()) };
-        let (old, new) = (spec.full_domain.as_str(), entry["host"].as_str().unwrap_or_default());
-        if spec.middlewares.is_empty() || old == new {
-            return Ok(());
-        }
-        Err(format!(
-            "the site can't change the host name from {old} to {new}, because the resource has middlewares: \
-             restore full-domain, or ask an administrator of the cluster to change the host name"
-        ))
-    }
-
     /// Plans the accepted resources, and refuses those that do not fit the cluster.
-    fn publish(&mut self, services: &dyn Services) -> Result<Batch> {
+    fn publish(&mut self, services: &dyn Services) -> Result<Planned> {
         for _ in 0..ATTEMPTS_MAX {
             let error = match self.attempt(services) {
                 Ok(_) if self.request.source != BlueprintSource::Labels && !self.refused.is_empty() => {
                     return Err("the blueprint was not applied".to_owned());
                 }
-                Ok(batch) => return Ok(batch),
+                Ok(planned) => return Ok(planned),
                 Err(error) => error,
             };
             let name = error.path.split('.').nth(1).and_then(|name| name.parse::<Slug>().ok());
@@ -233,17 +213,19 @@ impl<'a> Planner<'a> {
         Err("nothing was applied, because too many resources have mistakes".to_owned())
     }
 
-    fn attempt(&self, services: &dyn Services) -> std::result::Result<Batch, ManifestError> {
+    fn attempt(&self, services: &dyn Services) -> std::result::Result<Planned, ManifestError> {
         let Request { site, source, .. } = self.request;
         let (mut resources, mut origins) = (self.accepted.clone(), BTreeMap::new());
         for (name, entry) in &mut resources {
-            let old = self.existing.get(name).map(|(_, old)| *old);
+            let needs = BlueprintNeeds::of_entry(entry);
+            let old = self.replaced(name, &needs).map(|(_, old)| old);
+            if let Some(former) = old.and_then(|old| old.nice_id.as_ref()).filter(|former| *former != name) {
+                entry["renamed_from"] = former.as_str().into();
+            }
             // Only administrators of the cluster can change these.
             entry["middlewares"] = old.map(|old| old.middlewares.clone()).unwrap_or_default().into();
-            let is_blocked = old.is_some_and(is_disabled_by_operator);
-            let is_wanted = entry["enabled"] != false;
-            entry["enabled"] = (is_wanted && !is_blocked).into();
-            let (needs, disabled_by_site) = (BlueprintNeeds::of_entry(entry), !is_wanted && !is_blocked);
+            let disabled_by_site = entry["enabled"] == false;
+            entry["enabled"] = (!disabled_by_site).into();
             origins.insert(
                 name.clone(),
                 Origin { site: site.0, source, needs, disabled_by_site, unpublished: None },
@@ -257,25 +239,61 @@ impl<'a> Planner<'a> {
         // Without rights, only members of the organisation can be named.
         let principal = Principal { actor: Actor::Connector(site), rights: Rights::default() };
         let options = PlanOptions { adopt: true, ..PlanOptions::default() };
-        Ok(manifest::plan(self.state, &manifest, &principal, options, services)?.batch)
+        self.restrict(manifest::plan(self.state, &manifest, &principal, options, services)?.batch)
     }
 
-    /// Returns the absent resources of a file. Those of labels stay, unless another one needs their host name or port.
-    /// One that an operator has disabled always stays, or the site could create it again. A site can't delete middlewares.
+    /// Replaces the declared settings in a batch with those that the restrictions of operators allow.
+    fn restrict(&self, mut batch: Batch) -> std::result::Result<Planned, ManifestError> {
+        let (state, mut overruled) = (self.state, Vec::new());
+        for operation in std::mem::take(&mut batch.operations) {
+            let declared = match (&operation.key, &operation.action) {
+                (Key::Resource(_), Action::Put { settings, .. }) => serde_json::from_str(settings).ok(),
+                (Key::Resource(id), Action::Keep) => state.resource_spec(*id).cloned(),
+                _ => None,
+            };
+            let found = declared.and_then(|spec| {
+                let name = spec.nice_id.clone().filter(|name| self.accepted.contains_key(name))?;
+                Some((name, state.restriction(&spec.org_id, &spec.full_domain)?, spec))
+            });
+            let Some((name, restriction, declared)) = found else {
+                batch.operations.push(operation);
+                continue;
+            };
+            let (served, fields) = restriction.apply(state, &declared);
+            if !fields.is_empty() {
+                overruled.push(format!(
+                    "{name}: a restriction of an operator overrules {}: declare the same, or run `pangolinctl access \
+                     restriction lift {}`",
+                    fields.join(", "),
+                    declared.full_domain
+                ));
+            }
+            let mut served = Spec::from(served);
+            served
+                .prepare(&operation.key, state.spec(&operation.key))
+                .map_err(|error| conflict(&name, error))?;
+            batch.put(state, operation.key, &served);
+        }
+        Ok((batch, overruled))
+    }
+
+    /// Returns the absent resources of a file. Those of labels stay, unless another one needs their host name or port after the
+    /// time for a restart. One that an operator has disabled always stays.
     fn deleted(&self) -> Vec<Key> {
         let wanted: Vec<BlueprintNeeds> = self.accepted.values().map(BlueprintNeeds::of_entry).collect();
-        let is_in_the_way = |old: &BlueprintNeeds| {
-            wanted
-                .iter()
-                .any(|new| new.host == old.host || new.ports.iter().any(|port| old.ports.contains(port)))
-        };
-        let absent = self.absent.iter().filter_map(|name| self.own(name));
-        let deleted = absent.filter(|(_, spec, origin)| {
-            !is_disabled_by_operator(spec)
-                && spec.middlewares.is_empty()
-                && (self.request.source == BlueprintSource::File || is_in_the_way(&origin.needs))
+        let deleted = self.absent.iter().filter_map(|name| {
+            let (id, spec, origin) = self.own(name)?;
+            let is_free = self.request.source != BlueprintSource::Labels
+                || self.request.gone.contains(*name)
+                || origin.unpublished.is_some();
+            let is_unwanted = self.request.source == BlueprintSource::File
+                || (is_free && wanted.iter().any(|new| new.overlaps(spec)));
+            let passes_name = wanted.iter().any(|new| new.host.as_ref() == Some(&spec.full_domain));
+            let stays =
+                if passes_name { !spec.middlewares.is_empty() } else { must_stay(self.state, id, spec) };
+            (is_unwanted && !stays && !is_disabled_by_operator(self.state, spec)).then_some(Key::Resource(id))
         });
-        deleted.map(|(id, ..)| Key::Resource(id)).collect()
+        deleted.collect()
     }
 
     /// Disables the resources that are refused or gone. Returns those that are only missing so far.
@@ -283,7 +301,9 @@ impl<'a> Planner<'a> {
         let source = self.request.source;
         let absent = self.absent.iter().copied().filter(|name| match source {
             BlueprintSource::Labels => true,
-            BlueprintSource::File => self.own(name).is_some_and(|(_, spec, _)| !spec.middlewares.is_empty()),
+            BlueprintSource::File => {
+                self.own(name).is_some_and(|(id, spec, _)| must_stay(self.state, id, spec))
+            }
             BlueprintSource::Provisioning => false,
         });
         let mut missing = BTreeSet::new();
@@ -299,7 +319,7 @@ impl<'a> Planner<'a> {
                 missing.insert(name.clone());
                 continue;
             }
-            batch.put(self.state, key, &unpublished(spec, origin, self.request.now).into());
+            batch.put(self.state, key, &unpublished(self.state, spec, origin, self.request.now).into());
         }
         missing
     }

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{
     Result,
     fields::{Fields, set},
+    imported_name,
 };
 use crate::{
     name::{Slug, url_host},
@@ -36,7 +37,11 @@ pub(super) fn convert(
     }
     set(&mut entry, "enabled", fields.flag("enabled")?);
     paths(&mut fields, &mut entry)?;
-    let site = fields.text("site")?.map(|site| site.to_lowercase()).or_else(|| site.map(Slug::to_string));
+    // After an import, labels and blueprints still contain the name that the site had in Pangolin.
+    let is_own =
+        |old: &String| site.is_some() && Slug::from_title(&imported_name("site", old)).as_ref() == site;
+    let named = fields.text("site")?.filter(|named| !is_own(named));
+    let site = named.map(|site| site.to_lowercase()).or_else(|| site.map(Slug::to_string));
     let (host, port, check) = (fields.text("hostname")?, fields.port("port")?, fields.object("healthcheck")?);
     fields.finish()?;
     let missing = |name: &str| fields.error("", &format!("missing field {name}"));

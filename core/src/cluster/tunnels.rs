@@ -176,6 +176,13 @@ pub enum TunnelsChange {
         /// SHA-256 of the connector's new secret.
         connector_secret: Digest,
     },
+    /// An operator has lifted the restrictions of a name, so sites can publish it as they declare it.
+    RestrictionLifted {
+        /// The organisation.
+        org: Slug,
+        /// The name.
+        host: crate::name::HostName,
+    },
 }
 
 impl TunnelsChange {
@@ -190,6 +197,7 @@ impl TunnelsChange {
             Self::SiteProvisioned { .. } => "SiteProvisioned",
             Self::ConnectorInvited { .. } => "ConnectorInvited",
             Self::InvitationUsed { .. } => "InvitationUsed",
+            Self::RestrictionLifted { .. } => "RestrictionLifted",
         }
     }
 
@@ -198,6 +206,7 @@ impl TunnelsChange {
     pub fn feature_level(&self) -> FeatureLevel {
         match self {
             Self::ConnectorInvited { .. } | Self::InvitationUsed { .. } => feature::SECOND,
+            Self::RestrictionLifted { .. } => feature::FOURTH,
             _ => feature::FIRST,
         }
     }

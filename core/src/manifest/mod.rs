@@ -22,6 +22,7 @@ pub use inventory::tag;
 pub use plan::{ManifestPlan, PlanOptions, plan, release};
 pub use read::{Manifest, OBJECTS_MAX, Source};
 pub use resolve::{SecretKind, Services};
+pub(crate) use short::number_rules;
 
 use crate::{
     model::{Key, Origin},

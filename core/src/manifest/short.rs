@@ -47,7 +47,7 @@ pub(super) fn has_number(rule: &str) -> bool {
 }
 
 /// Numbers rules in their order. A rule keeps its stored number if possible, so that a new rule changes no others.
-pub(super) fn number_rules(rules: &[&str], stored: &[String]) -> Vec<String> {
+pub(crate) fn number_rules(rules: &[&str], stored: &[String]) -> Vec<String> {
     let known = stored.iter().filter_map(|rule| Some((split_rule(rule).ok()?.2, print_rule(rule)?)));
     let known: Vec<(&str, (u32, String))> = known.collect();
     let mut numbers: Vec<u32> = Vec::new();

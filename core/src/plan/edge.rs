@@ -302,7 +302,7 @@ fn enabled_wildcard<'a>(state: &'a ClusterState, host: &HostName) -> Option<&'a 
 
 /// Returns whether a wildcard must not serve the name of a disabled resource: it might lead to the same service, without
 /// the restrictions.
-fn is_withheld(state: &ClusterState, resource: &Resource) -> bool {
+pub(crate) fn is_withheld(state: &ClusterState, resource: &Resource) -> bool {
     is_restricted(state, resource.id) && enabled_wildcard(state, &resource.host).is_some()
 }
 

@@ -20,11 +20,11 @@ pub(crate) use challenges::challenge_obstacle;
 pub use challenges::{CHALLENGE_LABEL, PlannedProof, challenge_names};
 pub use dns::{DnsPlan, NameSets, PlannedSet, RecordSets, ZonePlan, served_below};
 pub(crate) use dns::{NAME_SERVER_TTL, Serving, addresses_of, apexes, name_server_nodes, nodes_in_order};
-pub(crate) use edge::ports_to;
 pub use edge::{
     EdgePlan, LocalSite, PlannedCertificate, PlannedPort, Route, RouteTarget, Verification, is_restricted,
     is_routed, port_targets, serving_resource,
 };
+pub(crate) use edge::{is_withheld, ports_to};
 pub use interner::Interner;
 pub(crate) use outdated::{Keys, Outdated};
 pub use peers::{PeerPlan, PlannedPeer};

@@ -5,6 +5,7 @@
 
 pub mod alerts;
 mod applications;
+mod blueprints;
 mod certificates;
 mod clocks;
 mod databases;
@@ -188,6 +189,8 @@ kinds! {
     Traefik = "traefik",
     /// A supervised database has no primary, or its standbys could not replace it.
     Database = "database",
+    /// A site declares something that is refused, or that a restriction of an operator overrules.
+    Blueprint = "blueprint",
 }
 
 /// Something that is broken, or about to break.
@@ -270,6 +273,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         certificates::accounts,
         applications::sites_and_applications,
         applications::unused_ports,
+        blueprints::refusals,
         services::backups,
         services::databases,
         services::sign_in,

@@ -4,7 +4,7 @@
 //! `narrow.rs`, or a restore can give that access again.
 
 mod credentials;
-mod narrow;
+pub(crate) mod narrow;
 mod offer;
 mod report;
 mod restore;

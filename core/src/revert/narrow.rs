@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Returns the settings `then` without the access that was withdrawn in `now`. `state` is the current state.
-pub(super) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
+pub(crate) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
     let mut spec = then.clone();
     match (&mut spec, now) {
         // Without a trusted proxy, rules see its address. So less trust can give access, too.

@@ -17,7 +17,7 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 pub(crate) use self::dns::{Difference, added_or_removed, differences};
 use crate::{
-    cluster::keyring::KeyringChange,
+    cluster::{keyring::KeyringChange, tunnels::TunnelsChange},
     command::Body,
     feature,
     id::{CertificateId, NodeId},
@@ -95,6 +95,12 @@ impl ClusterState {
             }
             Body::LineageBegun(begun) => {
                 ChangeKind::LineageBegun { lineage: begun.lineage, from: begun.from }
+            }
+            Body::Tunnels(change) => {
+                let TunnelsChange::RestrictionLifted { org, host } = &**change else { return None };
+                let what =
+                    Edits::default().flag(&format!("restrictions of {host}"), true, false).into_change()?;
+                return Some(Change { subject: self.orgs.get(org)?.subject(self), what });
             }
             Body::CatalogReplaced { from, .. } => ChangeKind::Restored { from: *from },
             Body::Batch(batch) => ChangeKind::Restored { from: batch.restores? },

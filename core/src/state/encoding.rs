@@ -91,4 +91,6 @@ sections! {
     69 alerts
     70 direct_names
     71 databases
+    80 restrictions
+    81 replaced_secrets
 }

@@ -28,8 +28,10 @@ mod people;
 mod provider_links;
 mod relations;
 mod requests;
+mod restrictions;
 mod rollover;
 mod set_aside;
+mod site_secrets;
 mod sites;
 mod specs;
 mod staging;
@@ -86,7 +88,7 @@ use crate::{
         TokenId, UserId,
     },
     legacy::tables::{Routing, Traffic},
-    model::{Batch, Key, Spec, dns::Dns, routing::Proxies},
+    model::{Batch, Key, Restrictions, Spec, dns::Dns, routing::Proxies},
     name::{DnsName, HostName, Slug},
     outcome::{Outcome, Refusal},
     problems::recorded::RecordedProblems,
@@ -157,6 +159,8 @@ pub struct ClusterState {
     alerts: OrdMap<Slug, ChannelProgress>,
     direct_names: OrdSet<HostName>,
     databases: OrdMap<Kind, Database>,
+    restrictions: OrdMap<Slug, Restrictions>,
+    replaced_secrets: site_secrets::ReplacedSecrets,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -397,7 +401,9 @@ impl ClusterState {
         };
         let made = next.change(command)?;
         next.update_specs(self);
+        next.follow_site_secrets(self, command)?;
         next.follow_origins(self, command)?;
+        next.follow_restrictions(self, command)?;
         tenancy::check(self, &next, command)?;
         next.add_decision(command, self.changes_to(&next, &command.body));
         Ok((next, made))

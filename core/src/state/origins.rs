@@ -53,6 +53,9 @@ impl ClusterState {
             self.record_links(&OrdMap::new());
             self.shorten_provider_sessions();
         }
+        if before.feature_level < feature::FOURTH && self.feature_level >= feature::FOURTH {
+            self.end_tokens_of_former_administrators();
+        }
         let matters = |key: &Key, after: Option<&Spec>| match key {
             Key::User(_) | Key::ApiKey(_) | Key::Provider(_) => true,
             Key::Resource(_) => after.is_none(),
@@ -113,6 +116,9 @@ impl ClusterState {
         if deletes_key || !gone.is_empty() || !demoted.is_empty() {
             self.end_grants(&gone, &demoted);
         }
+        if !demoted.is_empty() && self.feature_level >= feature::FOURTH {
+            self.end_tokens_of_former_administrators();
+        }
         Ok(())
     }
 
@@ -157,6 +163,15 @@ impl ClusterState {
                 _ => {}
             }
         }
+    }
+
+    /// Ends the personal tokens that a user has created for others, unless this user is still an administrator.
+    fn end_tokens_of_former_administrators(&mut self) {
+        let (origins, users) = (&self.people.origins, &self.users);
+        retain(&mut self.people.tokens, |id, _| {
+            let creator = origins.get(&Grant::PersonalToken(id.clone())).and_then(|origin| origin.user);
+            creator.is_none_or(|creator| users.get(&creator).is_some_and(|user| user.administrator))
+        });
     }
 
     /// Updates the links of users after a change of the accounts at providers. Returns these users.

@@ -79,6 +79,8 @@ impl ClusterState {
             problems: _,
             alerts: _,
             databases: _,
+            restrictions: _,
+            replaced_secrets: _,
         } = self;
         if *settings != after.settings
             || *feature_level != after.feature_level

@@ -60,6 +60,7 @@ impl ClusterState {
             TunnelsChange::InvitationUsed { site, secret, connector_secret } => {
                 self.use_invitation(*site, *secret, *connector_secret)
             }
+            TunnelsChange::RestrictionLifted { org, host } => self.lift_restriction(org, host),
         }
     }
 

@@ -84,6 +84,12 @@ response! {
         /// Most requests per minute of one client at all nodes together; none = without a limit.
         #[serde(default)]
         cluster_requests_per_minute: Option<u32>,
+        /// The site or manifest that manages the resource, such as `site home, with labels`; none = only operators do.
+        #[serde(default)]
+        managed_by: Option<String>,
+        /// For a resource of a site: what operators have restricted, which the site can't change.
+        #[serde(default)]
+        restrictions: Vec<String>,
         /// Settings that probably have another effect than expected.
         warnings: Vec<String>,
     }

@@ -2,6 +2,7 @@
 
 mod explain;
 mod keys;
+mod restrictions;
 mod settings;
 
 use std::str::FromStr;
@@ -31,6 +32,9 @@ pub(crate) enum Verb {
     /// Share links and access tokens that exist
     #[command(subcommand)]
     Key(keys::Key),
+    /// What operators have restricted for the names that sites publish with blueprints and labels
+    #[command(subcommand)]
+    Restriction(restrictions::Verb),
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -41,6 +45,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Link(keys::Link::Create(link)) => keys::create_link(session, link).await,
         Verb::Token(keys::Token::Create(token)) => keys::create_token(session, token).await,
         Verb::Key(verb) => keys::run(session, verb).await,
+        Verb::Restriction(verb) => restrictions::run(session, verb).await,
     }
 }
 

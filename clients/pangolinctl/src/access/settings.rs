@@ -282,6 +282,8 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("isolated for", grace),
             ("requests/min", or_dash(access.requests_per_minute)),
             ("cluster rate", or_dash(access.cluster_requests_per_minute)),
+            ("managed by", or_dash(access.managed_by)),
+            ("restrictions", list(&access.restrictions)),
         ])
     })?;
     session.warn(&session.parse::<ResourceAccess>(&answer)?.warnings);

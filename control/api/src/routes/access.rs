@@ -14,7 +14,7 @@ use pangolin_wire::{
 };
 
 pub(super) use super::access_warnings::warnings;
-use super::{access_people, access_rules};
+use super::{access_people, access_rules, blueprints};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -257,7 +257,7 @@ pub(super) fn mode(state: &ClusterState, resource: ResourceId) -> AccessMode {
 
 fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
     let state = view.state;
-    let settings = state.access_of(resource.id);
+    let (settings, spec) = (state.access_of(resource.id), state.resource_spec(resource.id));
     ResourceAccess {
         resource_id: resource.id,
         full_domain: resource.host.clone(),
@@ -270,6 +270,8 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         device: settings.device,
         needs_second_factor: needs_second_factor(state, resource),
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
+        managed_by: spec.and_then(|spec| blueprints::manager(state, spec)),
+        restrictions: spec.map(|spec| blueprints::restrictions(state, spec)).unwrap_or_default(),
         warnings: warnings(state, resource),
         origins: settings.origins.clone(),
         isolated_grace_seconds: settings.isolated_grace_seconds,

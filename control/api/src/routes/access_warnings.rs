@@ -2,7 +2,7 @@
 
 use pangolin_core::{
     ClusterState,
-    access::{Action, ParsedRule, account::PlannedSignIn, rule_warnings},
+    access::{Action, ParsedRule, account::PlannedSignIn, ipv6_warning, rule_warnings},
     record,
 };
 
@@ -13,6 +13,7 @@ use crate::widening::{blocked_by_second_factor, unprotected_ports};
 pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec<String> {
     let settings = state.access_of(resource.id);
     let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
+    warnings.extend(ipv6_warning(&settings.rules));
     warnings.extend(unprotected_ports(state, resource, |_| true));
     let applies_rules = pangolin::applies_rules(settings);
     if !applies_rules && settings.rules.len() > 1 {

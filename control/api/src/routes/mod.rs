@@ -9,6 +9,7 @@ mod access_warnings;
 mod account;
 mod alerts;
 mod backup;
+mod blueprints;
 mod certificate;
 mod cluster;
 mod credentials;
@@ -100,6 +101,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         access::routes,
         access_explain::routes,
         access_key::routes,
+        blueprints::routes,
         account::routes,
         alerts::routes,
         device::routes,

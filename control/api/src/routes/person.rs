@@ -1,6 +1,6 @@
 //! Suspension of users, their credentials, and one-time links.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use pangolin_core::{
     Body, ClusterState, RequestId, Timestamp, UserId,
@@ -8,7 +8,7 @@ use pangolin_core::{
         account::{applications_of, sessions_of},
         credential_list::CredentialId,
         device::{DeviceChange, device_id},
-        people::{PeopleChange, PersonalToken},
+        people::{Grant, PeopleChange, PersonalToken},
         read_access_key,
     },
     id::ClientId,
@@ -233,6 +233,23 @@ fn removal_warnings(
         format!("{email} can {how}. To lock the person out, run `pangolinctl user suspend {email}`")
     });
     returns.into_iter().chain(lost_local_credentials(&call.state, state, user)).collect()
+}
+
+/// Names the people who have lost the personal tokens that an administrator had created for them.
+pub(super) fn ended_tokens_of_others(
+    before: &ClusterState,
+    after: &ClusterState,
+    creator: UserId,
+) -> Option<String> {
+    let created = before.people().origins.iter().filter(|(_, origin)| origin.user == Some(creator));
+    let ended = created.filter_map(|(grant, _)| match grant {
+        Grant::PersonalToken(id) if !after.people().tokens.contains_key(id) => before.people().tokens.get(id),
+        _ => None,
+    });
+    let holders: BTreeSet<&String> =
+        ended.filter_map(|token| Some(&before.users().get(&token.user)?.email)).collect();
+    let (holders, email) = (crate::widening::listed(holders)?, &before.users().get(&creator)?.email);
+    Some(format!("the personal tokens that {email} has created for these people have ended: {holders}"))
 }
 
 /// Warns if a user has lost passkeys or tokens, because the account now belongs to an identity provider.

@@ -78,10 +78,30 @@ async fn change<T>(call: &Call, key: &Key, wanted: &SettingsChange<T>) -> Result
     }
     let merge = |before: &Spec| {
         let after = before.merged(&wanted.to_json())?;
+        check_fields_of_cluster(before, &after)?;
         check_users(call, before, &after)?;
         Ok(after)
     };
     call.change_settings(key, merge).await
+}
+
+/// Requests can repeat or remove the values that the cluster sets, but not set others.
+fn check_fields_of_cluster(before: &Spec, after: &Spec) -> Result<(), ApiFailure> {
+    let (field, advice) = match (before, after) {
+        (Spec::Resource(old), Spec::Resource(new)) if new.origin.is_some() && new.origin != old.origin => {
+            ("origin", "to let a site manage the resource, run `pangolinctl site hand-over`")
+        }
+        (Spec::Site(old), Spec::Site(new))
+            if new
+                .blueprint_warnings
+                .iter()
+                .any(|(source, texts)| old.blueprint_warnings.get(source) != Some(texts)) =>
+        {
+            ("blueprintWarnings", "omit the field")
+        }
+        _ => return Ok(()),
+    };
+    Err(ApiFailure::invalid(format!("only the cluster sets {field}: {advice}")).field(field))
 }
 
 /// An organisation can only give access to its own members. Administrators of the cluster can name all users.

@@ -101,7 +101,8 @@ async fn update(call: CallTo<PostUser>) -> Reply<PostUser> {
     let earlier = &call.view().user(id)?.email;
     let freed = (state.is_suspended(id) && earlier != email)
         .then(|| format!("the suspension no longer covers {earlier}: anyone who reads its mail can be a guest of applications that accept it"));
-    Ok(respond(&call, &changed, id, "updated")?.with_warnings(local.into_iter().chain(freed)))
+    let ended = person::ended_tokens_of_others(&call.state, state, id);
+    Ok(respond(&call, &changed, id, "updated")?.with_warnings(local.into_iter().chain(freed).chain(ended)))
 }
 
 async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
@@ -116,7 +117,9 @@ async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
              `pangolinctl user create {email}` and `pangolinctl user suspend {email}`"
         )
     });
-    Ok(ApiResponse::without_data(changed.revision, format!("user {id} deleted")).with_warnings(warning))
+    let ended = person::ended_tokens_of_others(&call.state, &changed.state, id);
+    Ok(ApiResponse::without_data(changed.revision, format!("user {id} deleted"))
+        .with_warnings(warning.into_iter().chain(ended)))
 }
 
 async fn set_roles(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {

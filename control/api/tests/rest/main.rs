@@ -34,5 +34,6 @@ mod unchecked_identity;
 mod visitors;
 mod why;
 mod widening;
+mod withdrawn;
 
 use server::Server;

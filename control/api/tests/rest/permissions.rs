@@ -32,7 +32,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
         GetAccessExplanation GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
-        GetTargetSettings GetDeviceAuthorities",
+        GetTargetSettings GetDeviceAuthorities GetRestrictions",
     ),
     (
         [OK, 403, OK, 403, 404, 404, 404, 401],
@@ -43,7 +43,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
-        PutApplication GetObjectExport
+        PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
         PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice",
@@ -83,7 +83,7 @@ const CASES: &[([u16; 8], &str)] = &[
 
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
-    PutImportedUser
+    PutImportedUser DeleteRestrictions PostSiteHandOver
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
     PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
@@ -134,7 +134,7 @@ impl Lab {
             "orgId" => return "lab".into(),
             "database" => return "postgres".into(),
             "niceId" => return "home".into(),
-            "zone" => return "lab.example.org".into(),
+            "zone" | "host" => return "lab.example.org".into(),
             "siteId" => ("/org/lab/site".to_owned(), json!({ "name": name })),
             "domainId" => ("/org/lab/domain".to_owned(), json!({ "baseDomain": host })),
             "resourceId" => ("/org/lab/resource".to_owned(), json!({ "fullDomain": host })),

@@ -1,10 +1,11 @@
 //! Access of visitors to resources.
 
-use pangolin_core::ResourceId;
+use pangolin_core::{HostName, ResourceId, SiteId, Slug};
 
 use super::{ExplainQuery, PageQuery, declaration::endpoints};
 use crate::{
-    AccessExplanation, AccessKey, AccessKeyList, CreateAccessKey, CreatedAccessKey, ResourceAccess, SetAccess,
+    AccessExplanation, AccessKey, AccessKeyList, CreateAccessKey, CreatedAccessKey, HandOver, HandedOver,
+    ResourceAccess, RestrictionList, SetAccess,
 };
 
 endpoints! {
@@ -24,6 +25,15 @@ endpoints! {
     /// Explain what happens to a visitor's request.
     GetAccessExplanation(resource: ResourceId) = GET "/resource/{resourceId}/access/explain"
         { permission: Owner, query: ExplainQuery, response: 200 AccessExplanation }
+    /// List the names that operators have restricted for the sites of an organisation.
+    GetRestrictions(org: Slug) = GET "/org/{orgId}/restrictions"
+        { permission: Owner, query: PageQuery, response: 200 RestrictionList }
+    /// Lift the restrictions of a name. Its site then publishes it as it declares it.
+    DeleteRestrictions(org: Slug, host: HostName) = DELETE "/org/{orgId}/restrictions/{host}"
+        { permission: Owner, response: 200 (), recent_sign_in: true }
+    /// Let a site manage resources with its blueprint or labels. Their protection stays, as restrictions.
+    PostSiteHandOver(site: SiteId) = POST "/site/{siteId}/hand-over"
+        { permission: Owner, body: HandOver, response: 200 HandedOver, recent_sign_in: true }
     /// Create a share link or an access token.
     PutAccessKey(resource: ResourceId) = PUT "/resource/{resourceId}/access-key"
         { permission: Owner, body: CreateAccessKey, response: 201 CreatedAccessKey, recent_sign_in: true }

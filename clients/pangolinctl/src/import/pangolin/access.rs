@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Slug,
-    access::imported::check_imported_hash,
+    access::{imported::check_imported_hash, ipv6_warning},
     blueprint::convert_rule,
     model::STORED,
     state::{ACCESS_RULES_MAX, SIGN_IN_LIST_MAX},
@@ -84,6 +84,8 @@ impl<'a> Protected<'a> {
         if converted.iter().any(|rule| rule.contains(" country ") || rule.contains(" asn ")) {
             notes.push("its rules need a location database on each node".to_owned());
         }
+        let numbered: Vec<String> = converted.iter().map(|rule| format!("1 {rule}")).collect();
+        notes.extend(ipv6_warning(&numbered));
         if converted.len() > ACCESS_RULES_MAX {
             return Err(format!("it needs more than {ACCESS_RULES_MAX} rules"));
         }
@@ -116,6 +118,9 @@ impl Import {
         }
         if resource.is_set("mtlsEnabled") || protected.is_on("mtlsEnabled") {
             return Err("it requires client certificates: set up devices for it".to_owned());
+        }
+        if policy.is_some_and(|policy| policy.is_set("idpId")) && !resource.is_set("skipToIdpId") {
+            notes.push("visitors are no longer sent directly to the identity provider".to_owned());
         }
         let mut access = Access { rules: protected.rules(notes)?, ..Access::default() };
         let mut lost = Vec::new();

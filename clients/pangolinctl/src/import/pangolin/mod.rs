@@ -194,6 +194,11 @@ impl Import {
                         format!("its credentials can't be used: run `pangolinctl site secret {org}/{name}`");
                     self.report.add(Section::Missing, format!("site {org}/{name}"), text);
                 }
+                let text = format!(
+                    "if it sends labels or a blueprint, they have no effect until you run `pangolinctl site blueprints {name} \
+                     --allow DOMAIN --org {org}` and `pangolinctl site hand-over {name} --manifest {MANIFEST} --org {org}`"
+                );
+                self.report.add(Section::Changed, format!("site {org}/{name}"), text);
                 self.put(&org, "sites", name.as_str(), site);
                 self.sites.insert(row.id("siteId"), (org.clone(), name));
             }

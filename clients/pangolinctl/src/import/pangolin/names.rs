@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Slug,
-    access::principal::digest,
+    blueprint::imported_name,
     name::{SLUG_MAX, TITLE_MAX},
 };
 
@@ -29,15 +29,7 @@ impl ShortNames {
         if let Some(name) = old.parse::<Slug>().ok().filter(|name| self.reserved.remove(name)) {
             return name;
         }
-        let base = Slug::from_title(old).filter(|name| !name.is_number());
-        let base = base.map_or_else(|| format!("{} {old}", self.kind), |name| name.to_string());
-        // The end of a shortened name depends only on the old one, so that a later import chooses the same.
-        let base = if old.len() > SLUG_MAX {
-            let [a, b, ..] = digest(old).0;
-            format!("{}-{a:02x}{b:02x}", base.chars().take(SLUG_MAX - 5).collect::<String>())
-        } else {
-            base
-        };
+        let base = imported_name(self.kind, old);
         let mut number = 1;
         loop {
             let suffix = if number == 1 { String::new() } else { format!("-{number}") };

@@ -153,6 +153,9 @@ impl Import {
         if row.text("status").is_some_and(|status| status != "approved") {
             return Err("it is not approved in Pangolin".to_owned());
         }
+        if mode(row) == "http" && row.0.get("domainId").is_some_and(Value::is_null) {
+            return Err("Pangolin does not route it, because it belongs to no domain".to_owned());
+        }
         let mut spec = ResourceSpec::new(org.clone(), DomainId(0), host.clone());
         spec.name = title(row.text("name"), name.as_str());
         spec.enabled = row.flag("enabled") != Some(false);

@@ -59,6 +59,7 @@ fn a_resource_whose_protection_is_lost_is_not_published() {
         (json!({ "blockAccess": 1 }), json!({}), "blocks all access"),
         (json!({ "mtlsEnabled": true }), json!({}), "client certificates"),
         (json!({ "status": "pending" }), json!({}), "not approved"),
+        (json!({ "domainId": null }), json!({}), "belongs to no domain"),
         (json!({ "resourcePolicyId": 7 }), json!({}), "policy is missing"),
         (json!({ "emailWhitelistEnabled": 1 }), json!({}), "is empty"),
         (json!({ "needsBadge": 1 }), json!({}), "--ignore resources.needsBadge"),
@@ -107,6 +108,24 @@ fn the_shared_policy_replaces_the_own_one_and_follows_the_rules_of_the_resource(
     assert_eq!(wiki(&import)["rules"], json!(["pass path /a", "deny path /b", "allow net 192.0.2.7"]));
     let hashes: Vec<&String> = import.credentials.orgs.values().flat_map(|org| org.hashes.values()).collect();
     assert_eq!(hashes, [&hash("C")]);
+}
+
+#[test]
+fn the_report_names_open_ipv6_and_the_hand_over() {
+    let report = |last: &str| {
+        let rules = [("ACCEPT", "192.168.1.0/24"), ("DROP", "0.0.0.0/0"), ("DROP", last)];
+        let rules =
+            (1..).zip(rules).map(|(at, (action, network))| rule("resourceId", at, action, "CIDR", network));
+        convert(&json!({ "applyRules": 1 }), &json!({ "resourceRules": Vec::from_iter(rules) }))
+            .report
+            .to_string()
+    };
+    assert!(
+        report("2001:db8::/32")
+            .contains("wiki: the rule \"deny net 0.0.0.0/0\" does not apply to visitors with IPv6")
+    );
+    assert!(!report("::/0").contains("IPv6"));
+    assert!(report("::/0").contains("`pangolinctl site hand-over home --manifest pangolin --org my-lab`"));
 }
 
 #[test]

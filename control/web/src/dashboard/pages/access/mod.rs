@@ -16,7 +16,7 @@ use pangolin_wire::{
 
 use super::{
     people::{action, lifetime},
-    resources,
+    resources, sites,
 };
 use crate::dashboard::{
     components::{facts, section, table, with_code},
@@ -125,6 +125,7 @@ async fn show(ctx: PageContext) -> Shown {
                 @if access.can_change && access.is_public() { a.button href={ (access.path) "/people" } { "Protect" } }
                 @else if access.can_change { a.button href={ (access.path) "/public" } { "Make public" } }
             }
+            (manager(&access))
             @for warning in &access.settings.warnings { p.note.warn { (with_code(&text::sentence(warning))) } }
         }
         .two {
@@ -140,6 +141,22 @@ async fn show(ctx: PageContext) -> Shown {
         }
     };
     Ok(Content::new(format!("Access to {}", access.host()), main))
+}
+
+fn manager(access: &Access) -> Markup {
+    let (ResourceAccess { managed_by, restrictions, .. }, resource) = (&access.settings, &access.resource);
+    let lift = sites::blueprints::lift_path(&resource.org_id, &resource.full_domain);
+    html! {
+        @if let Some(manager) = managed_by {
+            p.soft {
+                "Managed by " (manager) ". "
+                @if !restrictions.is_empty() {
+                    "The site can't change these restrictions: " (restrictions.join(", ")) ". "
+                    (action(access.can_change, &lift, "Lift", "restrictions"))
+                }
+            }
+        }
+    }
 }
 
 fn methods(access: &Access) -> Markup {

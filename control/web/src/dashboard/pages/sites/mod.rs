@@ -1,5 +1,6 @@
 //! Sites: their list, and what their pages share.
 
+pub(super) mod blueprints;
 mod change;
 pub(super) mod connect;
 mod instructions;
@@ -29,6 +30,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/sites", list);
     show::routes(routes);
     connect::routes(routes);
+    blueprints::routes(routes);
     change::routes(routes);
     instructions::routes(routes);
     keys::routes(routes);

@@ -7,7 +7,7 @@ use pangolin_wire::{
     endpoints::{GetSite, GetSitePaths, GetSiteTargets, PageQuery, UsageQuery},
 };
 
-use super::{find, map, path, site_state};
+use super::{blueprints, find, map, path, site_state};
 use crate::dashboard::{
     components::{PAGE_SIZE, Tone, crumbs, facts, node, offset, pager, section, state, table, time, title},
     content::{Content, PageError, Shown},
@@ -40,7 +40,7 @@ async fn show(ctx: PageContext) -> Shown {
         Box::pin(overview::traffic(&ctx, UsageQuery { site: Some(id), ..UsageQuery::default() })),
         Box::pin(events::recent(&ctx, "site", &id_text)),
     );
-    let targets = targets?;
+    let (targets, restrictions) = (targets?, blueprints::restrictions(&ctx, site).await);
     let problems = problems.into_iter().flat_map(|list| &list.problems);
     let is_own =
         |problem: &&Problem| problem.subject.kind == "site" && problem.subject.id.as_ref() == Some(&id_text);
@@ -74,6 +74,7 @@ async fn show(ctx: PageContext) -> Shown {
             div {
                 (section("Tunnels", html! { a href=(why) { "Why these nodes?" } }, tunnels(&ctx, &status, &nodes, paths.as_ref())))
                 (section("Resources", publish, html! { (resources) (pager(&ctx, targets.pagination.total)) }))
+                (restrictions)
                 (section("History", "", history))
             }
             div {
@@ -226,6 +227,9 @@ fn tasks(ctx: &PageContext, status: &SiteSummary) -> Markup {
             }
             @if status.site.local.is_none() {
                 (task("blueprints", "Allow blueprints", "Its connector can publish from a file, or from Docker labels."))
+            }
+            @if status.site.blueprints.is_some() {
+                (task("hand-over", "Hand resources over", "Its blueprint or labels can then change them, for example after an import."))
             }
             (task("remove", "Remove the site", "Possible when no resource has a target in it."))
         }

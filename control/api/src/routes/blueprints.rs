@@ -1,0 +1,122 @@
+//! Hands resources to sites, and lists and lifts the restrictions of operators.
+
+use std::collections::BTreeSet;
+
+use pangolin_core::{
+    Body, ClusterState, ResourceId, SiteId, blueprint,
+    cluster::tunnels::TunnelsChange,
+    feature,
+    model::{Batch, BlueprintSource, Key, ResourceSpec},
+};
+use pangolin_raft::ProposeError;
+use pangolin_wire::{
+    Code, HandOver, HandedOver, HostRestrictions, RestrictionList,
+    endpoints::{DeleteRestrictions, GetRestrictions, PostSiteHandOver},
+};
+
+use crate::{
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list);
+    routes.add(lift);
+    routes.add(hand_over);
+}
+
+async fn list(call: CallTo<GetRestrictions>) -> Reply<GetRestrictions> {
+    let GetRestrictions(org) = call.path();
+    let all = call.state.restrictions_of(&org);
+    let (hosts, pagination) = call.list(
+        all.iter(),
+        |(host, _)| host.to_string(),
+        |(host, restriction)| HostRestrictions {
+            full_domain: host.clone(),
+            resource_id: call
+                .state
+                .resource_for(host)
+                .filter(|one| one.host == *host && one.org == org)
+                .map(|one| one.id),
+            restrictions: restriction.describe(),
+        },
+    )?;
+    let message = format!("restrictions of org {org}");
+    Ok(ApiResponse::new(call.state.revision(), message, RestrictionList { hosts, pagination }))
+}
+
+async fn lift(call: CallTo<DeleteRestrictions>) -> Reply<DeleteRestrictions> {
+    let DeleteRestrictions(org, host) = call.path();
+    let missing = || ApiFailure::new(Code::NotFound, format!("{host} has no restrictions in org {org}"));
+    call.check_removal(|view| view.state.restriction(&org, &host).map(drop).ok_or_else(missing))?;
+    let message = format!("the restrictions of {host} are lifted: its site can publish it as it declares it");
+    let changed =
+        call.propose(Body::Tunnels(Box::new(TunnelsChange::RestrictionLifted { org, host }))).await?;
+    Ok(ApiResponse::without_data(changed.revision, message))
+}
+
+async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
+    let PostSiteHandOver(site) = call.path();
+    let (HandOver { resource_ids, manifest }, state) = (call.body()?, &call.state);
+    // Below this level, nothing would record the protection of the resources.
+    let (needed, committed) = (feature::FOURTH, state.feature_level());
+    if committed < needed {
+        return Err(ProposeError::Level { what: "a hand-over", needed, committed }.into());
+    }
+    let named: BTreeSet<ResourceId> = resource_ids.into_iter().collect();
+    let in_manifest = |id: &ResourceId| {
+        manifest.is_some() && state.resource_spec(*id).is_some_and(|spec| spec.manifest == manifest)
+    };
+    let others: BTreeSet<ResourceId> =
+        state.targets_at(site).map(|target| target.resource).filter(in_manifest).collect();
+    let (mut batch, mut hosts, mut warnings) = (Batch::default(), Vec::new(), Vec::new());
+    for id in named.union(&others) {
+        match blueprint::hand_over(state, site, *id) {
+            Ok(spec) => {
+                hosts.push(spec.full_domain.clone());
+                batch.put(state, Key::Resource(*id), &spec.into());
+            }
+            Err(reason) if named.contains(id) => return Err(ApiFailure::invalid(reason).field("resourceIds")),
+            Err(reason) => warnings.push(format!("not handed over: {reason}")),
+        }
+    }
+    if hosts.is_empty() && state.outcome_of(call.request_id()).is_none() {
+        let reason = warnings
+            .first()
+            .map_or("name resources, or a manifest with targets in this site", String::as_str);
+        return Err(ApiFailure::invalid(format!("nothing to hand over: {reason}")));
+    }
+    let manifests = named.union(&others).filter_map(|id| {
+        let is_changed = batch.changes().any(|operation| operation.key == Key::Resource(*id));
+        state.resource_spec(*id)?.manifest.as_ref().filter(|_| is_changed)
+    });
+    warnings.extend(manifests.collect::<BTreeSet<_>>().into_iter().map(|name| {
+        format!("remove these resources from the files of the manifest {name}, or its next apply fails")
+    }));
+    let changed = call.propose_batch(batch).await?;
+    let name = &call.view().site(site)?.nice_id;
+    let message = format!("resources handed to site {name}: {}. They keep their protection", hosts.len());
+    Ok(ApiResponse::new(changed.revision, message, HandedOver { hosts }).with_warnings(warnings))
+}
+
+/// Returns the site or the manifest that manages a resource.
+pub(super) fn manager(state: &ClusterState, spec: &ResourceSpec) -> Option<String> {
+    let Some(origin) = state.origin_of(spec) else {
+        return spec.manifest.as_ref().map(|name| format!("manifest {name}"));
+    };
+    let site = state.name_of(&Key::Site(SiteId(origin.site)))?;
+    let source = match origin.source {
+        _ if origin.needs.host.is_none() => "which has not declared it yet",
+        BlueprintSource::Labels => "with labels",
+        BlueprintSource::File | BlueprintSource::Provisioning => "with a blueprint",
+    };
+    Some(format!("site {site}, {source}"))
+}
+
+/// Describes the restrictions that apply to a resource of a site.
+pub(super) fn restrictions(state: &ClusterState, spec: &ResourceSpec) -> Vec<String> {
+    let found = state.origin_of(spec).and_then(|_| state.restriction(&spec.org_id, &spec.full_domain));
+    found.map(|restriction| restriction.describe()).unwrap_or_default()
+}

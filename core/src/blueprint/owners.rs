@@ -1,0 +1,164 @@
+//! Checks that the keys, host names and ports that a site declares belong to nobody else.
+
+use serde_json::Value;
+
+use super::{Result, plan::Planner};
+use crate::{
+    id::{ResourceId, SiteId},
+    model::{BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, PortName, ResourceSpec},
+    name::{HostName, Slug},
+    plan::{is_restricted, is_withheld},
+};
+
+impl BlueprintNeeds {
+    /// Returns whether a resource has this host name, or one of these ports.
+    pub(super) fn overlaps(&self, spec: &ResourceSpec) -> bool {
+        self.host.as_ref() == Some(&spec.full_domain)
+            || spec.ports.keys().any(|port| self.ports.contains(&port.to_string()))
+    }
+}
+
+impl<'a> Planner<'a> {
+    /// Returns the resource that an entry changes: the one with its key, or one that was handed over with its host name or port.
+    pub(super) fn replaced(
+        &self,
+        name: &Slug,
+        needs: &BlueprintNeeds,
+    ) -> Option<(ResourceId, &'a ResourceSpec)> {
+        let is_waiting = |spec: &ResourceSpec| {
+            let origin = self.state.origin_of(spec);
+            origin.is_some_and(|origin| origin.site == self.request.site.0 && origin.needs.host.is_none())
+        };
+        let handed_over = || {
+            let mut all = self.existing.iter();
+            all.find(|(key, (_, spec))| {
+                is_waiting(spec) && needs.overlaps(spec) && !self.declared.contains(**key)
+            })
+        };
+        self.existing.get(name).or_else(|| handed_over().map(|(_, found)| found)).copied()
+    }
+
+    pub(super) fn check(&self, name: &Slug, entry: &Value, allowed: &BlueprintSpec) -> Result<()> {
+        let needs = BlueprintNeeds::of_entry(entry);
+        needs.check(allowed)?;
+        let own = self.site.nice_id.as_ref().map(Slug::as_str);
+        if entry["targets"].as_array().into_iter().flatten().any(|target| target["site"].as_str() != own) {
+            return Err("a site can only publish its own targets: remove the field site".to_owned());
+        }
+        if let Some((_, spec)) = self.existing.get(name).filter(|_| self.own(name).is_none()) {
+            self.check_key(spec)?;
+        }
+        let (Some(host), old) = (&needs.host, self.replaced(name, &needs)) else { return Ok(()) };
+        match old {
+            Some((_, spec)) if spec.full_domain == *host => {}
+            Some((id, spec)) => {
+                self.check_move(id, spec, host, allowed).and_then(|()| self.check_name(host))?
+            }
+            None => self.check_name(host)?,
+        }
+        // Clients reach a port under any name, so another name must not free it from its restrictions.
+        let ports = needs.ports.iter().filter_map(|port| PortName::try_from(port.clone()).ok());
+        for port in ports.filter(|port| old.is_none_or(|(_, spec)| !spec.ports.contains_key(port))) {
+            let all = self.state.restrictions_of(&self.site.org_id);
+            if let Some((other, _)) = all.iter().find(|(other, found)| *other != host && found.has_port(port))
+            {
+                return Err(format!("an operator has restricted port {port} for {other}: {}", lift(other)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the owner of a resource that no site manages, and the command that hands it to this one.
+    fn owner_and_advice(&self, spec: &ResourceSpec) -> String {
+        let owner = spec
+            .manifest
+            .as_ref()
+            .map_or_else(|| "an operator".to_owned(), |name| format!("the manifest {name}"));
+        format!("{owner}: to let the site manage it, run {}", self.hand_over_command(&spec.full_domain))
+    }
+
+    fn hand_over_command(&self, host: &HostName) -> String {
+        let site = self.state.name_of(&Key::Site(self.request.site)).unwrap_or_default();
+        format!("`pangolinctl site hand-over {site} {host} --org {}`", self.site.org_id)
+    }
+
+    /// Checks that the site can take the key of a resource that it has not created from this source.
+    fn check_key(&self, spec: &ResourceSpec) -> Result<()> {
+        let owner = match self.state.origin_of(spec) {
+            Some(origin) if origin.site != self.request.site.0 => {
+                format!("site {}", self.state.name_of(&Key::Site(SiteId(origin.site))).unwrap_or_default())
+            }
+            Some(origin)
+                if origin.unpublished.is_some() || origin.source == BlueprintSource::Provisioning =>
+            {
+                return Ok(());
+            }
+            Some(origin) => format!("the {} of this site", origin.source.as_str()),
+            None => return Err(format!("this resource belongs to {}", self.owner_and_advice(spec))),
+        };
+        Err(format!("this resource belongs to {owner}: use another key"))
+    }
+
+    /// Checks that a resource can leave its host name.
+    fn check_move(
+        &self,
+        id: ResourceId,
+        spec: &ResourceSpec,
+        new: &HostName,
+        allowed: &BlueprintSpec,
+    ) -> Result<()> {
+        let old = &spec.full_domain;
+        let is_withheld =
+            || self.state.resources().get(&id).is_some_and(|resource| is_withheld(self.state, resource));
+        let reason = if !spec.middlewares.is_empty() {
+            "the resource has middlewares: restore full-domain, or ask an administrator of the cluster to change the host name"
+                .to_owned()
+        } else if self.state.restriction(&spec.org_id, old).is_some() {
+            format!("an operator has restricted it: {}", lift(old))
+        } else if !allowed.without_login && spec.ports.is_empty() && is_withheld() {
+            format!("a wildcard would serve {old} without its protection: use a new key for the new name")
+        } else {
+            return Ok(());
+        };
+        Err(format!("the site can't change the host name from {old} to {new}, because {reason}"))
+    }
+
+    /// Checks that the site can start to use a host name. This also applies to a disabled resource, which a site can enable.
+    fn check_name(&self, host: &HostName) -> Result<()> {
+        let (state, org) = (self.state, &self.site.org_id);
+        if let Some((id, spec)) =
+            state.resource_for(host).and_then(|one| Some((one.id, state.resource_spec(one.id)?)))
+        {
+            let (other, origin) = (&spec.full_domain, state.origin_of(spec));
+            if other == host && origin.is_none() && spec.org_id == *org {
+                return Err(format!("{host} is taken by a resource of {}", self.owner_and_advice(spec)));
+            }
+            let is_own = origin.is_some_and(|origin| origin.site == self.request.site.0);
+            if other != host && !is_own && is_restricted(state, id) {
+                return Err(format!(
+                    "the restricted resource {other} serves {host}: use another name, or create this resource and run {}",
+                    self.hand_over_command(host)
+                ));
+            }
+        }
+        // A name with its own restrictions gets them, and an existing restricted resource keeps its name from a wildcard.
+        let is_kept = |name: &HostName| {
+            state.resource_at(name).is_some_and(|one| one.enabled || is_restricted(state, one.id))
+        };
+        let all = state.restrictions_of(org);
+        let mut others = all.keys().filter(|other| *other != host);
+        match others.find(|other| {
+            (other.covers(host) && !all.contains_key(host)) || (host.covers(other) && !is_kept(other))
+        }) {
+            Some(other) => Err(format!(
+                "an operator has restricted {other}, which overlaps with {host}: {}",
+                lift(other)
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+fn lift(host: &HostName) -> String {
+    format!("to allow this, run `pangolinctl access restriction lift {host}`")
+}

@@ -1,0 +1,181 @@
+//! Applies the restrictions of operators to what a site declares, and describes them.
+
+use super::permission::is_disabled_by_site;
+use crate::{
+    access::print_rule,
+    manifest::number_rules,
+    model::{
+        AccessSpec, OfKind as _, PortName, PortSpec, ResourceSpec, Restriction, Spec, rule_action,
+        traffic::PortKind,
+    },
+    revert::narrow::narrow,
+    state::ClusterState,
+};
+
+/// Returns the settings after a request of an operator, for which `change` returns the wanted ones. A request that disables a
+/// resource counts even if its site has already disabled it.
+///
+/// # Errors
+/// Those of `change`.
+pub fn edit_as_operator<E>(before: &Spec, change: impl Fn(&Spec) -> Result<Spec, E>) -> Result<Spec, E> {
+    let after = change(before)?;
+    let Some((old, new)) = ResourceSpec::of(before).zip(ResourceSpec::of(&after)) else { return Ok(after) };
+    if new.enabled || !is_disabled_by_site(new) {
+        return Ok(after);
+    }
+    let if_enabled = change(&ResourceSpec { enabled: true, ..old.clone() }.into())?;
+    let mut new = new.clone();
+    if let Some(origin) = &mut new.origin {
+        origin.disabled_by_site = ResourceSpec::of(&if_enabled).is_some_and(|spec| spec.enabled);
+    }
+    Ok(new.into())
+}
+
+/// Returns a stored rule without its number, in the same spelling for the same rule.
+fn printed(rule: &str) -> String {
+    print_rule(rule).map(|(_, text)| text).unwrap_or_default()
+}
+
+impl Restriction {
+    /// Returns the settings to serve for those that a site has declared, and the declared fields that have no full effect.
+    pub(super) fn apply(
+        &self,
+        state: &ClusterState,
+        declared: &ResourceSpec,
+    ) -> (ResourceSpec, Vec<&'static str>) {
+        let mut served = declared.clone();
+        served.enabled &= !self.is_disabled;
+        served.origin.iter_mut().for_each(|origin| origin.disabled_by_site &= !self.is_disabled);
+        served.ports.retain(|name, _| !self.closed_ports.contains(name));
+        let limit = self.limit().unwrap_or_else(|| declared.unrestricted());
+        for (name, port) in &limit.ports {
+            let proxy_protocol = served.ports.get(name).map(|declared| declared.proxy_protocol);
+            // Without the port tls, the edge would serve the name to the networks that the port excludes.
+            let protects =
+                *name == PortName(PortKind::Tls) && !(port.allow.is_empty() && port.deny.is_empty());
+            if let Some(proxy_protocol) = proxy_protocol.or(protects.then_some(None)) {
+                served.ports.insert(*name, PortSpec { proxy_protocol, ..port.clone() });
+            }
+        }
+        if !limit.middlewares.is_empty() {
+            served.middlewares.clone_from(&limit.middlewares);
+        }
+        // The site's own maintenance is the stricter one while it is switched on.
+        if limit.maintenance.is_set() && !served.maintenance.enabled {
+            served.maintenance.clone_from(&limit.maintenance);
+        }
+        // A site can declare only methods and rules.
+        served.access =
+            AccessSpec { rules: self.rules(&declared.access.rules, &limit.access), ..limit.access.clone() };
+        served.access.copy_methods(&self.methods(state, declared, &limit));
+
+        let rules: Vec<String> = served.access.rules.iter().map(|rule| printed(rule)).collect();
+        let fields = [
+            ("enabled", served.enabled == declared.enabled),
+            ("auth", served.access.has_methods_of(&declared.access)),
+            ("rules", declared.access.rules.iter().all(|rule| rules.contains(&printed(rule)))),
+            ("proxy-port", declared.ports.keys().all(|name| served.ports.contains_key(name))),
+        ];
+        (
+            served,
+            fields.into_iter().filter_map(|(field, has_effect)| (!has_effect).then_some(field)).collect(),
+        )
+    }
+
+    /// Returns the operator's own methods, and those of the site as far as the operator has left them.
+    fn methods(&self, state: &ClusterState, declared: &ResourceSpec, limit: &ResourceSpec) -> AccessSpec {
+        let (wanted, allowed) = (&declared.access, &limit.access);
+        if allowed.public {
+            return wanted.clone();
+        }
+        let narrowed = narrow(&declared.clone().into(), &limit.clone().into(), state);
+        let narrowed = ResourceSpec::of(&narrowed).map(|spec| spec.access.clone()).unwrap_or_default();
+        let (mut access, is_own) = (allowed.clone(), |field: &str| self.own_methods.contains(field));
+        // The site can replace and remove its own secrets.
+        if !is_own("pin") {
+            access.pin = access.pin.and(wanted.pin.clone());
+        }
+        if !is_own("password") {
+            access.password = access.password.and(wanted.password.clone());
+        }
+        let basic = access.basic.into_iter().filter_map(|(user, hash)| {
+            let hash = if is_own(&format!("basic.{user}")) { hash } else { wanted.basic.get(&user)?.clone() };
+            Some((user, hash))
+        });
+        access.basic = basic.collect();
+        if !is_own("signIn") {
+            access.sign_in = narrowed.sign_in;
+        }
+        if !is_own("guests") {
+            access.guests = narrowed.guests;
+        }
+        if let Some(users) = &mut access.sign_in {
+            users.users.retain(|id| state.users().contains_key(id));
+            users.roles.retain(|id| state.roles().contains_key(id));
+        }
+        access
+    }
+
+    /// Returns the rules of the limit up to the operator's last one, and then those of the site.
+    fn rules(&self, declared: &[String], limit: &AccessSpec) -> Vec<String> {
+        let last = limit.rules.iter().rposition(|rule| self.is_own_rule(rule));
+        let mut first: Vec<&String> = limit.rules.iter().take(last.map_or(0, |last| last + 1)).collect();
+        let wanted: Vec<String> = declared.iter().map(|rule| printed(rule)).collect();
+        let earlier: Vec<String> =
+            first.iter().filter(|rule| !self.is_own_rule(rule)).map(|rule| printed(rule)).collect();
+        if !wanted.starts_with(&earlier) {
+            // The site has changed its rules among them. The earlier ones stay only to limit what the operator's rules allow.
+            let gives_access = first.iter().any(|rule| self.is_own_rule(rule) && rule_action(rule) != "deny");
+            first.retain(|rule| self.is_own_rule(rule) || (gives_access && rule_action(rule) != "allow"));
+        }
+        let mut rules: Vec<String> = first.into_iter().map(|rule| printed(rule)).collect();
+        let known: Vec<String> = limit.rules.iter().map(|rule| printed(rule)).collect();
+        for (stored, rule) in declared.iter().zip(wanted) {
+            let rule = match rule_action(stored) {
+                _ if known.contains(&rule) => rule,
+                "allow" | "pass" if self.has_removed_rule => continue,
+                "allow" if !limit.public || limit.device => rule.replacen("allow", "pass", 1),
+                _ => rule,
+            };
+            if !rules.contains(&rule) {
+                rules.push(rule);
+            }
+        }
+        number_rules(&rules.iter().map(String::as_str).collect::<Vec<_>>(), &limit.rules)
+    }
+
+    /// Describes each restriction in a few words, without secrets.
+    #[must_use]
+    pub fn describe(&self) -> Vec<String> {
+        let mut texts = Vec::from_iter(self.is_disabled.then(|| "disabled".to_owned()));
+        if let Some(ResourceSpec { access, ports, middlewares, maintenance, .. }) = self.limit() {
+            let own = self.own_methods.iter().map(|field| match field.as_str() {
+                "pin" => "PIN".to_owned(),
+                "signIn" => "sign-in".to_owned(),
+                other => other.replacen("basic.", "Basic user ", 1),
+            });
+            let grace = access.isolated_grace_seconds != AccessSpec::default().isolated_grace_seconds;
+            let flags = [
+                (access.sign_in.as_ref().is_some_and(|users| users.second_factor), "second factor"),
+                (access.device, "known device"),
+                (access.requests_per_minute.or(access.cluster_requests_per_minute).is_some(), "rate limit"),
+                (grace, "time for isolated nodes"),
+                (!middlewares.is_empty(), "middlewares"),
+                (maintenance.is_set(), "maintenance"),
+            ];
+            texts.extend((!access.public).then(|| "protected".to_owned()).into_iter().chain(own));
+            texts.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
+            let rules = access.rules.iter().filter(|rule| self.is_own_rule(rule));
+            texts.extend(rules.map(|rule| format!("rule {}", printed(rule))));
+            texts.extend(ports.keys().map(|name| format!("limits of port {name}")));
+        }
+        texts.extend(self.has_removed_rule.then(|| "no new rules that give access".to_owned()));
+        texts.extend(self.closed_ports.iter().map(|name| format!("port {name} closed")));
+        texts
+    }
+
+    /// Returns whether it closes or limits a port.
+    pub(super) fn has_port(&self, name: PortName) -> bool {
+        self.closed_ports.contains(&name) || self.limit().is_some_and(|limit| limit.ports.contains_key(&name))
+    }
+}

@@ -1,0 +1,191 @@
+//! Records the restrictions that operators add to the resources of sites. This compares the states before and after a batch,
+//! so the route of the change does not matter.
+
+use std::borrow::Cow;
+
+use super::{Applied, ClusterState, retain};
+use crate::{
+    command::{Body, Command},
+    feature,
+    id::{ResourceId, SiteId},
+    model::{
+        AccessSpec, Key, Origin, PortName, PortSpec, ResourceSpec, Restriction, Restrictions, rule_action,
+    },
+    name::{HostName, Slug},
+    outcome::{Object, Refusal},
+};
+
+/// Maximum size of the restrictions of an organisation, in bytes. They outlast resources, so its other limits don't bound them.
+const ORG_BYTES_MAX: usize = 4 << 20;
+
+impl ClusterState {
+    /// Returns the origin of a resource that belongs to a site. One that a manifest has adopted does not.
+    #[must_use]
+    pub fn origin_of<'a>(&self, spec: &'a ResourceSpec) -> Option<&'a Origin> {
+        let is_same_org = |origin: &&Origin| {
+            self.site_spec(SiteId(origin.site)).is_none_or(|site| site.org_id == spec.org_id)
+        };
+        spec.origin.as_ref().filter(|_| spec.manifest.is_none()).filter(is_same_org)
+    }
+
+    /// Returns the stored restrictions of an organisation. The copy is cheap.
+    #[must_use]
+    pub fn restrictions_of(&self, org: &Slug) -> Restrictions {
+        self.restrictions.get(org).cloned().unwrap_or_default()
+    }
+
+    /// Returns the restrictions that apply if a site publishes a name.
+    #[must_use]
+    pub fn restriction(&self, org: &Slug, host: &HostName) -> Option<Cow<'_, Restriction>> {
+        if self.feature_level >= feature::FOURTH {
+            return self.restrictions.get(org)?.get(host).map(Cow::Borrowed);
+        }
+        let id = self.index.resource_at(host)?;
+        let inferred = self.infer_restriction(id, self.resource_spec(id).filter(|spec| spec.org_id == *org)?);
+        (inferred != Restriction::default()).then_some(Cow::Owned(inferred))
+    }
+
+    /// Returns the restrictions of a resource for which none were recorded, as far as its origin and the history show them.
+    fn infer_restriction(&self, id: ResourceId, spec: &ResourceSpec) -> Restriction {
+        let mut restriction = Restriction::default();
+        let Some(origin) = self.origin_of(spec) else { return restriction };
+        let is_by_operator = |fields: &[&str]| {
+            let latest = self.decisions.latest_edit(&Object::Resource(id), fields);
+            latest.is_some_and(|decision| decision.cause.actor.is_operator() && !decision.is_restore())
+        };
+        let mut declared = ResourceSpec { origin: spec.origin.clone(), ..spec.unrestricted() };
+        declared.enabled = spec.enabled || !origin.disabled_by_site;
+        let ports = origin.needs.ports.iter().filter_map(|port| PortName::try_from(port.clone()).ok());
+        declared.ports = ports.map(|port| (port, PortSpec::default())).collect();
+        let was_public =
+            origin.needs.without_login && !spec.access.rules.iter().any(|rule| rule_action(rule) == "allow");
+        let methods = [
+            "access.public",
+            "access.pin",
+            "access.password",
+            "access.basic",
+            "access.signIn",
+            "access.guests",
+        ];
+        if !was_public && !is_by_operator(&methods) {
+            declared.access.copy_methods(&spec.access);
+        }
+        if !is_by_operator(&["access.rules"]) {
+            declared.access.rules.clone_from(&spec.access.rules);
+        }
+        if !is_by_operator(&["maintenance"]) {
+            declared.maintenance.clone_from(&spec.maintenance);
+        }
+        restriction.record(&declared, spec);
+        restriction
+    }
+
+    /// Completes a command that has changed the state `before`.
+    ///
+    /// # Errors
+    /// The restrictions of an organisation would exceed their limit.
+    pub(super) fn follow_restrictions(&mut self, before: &Self, command: &Command) -> Result<(), Refusal> {
+        if self.feature_level < feature::FOURTH {
+            return Ok(());
+        }
+        if before.feature_level < feature::FOURTH {
+            for (id, spec) in before.unusual_resources() {
+                self.store_restriction(spec, before.infer_restriction(id, spec));
+            }
+        }
+        if !self.orgs.ptr_eq(&before.orgs) {
+            retain(&mut self.restrictions, |org, _| self.orgs.contains_key(org));
+        }
+        let (Body::Batch(batch), true) = (&command.body, command.cause.actor.is_operator()) else {
+            return Ok(());
+        };
+        // A resource that only loses a deleted user or role is not in the batch.
+        for key in batch.changes().map(|operation| &operation.key) {
+            let (Key::Resource(id), Some(new)) = (key, self.get::<ResourceSpec>(key).cloned()) else {
+                continue;
+            };
+            if self.origin_of(&new).is_none() {
+                continue;
+            }
+            let known = |spec: &ResourceSpec| {
+                before.restriction(&spec.org_id, &spec.full_domain).map(Cow::into_owned)
+            };
+            let restriction = match before.resource_spec(*id).filter(|_| batch.restores.is_none()) {
+                Some(old) if before.origin_of(old).is_some() => {
+                    let mut restriction = known(old).or_else(|| known(&new)).unwrap_or_default();
+                    restriction.record(old, &new);
+                    restriction
+                }
+                Some(_) => handed_over(&new),
+                // Earlier settings can come from the site, and lift nothing.
+                None => known(&new).unwrap_or_else(|| before.infer_restriction(*id, &new)),
+            };
+            self.store_restriction(&new, restriction);
+        }
+        self.check_restrictions(before)
+    }
+
+    fn store_restriction(&mut self, spec: &ResourceSpec, restriction: Restriction) {
+        match restriction == Restriction::default() {
+            true => drop(self.remove_restriction(&spec.org_id, &spec.full_domain)),
+            false => {
+                let of_org = self.restrictions.entry(spec.org_id.clone()).or_default();
+                of_org.insert(spec.full_domain.clone(), restriction);
+            }
+        }
+    }
+
+    fn remove_restriction(&mut self, org: &Slug, host: &HostName) -> Option<Restriction> {
+        let mut of_org = self.restrictions_of(org);
+        let removed = of_org.remove(host)?;
+        match of_org.is_empty() {
+            true => self.restrictions.remove(org),
+            false => self.restrictions.insert(org.clone(), of_org),
+        };
+        Some(removed)
+    }
+
+    fn check_restrictions(&self, before: &Self) -> Result<(), Refusal> {
+        for change in super::changes::differences(&before.restrictions, &self.restrictions) {
+            let [was, is]: [usize; 2] = [change.old, change.new]
+                .map(|all| all.into_iter().flat_map(Restrictions::values).map(Restriction::size).sum());
+            if is > was.max(ORG_BYTES_MAX) {
+                return Err(Refusal::Invalid(format!(
+                    "the restrictions of org {} would exceed {} MiB: lift those of unused names, see `pangolinctl access \
+                     restriction list`",
+                    change.key,
+                    ORG_BYTES_MAX >> 20
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn lift_restriction(&mut self, org: &Slug, host: &HostName) -> Applied {
+        let missing = || Refusal::Invalid(format!("{host} has no restrictions in org {org}"));
+        self.remove_restriction(org, host).ok_or_else(missing)?;
+        // Until its site enables it, the resource counts as disabled by the site. So an operator can disable it again.
+        if let Some(id) = self.index.resource_at(host)
+            && let Some(mut spec) =
+                self.resource_spec(id).filter(|spec| spec.org_id == *org && !spec.enabled).cloned()
+            && let Some(origin) = &mut spec.origin
+        {
+            origin.disabled_by_site = true;
+            self.write_named_fields(&Key::Resource(id), &spec.into());
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the restrictions of a resource that an operator hands to a site: all of its protection.
+fn handed_over(spec: &ResourceSpec) -> Restriction {
+    let (mut open, mut restriction) = (spec.unrestricted(), Restriction::default());
+    // A resource for a port has no methods, but that is no decision about its name.
+    if !spec.ports.is_empty() && spec.access == AccessSpec::default() {
+        open.access = AccessSpec::default();
+    }
+    // An imported maintenance page can come from the site, which must be able to end it.
+    open.maintenance.clone_from(&spec.maintenance);
+    restriction.record(&open, spec);
+    restriction
+}

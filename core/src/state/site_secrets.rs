@@ -1,0 +1,59 @@
+//! Makes the replacement of a site's secret final, after each command.
+
+use imbl::OrdMap;
+
+use super::ClusterState;
+use crate::{
+    command::Command,
+    feature,
+    id::SiteId,
+    model::{Key, Secret, Spec},
+    outcome::Refusal,
+    record::Digest,
+};
+
+/// Number of replaced secrets that are remembered for each site. A file can be many replacements behind.
+const REPLACED_MAX: usize = 32;
+
+/// The digests of the replaced secrets of each site, the oldest first.
+pub(super) type ReplacedSecrets = OrdMap<SiteId, Vec<Digest>>;
+
+impl ClusterState {
+    /// Remembers replaced secrets, and ends the invitations of a site whose secret an operator has replaced.
+    ///
+    /// # Errors
+    /// A site would get a secret that was replaced.
+    pub(super) fn follow_site_secrets(&mut self, before: &Self, command: &Command) -> Result<(), Refusal> {
+        if self.feature_level < feature::FOURTH || self.sites.ptr_eq(&before.sites) {
+            return Ok(());
+        }
+        let applied = self.clone();
+        for change in before.spec_changes(&applied) {
+            let (Key::Site(id), Some(Spec::Site(old))) = (change.key, change.before) else { continue };
+            let Some(Spec::Site(new)) = change.after else {
+                self.replaced_secrets.remove(id);
+                continue;
+            };
+            if old.connector_secret == new.connector_secret {
+                continue;
+            }
+            let mut replaced = self.replaced_secrets.get(id).cloned().unwrap_or_default();
+            if new.connector_secret.as_ref().is_some_and(|secret| replaced.contains(&secret.0)) {
+                return Err(Refusal::Invalid(format!(
+                    "this secret of site {} was replaced, so it can't be used again: use a new one, or in a manifest \
+                     `secret: stored`",
+                    applied.name_of(change.key).unwrap_or_default()
+                )));
+            }
+            if let Some(Secret(secret)) = old.connector_secret {
+                replaced.push(secret);
+                self.replaced_secrets
+                    .insert(*id, replaced.split_off(replaced.len().saturating_sub(REPLACED_MAX)));
+            }
+            if command.cause.actor.is_operator() {
+                self.invitations.remove(id);
+            }
+        }
+        Ok(())
+    }
+}

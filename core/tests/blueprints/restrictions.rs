@@ -1,0 +1,372 @@
+//! What an operator has closed stays closed, whatever a site declares.
+
+use pangolin_core::{
+    Body, ResourceId, access::print_rule, cluster::tunnels::TunnelsChange, model::Key,
+    plan::serving_resource, revert::undo,
+};
+
+use super::{facts::host, *};
+
+const WEEK: Timestamp = Timestamp(NOW.0 + 7 * 86_400_000);
+const AT_WIKI: &str = "full-domain=wiki.apps.acme.example";
+const SSO: &str = "auth.sso-enabled=true";
+
+/// Lets the site `a` publish without a sign-in, and on a port.
+fn permissive(mut state: ClusterState) -> ClusterState {
+    edit(
+        &mut state,
+        Kind::Site,
+        "a",
+        &json!({ "blueprints": { "withoutLogin": true, "ports": ["2222/tcp"] } }),
+    );
+    state
+}
+
+/// Returns the labels of rules such as `deny:/a allow:/b`.
+fn rules(list: &str) -> String {
+    let rule = |(at, rule): (usize, &str)| {
+        let (action, path) = rule.split_once(':').expect("an action and a path");
+        format!("rules[{at}].action={action} rules[{at}].match=path rules[{at}].value={path} ")
+    };
+    list.split_whitespace().enumerate().map(rule).collect()
+}
+
+/// Describes what visitors get under a name.
+fn served(state: &ClusterState, name: &str) -> String {
+    let Some(resource) = serving_resource(state, &host(&format!("{name}.apps.acme.example"))) else {
+        return "nothing".to_owned();
+    };
+    let access = state.access_of(resource.id);
+    let flags = [(access.public, "public"), (access.sign_in.is_some(), "users"), (access.device, "device")];
+    let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, word)| word.to_owned());
+    let secrets = access.pin.iter().chain(&access.password).map(|hash| hash.0.replace("$argon2id$1$", ""));
+    let rules = access.rules.iter().map(|rule| print_rule(rule).expect("a rule").1.replace(" path ", ":"));
+    flags.chain(secrets).chain(rules).collect::<Vec<_>>().join(" ")
+}
+
+fn refusals(state: &ClusterState) -> String {
+    blueprint::refusals(state, SiteId(find(state, Kind::Site, "a").id().expect("an ID"))).join("; ")
+}
+
+fn withdraw(state: &mut ClusterState, now: Timestamp) {
+    if let Some(batch) = blueprint::withdrawn(state, now) {
+        commit_as(state, Actor::Leader(pangolin_core::NodeId(1)), batch);
+    }
+}
+
+fn lift(state: &mut ClusterState, name: &str) {
+    let lifted = TunnelsChange::RestrictionLifted {
+        org: slug("acme"),
+        host: host(&format!("{name}.apps.acme.example")),
+    };
+    *state =
+        state.after(Body::Tunnels(Box::new(lifted)), Actor::Operator("root".to_owned())).expect("lifted");
+    assert_eq!(&ClusterState::decode(&state.encode().expect("encoded")).expect("decoded"), state);
+}
+
+/// Applies a manifest with these resources.
+fn add_resources(state: &mut ClusterState, name: &str, resources: &Value) {
+    let document = json!({ "version": 1, "manifest": name, "org": "acme", "resources": resources });
+    let (manifest, root) = (Manifest::read(&document).expect("valid"), Principal::operator("root"));
+    let plan = manifest::plan(state, &manifest, &root, PlanOptions::default(), &PlainHashes).expect("a plan");
+    commit(state, plan.batch).expect("accepted");
+}
+
+#[test]
+fn the_stricter_settings_are_served_under_every_key_and_after_a_deletion() {
+    let (users, own_pin) = (json!({ "public": false, "signIn": { "members": true } }), "$argon2id$1$999999");
+    let deny = |numbered: &[&str]| json!({ "rules": numbered });
+    // What the site declares first, the operator's change, what it declares then, what is served, and what is overruled.
+    for (first, access, then, expected, overruled) in [
+        (String::new(), users.clone(), String::new(), "users", "auth"),
+        (String::new(), users.clone(), PIN.to_owned(), "users", "auth"),
+        (String::new(), users.clone(), rules("allow:/a deny:/*"), "users pass:/a deny:/*", "auth, rules"),
+        (String::new(), json!({ "public": false, "pin": own_pin }), PIN.to_owned(), "999999", "auth"),
+        (String::new(), json!({ "device": true }), PIN.to_owned(), "device 012345", ""),
+        (PIN.to_owned(), users.clone(), "auth.pincode=654321".to_owned(), "users 654321", ""),
+        (PIN.to_owned(), users, String::new(), "users", "auth"),
+        (format!("{PIN} {SSO}"), json!({ "pin": null }), format!("{PIN} {SSO}"), "users", "auth"),
+        (PIN.to_owned(), json!({ "requestsPerMinute": 5 }), String::new(), "public", ""),
+        (PIN.to_owned(), json!({ "public": true }), PIN.to_owned(), "012345", ""),
+        (
+            String::new(),
+            deny(&["10 deny path /x"]),
+            rules("allow:/* deny:/a"),
+            "public deny:/x allow:/* deny:/a",
+            "",
+        ),
+        (String::new(), deny(&["1 allow path /x", "2 deny"]), String::new(), "public allow:/x deny", ""),
+        (
+            rules("allow:/a"),
+            deny(&["10 allow path /a", "20 deny path /x"]),
+            rules("allow:/a deny:/b"),
+            "public allow:/a deny:/x deny:/b",
+            "",
+        ),
+        (
+            rules("allow:/a"),
+            deny(&["10 allow path /a", "20 deny path /x"]),
+            rules("allow:/*"),
+            "public deny:/x allow:/*",
+            "",
+        ),
+        (
+            rules("allow:/a deny:/*"),
+            deny(&["20 deny path /*"]),
+            rules("pass:/a deny:/*"),
+            "public deny:/*",
+            "rules",
+        ),
+    ] {
+        let mut state = permissive(cluster());
+        labels(&mut state, "a", &[("wiki", &first)], &[]);
+        // The API hashes PINs, so this can't use `edit`.
+        let (key, mut batch) = (find(&state, Kind::Resource, "wiki"), Batch::default());
+        let mut json = state.spec(&key).expect("there").to_json();
+        access
+            .as_object()
+            .expect("fields")
+            .iter()
+            .for_each(|(name, value)| json["access"][name] = value.clone());
+        put(&mut batch, &state, &key, &json);
+        commit(&mut state, batch).expect("accepted");
+
+        let check = |state: &mut ClusterState, key: &str, gone: &[&str]| {
+            let containers = [(key, &*format!("{AT_WIKI} {then}")), ("other", "")];
+            assert_eq!(labels(state, "a", &containers, gone).errors, [""; 0]);
+            assert_eq!(served(state, "wiki"), expected, "{access}, then {then}");
+            let reason = refusals(state);
+            assert_eq!(
+                reason.split("overrules ").nth(1).map_or("", |rest| rest.split(':').next().unwrap_or("")),
+                overruled
+            );
+            assert_eq!(
+                labels(state, "a", &containers, &[]).batch.changes().count(),
+                0,
+                "{access}, then {then}"
+            );
+        };
+        check(&mut state, "wiki", &[]);
+        check(&mut state, "docs", &["wiki"]);
+        labels(&mut state, "a", &[], &["docs"]);
+        withdraw(&mut state, WEEK);
+        assert_eq!(enabled(&state, "docs"), None);
+        state = ClusterState::decode(&state.encode().expect("encoded")).expect("decoded");
+        check(&mut state, "third", &[]);
+    }
+}
+
+#[test]
+fn an_undo_adds_a_restriction_and_an_operator_lifts_it() {
+    let mut state = permissive(cluster());
+    labels(&mut state, "a", &[("wiki", PIN)], &[]);
+    let before = state.clone();
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    for body in undo(&state, &before, &state, &|_| None).expect("prepared").bodies {
+        state = state.after(body, Actor::Operator("root".to_owned())).expect("undone");
+    }
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    assert_eq!(served(&state, "wiki"), "012345");
+    let restrictions = state.restrictions_of(&slug("acme"));
+    assert_eq!(restrictions[&host("wiki.apps.acme.example")].describe(), ["protected", "PIN"]);
+    lift(&mut state, "wiki");
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    assert_eq!((served(&state, "wiki"), refusals(&state)), ("public".to_owned(), String::new()));
+}
+
+#[test]
+fn a_disabled_name_stays_closed() {
+    for level in [feature::THIRD, feature::NEWEST] {
+        let mut state = permissive(cluster_at(level));
+        labels(&mut state, "a", &[("wiki", "")], &[]);
+        labels(&mut state, "a", &[], &["wiki"]);
+        let mut renamed = state.clone();
+        edit(&mut renamed, Kind::Resource, "wiki", &json!({ "name": "Other" }));
+        labels(&mut renamed, "a", &[("wiki", "")], &[]);
+        assert_eq!(served(&renamed, "wiki"), "public");
+
+        edit(&mut state, Kind::Resource, "wiki", &json!({ "enabled": false }));
+        for containers in [
+            &[("wiki", "enabled=false")][..],
+            &[("wiki", "")],
+            &[("wiki", "full-domain=new.apps.acme.example"), ("docs", AT_WIKI)],
+        ] {
+            labels(&mut state, "a", containers, &[]);
+            assert_eq!([served(&state, "wiki"), served(&state, "new")], ["nothing"; 2]);
+        }
+        if level == feature::NEWEST {
+            labels(&mut state, "a", &[("wiki", ""), ("all", "full-domain=*.apps.acme.example")], &[]);
+            assert_eq!(served(&state, "wiki"), "nothing");
+            lift(&mut state.clone(), "wiki");
+        }
+        edit(&mut state, Kind::Resource, "wiki", &json!({ "enabled": true }));
+        labels(&mut state, "a", &[("wiki", "")], &[]);
+        assert_eq!(
+            (served(&state, "wiki"), state.restrictions_of(&slug("acme")).len()),
+            ("public".to_owned(), 0)
+        );
+    }
+}
+
+#[test]
+fn the_networks_of_a_port_stay_also_under_another_name() {
+    let (mut state, git) = (permissive(cluster()), "mode=tcp proxy-port=2222");
+    labels(&mut state, "a", &[("git", git)], &[]);
+    edit(
+        &mut state,
+        Kind::Resource,
+        "git",
+        &json!({ "ports": { "2222/tcp": { "allow": ["192.0.2.0/24"] } } }),
+    );
+    let networks =
+        |state: &ClusterState| state.open_ports().map(|(_, _, port)| port.allow.len()).collect::<Vec<_>>();
+    labels(&mut state, "a", &[("git", git)], &[]);
+    assert_eq!(networks(&state), [1]);
+    let errors = labels(&mut state, "a", &[("ssh", git)], &["git"]).errors;
+    assert!(errors[0].contains("restricted port 2222/tcp") && networks(&state) == [1], "{errors:?}");
+    edit(&mut state, Kind::Resource, "git", &json!({ "ports": { "2222/tcp": null } }));
+    labels(&mut state, "a", &[("git", git)], &[]);
+    assert!(networks(&state).is_empty());
+}
+
+#[test]
+fn the_maintenance_of_an_operator_stays_until_it_is_switched_off() {
+    let mut state = cluster();
+    for is_on in [true, false] {
+        labels(&mut state, "a", &[("wiki", PIN)], &[]);
+        edit(&mut state, Kind::Resource, "wiki", &json!({ "maintenance": { "enabled": is_on } }));
+        labels(&mut state, "a", &[("wiki", PIN)], &[]);
+        let counts = [state.in_maintenance(NOW).count(), state.restrictions_of(&slug("acme")).len()];
+        assert_eq!(counts, [usize::from(is_on); 2]);
+    }
+}
+
+#[test]
+fn protection_from_before_the_upgrade_stays() {
+    let mut state = permissive(cluster_at(feature::THIRD));
+    let containers = [("wiki", ""), ("shop", PIN), ("news", PIN)];
+    labels(&mut state, "a", &containers, &[]);
+    edit(&mut state, Kind::Resource, "wiki", &json!({ "access": { "public": false, "signIn": {} } }));
+    edit(&mut state, Kind::Resource, "shop", &json!({ "access": { "rules": ["10 deny path /x"] } }));
+    labels(&mut state, "a", &containers, &[]);
+    assert!(state.restrictions_of(&slug("acme")).is_empty());
+    facts::upgrade(&mut state, feature::FOURTH);
+    labels(&mut state, "a", &[("wiki", ""), ("shop", PIN), ("news", "")], &[]);
+    assert_eq!(
+        ["wiki", "shop", "news"].map(|name| served(&state, name)),
+        ["users", "012345 deny:/x", "public"]
+    );
+}
+
+#[test]
+fn a_site_takes_no_name_from_a_restricted_wildcard() {
+    for (access, expected) in [(json!({ "sign_in": {} }), "users"), (json!("public"), "012345")] {
+        let mut state = permissive(cluster());
+        add_resources(
+            &mut state,
+            "all",
+            &json!({ "all": { "host": "*.apps.acme.example", "access": access } }),
+        );
+        for more in [format!("{PIN} enabled=false"), PIN.to_owned()] {
+            labels(&mut state, "a", &[("pay", &more)], &[]);
+        }
+        assert_eq!(served(&state, "pay"), expected);
+        assert_eq!(
+            refusals(&state).contains("the restricted resource *.apps.acme.example serves"),
+            expected == "users"
+        );
+    }
+}
+
+#[test]
+fn a_name_is_free_only_after_the_time_for_a_restart() {
+    let mut state = permissive(cluster());
+    labels(&mut state, "a", &[("wiki", PIN)], &[]);
+    for containers in [&[("docs", AT_WIKI)][..], &[("docs", AT_WIKI), ("wiki", PIN)]] {
+        assert_eq!(labels(&mut state, "a", containers, &[]).errors.len(), 1);
+        assert_eq!(served(&state, "wiki"), "012345");
+    }
+    labels(&mut state, "a", &[("docs", AT_WIKI)], &["wiki"]);
+    assert_eq!(served(&state, "wiki"), "public");
+}
+
+#[test]
+fn a_protected_name_does_not_fall_to_a_public_wildcard() {
+    let mut base = cluster();
+    add_resources(&mut base, "all", &json!({ "all": { "host": "*.apps.acme.example", "access": "public" } }));
+    let shop =
+        json!({ "shop": { "full-domain": "shop.apps.acme.example", "auth": { "pincode": "012345" } } });
+    send(&mut base, "a", Input::Text(&json!({ "public-resources": shop }).to_string()), &[]);
+    labels(&mut base, "a", &[("wiki", PIN)], &[]);
+
+    let mut state = base.clone();
+    send(&mut state, "a", Input::Text(r#"{"public-resources": {}}"#), &[]);
+    labels(&mut state, "a", &[("wiki", &format!("{PIN} full-domain=new.apps.acme.example"))], &[]);
+    withdraw(&mut state, WEEK);
+    edit(&mut base, Kind::Site, "a", &json!({ "blueprints": { "domains": [] } }));
+    withdraw(&mut base, NOW);
+    for state in [state, base] {
+        assert_eq!([served(&state, "wiki"), served(&state, "shop")], ["nothing"; 2]);
+        assert!(blueprint::withdrawn(&state, WEEK).is_none());
+    }
+}
+
+#[test]
+fn imported_resources_are_handed_to_their_site_without_opening_them() {
+    let mut state = permissive(cluster());
+    let resource = |name: &str, access: Value| json!({ "host": format!("{name}.apps.acme.example"), "access": access, "targets": [{ "site": "a", "url": "http://web:80" }] });
+    let imported = json!({
+        "wiki": resource("wiki", json!("public")), "shop": resource("shop", json!({ "pin": { "value": "999999" } })),
+        "git": { "host": "tcp-2222.apps.acme.example", "ports": { "2222/tcp": {} } },
+    });
+    add_resources(&mut state, "pangolin", &imported);
+    for container in [("wiki", SSO), ("docs", AT_WIKI)] {
+        let errors = labels(&mut state, "a", &[container], &[]).errors;
+        assert!(
+            errors[0].contains("`pangolinctl site hand-over a wiki.apps.acme.example --org acme`"),
+            "{errors:?}"
+        );
+    }
+    let ids = |state: &ClusterState, names: [&str; 3]| names.map(|name| find(state, Kind::Resource, name));
+    let site = |name: &str| SiteId(find(&state, Kind::Site, name).id().expect("an ID"));
+    let (keys, mut batch) = (ids(&state, ["wiki", "shop", "git"]), Batch::default());
+    for id in keys.iter().filter_map(Key::id).map(ResourceId) {
+        batch.put(
+            &state,
+            Key::Resource(id),
+            &blueprint::hand_over(&state, site("a"), id).expect("possible").into(),
+        );
+        let has_target = state.targets_of(id).next().is_some();
+        assert_eq!(blueprint::hand_over(&state, site("b"), id).is_err(), has_target);
+    }
+    commit(&mut state, batch).expect("accepted");
+
+    // Until the site declares them, nothing happens to them.
+    let mut waiting = state.clone();
+    labels(&mut waiting, "a", &[], &["wiki", "shop"]);
+    send(&mut waiting, "a", Input::Text(r#"{"public-resources": {}}"#), &[]);
+    edit(&mut waiting, Kind::Site, "a", &json!({ "blueprints": { "domains": [] } }));
+    withdraw(&mut waiting, WEEK);
+    assert_eq!([served(&waiting, "wiki"), served(&waiting, "shop")], ["public", "999999"]);
+
+    let (mut by_file, entry) =
+        (state.clone(), |name: &str| json!({ "full-domain": format!("{name}.apps.acme.example") }));
+    let file = json!({ "public-resources": { "wiki": entry("wiki"), "new": entry("new") } });
+    assert_eq!(send(&mut by_file, "a", Input::Text(&file.to_string()), &[]).errors, [""; 0]);
+    assert_eq!(served(&by_file, "new"), "public");
+
+    let containers =
+        [("docs", &*format!("{AT_WIKI} {SSO}")), ("shop", ""), ("git", "mode=tcp proxy-port=2222")];
+    assert_eq!(labels(&mut state, "a", &containers, &[]).errors, [""; 0]);
+    assert_eq!([served(&state, "wiki"), served(&state, "shop")], ["users", "999999"]);
+    assert_eq!(ids(&state, ["docs", "shop", "git"]), keys);
+}
+
+#[test]
+fn a_target_can_name_its_site_as_pangolin_did() {
+    let (mut state, old) = (cluster(), "a-very-long-name-that-pangolin-has-chosen");
+    let name = blueprint::imported_name("site", old);
+    edit(&mut state, Kind::Site, "a", &json!({ "niceId": name }));
+    let errors = labels(&mut state, &name, &[("wiki", &format!("{PIN} targets[0].site={old}"))], &[]).errors;
+    assert_eq!((errors.len(), enabled(&state, "wiki")), (0, Some(true)));
+}
