@@ -28,6 +28,7 @@ pub mod manifest;
 pub mod model;
 pub mod moment;
 pub mod name;
+pub mod openings;
 pub mod outcome;
 pub mod plan;
 pub mod problems;

@@ -16,12 +16,12 @@ use uuid::Uuid;
 use crate::{
     caller::{self, Caller, Credentials},
     failure::ApiFailure,
+    judging::SharedFindings,
     node_port::NodePort,
     routes::Forecasts,
     settings::Turns,
     tags,
     view::View,
-    widening::Change,
 };
 
 /// How long a node waits until it has applied a revision that the client has already seen or has just written.
@@ -82,6 +82,7 @@ pub(crate) struct Call {
     pub(crate) parameters: Vec<(&'static str, String)>,
     /// The object in the path, if it has an `ETag`.
     pub(crate) object: Option<Object>,
+    pub(crate) findings: SharedFindings,
 }
 
 /// A change that is committed, and applied on this node.
@@ -89,8 +90,6 @@ pub(crate) struct AppliedChange {
     created: Option<Object>,
     pub(crate) revision: Revision,
     pub(crate) state: Arc<ClusterState>,
-    /// Warnings about nodes that have not checked the ports that the change opens.
-    pub(crate) port_warnings: Vec<String>,
 }
 
 impl Call {
@@ -134,7 +133,7 @@ impl Call {
         if object.is_none() && !request.method.is_safe() && !tags::is_manifest(path) {
             tags::condition(request.if_match.as_ref(), None, &state)?;
         }
-        Ok(Self { app, principal, state, request, parameters, object })
+        Ok(Self { app, principal, state, request, parameters, object, findings: SharedFindings::default() })
     }
 
     /// The part of the state to which the caller has access.
@@ -145,11 +144,6 @@ impl Call {
     /// The same after a change.
     pub(crate) fn view_of<'a>(&'a self, changed: &'a AppliedChange) -> View<'a> {
         View { state: &changed.state, principal: &self.principal }
-    }
-
-    /// The states before and after a change.
-    pub(crate) fn compare<'a>(&'a self, changed: &'a AppliedChange) -> Change<'a> {
-        Change { before: &self.state, after: &changed.state }
     }
 
     /// Rejects callers without rights for the whole cluster.
@@ -272,6 +266,18 @@ impl Call {
         request: RequestId,
         body: Body,
     ) -> Result<AppliedChange, ApiFailure> {
+        if self.app.cluster.state().outcome_of(request).is_none() {
+            self.judge_command(&body)?;
+        }
+        self.propose_judged(request, body).await
+    }
+
+    /// Like [`Self::propose_as`], for a change that was [judged](crate::judging).
+    pub(crate) async fn propose_judged(
+        &self,
+        request: RequestId,
+        body: Body,
+    ) -> Result<AppliedChange, ApiFailure> {
         let (revision, outcome) = match self.app.cluster.state().outcome_of(request) {
             Some(known) => known,
             None => {
@@ -299,7 +305,7 @@ impl Call {
             )
             .hint("Repeat the request with the same Pangolin-Request-Id, on this or another node."));
         }
-        Ok(AppliedChange { created, revision, state: self.app.cluster.state(), port_warnings: Vec::new() })
+        Ok(AppliedChange { created, revision, state: self.app.cluster.state() })
     }
 }
 

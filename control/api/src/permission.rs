@@ -35,17 +35,29 @@ pub(crate) fn check(call: &mut Call, declaration: &Declaration) -> Result<(), Ap
                 .hint("To see your rights, run `pangolinctl whoami`.")
         })?;
     }
-    let Some((user, session)) = session else { return Ok(()) };
+    if session.is_none() {
+        return Ok(());
+    }
     // Nodes of earlier versions would apply the change without the limits of the organisation.
     let (needed, committed) = (feature::THIRD, state.feature_level());
     if is_change && committed < needed {
         return Err(ProposeError::Level { what: "a change with a session", needed, committed }.into());
     }
-    if declaration.options.recent_sign_in && state.missing_proof(user, session, now()).is_some() {
-        let minutes = RECENT_SIGN_IN.as_secs() / 60;
-        return Err(sign_in_again(format!("this request needs a sign-in within the last {minutes} minutes")));
+    if declaration.options.recent_sign_in && !is_recent(call) {
+        return Err(needs_recent_sign_in("this request"));
     }
     Ok(())
+}
+
+/// Returns whether the caller can give access: it has no session, or has signed in recently.
+pub(crate) fn is_recent(call: &Call) -> bool {
+    let session = call.request.caller.credentials.session(&call.state);
+    session.is_none_or(|(user, session)| call.state.missing_proof(user, session, now()).is_none())
+}
+
+pub(crate) fn needs_recent_sign_in(subject: &str) -> ApiFailure {
+    let minutes = RECENT_SIGN_IN.as_secs() / 60;
+    sign_in_again(format!("{subject} needs a sign-in within the last {minutes} minutes"))
 }
 
 fn forbidden(reason: &'static str, message: impl Into<String>) -> ApiFailure {

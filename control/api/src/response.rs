@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
-use pangolin_core::{Revision, record::Digest};
+use pangolin_core::{Revision, openings::shortened, record::Digest};
 use pangolin_wire::{Code, Envelope, Failure, REVISION_HEADER};
 use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 use warp::reply::Response;
 
-use crate::{failure::ApiFailure, tags, widening};
+use crate::{failure::ApiFailure, judging::SharedFindings, tags};
 
 /// Seconds until clients should try again if there is no leader. An election is faster.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
@@ -43,13 +43,18 @@ impl<T: Serialize> ApiResponse<T> {
 
     /// Adds warnings about effects that the request did not name.
     pub(crate) fn with_warnings(self, warnings: impl IntoIterator<Item = String>) -> Self {
-        Self { warnings: widening::shortened(warnings.into_iter().collect()), ..self }
+        Self { warnings: shortened(warnings.into_iter().collect()), ..self }
     }
 
     /// Adds warnings to those that it has.
     pub(crate) fn with_more_warnings(mut self, warnings: Vec<String>) -> Self {
         self.warnings.extend(warnings);
         self
+    }
+
+    /// Adds the warnings about the changes of the request.
+    pub(crate) fn with_findings(self, findings: &SharedFindings) -> Self {
+        Self { warnings: findings.with(self.warnings), ..self }
     }
 
     /// Replaces the data. `convert` also returns more warnings.

@@ -68,7 +68,11 @@ impl Routes {
         F: Future<Output = Reply<E>> + Send + 'static,
     {
         self.push::<E>(Handler::Authenticated(Box::new(move |call| {
-            async move { handler(CallTo::new(call)?).await?.encode(E::DECLARATION.status) }.boxed()
+            let findings = call.findings.clone();
+            async move {
+                handler(CallTo::new(call)?).await?.with_findings(&findings).encode(E::DECLARATION.status)
+            }
+            .boxed()
         })));
     }
 

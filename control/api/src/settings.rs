@@ -3,10 +3,11 @@
 use std::{
     collections::BTreeSet,
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
 };
 
 use pangolin_core::{
-    ClusterState, Refusal, RequestId, feature,
+    Body, ClusterState, Refusal, RequestId, feature,
     id::ClientId,
     legacy,
     model::{Batch, Key, OfKind, Spec},
@@ -47,43 +48,42 @@ impl Turns {
 impl Call {
     /// Proposes a batch with the id of the request, and waits until this node has applied it.
     pub(crate) async fn propose_batch(&self, batch: Batch) -> Result<AppliedChange, ApiFailure> {
-        self.propose_batch_as(self.request_id(), batch).await
+        self.propose_batch_as(self.request_id(), self.app.cluster.state(), batch).await
     }
 
-    /// Like [`Self::propose_batch`] with another id.
+    /// Like [`Self::propose_batch`] with another id, for a batch that is based on `state`.
     pub(crate) async fn propose_batch_as(
         &self,
         request: RequestId,
+        state: Arc<ClusterState>,
         batch: Batch,
     ) -> Result<AppliedChange, ApiFailure> {
-        let mut bodies = batch
-            .clone()
-            .into_bodies()
-            .map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
+        if self.app.cluster.state().outcome_of(request).is_some() {
+            return self.propose_judged(request, Body::Batch(Box::default())).await;
+        }
+        let (needed, committed) = (batch.feature_level(), state.feature_level());
+        if needed > committed && needed > self.latest().await.feature_level() {
+            return Err(ProposeError::Level { what: "this change", needed, committed }.into());
+        }
+        let (batch, findings) = Box::pin(self.judge_batch(state, batch)).await?;
+        let mut bodies =
+            batch.into_bodies().map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
         let last = bodies.pop().ok_or_else(|| ApiFailure::internal("a batch has no command"))?;
         let mut _staging = None;
-        if !bodies.is_empty() && self.state.outcome_of(request).is_none() {
-            // Parts replace those of other requests, and stay in the state if the batch is refused.
+        if !bodies.is_empty() {
+            // Parts replace those of other requests.
             _staging = Some(self.app.staging.lock().await);
-            let state = self.latest().await;
-            let (needed, committed) = (batch.feature_level(), state.feature_level());
-            if needed > committed {
-                return Err(ProposeError::Level { what: "this change", needed, committed }.into());
-            }
-            let actor = self.actor();
-            without_blocking(move || Ok(state.preview(&batch, actor).map(drop)?)).await?;
             // A repeated request stages its parts again, because others might have replaced them.
             let client = ClientId(Uuid::new_v4().into_bytes());
             for (serial, part) in (1..).zip(bodies) {
-                self.propose_as(RequestId { client, serial }, part).await.map_err(|failure| match failure
-                    .code
-                {
+                let staged = self.propose_judged(RequestId { client, serial }, part).await;
+                staged.map_err(|failure| match failure.code {
                     Code::Invalid => ApiFailure::not_appended("another large change is being made"),
                     _ => failure,
                 })?;
             }
         }
-        self.propose_as(request, last).await
+        self.propose_judged(request, last).await.inspect(|_| self.findings.add(findings))
     }
 
     /// Creates an object. `key` returns its key for a temporary ID.
@@ -204,16 +204,8 @@ impl Call {
         loop {
             let changed = match state.outcome_of(request) {
                 // A repeated request gets the outcomes of its first attempts.
-                Some(_) => self.propose_batch_as(request, Batch::default()).await,
-                None => {
-                    let batch = edit(&state)?;
-                    let port_warnings = Box::pin(self.check_ports_of(&state, &batch)).await?;
-                    let mut changed = self.propose_at_level(request, &state, batch).await;
-                    if let Ok(changed) = &mut changed {
-                        changed.port_warnings = port_warnings;
-                    }
-                    changed
-                }
+                Some(_) => self.propose_batch_as(request, state.clone(), Batch::default()).await,
+                None => self.propose_at_level(request, state.clone(), edit(&state)?).await,
             };
             match (changed, self.object.as_ref().filter(|_| self.has_condition())) {
                 (Err(failure), Some(object)) if failure.reason == Some(CHANGED) => {
@@ -234,16 +226,17 @@ impl Call {
     async fn propose_at_level(
         &self,
         request: RequestId,
-        state: &ClusterState,
+        state: Arc<ClusterState>,
         batch: Batch,
     ) -> Result<AppliedChange, ApiFailure> {
         let (needed, committed) = (batch.feature_level(), state.feature_level());
         if committed >= feature::THIRD {
-            return self.propose_batch_as(request, batch).await;
+            return self.propose_batch_as(request, state, batch).await;
         }
-        let body = legacy::command_for(state, &batch, &self.actor())?;
-        self.propose_as(request, body.ok_or(ProposeError::Level { what: "this change", needed, committed })?)
-            .await
+        let body = legacy::command_for(&state, &batch, &self.actor())?;
+        let body = body.ok_or(ProposeError::Level { what: "this change", needed, committed })?;
+        let (_, findings) = Box::pin(self.judge_batch(state, batch)).await?;
+        self.propose_judged(request, body).await.inspect(|_| self.findings.add(findings))
     }
 }
 

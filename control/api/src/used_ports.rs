@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     ClusterState, Slug,
-    model::{Action, Batch, Key, traffic::PortKind},
+    model::{Spec, traffic::PortKind},
 };
 use pangolin_wire::Code;
 
@@ -23,24 +23,6 @@ pub struct PortFindings {
 }
 
 impl Call {
-    /// Like [`Self::check_new_ports`], for a batch that is about to be proposed.
-    pub(crate) async fn check_ports_of(
-        &self,
-        state: &ClusterState,
-        batch: &Batch,
-    ) -> Result<Vec<String>, ApiFailure> {
-        // Most changes need no preview.
-        let has_ports = batch.changes().any(|operation| match (&operation.key, &operation.action) {
-            (Key::Resource(_), Action::Put { settings, .. }) => settings.contains("\"ports\""),
-            _ => false,
-        });
-        // A batch that is refused gets its own error, and can't be used to examine ports.
-        match has_ports.then(|| state.preview(batch, self.actor()).ok()).flatten() {
-            Some(after) => self.check_new_ports(state, &after, false).await,
-            None => Ok(Vec::new()),
-        }
-    }
-
     /// Asks the nodes about the ports that a change opens. Returns warnings about nodes that have not responded.
     pub(crate) async fn check_new_ports(
         &self,
@@ -77,11 +59,16 @@ impl Call {
 
 /// Returns the TCP and UDP ports that were added, or whose resource was enabled.
 fn new_ports(before: &ClusterState, after: &ClusterState) -> Vec<PortKind> {
-    let ports = |state: &ClusterState, also_disabled: bool| -> BTreeSet<PortKind> {
-        let resources = state.resource_specs().filter(|(_, resource)| also_disabled || resource.enabled);
-        resources.flat_map(|(_, resource)| resource.ports.keys().map(|name| name.0)).collect()
+    // A port that only moves between resources is in both lists.
+    let changes: Vec<_> = before.spec_changes(after).map(|change| [change.before, change.after]).collect();
+    let ports = |side: usize, also_disabled: bool| -> BTreeSet<PortKind> {
+        let resources = changes.iter().filter_map(|change| match change[side] {
+            Some(Spec::Resource(resource)) if also_disabled || resource.enabled => Some(resource),
+            _ => None,
+        });
+        resources.flat_map(|resource| resource.ports.keys().map(|name| name.0)).collect()
     };
-    let new = |also_disabled| &ports(after, also_disabled) - &ports(before, also_disabled);
+    let new = |also_disabled| &ports(1, also_disabled) - &ports(0, also_disabled);
     new(true).union(&new(false)).copied().filter(|port| *port != PortKind::Tls).collect()
 }
 

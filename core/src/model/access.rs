@@ -24,34 +24,40 @@ use crate::{
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessSpec {
     /// Whether everyone has access, unless a rule denies it.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub public: bool,
     /// Argon2id hash of a PIN that several people share.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub pin: Option<Secret<String>>,
     /// Argon2id hash of a password that several people share.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub password: Option<Secret<String>>,
     /// Basic credentials: the Argon2id hash of the password by user name.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub basic: BTreeMap<String, Secret<String>>,
     /// Which users have access. Null: accounts give no access.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub sign_in: Option<UsersSpec>,
     /// People who get a code by mail: addresses, or `*@DOMAIN`.
-    #[schemars(length(max = GUESTS_MAX))]
+    #[schemars(length(max = GUESTS_MAX), extend("x-restore" = "stricter"))]
     pub guests: BTreeSet<String>,
     /// Whether visitors also need a known device, unless a rule allows the request.
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "on"))]
     pub device: bool,
     /// Rules with their numbers, for example `10 deny country not DE and path /admin/*`.
-    #[schemars(length(max = ACCESS_RULES_MAX))]
+    #[schemars(length(max = ACCESS_RULES_MAX), extend("x-restore" = "stricter"))]
     pub rules: Vec<String>,
     /// Origins of other sites whose scripts can use the resource, for example `https://app.example`.
-    #[schemars(length(max = ORIGINS_MAX))]
+    #[schemars(length(max = ORIGINS_MAX), extend("x-restore" = "stricter"))]
     pub origins: Vec<String>,
     /// Seconds for which an isolated node accepts credentials that might have been revoked. Null: unlimited.
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "lower"))]
     pub isolated_grace_seconds: Option<u64>,
     /// Maximum number of requests per minute of one client at one node. Null: unlimited.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1), extend("x-restore" = "stricter", "x-stricter" = "lower"))]
     pub requests_per_minute: Option<u32>,
     /// Maximum number of requests per minute of one client at all nodes together. Null: unlimited.
-    #[schemars(range(min = 1), extend("x-level" = 3))]
+    #[schemars(range(min = 1), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "lower"))]
     pub cluster_requests_per_minute: Option<u32>,
 }
 
@@ -60,12 +66,16 @@ pub struct AccessSpec {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct UsersSpec {
     /// All members of the organisation.
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub members: bool,
     /// These users, who can also belong to other organisations.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub users: BTreeSet<UserId>,
     /// All users with one of these roles.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub roles: BTreeSet<RoleId>,
     /// Whether a second factor is required.
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "on"))]
     pub second_factor: bool,
 }
 

@@ -47,21 +47,26 @@ impl fmt::Display for AlertFormat {
 #[schemars(extend("x-level" = 3))]
 pub struct AlertChannelSpec {
     /// The form of the alerts.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub format: AlertFormat,
     /// The lowest severity that causes an alert.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub severity: Severity,
     /// Mail addresses, for the format `mail`.
     #[serde(default)]
-    #[schemars(length(max = RECIPIENTS_MAX))]
+    #[schemars(length(max = RECIPIENTS_MAX), extend("x-restore" = "earlier"))]
     pub recipients: BTreeSet<String>,
     /// Scheme, host and port of the webhook, for the other formats.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub server: Option<String>,
     /// Encrypted URL and bearer token of the webhook.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter"))]
     pub webhook: Option<Secret<Sealed>>,
     /// Certificates of authorities that are trusted for the webhook, in addition to those of the system.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub roots: Vec<Der>,
 }
 

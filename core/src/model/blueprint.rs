@@ -24,15 +24,19 @@ pub const WARNINGS_MAX: usize = 20;
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct BlueprintSpec {
     /// The names that it can use, with all names below them. Empty: blueprints and labels are off.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub domains: BTreeSet<HostName>,
     /// Whether it can publish resources that need no sign-in.
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub without_login: bool,
     /// The ports that it can open, such as `2222/tcp`.
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "common"))]
     pub ports: BTreeSet<PortName>,
     /// The names of the roles to which it can grant access.
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "common"))]
     pub roles: BTreeSet<String>,
     /// Seconds for which a container can be missing before its resource is disabled.
-    #[schemars(range(max = GRACE_MAX))]
+    #[schemars(range(max = GRACE_MAX), extend("x-restore" = "earlier"))]
     pub grace_seconds: u32,
 }
 
@@ -102,16 +106,21 @@ impl BlueprintSource {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Origin {
     /// The ID of the site.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub site: u64,
     /// Where it has declared the resource.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub source: BlueprintSource,
     /// The permissions that the site has used for it. Changes by operators don't count.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub needs: BlueprintNeeds,
     /// Whether the site has disabled the resource. It can't enable one that an operator has disabled.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub disabled_by_site: bool,
     /// When the resource was disabled because it was refused, or its container had gone. It is deleted a week later.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub unpublished: Option<Moment>,
 }
 

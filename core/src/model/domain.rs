@@ -22,12 +22,14 @@ use crate::{
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DomainSpec {
     /// Owner.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub org_id: Slug,
     /// Name, unique in the cluster. It can't be within a domain of another organisation.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub base_domain: HostName,
     /// The manifest to which the domain belongs.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub manifest: Option<Slug>,
 }
 
@@ -54,8 +56,10 @@ impl Settings for DomainSpec {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct ZoneSpec {
     /// The key that signs the zone.
+    #[schemars(extend("x-restore" = "stricter"))]
     pub signing_key: Option<Secret<ZoneKey>>,
     /// Addresses of secondaries, with the name of their key for zone transfers.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub secondaries: BTreeMap<SocketAddr, HostName>,
 }
 
@@ -76,12 +80,14 @@ impl Settings for ZoneSpec {
 pub struct RecordSetSpec {
     /// TTL, in seconds.
     #[serde(default = "default_ttl")]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub ttl: u32,
     /// Values as in a zone file, with absolute names. Rare types have the generic form of RFC 3597.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub values: Vec<String>,
     /// The manifest to which the record set belongs.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub manifest: Option<Slug>,
 }
 

@@ -6,7 +6,7 @@
 //!
 //! To add a setting, add a field with a default and `#[schemars(extend("x-level" = N))]`, where `N` is the feature level of
 //! the next release. It is stored by name. A released default never changes. A new kind has `x-level` on its
-//! type, and is stored by name completely.
+//! type, and is stored by name completely. Each field also needs `x-restore`: see [`Restore`].
 
 mod access;
 mod alerts;
@@ -25,6 +25,7 @@ mod port;
 mod problem;
 mod provider;
 mod resource;
+mod restore;
 pub mod routing;
 mod schemas;
 mod secret;
@@ -52,6 +53,7 @@ pub use port::{PortName, PortSpec, ProxyVersion};
 pub use problem::{Fault, Problem};
 pub use provider::{MailCredentials, MailOAuth, MailSpec, ProviderSpec};
 pub use resource::{RedirectSpec, ResourceSpec, is_traefik_name};
+pub use restore::{Order, Restore};
 pub use secret::{Der, STORED, Secret};
 pub use services::{Connection, PostgresSpec, ServiceKind, ValkeySpec};
 pub use shape::{FieldChange, Form, Shape};

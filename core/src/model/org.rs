@@ -17,19 +17,23 @@ use crate::access::{
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct OrgSpec {
     /// Display name.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// Limits. Only administrators of the cluster can change them.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub limits: Limits,
     /// Whether all protected resources require a second factor.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "on"))]
     pub second_factor: bool,
     /// Seconds after which users must sign in again. Null: when the session expires.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "lower"))]
     pub session_limit_seconds: Option<u32>,
     /// Authorities whose client certificates count as known devices at the resources of the organisation.
     #[serde(default)]
-    #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3))]
+    #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "common"))]
     pub device_authorities: Vec<Der>,
 }
 

@@ -58,21 +58,22 @@ pub enum ProxyVersion {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct PortSpec {
     /// Sends the client's address to the target, before each connection or datagram.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub proxy_protocol: Option<ProxyVersion>,
     /// Networks of allowed clients. Empty: all.
-    #[schemars(with = "Vec<String>", length(max = NETWORKS_MAX))]
+    #[schemars(with = "Vec<String>", length(max = NETWORKS_MAX), extend("x-restore" = "stricter"))]
     pub allow: Vec<IpNet>,
     /// Networks of denied clients, even if `allow` contains them.
-    #[schemars(with = "Vec<String>", length(max = NETWORKS_MAX))]
+    #[schemars(with = "Vec<String>", length(max = NETWORKS_MAX), extend("x-restore" = "stricter"))]
     pub deny: Vec<IpNet>,
     /// Maximum number of simultaneous connections or UDP flows per node.
-    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX), extend("x-restore" = "earlier"))]
     pub connections: u32,
     /// Maximum number of them from one IPv4 address or one IPv6 /64 network.
-    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX), extend("x-restore" = "earlier"))]
     pub per_source: u32,
     /// Seconds without data after which a connection is closed. Null: an hour, or a minute for UDP.
-    #[schemars(range(min = 1, max = IDLE_MAX))]
+    #[schemars(range(min = 1, max = IDLE_MAX), extend("x-restore" = "earlier"))]
     pub idle_seconds: Option<u32>,
 }
 

@@ -36,48 +36,57 @@ fn default_session_seconds() -> u32 {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ProviderSpec {
     /// Display name, for the sign-in page.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// URL of the issuer.
+    #[schemars(extend("x-restore" = "current"))]
     pub issuer: String,
     /// ID of the cluster at the provider.
+    #[schemars(extend("x-restore" = "current"))]
     pub client_id: String,
     /// Encrypted secret of the cluster at the provider.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub client_secret: Option<Secret<Sealed>>,
     /// Certificates of authorities that are trusted in addition to those of the system.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub roots: Vec<Der>,
     /// Domains whose email addresses the provider can confirm. `*`: all.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter"))]
     pub domains: BTreeSet<String>,
     /// Organisation of new users. Null: the provider creates no accounts.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "common"))]
     pub org_id: Option<Slug>,
     /// Whether the provider verifies all email addresses, even if it does not say so.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub emails_verified: bool,
     /// Whether the provider requires a second factor from everyone.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub second_factor: bool,
     /// Roles of users with certain claims.
     #[serde(default)]
-    #[schemars(length(max = CLAIM_ROLES_MAX))]
+    #[schemars(length(max = CLAIM_ROLES_MAX), extend("x-restore" = "stricter", "x-stricter" = "common"))]
     pub roles: Vec<ClaimRole>,
     /// Whether addresses count as verified even if the provider sends `email_verified: false`.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "off"))]
     pub unverified_emails: bool,
     /// Scopes to request in addition to those that the cluster needs.
     #[serde(default)]
-    #[schemars(length(max = SCOPES_MAX), extend("x-level" = 3))]
+    #[schemars(length(max = SCOPES_MAX), extend("x-level" = 3, "x-restore" = "earlier"))]
     pub scopes: BTreeSet<String>,
     /// Seconds after which a session in use is checked with the provider again.
     #[serde(default = "default_check_seconds")]
-    #[schemars(range(min = SESSION_MIN, max = SESSION_MAX), extend("x-level" = 3))]
+    #[schemars(range(min = SESSION_MIN, max = SESSION_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "lower"))]
     pub check_seconds: u32,
     /// Lifetime of a session for which the provider sends no refresh token, in seconds.
     #[serde(default = "default_session_seconds")]
-    #[schemars(range(min = SESSION_MIN, max = SESSION_MAX), extend("x-level" = 3))]
+    #[schemars(range(min = SESSION_MIN, max = SESSION_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "lower"))]
     pub session_seconds: u32,
 }
 
@@ -143,22 +152,28 @@ impl Settings for ProviderSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MailSpec {
     /// Host name or address.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub host: String,
     /// Port.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub port: u16,
     /// Encryption of the connection.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub encryption: MailEncryption,
     /// User name and password.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter"))]
     pub credentials: Option<MailCredentials>,
     /// Certificates of authorities that are trusted in addition to those of the system.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub roots: Vec<Der>,
     /// The sender, such as `Lab <lab@example.com>`.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub from: String,
     /// How the cluster gets access tokens for XOAUTH2. The password in `credentials` is then the client secret.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
     pub oauth: Option<MailOAuth>,
 }
 
@@ -167,14 +182,18 @@ pub struct MailSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MailOAuth {
     /// URL of the token endpoint.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub token_url: String,
     /// Client ID.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub client_id: String,
     /// Scope to request.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub scope: Option<String>,
     /// Encrypted refresh token. Null: the client ID and secret are enough.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub refresh_token: Option<Secret<Sealed>>,
 }
 
@@ -183,8 +202,10 @@ pub struct MailOAuth {
 #[serde(deny_unknown_fields)]
 pub struct MailCredentials {
     /// User name.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub user: String,
     /// Encrypted password.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub password: Secret<Sealed>,
 }
 

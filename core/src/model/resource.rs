@@ -36,64 +36,77 @@ pub fn is_traefik_name(name: &str) -> bool {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResourceSpec {
     /// Owner.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub org_id: Slug,
     /// Short name, unique in the organisation. Null: derive it from the display name.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub nice_id: Option<Slug>,
     /// Display name.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// The domain that contains the host name.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub domain_id: DomainId,
     /// Host name, unique in the cluster. A wildcard matches one label.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub full_domain: HostName,
     /// A disabled resource is neither in DNS nor routed.
     #[serde(default = "super::enabled")]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub enabled: bool,
     /// Which nodes are in DNS answers.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub answers: AnswerPolicy,
     /// How one of several healthy targets is chosen.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub balancing: Balancing,
     /// Who has access. By default, nobody.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter"))]
     pub access: AccessSpec,
     /// Open ports other than HTTPS, such as `25565/tcp`, `53/udp` or `tls`.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter"))]
     pub ports: BTreeMap<PortName, PortSpec>,
     /// Header fields that the edge sets in requests to targets.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub request_headers: Vec<HeaderField>,
     /// Header fields that the edge sets in responses to visitors.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub response_headers: Vec<HeaderField>,
     /// Redirects, at most one for each path.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub redirects: Vec<RedirectSpec>,
     /// Whether nodes record its requests in the request log. Usage is counted in any case.
     #[serde(default = "super::enabled")]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub request_log: bool,
     /// Whether nodes compress its responses with zstd or gzip. Streams, ranges and compressed content stay unchanged.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub compression: bool,
     /// When visitors get a maintenance page.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub maintenance: MaintenanceSpec,
     /// Middlewares that the Traefik beside each node applies to its requests, in this order, such as `crowdsec@file`. Nodes
     /// without Traefik then refuse its requests. Only administrators of the cluster can change them.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
     pub middlewares: Vec<String>,
     /// The site that has created the resource with a blueprint or labels. Null: no site can change it.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
     pub origin: Option<Origin>,
     /// The manifest to which the resource and its targets belong.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub manifest: Option<Slug>,
 }
 

@@ -101,16 +101,19 @@ impl Connection {
 #[schemars(extend("x-level" = 3))]
 pub struct PostgresSpec {
     /// Connection string without the password, such as `postgres://pangolin@db.example.com/pangolin`.
-    #[schemars(length(max = URL_MAX))]
+    #[schemars(length(max = URL_MAX), extend("x-restore" = "current"))]
     pub url: String,
     /// Encrypted password.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub password: Option<Secret<Sealed>>,
     /// Certificates of authorities that are trusted in addition to those of the system.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub roots: Vec<Der>,
     /// Whether a change of an operator is acknowledged only when the database has it too.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub synchronous: bool,
 }
 
@@ -126,13 +129,15 @@ impl Settings for PostgresSpec {
 #[schemars(extend("x-level" = 3))]
 pub struct ValkeySpec {
     /// URL without the password, such as `rediss://cache.example.com`.
-    #[schemars(length(max = URL_MAX))]
+    #[schemars(length(max = URL_MAX), extend("x-restore" = "current"))]
     pub url: String,
     /// Encrypted password.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub password: Option<Secret<Sealed>>,
     /// Certificates of authorities that are trusted in addition to those of the system.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub roots: Vec<Der>,
 }
 

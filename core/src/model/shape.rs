@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
-use super::{InvalidSetting, Key, Kind, STORED};
+use super::{InvalidSetting, Key, Kind, Order, Restore, STORED};
 use crate::feature::FeatureLevel;
 
 /// Maximum number of characters of an unknown name in an error.
@@ -19,6 +20,10 @@ pub struct Shape {
     pub is_nullable: bool,
     /// The feature level that introduced the field (`x-level`). `None` for the fields of version 0.2.
     pub level: Option<FeatureLevel>,
+    /// What a restore does with the field (`x-restore`).
+    pub restore: Option<Restore>,
+    /// Which of its values give less access (`x-stricter`).
+    pub stricter: Option<Order>,
     /// The content.
     pub form: Form,
 }
@@ -85,7 +90,9 @@ impl Shape {
         };
         let level = schema["x-level"].as_u64().and_then(|level| level.try_into().ok()).map(FeatureLevel);
         let default = schema.get("default").cloned().or(is_nullable.then_some(Value::Null));
-        Self { default, is_nullable, level, form }
+        let restore = Restore::deserialize(&schema["x-restore"]).ok();
+        let stricter = Order::deserialize(&schema["x-stricter"]).ok();
+        Self { default, is_nullable, level, restore, stricter, form }
     }
 
     /// Returns the structure of a field, or of an entry of a map.

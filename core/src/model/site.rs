@@ -19,42 +19,50 @@ const CONNECTOR_ID_LEN: usize = 15;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SiteSpec {
     /// Owner.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub org_id: Slug,
     /// Short name, unique in the organisation. Null: derive it from the display name.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub nice_id: Option<Slug>,
     /// Display name.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// A disabled site has no tunnel.
     #[serde(default = "super::enabled")]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub enabled: bool,
     /// Region. Nodes of this region are preferred for the tunnel.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub region: Option<Slug>,
     /// Nodes that reach the targets without a connector. Empty: all data nodes. Null: the site has a connector. Only
     /// administrators of the cluster can change this.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter"))]
     pub local: Option<BTreeSet<NodeId>>,
     /// Public half of the connector's credentials: 15 letters and digits.
+    #[schemars(extend("x-restore" = "current"))]
     pub connector_id: String,
     /// SHA-256 of the secret half. Null: no connector can sign in.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current", "x-stricter" = "common"))]
     pub connector_secret: Option<Secret<Digest>>,
     /// Argon2id hash of the secret half, from an import. It counts only until the site has `connectorSecret`.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "common"))]
     pub imported_secret: Option<Secret<String>>,
     /// What its connector can publish with blueprints and the labels of containers. By default, nothing.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
     pub blueprints: BlueprintSpec,
     /// The refused and unused parts of its blueprints, by their source. The cluster sets this.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub blueprint_warnings: BTreeMap<String, Vec<String>>,
     /// The manifest to which the site belongs.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub manifest: Option<Slug>,
 }
 

@@ -27,60 +27,72 @@ const ROOT_BYTES_MAX: usize = 8192;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TargetSpec {
     /// The resource of this target.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub resource_id: ResourceId,
     /// The site in which it is.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub site_id: SiteId,
     /// Protocol.
     #[serde(default = "http")]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub method: Method,
     /// Host name or address as seen from the site.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub ip: String,
     /// Port of the service.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1), extend("x-restore" = "earlier"))]
     pub port: u16,
     /// A disabled target gets no traffic.
     #[serde(default = "super::enabled")]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub enabled: bool,
     /// Health check. Null: the target always counts as healthy.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub health_check: Option<HealthCheck>,
     /// Share of the traffic, relative to the weights of the other targets.
     #[serde(default = "one")]
-    #[schemars(range(min = 1, max = WEIGHT_MAX))]
+    #[schemars(range(min = 1, max = WEIGHT_MAX), extend("x-restore" = "earlier"))]
     pub weight: u16,
     /// Targets get traffic only if none with a lower number is available. 0 is for normal operation, 1 for backups.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub priority: u8,
     /// Path of the requests that the target receives. Null: all that no other target receives by path.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub path: Option<String>,
     /// Whether the paths below `path` are included. By default, they are.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub path_match_type: Option<PathMatch>,
     /// Replacement for `path` in requests. `/` removes a prefix.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub rewrite_path: Option<String>,
     /// Whether redirects and the paths of cookies get `path` back instead of `rewritePath`.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub restore_prefix: bool,
     /// Value of the `Host` field, with an optional port. Null: the value from the client.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
     pub host_header: Option<String>,
     /// Server name of the TLS connection to the target. Null: its host name.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter"))]
     pub tls_server_name: Option<String>,
     /// Whether the certificate of an `https` target must be trusted, and valid for the server name.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
     pub tls_verify: bool,
     /// The only certificates that `tlsVerify` trusts: authorities, or the target's own. Empty: the authorities of the system.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3), length(max = ROOTS_MAX))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter"), length(max = ROOTS_MAX))]
     pub tls_roots: Vec<Der>,
     /// The only open port whose traffic a `tcp` or `udp` target receives. Null: all that have no targets of their own.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3), range(min = 1))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"), range(min = 1))]
     pub public_port: Option<u16>,
 }
 

@@ -22,26 +22,30 @@ use crate::{
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UserSpec {
     /// Email address, unique in the cluster.
+    #[schemars(extend("x-restore" = "current"))]
     pub email: String,
     /// Display name.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// Whether the user has all permissions.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current", "x-stricter" = "off"))]
     pub administrator: bool,
     /// Organisations of the user, with the user's roles in each one.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current", "x-stricter" = "common"))]
     pub memberships: BTreeMap<Slug, BTreeSet<RoleId>>,
     /// Whether the user can read everything through the API.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "off"))]
     pub viewer: bool,
     /// Whether the user is locked out: no credential works, and no new one can be added.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "on"))]
     pub suspended: bool,
     /// Whether a user of an identity provider can also have a password, passkeys and personal tokens.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "off"))]
     pub local_credentials: bool,
 }
 
@@ -60,15 +64,18 @@ impl Settings for UserSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RoleSpec {
     /// Organisation of the role.
+    #[schemars(extend("x-restore" = "current"))]
     pub org_id: Slug,
     /// Name, unique in the organisation.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// Whether this is the role for administrators, which is created and deleted with the organisation.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub administrators: bool,
     /// Whether its users can read the objects of the organisation through the API.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "off"))]
     pub viewers: bool,
 }
 
@@ -93,19 +100,22 @@ impl Settings for RoleSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ApiKeySpec {
     /// Display name.
+    #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// The organisation to which the key has access. Null: the whole cluster.
     #[serde(default)]
+    #[schemars(extend("x-restore" = "current"))]
     pub org_id: Option<Slug>,
     /// SHA-256 of the secret half.
+    #[schemars(extend("x-restore" = "current"))]
     pub secret: Secret<Digest>,
     /// Whether the key can only read.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current"))]
     pub read_only: bool,
     /// The person to whom the key belongs. It has at most their rights, and ends when they are suspended or deleted.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current"))]
     pub user_id: Option<UserId>,
 }
 

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use super::{Reseal, Wanted, sealed};
+use super::{Reseal, Wanted, narrow::narrow, sealed};
 use crate::{
     ClusterState,
-    model::{ApiKeySpec, Key, Secret, SiteSpec, Spec, UserSpec, ZoneSpec},
+    model::{Key, Secret, SiteSpec, Spec, UserSpec, ZoneSpec},
 };
 
 /// Decides which parts of the wanted settings can be stored.
@@ -49,9 +49,7 @@ impl Filter<'_> {
             (_, Some(spec)) => spec.clone(),
         };
         match &mut spec {
-            Spec::ApiKey(api_key) => {
-                Arc::make_mut(api_key).secret = self.now.get::<ApiKeySpec>(key)?.secret.clone();
-            }
+            Spec::ApiKey(_) => spec = narrow(&spec, current?, self.now),
             Spec::User(user) => self.user(key, Arc::make_mut(user)),
             Spec::Site(site) => {
                 self.site(key, Arc::make_mut(site));

@@ -1,12 +1,11 @@
 //! Returns to earlier settings: [`restore`] for all objects, and [`undo`] for one change.
 //!
-//! Both work on whole settings, so new fields need no code here. A new field that gives access needs a line in
-//! `narrow.rs`, or a restore can give that access again.
+//! Both work on whole settings. Each field says what a restore does with it, see [`Restore`](crate::model::Restore).
 
 mod credentials;
-mod narrow;
+pub(crate) mod narrow;
 mod offer;
-mod report;
+pub(crate) mod report;
 mod restore;
 mod rules;
 mod sealed;
@@ -15,13 +14,13 @@ mod undo;
 use std::collections::BTreeMap;
 
 pub use offer::is_undoable;
-pub use report::widened;
 pub use restore::restore;
 pub use undo::{Conflict, undo};
 
 use crate::{
     Actor, Body, ClusterState, CodecError, NodeId, Refusal, Revision,
     model::{Batch, InvalidSetting, Key, Spec},
+    openings::{Opening, judge},
     record::Sealed,
 };
 
@@ -39,6 +38,8 @@ pub struct Reversal {
     pub changes: Vec<String>,
     /// The settings, credentials and rights that do not return.
     pub withheld: Vec<String>,
+    /// The access that returns.
+    pub openings: Vec<Opening>,
 }
 
 /// The reason why earlier settings can't return.
@@ -64,13 +65,20 @@ type Wanted = BTreeMap<Key, Option<Spec>>;
 /// The actor of previews. Only administrators of the cluster revert changes, so no limits of organisations apply.
 const UNLIMITED: Actor = Actor::Node(NodeId(0));
 
-/// Returns the batch for the wanted settings, and the state after it. Objects that return come from `then`.
+/// Returns whether an object of `then`, or its organisation, was deleted, and another one has its ID now.
+fn is_replaced(then: &ClusterState, now: &ClusterState, key: &Key) -> bool {
+    let differs =
+        |key: &Key| then.created_at(key).zip(now.created_at(key)).is_some_and(|(old, new)| old != new);
+    differs(key) || then.owner(key).is_some_and(|org| differs(&Key::Org(org.clone())))
+}
+
+/// Returns the batch for the wanted settings, the state after it, and what it opens. Objects that return come from `then`.
 fn prepare(
     now: &ClusterState,
     then: &ClusterState,
     wanted: &Wanted,
     restores: Option<Revision>,
-) -> Result<(Batch, ClusterState), RevertError> {
+) -> Result<(Batch, ClusterState, Vec<Opening>), RevertError> {
     let mut batch = Batch::default();
     batch.restores = restores;
     for (key, spec) in wanted.iter().filter(|(key, spec)| now.spec(key) != spec.as_ref()) {
@@ -83,5 +91,7 @@ fn prepare(
         Refusal::Batch(problem) => RevertError::Refused(problem.text(|key| report::name(key, now, then))),
         other => RevertError::Refused(other.to_string()),
     })?;
-    Ok((batch, after))
+    let judgement = judge(now, &after);
+    judgement.add_conditions(now, &mut batch);
+    Ok((batch, after, judgement.openings))
 }

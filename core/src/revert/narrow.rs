@@ -1,4 +1,6 @@
 //! Limits the earlier settings of an object, so that they give no access that its current settings refuse.
+//!
+//! The decision stands at each field, see [`Restore`](crate::model::Restore). This file has the fields without a simple order.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,30 +17,18 @@ use crate::{
 };
 
 /// Returns the settings `then` without the access that was withdrawn in `now`. `state` is the current state.
-pub(super) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
+pub(crate) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
+    combine(then, now, state, true)
+}
+
+/// Like [`narrow`], but rights that `new` withdraws stay withdrawn. The result differs from `new` if that gives more access.
+pub(crate) fn without_new_access(new: &Spec, now: &Spec, state: &ClusterState) -> Spec {
+    combine(new, now, state, false)
+}
+
+fn combine(then: &Spec, now: &Spec, state: &ClusterState, is_restore: bool) -> Spec {
     let mut spec = then.clone();
     match (&mut spec, now) {
-        // Without a trusted proxy, rules see its address. So less trust can give access, too.
-        (Spec::Cluster(then), Spec::Cluster(now)) => Arc::make_mut(then).proxies.clone_from(&now.proxies),
-        (Spec::Org(then), Spec::Org(now)) => {
-            let org = Arc::make_mut(then);
-            org.second_factor |= now.second_factor;
-            org.device_authorities.retain(|authority| now.device_authorities.contains(authority));
-            org.session_limit_seconds = lower(org.session_limit_seconds, now.session_limit_seconds);
-        }
-        // Rights that were granted since remain, or a restore could remove the only administrator.
-        (Spec::User(then), Spec::User(now)) => {
-            let user = Arc::make_mut(then);
-            (user.administrator, user.memberships) = (now.administrator, now.memberships.clone());
-            (user.viewer, user.suspended) = (now.viewer, now.suspended);
-            // Another person can have the earlier address now. Without local credentials, passkeys would be deleted.
-            (user.email, user.local_credentials) = (now.email.clone(), now.local_credentials);
-        }
-        (Spec::Role(then), Spec::Role(now)) => Arc::make_mut(then).viewers &= now.viewers,
-        (Spec::ApiKey(then), Spec::ApiKey(now)) => {
-            let key = Arc::make_mut(then);
-            (key.read_only, key.user_id) = (now.read_only, now.user_id);
-        }
         (Spec::Site(then), Spec::Site(now)) => site(Arc::make_mut(then), now),
         (Spec::Resource(then), Spec::Resource(now)) => resource(Arc::make_mut(then), now, state),
         (Spec::Target(then), Spec::Target(now)) => target(Arc::make_mut(then), now),
@@ -56,25 +46,19 @@ pub(super) fn narrow(then: &Spec, now: &Spec, state: &ClusterState) -> Spec {
         }
         _ => {}
     }
-    spec
+    let mut json = spec.to_json();
+    spec.kind().shape().narrow(&mut json, &now.to_json(), is_restore);
+    Spec::from_json(spec.kind(), &json).unwrap_or_else(|_| now.clone())
 }
 
 fn account(mail: &MailSpec) -> (&str, Option<&String>) {
     (&mail.host, mail.credentials.as_ref().map(|credentials| &credentials.user))
 }
 
-/// Returns the lower limit. `None` is unlimited.
-fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
-    one.into_iter().chain(other).min()
-}
-
 fn site(site: &mut SiteSpec, now: &SiteSpec) {
-    site.enabled &= now.enabled;
-    let (then, current) = (&mut site.blueprints, &now.blueprints);
-    then.domains.retain(|domain| current.domains.iter().any(|allowed| domain.is_within(allowed)));
-    then.without_login &= current.without_login;
-    then.ports.retain(|port| current.ports.contains(port));
-    then.roles.retain(|role| current.roles.contains(role));
+    site.blueprints
+        .domains
+        .retain(|domain| now.blueprints.domains.iter().any(|allowed| domain.is_within(allowed)));
     match (&mut site.local, &now.local) {
         (None, _) => {}
         (Some(_), Some(current)) if current.is_empty() => {}
@@ -86,7 +70,6 @@ fn site(site: &mut SiteSpec, now: &SiteSpec) {
 }
 
 fn target(target: &mut TargetSpec, now: &TargetSpec) {
-    target.enabled &= now.enabled;
     // The current certificates say nothing about a server at another address.
     let is_same_server = (target.site_id, target.method, &target.ip, target.port)
         == (now.site_id, now.method, &now.ip, now.port);
@@ -101,7 +84,6 @@ fn target(target: &mut TargetSpec, now: &TargetSpec) {
 }
 
 fn resource(resource: &mut ResourceSpec, now: &ResourceSpec, state: &ClusterState) {
-    resource.enabled &= now.enabled;
     // A site gets back neither a resource that it has lost, nor the right to enable one.
     if resource.origin.is_some() && (now.origin.is_none() || !now.enabled) {
         resource.origin.clone_from(&now.origin);
@@ -149,11 +131,6 @@ fn port(port: &mut PortSpec, now: &PortSpec) {
 
 fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId) -> bool) {
     access.rules = rules::merge(&access.rules, &now.rules, now.public && !now.device);
-    access.device |= now.device;
-    access.isolated_grace_seconds = lower(access.isolated_grace_seconds, now.isolated_grace_seconds);
-    access.requests_per_minute = lower(access.requests_per_minute, now.requests_per_minute);
-    access.cluster_requests_per_minute =
-        lower(access.cluster_requests_per_minute, now.cluster_requests_per_minute);
     if access.public && !now.public {
         // Everyone had access, so all current methods remain.
         let AccessSpec { pin, password, basic, sign_in, guests, origins, .. } = now.clone();
@@ -180,8 +157,6 @@ fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId)
 
 fn users(then: &UsersSpec, now: &UsersSpec, is_member: impl Fn(&UserId) -> bool) -> UsersSpec {
     let mut users = then.clone();
-    users.members &= now.members;
-    users.second_factor |= now.second_factor;
     users.users.retain(|id| now.users.contains(id) || (now.members && is_member(id)));
     users.roles.retain(|id| now.roles.contains(id) || now.members);
     if then.members && !now.members {
@@ -206,17 +181,7 @@ fn provider(provider: &mut ProviderSpec, now: &ProviderSpec) {
     if (&provider.issuer, &provider.client_id) != (&now.issuer, &now.client_id) {
         return provider.clone_from(now);
     }
-    provider.client_secret.clone_from(&now.client_secret);
-    provider.roots.clone_from(&now.roots);
     provider.domains = common(&provider.domains, &now.domains, |list, domain| {
         list.contains(domain) || list.contains(ANY_DOMAIN)
     });
-    provider.org_id.take_if(|org| now.org_id.as_ref() != Some(org));
-    // Both are statements of trust in the provider.
-    provider.emails_verified &= now.emails_verified;
-    provider.second_factor &= now.second_factor;
-    provider.unverified_emails &= now.unverified_emails;
-    provider.check_seconds = provider.check_seconds.min(now.check_seconds);
-    provider.session_seconds = provider.session_seconds.min(now.session_seconds);
-    provider.roles.retain(|role| now.roles.contains(role));
 }

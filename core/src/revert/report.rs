@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Wanted, narrow::narrow, sealed};
+use super::{Wanted, is_replaced, sealed};
 use crate::{
     ClusterState, HostName, UserId,
     access::AccessKeyKind,
@@ -14,7 +14,7 @@ use crate::{
 const LISTED_MAX: usize = 1000;
 
 /// Returns the kind and the name of an object in one of two states.
-pub(super) fn name(key: &Key, one: &ClusterState, other: &ClusterState) -> String {
+pub(crate) fn name(key: &Key, one: &ClusterState, other: &ClusterState) -> String {
     let state = if one.spec(key).is_some() { one } else { other };
     let name = match key {
         Key::Resource(id) => state.resources().get(id).map(|resource| resource.host.to_string()),
@@ -66,22 +66,6 @@ pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
     listed(changed.chain(ended))
 }
 
-/// Returns the changes of existing objects that can give more access, and the identity providers that return.
-#[must_use]
-pub fn widened(now: &ClusterState, after: &ClusterState) -> Vec<String> {
-    let text = |change: SpecChange<'_>| {
-        let name = || name(change.key, after, now);
-        let narrowed = match (change.key, change.before) {
-            (Key::User(_) | Key::Mail, _) => return None,
-            (Key::Provider(_), None) => return Some(format!("people can sign in with {} again", name())),
-            (_, before) => narrow(change.after?, before?, now),
-        };
-        let fields = fields(SpecChange { before: Some(&narrowed), ..change }, now, after);
-        (!fields.is_empty()).then(|| format!("{} can give more access: {fields}", name()))
-    };
-    now.spec_changes(after).filter_map(text).collect()
-}
-
 /// Returns the wanted settings that the state `after` does not have. It also names the credentials of `then` that are missing
 /// in both `later` and `after`.
 pub(super) fn withheld(
@@ -95,6 +79,13 @@ pub(super) fn withheld(
         let name = || name(key, after, then);
         match (result, wanted.as_ref()) {
             (result, wanted) if result == wanted => None,
+            (_, Some(_)) if is_replaced(then, after, key) => {
+                let (own, holder) =
+                    (self::name(key, then, after), then.owner(key).map(|org| Key::Org(org.clone())));
+                let holder =
+                    holder.filter(|org| is_replaced(then, after, org)).unwrap_or_else(|| key.clone());
+                Some(format!("create {own}: {holder} was deleted, and another one has its ID now"))
+            }
             (None, _) | (_, None) if matches!(key, Key::Node(_)) => None,
             (None, _) => Some(format!("create {}", name())),
             (_, None) => Some(format!("delete {}", name())),

@@ -1,15 +1,16 @@
 //! Restores the settings of all objects, without the access that was withdrawn since.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Reseal, Reversal, RevertError, UNLIMITED, Wanted, credentials::Filter, narrow::narrow, prepare, report,
-    sealed,
+    Reseal, Reversal, RevertError, UNLIMITED, Wanted, credentials::Filter, is_replaced, narrow::narrow,
+    prepare, report, sealed,
 };
 use crate::{
     Body, Cause, ClusterState, Command, Fence, Revision, UserId, feature,
     legacy::Catalog,
     model::{Key, Spec},
+    openings::Opening,
     state::STAGED_PART_MAX,
 };
 
@@ -45,6 +46,8 @@ pub fn restore(
     let mut wanted = Wanted::new();
     for (key, spec) in &earlier {
         let spec = match (key, spec, current(now, key, spec.as_ref())) {
+            // The objects of a deleted organisation must not return to another one, and its objects stay.
+            _ if is_replaced(then, now, key) || is_replaced(now, then, key) => continue,
             // A deletion would end the links between accounts and the provider, which no restore could undo.
             (Key::Provider(_), None, _) | (Key::Provider(_), _, None) => continue,
             (Key::User(id), None, _) if stays(*id) => continue,
@@ -58,8 +61,15 @@ pub fn restore(
         };
         wanted.insert(key.clone(), spec);
     }
-    let allowed = Filter { now, wanted: &wanted, is_restore: true, reseal }.allowed();
-    let (batch, mut after) = prepare(now, then, &allowed, Some(then.revision()))?;
+    let mut allowed = Filter { now, wanted: &wanted, is_restore: true, reseal }.allowed();
+    let mut prepared = prepare(now, then, &allowed, Some(then.revision()))?;
+    // If a name can't stay, for example because its domain is deleted, the opening remains, and callers warn about it.
+    while keep_names(&mut allowed, now, &prepared.2, is_undone)
+        && let Ok(stricter) = prepare(now, then, &allowed, Some(then.revision()))
+    {
+        prepared = stricter;
+    }
+    let (batch, mut after, openings) = prepared;
     let bodies = if now.feature_level() >= feature::THIRD {
         batch.into_bodies()?
     } else {
@@ -68,7 +78,31 @@ pub fn restore(
         bodies
     };
     let (changes, withheld) = (report::changes(now, &after), report::withheld(&earlier, then, now, &after));
-    Ok(Reversal { bodies, after, changes, withheld })
+    Ok(Reversal { bodies, after, changes, withheld, openings })
+}
+
+/// Keeps the current host names of resources whose earlier ones would remove restrictions from a name. Returns whether there
+/// are any.
+fn keep_names(
+    wanted: &mut Wanted,
+    now: &ClusterState,
+    openings: &[Opening],
+    is_undone: impl Fn(&Key) -> bool,
+) -> bool {
+    let side_effects = openings.iter().filter(|opening| !opening.kind.is_direct());
+    let keys = side_effects.filter_map(|opening| Some([Key::Resource(opening.former?), opening.key.clone()]));
+    let mut has_changed = false;
+    for key in keys.flatten().filter(|key| !is_undone(key)) {
+        if let (Some(Some(Spec::Resource(spec))), Some(Spec::Resource(current))) =
+            (wanted.get_mut(&key), now.spec(&key))
+            && spec.full_domain != current.full_domain
+        {
+            let spec = Arc::make_mut(spec);
+            (spec.domain_id, spec.full_domain, has_changed) =
+                (current.domain_id, current.full_domain.clone(), true);
+        }
+    }
+    has_changed
 }
 
 /// Returns the current object that limits the access of an earlier one: the object itself, or a resource that has replaced it

@@ -4,7 +4,10 @@ use std::{fmt, sync::Arc};
 
 use serde_json::Value;
 
-use super::{Reseal, Reversal, RevertError, Wanted, credentials::Filter, prepare, report, sealed};
+use super::{
+    Reseal, Reversal, RevertError, Wanted, credentials::Filter, is_replaced, narrow::without_new_access,
+    prepare, report, sealed,
+};
 use crate::{
     ClusterState, Decision, Revision,
     model::{Key, Kind, Spec, ZoneSpec},
@@ -64,6 +67,9 @@ pub fn undo(
         {
             continue;
         }
+        if is_replaced(before, now, key) || is_replaced(after, now, key) {
+            return Err(conflict(key, String::new()));
+        }
         // A zone has settings only while one of them is set.
         let empty = (key.kind() == Kind::Zone).then(|| Spec::from(ZoneSpec::default()));
         let [old, new, current] = [before, after, now]
@@ -81,10 +87,10 @@ pub fn undo(
     let is_restore = after.decisions().since(before.revision()).iter().any(|decision| decision.is_restore());
     let mut wanted = earlier.clone();
     if !is_restore {
-        wanted.iter_mut().for_each(|(key, spec)| remove_withdrawn_rights(spec.as_mut(), now.spec(key)));
+        wanted.iter_mut().for_each(|(key, spec)| remove_withdrawn_rights(spec.as_mut(), key, now));
     }
     let allowed = Filter { now, wanted: &wanted, is_restore, reseal }.allowed();
-    let (batch, result) = prepare(now, before, &allowed, is_restore.then_some(before.revision()))?;
+    let (batch, result, openings) = prepare(now, before, &allowed, is_restore.then_some(before.revision()))?;
     // A deletion can remove what depends on the object, and a public resource loses its users.
     let changes_provider = allowed.keys().any(|key| key.kind() == Kind::Provider);
     for change in now.spec_changes(&result) {
@@ -100,7 +106,7 @@ pub fn undo(
     }
     let (changes, withheld) =
         (report::changes(now, &result), report::withheld(&earlier, before, after, &result));
-    Ok(Reversal { bodies: batch.into_bodies()?, after: result, changes, withheld })
+    Ok(Reversal { bodies: batch.into_bodies()?, after: result, changes, withheld, openings })
 }
 
 /// Returns the current settings without the change from `old` to `new`. The error is a field that has a third value now.
@@ -134,19 +140,15 @@ fn first_difference(one: Option<&Spec>, other: Option<&Spec>) -> String {
 }
 
 /// An undo can withdraw the rights of a user, but not grant any.
-fn remove_withdrawn_rights(wanted: Option<&mut Spec>, now: Option<&Spec>) {
-    let (user, now) = match (wanted, now) {
-        (Some(Spec::User(user)), Some(Spec::User(now))) => (Arc::make_mut(user), now),
-        (Some(Spec::Role(role)), Some(Spec::Role(now))) => return Arc::make_mut(role).viewers &= now.viewers,
-        _ => return,
+fn remove_withdrawn_rights(wanted: Option<&mut Spec>, key: &Key, now: &ClusterState) {
+    let (Kind::User | Kind::Role, Some(wanted), Some(current)) = (key.kind(), wanted, now.spec(key)) else {
+        return;
     };
-    user.administrator &= now.administrator;
-    user.viewer &= now.viewer;
-    user.local_credentials &= now.local_credentials;
-    user.suspended |= now.suspended;
-    user.memberships.retain(|org, roles| {
-        now.memberships.get(org).inspect(|current| roles.retain(|role| current.contains(role))).is_some()
-    });
+    let mut strict = without_new_access(wanted, current, now);
+    if let (Spec::User(strict), Spec::User(wanted)) = (&mut strict, &*wanted) {
+        Arc::make_mut(strict).email.clone_from(&wanted.email);
+    }
+    *wanted = strict;
 }
 
 /// Returns the latest change of a field after a revision, or else the latest change of its object.

@@ -213,6 +213,15 @@ impl ClusterState {
         ids.iter().filter_map(|id| self.resources.get(id)).collect()
     }
 
+    /// Returns the resources of an organisation, sorted by short name.
+    pub fn resources_of<'a>(&'a self, org: &'a Slug) -> impl Iterator<Item = &'a Resource> {
+        let lowest = "0".parse().ok().into_iter();
+        let from_first = lowest.flat_map(|name| self.index.nice_ids.range((org.clone(), name)..));
+        from_first
+            .take_while(move |((owner, _), _)| owner == org)
+            .filter_map(|(_, id)| self.resources.get(id))
+    }
+
     /// Returns the targets of a resource, sorted by ID.
     pub fn targets_of(&self, resource: ResourceId) -> impl Iterator<Item = &Target> {
         self.index.of_resource.range(of(resource)).filter_map(|(_, id)| self.targets.get(id))

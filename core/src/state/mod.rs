@@ -411,6 +411,12 @@ impl ClusterState {
         self.after(Body::Batch(Box::new(batch.clone())), actor)
     }
 
+    /// Returns the state at a later time, for the preview of a command that depends on it.
+    #[must_use]
+    pub fn at(&self, now: Timestamp) -> Self {
+        Self { time: self.time.max(now), ..self.clone() }
+    }
+
     /// Returns the state after a command of an actor, without proposing it.
     ///
     /// # Errors

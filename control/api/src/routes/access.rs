@@ -14,7 +14,7 @@ use pangolin_wire::{
 };
 
 pub(super) use super::access_warnings::warnings;
-use super::{access_people, access_rules};
+use super::{access_people, access_rules, access_warnings};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -80,10 +80,12 @@ pub(super) fn respond(
 ) -> Result<ApiResponse<ResourceAccess>, ApiFailure> {
     let resource = call.view_of(changed).resource(id)?;
     let mut access = render(call.view_of(changed), resource);
-    let mut opened = call.compare(changed).of_access(resource, named);
+    let mut opened = call.take_warnings(|opening| access_warnings::is_named(named, &opening.kind));
+    opened.extend(access_warnings::kept_credentials(&call.state, &changed.state, resource));
+    opened.extend(access_warnings::removes_nothing(call.state.access_of(id), named));
     // The other methods replace all settings.
     if call.request.method == http::Method::POST {
-        opened.extend(access_people::dropped(call.compare(changed), resource));
+        opened.extend(access_people::dropped(&call.state, &changed.state, resource));
     }
     // Earlier clients show only the warnings in the data.
     access.warnings.extend(opened.iter().cloned());

@@ -26,7 +26,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    widening,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -108,8 +107,9 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     }
     let response =
         ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), explanation);
-    Ok(response
-        .with_warnings(widening::unprotected_ports(&call.state, resource, |kind| kind == PortKind::Tls)))
+    Ok(response.with_warnings(super::access_warnings::unprotected_ports(&call.state, resource, |kind| {
+        kind == PortKind::Tls
+    })))
 }
 
 /// Adds the user to an explanation, and what the account lacks.

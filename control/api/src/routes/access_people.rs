@@ -8,7 +8,7 @@ use pangolin_core::{
 };
 use pangolin_wire::{NameList, SignInAccess};
 
-use crate::{view::View, widening::Change};
+use crate::view::View;
 
 fn role_names(state: &ClusterState, sign_in: &UsersSpec) -> Vec<String> {
     sign_in.roles.iter().filter_map(|id| Some(state.roles().get(id)?.name.clone())).collect()
@@ -76,7 +76,7 @@ pub(super) fn missing(state: &ClusterState, resource: &Resource, user: &User) ->
 }
 
 /// Warns that a resource that has become public has lost its users and guests.
-pub(super) fn dropped(Change { before, after }: Change<'_>, resource: &Resource) -> Option<String> {
+pub(super) fn dropped(before: &ClusterState, after: &ClusterState, resource: &Resource) -> Option<String> {
     let was = Some(before.access_of(resource.id)).filter(|_| after.access_of(resource.id).public)?;
     let mut lost: Vec<String> = was.guests.iter().map(|guest| format!("guest {guest}")).collect();
     if let Some(sign_in) = &was.sign_in {

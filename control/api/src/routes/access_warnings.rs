@@ -2,12 +2,18 @@
 
 use pangolin_core::{
     ClusterState,
-    access::{Action, ParsedRule, account::PlannedSignIn, rule_warnings},
+    access::{
+        Action, ParsedRule,
+        account::{PlannedSignIn, needs_second_factor},
+        rule_warnings, split_rule,
+    },
+    model::{AccessSpec, Key, traffic::PortKind},
+    openings::{self, Opening, OpeningKind, listed, one_factor_methods, shortened},
     record,
 };
+use pangolin_wire::{AccessMode, SetAccess};
 
 use super::pangolin;
-use crate::widening::{blocked_by_second_factor, unprotected_ports};
 
 /// Settings that probably have another effect than expected.
 pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec<String> {
@@ -77,4 +83,81 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
         )
     }));
     warnings
+}
+
+/// Warns about the open ports to which access settings do not apply. `is_meant` selects the ports.
+pub(super) fn unprotected_ports(
+    state: &ClusterState,
+    resource: &record::Resource,
+    is_meant: impl Fn(PortKind) -> bool,
+) -> Vec<String> {
+    openings::unprotected_ports(state, resource, is_meant).iter().map(ToString::to_string).collect()
+}
+
+/// Warns about settings that give no access, because a second factor is required.
+pub(super) fn blocked_by_second_factor(state: &ClusterState, resource: &record::Resource) -> Option<String> {
+    let access = Some(state.access_of(resource.id)).filter(|_| needs_second_factor(state, resource))?;
+    let (host, blocked) = (&resource.host, listed(one_factor_methods(access, access))?);
+    let advice = match access.sign_in.is_some() {
+        true => String::new(),
+        false => format!(". To give users access: pangolinctl access set {host} --sign-in"),
+    };
+    Some(format!("{host} requires a second factor, so these give no access: {blocked}{advice}"))
+}
+
+/// Names the access methods that don't work because an organisation or a resource requires a second factor.
+#[must_use]
+pub fn blocked_methods(state: &ClusterState) -> Vec<String> {
+    shortened(
+        state.resources().values().filter_map(|resource| blocked_by_second_factor(state, resource)).collect(),
+    )
+}
+
+/// Warns about the credentials that a public resource has kept, and that count now that it is protected.
+pub(super) fn kept_credentials(
+    before: &ClusterState,
+    after: &ClusterState,
+    resource: &record::Resource,
+) -> Option<String> {
+    let [was, is] = [before, after].map(|state| state.access_of(resource.id));
+    if is.public || !was.public {
+        return None;
+    }
+    let mut kept =
+        if needs_second_factor(after, resource) { Vec::new() } else { one_factor_methods(was, is) };
+    kept.extend(is.origins.iter().filter(|one| was.origins.contains(one)).map(|one| format!("origin {one}")));
+    let keys = after.accesses().keys.iter().filter(|(_, key)| key.resource == resource.id);
+    let keys = keys.filter(|(_, key)| key.until.is_none_or(|until| until > after.time()));
+    kept.extend(keys.map(|(id, _)| format!("access key {id}")));
+    let (key, host) = (Key::Resource(resource.id), Some(resource.host.clone()));
+    (!kept.is_empty())
+        .then(|| Opening { key, host, former: None, kind: OpeningKind::Methods(kept) }.to_string())
+}
+
+/// Warns about users and rules that a request removes, but that did not exist: the intended ones might still give access.
+pub(super) fn removes_nothing(was: &AccessSpec, named: &SetAccess) -> Vec<String> {
+    let users = named.basic.iter().filter(|(user, hash)| hash.is_none() && !was.basic.contains_key(*user));
+    let known = listed(was.basic.keys()).unwrap_or_else(|| "none".to_owned());
+    let users = users
+        .map(|(user, _)| format!("nothing was removed for the Basic user {user:?}; the users are: {known}"));
+    let exists =
+        |number: u32| was.rules.iter().any(|rule| split_rule(rule).is_ok_and(|(known, ..)| known == number));
+    let rules = named.rules.iter().filter(|(number, rule)| rule.is_none() && !exists(**number));
+    let rules =
+        rules.map(|(number, _)| format!("nothing was removed for rule {number}, which does not exist"));
+    users.chain(rules).collect()
+}
+
+/// Returns whether a request for access settings asks for an opening. Clients of version 0.2 switch off the second factor
+/// without being asked, so that never counts as named.
+pub(super) fn is_named(named: &SetAccess, kind: &OpeningKind) -> bool {
+    match kind {
+        OpeningKind::Public => named.access == Some(AccessMode::Public),
+        OpeningKind::Rule(rule) => matches!(named.rules.get(&rule.priority), Some(None)),
+        OpeningKind::Device => named.device.is_some(),
+        OpeningKind::Rate(_) => named.requests_per_minute.is_some(),
+        OpeningKind::ClusterRate(_) => named.cluster_requests_per_minute.is_some(),
+        OpeningKind::Grace(_) => named.isolated_grace_seconds.is_some(),
+        other => other.is_direct(),
+    }
 }

@@ -28,8 +28,8 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    routes::access_warnings::blocked_by_second_factor,
     settings::assign,
-    widening::blocked_by_second_factor,
 };
 
 /// Lifetime of a one-time link: a day is enough to read a message, and short enough for one that is forgotten.
@@ -154,10 +154,12 @@ async fn propose(call: &Call, change: AccountChange) -> Result<AppliedChange, Ap
 async fn show_rules(call: CallTo<GetOrgSignIn>) -> Reply<GetOrgSignIn> {
     let GetOrgSignIn(org) = call.path();
     let message = format!("sign-in requirements of {org}");
-    let own = call.state.resources().values().filter(|resource| resource.org == org);
-    let warnings: Vec<_> =
-        own.filter_map(|resource| blocked_by_second_factor(&call.state, resource)).collect();
+    let warnings = blocked_methods(&call.state, &org);
     Ok(ApiResponse::new(call.state.revision(), message, render(&call.state, &org)).with_warnings(warnings))
+}
+
+fn blocked_methods(state: &ClusterState, org: &Slug) -> Vec<String> {
+    state.resources_of(org).filter_map(|resource| blocked_by_second_factor(state, resource)).collect()
 }
 
 async fn set_rules(call: CallTo<PostOrgSignIn>) -> Reply<PostOrgSignIn> {
@@ -174,7 +176,7 @@ async fn set_rules(call: CallTo<PostOrgSignIn>) -> Reply<PostOrgSignIn> {
     };
     let changed = call.set(Key::Org(org.clone()), change).await?;
     let message = format!("sign-in requirements of {org} changed");
-    let warnings = call.compare(&changed).of_org(&org);
+    let warnings = blocked_methods(&changed.state, &org);
     Ok(ApiResponse::new(changed.revision, message, render(&changed.state, &org)).with_warnings(warnings))
 }
 

@@ -1,6 +1,12 @@
 //! Backups, restore and undo, and the recovery key.
 
-use pangolin_core::{Cause, Revision, feature};
+use std::collections::BTreeSet;
+
+use pangolin_core::{
+    Cause, Revision, feature,
+    model::Kind,
+    openings::{Opening, OpeningKind, judge, shortened},
+};
 use pangolin_raft::ProposeError;
 use pangolin_wire::{
     BackupList, BackupSummary, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, Code,
@@ -17,13 +23,14 @@ use crate::{
     call_to::{CallTo, Reply},
     confirmation::wait_for_postgres,
     failure::ApiFailure,
+    judging,
     response::ApiResponse,
     route_table::Routes,
+    settings::without_blocking,
     traffic::{
         has_edge,
         messages::{TrafficQuery, TrafficReply},
     },
-    widening::{Change, shortened},
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -78,7 +85,8 @@ async fn restore(call: CallTo<PostRestore>) -> Reply<PostRestore> {
         None => "the catalog was already restored by an earlier attempt of this request".to_owned(),
     };
     let after = call.latest().await;
-    let warnings = Change { before: &call.state, after: &after }.of_restore();
+    let (before, later) = (call.state.clone(), after.clone());
+    let warnings = without_blocking(move || Ok(warnings(judge(&before, &later).openings))).await?;
     Ok(ApiResponse::new(after.revision(), message, restored).with_warnings(warnings))
 }
 
@@ -139,11 +147,22 @@ async fn prepare_undo(
 }
 
 fn effect(at: Revision, message: String, prepared: PreparedReversal) -> ApiResponse<RevertedChanges> {
-    let PreparedReversal { revision, now, reversal } = prepared;
-    let warnings = Change { before: &now, after: &reversal.after }.of_restore();
+    let PreparedReversal { revision, reversal, .. } = prepared;
+    let warnings = warnings(reversal.openings);
     let effect =
         RevertedChanges { revision: Some(revision), changes: reversal.changes, withheld: reversal.withheld };
     ApiResponse::new(at, message, effect).with_warnings(warnings)
+}
+
+/// These requests name nothing. But users and sites return without rights and credentials, and a name includes its targets.
+fn warnings(openings: Vec<Opening>) -> Vec<String> {
+    let published = openings.iter().filter(|opening| matches!(opening.kind, OpeningKind::Published { .. }));
+    let published: BTreeSet<_> = published.map(|opening| opening.host.clone()).collect();
+    judging::warnings(openings, |opening| match opening.kind {
+        OpeningKind::Created(_) => matches!(opening.key.kind(), Kind::User | Kind::Site),
+        OpeningKind::Target(_) => published.contains(&opening.host),
+        _ => false,
+    })
 }
 
 async fn new_key(call: CallTo<PostRecoveryKey>) -> Reply<PostRecoveryKey> {

@@ -1,7 +1,7 @@
 //! Domains.
 
 use pangolin_core::{
-    DomainId, Object,
+    ClusterState, DomainId, Object,
     model::{DomainSpec, Key},
     plan::served_below,
     record,
@@ -12,6 +12,7 @@ use pangolin_wire::{
 };
 
 use crate::{
+    call::AppliedChange,
     call_to::{CallTo, Reply},
     response::ApiResponse,
     route_table::Routes,
@@ -64,7 +65,7 @@ async fn show(call: CallTo<GetDomain>) -> Reply<GetDomain> {
 async fn remove(call: CallTo<DeleteDomain>) -> Reply<DeleteDomain> {
     let DeleteDomain(id) = call.path();
     let changed = call.delete(Key::Domain(id)).await?;
-    let warning = call.compare(&changed).deleted_record_sets(changed.revision);
+    let warning = deleted_record_sets(&call.state, &changed);
     Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")).with_warnings(warning))
 }
 
@@ -75,4 +76,14 @@ fn render(domain: &record::Domain) -> Domain {
         base_domain: domain.name.clone(),
         created_at: domain.created_at.into(),
     }
+}
+
+/// Warns about record sets that a request has deleted without naming them.
+pub(super) fn deleted_record_sets(before: &ClusterState, changed: &AppliedChange) -> Option<String> {
+    let changes = before.spec_changes(&changed.state);
+    let count =
+        changes.filter(|change| matches!(change.key, Key::RecordSet(..)) && change.after.is_none()).count();
+    let revision = changed.revision;
+    (count > 0)
+        .then(|| format!("deleted record sets: {count}. To get them back: pangolinctl undo {revision}"))
 }

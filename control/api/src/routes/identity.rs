@@ -100,7 +100,7 @@ async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
     let changed = call.replace(&key, |state| Ok(Some(merge(&call, &wanted, state)?.into()))).await?;
     let provider = render(&changed.state, id, &provider);
     let response = ApiResponse::new(changed.revision, format!("identity provider {id} set"), provider);
-    Ok(response.with_warnings(call.compare(&changed).of_provider(id).into_iter().chain(warnings)))
+    Ok(response.with_warnings(warnings))
 }
 
 /// Returns the provider with the new settings. Others keep their value, or the default.

@@ -54,6 +54,7 @@ use std::sync::Arc;
 use pangolin_raft::Cluster;
 
 pub(crate) use self::access::now;
+pub use self::access_warnings::blocked_methods;
 pub(crate) use self::what_if::Forecasts;
 use crate::{
     call::App,

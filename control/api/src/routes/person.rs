@@ -84,7 +84,7 @@ fn shared_secrets(state: &ClusterState, id: UserId) -> Option<String> {
         let access = state.access_of(resource.id);
         !access.public && (access.pin.is_some() || access.password.is_some() || !access.basic.is_empty())
     });
-    let hosts = crate::widening::listed(shared.map(|resource| &resource.host))?;
+    let hosts = pangolin_core::openings::listed(shared.map(|resource| &resource.host))?;
     Some(format!(
         "these applications also accept a PIN or a password that people share: {hosts}. If {} knows it, replace it with \
          `pangolinctl access set`",

@@ -97,10 +97,7 @@ fn created(call: &Call, changed: &AppliedChange) -> Result<ApiResponse<Resource>
     })?;
     let resource = render(&changed.state, call.view_of(changed).resource(id)?);
     let message = format!("resource {} created with id {id}", resource.full_domain);
-    let warning = call.compare(changed).of_name(&resource.full_domain);
-    Ok(ApiResponse::new(changed.revision, message, resource)
-        .with_warnings(warning)
-        .with_more_warnings(changed.port_warnings.clone()))
+    Ok(ApiResponse::new(changed.revision, message, resource))
 }
 
 /// The domain and the full name of a new resource.
@@ -198,19 +195,14 @@ async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     };
     let changed = call.update(Key::Resource(id), change).await?;
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
-    let warning = call.compare(&changed).of_name(&resource.full_domain);
     let response = ApiResponse::new(changed.revision, format!("resource {id} updated"), resource);
-    if more.is_some() {
-        return Ok(response.with_warnings(settings::warnings(&call, &changed, id)));
-    }
-    Ok(response.with_warnings(warning).with_more_warnings(changed.port_warnings))
+    Ok(response.with_warnings(settings::warnings(&call, &changed, id)))
 }
 
 async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
     let DeleteResource(id) = call.path();
     let changed = call.delete(Key::Resource(id)).await?;
-    let warning = call.state.resources().get(&id).and_then(|old| call.compare(&changed).of_name(&old.host));
-    Ok(ApiResponse::without_data(changed.revision, format!("resource {id} deleted")).with_warnings(warning))
+    Ok(ApiResponse::without_data(changed.revision, format!("resource {id} deleted")))
 }
 
 /// Viewers don't get the values of header fields, which often are credentials for the target.

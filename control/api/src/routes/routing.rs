@@ -20,7 +20,6 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
     settings::assign,
-    widening,
 };
 
 /// Browsers cache permanent redirects, including those that were a mistake.
@@ -113,8 +112,7 @@ async fn remove_proxy(call: CallTo<PostProxyRemove>) -> Reply<PostProxyRemove> {
     let change = |cluster: &mut ClusterSpec| cluster.proxies.remove(&network).map(drop).ok_or_else(missing);
     let changed = call.update(Key::Cluster, change).await?;
     let message = format!("proxies in {network} are no longer trusted");
-    let response = proxies(&changed.state, changed.revision, &message)?;
-    Ok(response.with_warnings(widening::of_untrusted_proxy(&changed.state)))
+    proxies(&changed.state, changed.revision, &message)
 }
 
 fn proxies(

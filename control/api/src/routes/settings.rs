@@ -1,20 +1,21 @@
 //! All settings of a site, a resource or a target, as their types describe them.
 
-use std::collections::BTreeSet;
-
 use pangolin_core::{
     ResourceId,
-    model::{Key, OfKind, ResourceSpec, Spec},
+    model::{Key, OfKind, Spec},
 };
 use pangolin_wire::{
-    SetAccess, SettingsChange, SettingsOf,
+    SettingsChange, SettingsOf,
     endpoints::{
         GetResourceSettings, GetSiteSettings, GetTargetSettings, PostResourceSettings, PostSiteSettings,
         PostTargetSettings,
     },
 };
 
-use super::access;
+use super::{
+    access,
+    access_warnings::{kept_credentials, unprotected_ports},
+};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -97,26 +98,14 @@ fn check_users(call: &Call, before: &Spec, after: &Spec) -> Result<(), ApiFailur
     Ok(())
 }
 
-/// Warns about everything that a change of a resource has opened.
+/// Warns about changed access settings and ports that probably have another effect than expected.
 pub(super) fn warnings(call: &Call, changed: &AppliedChange, id: ResourceId) -> Vec<String> {
-    let (compared, key) = (call.compare(changed), Key::Resource(id));
-    let resource = changed.state.resources().get(&id);
-    let (Some(resource), Some(before), Some(after)) =
-        (resource, call.state.get::<ResourceSpec>(&key), changed.state.get::<ResourceSpec>(&key))
-    else {
-        return Vec::new();
-    };
-    let mut warnings = compared.of_access(resource, &SetAccess::default());
-    warnings
-        .extend(compared.of_name(&before.full_domain).filter(|_| before.full_domain != after.full_domain));
-    let ports: BTreeSet<_> = before.ports.keys().chain(after.ports.keys()).collect();
-    let ports = ports.into_iter().filter(|name| before.ports.get(name) != after.ports.get(name));
-    warnings.extend(ports.flat_map(|name| compared.of_port(resource, name.0)));
-    if before.access != after.access {
-        warnings.extend(access::warnings(&changed.state, resource));
+    let (before, after) = (&*call.state, &*changed.state);
+    let Some(resource) = after.resources().get(&id) else { return Vec::new() };
+    if before.access_of(id) == after.access_of(id) {
+        return unprotected_ports(after, resource, |port| {
+            before.port_spec(id, port) != after.port_spec(id, port)
+        });
     }
-    warnings.extend(changed.port_warnings.clone());
-    let mut seen = BTreeSet::new();
-    warnings.retain(|warning| seen.insert(warning.clone()));
-    warnings
+    kept_credentials(before, after, resource).into_iter().chain(access::warnings(after, resource)).collect()
 }

@@ -13,7 +13,7 @@ use pangolin_wire::{
     endpoints::{GetPorts, PostBalancing, PostPort, PostPortClose, PostSiteLocal, PostTargetShare, PutPort},
 };
 
-use super::{resource, site, target};
+use super::{access_warnings::unprotected_ports, resource, site, target};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
@@ -95,8 +95,7 @@ async fn open(call: CallTo<PutPort>) -> Reply<PutPort> {
     let resource = call.view_of(&changed).resource(id)?;
     let port = render(&changed.state, resource, kind, &rules);
     let response = ApiResponse::new(changed.revision, opened_message(resource, kind), port);
-    let warnings = call.compare(&changed).of_port(resource, kind);
-    let response = response.with_warnings(warnings).with_more_warnings(changed.port_warnings.clone());
+    let response = response.with_warnings(unprotected_ports(&changed.state, resource, |open| open == kind));
     Ok(response.with_more_warnings(closed_warnings(&call, id, kind)))
 }
 
@@ -167,7 +166,7 @@ async fn update(call: CallTo<PostPort>) -> Reply<PostPort> {
     let rules = changed.state.port_spec(id, kind).ok_or_else(|| not_open(id, kind))?.rules(kind);
     let port = render(&changed.state, resource, kind, &rules);
     let response = ApiResponse::new(changed.revision, format!("{kind} of {} updated", resource.host), port);
-    Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
+    Ok(response.with_warnings(unprotected_ports(&changed.state, resource, |open| open == kind)))
 }
 
 fn opened_message(resource: &record::Resource, kind: PortKind) -> String {
@@ -186,13 +185,10 @@ fn opened_message(resource: &record::Resource, kind: PortKind) -> String {
 
 async fn close(call: CallTo<PostPortClose>) -> Reply<PostPortClose> {
     let PostPortClose(id) = call.path();
-    let resource = call.view().resource(id)?;
     let ClosePort { port } = call.body()?;
     let kind = kind(&port)?;
     let changed = change_port(&call, id, kind, |before| before.map(|_| None)).await?;
-    let response =
-        ApiResponse::without_data(changed.revision, format!("port {kind} of resource {id} closed"));
-    Ok(response.with_warnings(call.compare(&changed).of_port(resource, kind)))
+    Ok(ApiResponse::without_data(changed.revision, format!("port {kind} of resource {id} closed")))
 }
 
 /// Targets of such a site can be on any host that the nodes can reach, including their own loopback. So this requires

@@ -1,8 +1,9 @@
 //! Users, and their membership in organisations.
 
 use pangolin_core::{
-    ClusterState, Object, UserId,
+    ClusterState, Object, Slug, UserId,
     model::{Key, UserSpec},
+    openings::listed,
     record,
 };
 use pangolin_wire::{
@@ -98,10 +99,7 @@ async fn update(call: CallTo<PostUser>) -> Reply<PostUser> {
         )),
         _ => person::lost_local_credentials(&call.state, state, id),
     };
-    let earlier = &call.view().user(id)?.email;
-    let freed = (state.is_suspended(id) && earlier != email)
-        .then(|| format!("the suspension no longer covers {earlier}: anyone who reads its mail can be a guest of applications that accept it"));
-    Ok(respond(&call, &changed, id, "updated")?.with_warnings(local.into_iter().chain(freed)))
+    Ok(respond(&call, &changed, id, "updated")?.with_warnings(local))
 }
 
 async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
@@ -135,13 +133,25 @@ async fn set_roles(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {
     Ok(respond(&call, &changed, user, "updated")?.with_warnings(warning))
 }
 
+/// Warns about the applications that a user can still use after leaving their organisation.
+fn remaining_access(state: &ClusterState, org: &Slug, user: UserId) -> Option<String> {
+    let is_named = |id| state.access_of(id).sign_in.as_ref().is_some_and(|named| named.users.contains(&user));
+    let hosts =
+        state.resources_of(org).filter(|resource| is_named(resource.id)).map(|resource| &resource.host);
+    let (hosts, email) = (listed(hosts)?, &state.users().get(&user)?.email);
+    Some(format!(
+        "{email} still has access to these applications, which name the user: {hosts}. To end it, replace their users with \
+         `pangolinctl access set`, or run `pangolinctl user suspend`"
+    ))
+}
+
 async fn remove_member(call: CallTo<DeleteOrgUser>) -> Reply<DeleteOrgUser> {
     let DeleteOrgUser(org, user) = call.path();
     call.check_removal(|view| view.org(&org).map(drop))?;
     let message = format!("user {user} removed from org {org}");
     let changed =
         call.set(Key::User(user), |user: &mut UserSpec| drop(user.memberships.remove(&org))).await?;
-    let warning = crate::widening::of_former_member(&changed.state, &org, user);
+    let warning = remaining_access(&changed.state, &org, user);
     Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
 }
 

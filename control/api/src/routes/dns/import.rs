@@ -16,6 +16,7 @@ use crate::{
     call_to::{CallTo, Reply},
     failure::{ApiFailure, CHANGED},
     response::ApiResponse,
+    routes::domain::deleted_record_sets,
     settings::without_blocking,
     zones::ZoneRecords,
 };
@@ -58,7 +59,7 @@ pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport
         _ => format!("{record_sets} record sets imported into {zone}"),
     };
     let imported = ImportedRecords { record_sets, skipped, warnings };
-    let warning = call.compare(&changed).deleted_record_sets(changed.revision);
+    let warning = deleted_record_sets(&call.state, &changed);
     Ok(ApiResponse::new(changed.revision, message, imported).with_warnings(warning.filter(|_| replace)))
 }
 
@@ -81,8 +82,9 @@ async fn import_at_once(
     let mut request = call.request_id();
     loop {
         let (zone, sets) = (zone.clone(), sets.clone());
-        let batch = without_blocking(move || batch(&state, (&zone, replace), sets)).await?;
-        match call.propose_batch_as(request, batch).await {
+        let base = state.clone();
+        let batch = without_blocking(move || batch(&base, (&zone, replace), sets)).await?;
+        match call.propose_batch_as(request, state, batch).await {
             Err(failure) if failure.reason == Some(CHANGED) && request.serial < ATTEMPTS_MAX => {
                 request.serial += 1
             }

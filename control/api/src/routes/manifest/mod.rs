@@ -8,6 +8,7 @@ use pangolin_core::{
     ClusterState, Slug,
     manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
     model::{Batch, Kind},
+    openings::{Opening, OpeningKind, judge, shortened},
     record::Digest,
     why::{Actors, decision::Decision},
 };
@@ -24,10 +25,11 @@ use crate::{
     call::{Call, Freshness, catch_up},
     call_to::{CallTo, Reply},
     failure::{ApiFailure, CHANGED},
+    judging,
     response::ApiResponse,
     route_table::Routes,
+    settings::without_blocking,
     tags,
-    widening::Change,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -190,17 +192,25 @@ impl Request<'_> {
                 ApiResponse::new(state.revision(), message, applied(false, tag, Vec::new())).with_tag(tag)
             );
         }
-        let unchecked = self.call.check_new_ports(state, &after, self.is_dry_run).await?;
-        let widened = Change { before: state, after: &after }.of_restore();
         let actors = Actors::of(state);
         let changes = changes.into_iter().map(|change| self.render(&actors, change)).collect();
-        let response = if self.is_dry_run {
-            let message = format!("manifest {}: nothing was changed, because this is a dry run", self.name);
-            ApiResponse::new(state.revision(), message, applied(true, tag, changes)).with_tag(tag)
-        } else {
-            self.commit(batch, changes).await?
+        // A file names its new objects and targets. But it can be older than a restriction, and remove it unnoticed.
+        let is_named = |opening: &Opening| {
+            opening.kind.is_direct() && !matches!(opening.kind, OpeningKind::Settings(..))
         };
-        Ok(response.with_warnings(widened.into_iter().chain(warnings).chain(unchecked)))
+        if !self.is_dry_run {
+            let response = self.commit(batch, changes).await?;
+            return Ok(response
+                .with_more_warnings([self.call.take_warnings(is_named), shortened(warnings)].concat()));
+        }
+        let unchecked = self.call.check_new_ports(state, &after, true).await?;
+        let before = state.clone();
+        let opened =
+            without_blocking(move || Ok(judging::warnings(judge(&before, &after).openings, is_named)))
+                .await?;
+        let message = format!("manifest {}: nothing was changed, because this is a dry run", self.name);
+        let response = ApiResponse::new(state.revision(), message, applied(true, tag, changes)).with_tag(tag);
+        Ok(response.with_more_warnings([opened, shortened(warnings), unchecked].concat()))
     }
 
     /// Proposes the batch. A repeated request gets the outcome of its first attempt instead.

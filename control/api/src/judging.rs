@@ -1,0 +1,106 @@
+//! The consequences of what a change opens: a session needs a recent sign-in, and the response has warnings.
+//!
+//! Every proposal of a route passes here, so routes need no code for it. By default, a request names the new values that it
+//! contains, and gets a warning for lost restrictions and side effects. A route that knows better calls
+//! [`Call::take_warnings`].
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use pangolin_core::{
+    Body, ClusterState,
+    model::Batch,
+    openings::{Judgement, Opening, judge, shortened},
+};
+
+use crate::{call::Call, failure::ApiFailure, permission, routes::now, settings::without_blocking};
+
+/// Most operations of a batch that is judged on a thread that also serves visitors.
+const INLINE_MAX: usize = 16;
+
+/// What was found about the changes of a request, and is not yet in its response.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) openings: Vec<Opening>,
+    /// Warnings about nodes that have not checked the ports that the change opens.
+    pub(crate) unchecked_ports: Vec<String>,
+}
+
+/// The findings of a request. Its handler adds to them, and its response gets them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedFindings(Arc<Mutex<Findings>>);
+
+impl SharedFindings {
+    fn lock(&self) -> MutexGuard<'_, Findings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds the findings about a change that was made.
+    pub(crate) fn add(&self, Findings { openings, unchecked_ports }: Findings) {
+        let mut all = self.lock();
+        all.openings.extend(openings);
+        all.unchecked_ports.extend(unchecked_ports);
+    }
+
+    /// Returns all warnings of a response. `own` are those of the route.
+    pub(crate) fn with(&self, own: Vec<String>) -> Vec<String> {
+        let Findings { openings, unchecked_ports } = std::mem::take(&mut *self.lock());
+        let mut all = warnings(openings, |opening| opening.kind.is_direct());
+        for warning in own.into_iter().chain(unchecked_ports) {
+            if !all.contains(&warning) {
+                all.push(warning);
+            }
+        }
+        all
+    }
+}
+
+/// Returns the texts of the openings that a request has not named. Side effects are first, because long lists are shortened.
+pub(crate) fn warnings(mut openings: Vec<Opening>, is_named: impl Fn(&Opening) -> bool) -> Vec<String> {
+    openings.retain(|opening| !is_named(opening));
+    openings.sort_by_key(|opening| opening.kind.is_direct());
+    let mut texts: Vec<String> = openings.iter().map(ToString::to_string).collect();
+    texts.dedup();
+    shortened(texts)
+}
+
+impl Call {
+    /// Judges a batch before it is proposed, and makes it conditional on what the judge has read.
+    pub(crate) async fn judge_batch(
+        &self,
+        state: Arc<ClusterState>,
+        mut batch: Batch,
+    ) -> Result<(Batch, Findings), ApiFailure> {
+        let (before, actor, is_long) = (state.clone(), self.actor(), batch.operations.len() > INLINE_MAX);
+        let preview = move || {
+            let after = before.preview(&batch, actor)?;
+            let judgement = judge(&before, &after);
+            judgement.add_conditions(&before, &mut batch);
+            Ok((batch, after, judgement))
+        };
+        let (batch, after, judgement) = if is_long { without_blocking(preview).await? } else { preview()? };
+        self.check_sign_in(&judgement)?;
+        let unchecked_ports = self.check_new_ports(&state, &after, false).await?;
+        Ok((batch, Findings { openings: judgement.openings, unchecked_ports }))
+    }
+
+    /// Judges another command. It can only open what it contains, so this matters only for sessions.
+    pub(crate) fn judge_command(&self, body: &Body) -> Result<(), ApiFailure> {
+        if permission::is_recent(self) {
+            return Ok(());
+        }
+        let before = self.app.cluster.state().at(now());
+        self.check_sign_in(&judge(&before, &before.after(body.clone(), self.actor())?))
+    }
+
+    fn check_sign_in(&self, judgement: &Judgement) -> Result<(), ApiFailure> {
+        match judgement.openings.is_empty() || permission::is_recent(self) {
+            true => Ok(()),
+            false => Err(permission::needs_recent_sign_in("this change gives access, so it")),
+        }
+    }
+
+    /// Returns the warnings about the changes so far, for a route that knows what its request has named.
+    pub(crate) fn take_warnings(&self, is_named: impl Fn(&Opening) -> bool) -> Vec<String> {
+        warnings(std::mem::take(&mut self.findings.lock().openings), is_named)
+    }
+}
