@@ -13,9 +13,10 @@ use pangolin_core::{
     access::{Access, Basic, Location, RequestFacts, RequestKind, Session, account::roles_in, check_access},
     cluster::keyring::{KeyringChange, Rewrapped},
     feature,
-    model::{Batch, Key, Kind, ResourceSpec, SiteSpec, UserSpec, ZoneSpec},
+    model::{Batch, Form, Key, Kind, ResourceSpec, Restore, Shape, SiteSpec, UserSpec, ZoneSpec},
+    openings::{OpeningKind, judge},
     record::{Digest, NodeSpec, Sealed},
-    revert::{Reversal, RevertError, restore, undo, widened},
+    revert::{Reversal, RevertError, restore, undo},
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -148,6 +149,74 @@ fn a_restore_can_be_undone_with_the_credentials_that_it_removed() {
     );
 }
 
+/// Returns the fields that need a decision for restores: those of the object, and those inside stricter ones.
+fn decisions(prefix: &str, shape: &'static Shape) -> Vec<(String, &'static Shape)> {
+    let fields = match &shape.form {
+        Form::Object(fields) => fields,
+        Form::Map(entry) => return decisions(prefix, entry),
+        _ => return Vec::new(),
+    };
+    let with_inner = |(name, field): (&String, &'static Shape)| {
+        let (path, is_open) =
+            (format!("{prefix}{name}"), field.restore == Some(Restore::Stricter) && field.stricter.is_none());
+        let inner = if is_open { decisions(&format!("{path}."), field) } else { Vec::new() };
+        [(path, field)].into_iter().chain(inner)
+    };
+    fields.iter().flat_map(with_inner).collect()
+}
+
+#[test]
+fn every_field_has_a_decision_for_restores() {
+    let fields: Vec<_> =
+        Kind::ALL.iter().flat_map(|kind| decisions(&format!("{} ", kind.as_str()), kind.shape())).collect();
+    assert!(fields.iter().any(|(path, _)| path == "resource access.signIn.members"));
+    let missing: Vec<_> =
+        fields.iter().filter(|(_, field)| field.restore.is_none()).map(|(path, _)| path).collect();
+    assert!(missing.is_empty(), "add x-restore to these fields, see model/restore.rs: {missing:?}");
+}
+
+#[test]
+fn an_object_that_reuses_an_id_is_another_object() {
+    let (full, org) = (full_cluster(), Key::Org(slug("full")));
+    let empty = without_objects(&full, None);
+    let mut now = empty.clone();
+    let mut batch = Batch::default();
+    put(&mut batch, &now, &org, &json!({ "name": "Another customer" }));
+    let created = command(now.time().0 + 1000, Body::Batch(Box::new(batch)));
+    now.apply(now.revision().index + 1, &created).into_result().expect("accepted");
+
+    let (state, withheld) = restored(&now, &full);
+    let of_org = |state: &ClusterState| {
+        let own = state.specs().iter().filter(|(key, _)| state.owner(key) == Some(&slug("full")));
+        own.map(|(key, spec)| (key.clone(), spec.clone())).collect::<Vec<_>>()
+    };
+    assert_eq!(of_org(&state), of_org(&now));
+    let expected = "create resource wiki.full.example: org full was deleted, and another one has its ID now";
+    assert!(withheld.iter().any(|text| text == expected), "{withheld:?}");
+    assert!(matches!(undo(&now, &full, &empty, &|_| None), Err(RevertError::Conflict(_))));
+}
+
+#[test]
+fn a_change_is_refused_if_an_object_that_the_judge_has_read_changes_first() {
+    let full = full_cluster();
+    let (wiki, wildcard) = (find(&full, Kind::Resource, "wiki"), Key::Resource(ResourceId(900)));
+    let domain = full.get::<ResourceSpec>(&wiki).expect("there").domain_id;
+    let spec = json!({ "orgId": "full", "name": "All", "domainId": domain, "fullDomain": "*.full.example" });
+    let (before, mut batch) = (edited(&full, &[(&wildcard, spec)]), Batch::default());
+    batch.delete(&before, wiki.clone());
+    let judgement = judge(&before, &edited(&before, &[(&wiki, Value::Null)]));
+    assert!(
+        matches!(judgement.openings[..], [ref only] if matches!(only.kind, OpeningKind::Taken { is_public: false, .. }))
+    );
+    judgement.add_conditions(&before, &mut batch);
+
+    let unrelated = find(&full, Kind::Resource, "open");
+    commit(&mut edited(&before, &[(&unrelated, json!({ "name": "Other" }))]), batch.clone())
+        .expect("accepted");
+    commit(&mut edited(&before, &[(&wildcard, json!({ "access": { "public": true } }))]), batch)
+        .expect_err("a conflict");
+}
+
 #[test]
 fn withdrawn_access_stays_withdrawn() {
     let full = full_cluster();
@@ -161,8 +230,12 @@ fn withdrawn_access_stays_withdrawn() {
     let then = edited(&full, &[(&wiki, on), (&site, all_nodes), (&org, no_factor), (&target, unverified)]);
     let then = edited(&then, &[(&open, json!({ "compression": false }))]);
     let port = |change: Value| json!({ "ports": { "2053/udp": change } });
+    let mut covered = Vec::new();
     for (key, change) in [
         (&wiki, json!({ "enabled": false })),
+        (&site, json!({ "blueprints": { "domains": [] } })),
+        (&Key::Mail, json!({ "oauth": { "refreshToken": null } })),
+        (&target, json!({ "tlsVerify": true, "tlsServerName": "other.example" })),
         (&wiki, json!({ "access": { "pin": null, "password": null, "basic": { "ci": null } } })),
         (&wiki, json!({ "access": { "signIn": null, "guests": [], "origins": [] } })),
         (&wiki, json!({ "access": { "signIn": { "members": false, "users": [], "roles": [] } } })),
@@ -194,8 +267,38 @@ fn withdrawn_access_stays_withdrawn() {
         assert_eq!(withheld.len(), 1, "{change}: {withheld:?}");
         // An undo gives the access again, and reports it.
         let undone = undo(&now, &then, &now, &|_| None).expect("prepared");
-        assert_eq!(widened(&now, &undone.after).len(), usize::from(*key != user), "{change}");
+        let kinds = undone.openings.iter().map(|opening| &opening.kind);
+        let reported =
+            kinds.filter(|kind| matches!(kind, OpeningKind::Settings(..) | OpeningKind::Created(_)));
+        assert_eq!(
+            reported.count(),
+            usize::from(![Kind::User, Kind::Role, Kind::Mail, Kind::AlertChannel].contains(&key.kind())),
+            "{change}"
+        );
+        let changes =
+            then.spec(key).zip(now.spec(key)).into_iter().flat_map(|(old, new)| old.changes_to(new));
+        covered.extend(changes.map(|change| format!("{} {}", key.kind().as_str(), change.path.join("."))));
     }
+    // Requests can't set these secrets directly.
+    let replaced = json!(Sealed { content: vec![9], ..sealed() });
+    for (key, field) in [(Key::Mail, "/credentials/password"), (Key::AlertChannel(slug("hook")), "/webhook")]
+    {
+        let (mut now, mut json, mut batch) =
+            (then.clone(), then.spec(&key).expect("there").to_json(), Batch::default());
+        *json.pointer_mut(field).expect("a field") = replaced.clone();
+        put(&mut batch, &now, &key, &json);
+        commit(&mut now, batch).expect("accepted");
+        assert_eq!(differences(&restored(&now, &then).0, &now), [""; 0], "{key}");
+        covered.extend(differences(&then, &now));
+    }
+    // A field that is marked as stricter, but has no simple order, needs a function. These cases show that it has one.
+    let fields = Kind::ALL.iter().flat_map(|kind| decisions(&format!("{} ", kind.as_str()), kind.shape()));
+    let own =
+        fields.filter(|(_, field)| field.restore == Some(Restore::Stricter) && field.stricter.is_none());
+    let is_covered = |path: &str| covered.iter().any(|one| one.replace(".2053/udp", "").starts_with(path));
+    // The tests of zones and of blueprints have these.
+    let missing: Vec<_> = own.map(|(path, _)| path).filter(|path| !is_covered(path)).collect();
+    assert_eq!(missing, ["zone signingKey", "resource origin"], "add a case for each new field");
     // A port tls that stays excludes the earlier compression.
     let compressed = edited(&then, &[(&open, json!({ "compression": true }))]);
     let tls = json!({ "compression": false, "ports": { "tls": { "allow": ["192.0.2.0/24"] } } });
@@ -456,7 +559,7 @@ fn a_restore_admits_no_request_that_is_refused_now() {
             let opened = before.iter().zip(after).position(|(before, after)| after && !before);
             prop_assert_eq!(opened, None, "{:?}", state.spec(&wiki));
         }
-        prop_assert_eq!(widened(&now, &state), [""; 0]);
+        prop_assert_eq!(judge(&now, &state).openings, []);
         prop_assert_eq!(withheld.is_empty(), state.specs() == then.specs());
     });
 }

@@ -1,8 +1,8 @@
 //! `pangolinctl` as a process, against the API of a real one-node cluster.
 
 mod access;
-#[path = "../../../../control/api/tests/rest/no_backups.rs"]
-mod no_backups;
+#[path = "../../../../control/api/tests/rest/backups.rs"]
+mod backups;
 #[path = "../../../../control/api/tests/rest/no_dns.rs"]
 mod no_dns;
 #[path = "../../../../control/api/tests/rest/no_keyring.rs"]

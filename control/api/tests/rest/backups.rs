@@ -1,19 +1,62 @@
-//! The node in these tests has no backups, and returns errors. `tests/recovery.rs` tests real ones.
+//! The node in these tests writes no backups, but can return to the states that a test has recorded. `tests/recovery.rs` tests
+//! real backups.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, BackupPort, PreparedReversal};
-use pangolin_core::{Body, Cause, RequestId};
+use pangolin_core::{Body, Cause, ClusterState, Fence, RequestId, Revision, revert};
+use pangolin_raft::{Cluster, Proposal};
 use pangolin_wire::{
     ActiveRecoveryKey, Backup, BackupList, Code, NewRecoveryKey, Pagination, RestoredCatalog, VerifiedBackups,
 };
 
-pub(crate) struct NoBackups;
-
-fn none<T: Send + 'static>() -> BoxFuture<'static, Result<T, ApiFailure>> {
-    Box::pin(async { Err(ApiFailure::new(Code::NotFound, "this node makes no backups")) })
+#[derive(Clone)]
+pub(crate) struct RecordedStates {
+    cluster: Cluster,
+    states: Arc<Mutex<Vec<Arc<ClusterState>>>>,
 }
 
-impl BackupPort for NoBackups {
+impl RecordedStates {
+    pub(crate) fn new(cluster: Cluster) -> Self {
+        Self { cluster, states: Arc::default() }
+    }
+
+    pub(crate) fn record(&self) {
+        self.states.lock().expect("no panic").push(self.cluster.state());
+    }
+
+    pub(crate) fn revisions(&self) -> Vec<Revision> {
+        self.states.lock().expect("no panic").iter().map(|state| state.revision()).collect()
+    }
+
+    /// Prepares the restore of a recorded state, or the undo of the changes since the one before it.
+    fn prepare(&self, at: &str, is_undo: bool) -> Result<PreparedReversal, ApiFailure> {
+        let (states, now) = (self.states.lock().expect("no panic"), self.cluster.state());
+        let position =
+            states.iter().position(|state| state.revision().to_string() == at).ok_or_else(missing)?;
+        let (before, then) = (&states[position.saturating_sub(1)], &states[position]);
+        let reversal = match is_undo {
+            true => revert::undo(&now, before, then, &|_| None),
+            false => revert::restore(&now, then, None, &|_| None),
+        };
+        let reversal = reversal.map_err(|error| ApiFailure::new(Code::Conflict, error.to_string()))?;
+        Ok(PreparedReversal { revision: then.revision(), now, reversal })
+    }
+}
+
+fn missing() -> ApiFailure {
+    ApiFailure::new(Code::NotFound, "this node makes no backups")
+}
+
+fn none<T: Send + 'static>() -> BoxFuture<'static, Result<T, ApiFailure>> {
+    Box::pin(async { Err(missing()) })
+}
+
+impl BackupPort for RecordedStates {
     fn list(&self) -> BoxFuture<'_, Result<BackupList, ApiFailure>> {
         Box::pin(async {
             let pagination = Pagination::default();
@@ -31,28 +74,50 @@ impl BackupPort for NoBackups {
 
     fn restore(
         &self,
-        _at: Option<String>,
-        _cause: Cause,
-        _request: RequestId,
+        at: Option<String>,
+        cause: Cause,
+        request: RequestId,
     ) -> BoxFuture<'_, Result<RestoredCatalog, ApiFailure>> {
-        none()
+        Box::pin(async move {
+            let PreparedReversal { revision, reversal, .. } = self.prepare_restore(at).await?;
+            self.undo(reversal.bodies, cause, request).await?;
+            Ok(RestoredCatalog {
+                from: Some(revision),
+                time: None,
+                resources: reversal.after.resources().len(),
+                sites_without_credentials: Vec::new(),
+                users_with_fewer_rights: Vec::new(),
+                undo: None,
+                changes: reversal.changes,
+                withheld: reversal.withheld,
+            })
+        })
     }
 
-    fn prepare_restore(&self, _at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
-        none()
+    fn prepare_restore(&self, at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
+        Box::pin(async move { self.prepare(&at.unwrap_or_default(), false) })
     }
 
-    fn prepare_undo(&self, _revision: String) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
-        none()
+    fn prepare_undo(&self, revision: String) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
+        Box::pin(async move { self.prepare(&revision, true) })
     }
 
     fn undo(
         &self,
-        _bodies: Vec<Body>,
-        _cause: Cause,
-        _request: RequestId,
+        bodies: Vec<Body>,
+        cause: Cause,
+        request: RequestId,
     ) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        none()
+        Box::pin(async move {
+            let [body] = bodies.try_into().expect("one command");
+            let committed = self
+                .cluster
+                .propose(Proposal { request: Some(request), cause, fence: Fence::None, body })
+                .await?;
+            committed.outcome.into_result()?;
+            self.cluster.wait_applied(committed.revision, Duration::from_secs(10)).await.expect("applied");
+            Ok(())
+        })
     }
 
     fn inactive_recovery_key(&self) -> Result<NewRecoveryKey, ApiFailure> {

@@ -2,6 +2,7 @@
 
 mod access;
 mod alerts;
+mod backups;
 mod callers;
 mod catalog;
 mod certificates;
@@ -12,11 +13,11 @@ mod fields;
 mod identity;
 mod levels;
 mod manifests;
-mod no_backups;
 mod no_dns;
 mod no_keyring;
 mod one_node;
 mod openapi;
+mod openings;
 mod pangolin;
 mod permissions;
 mod protocol;

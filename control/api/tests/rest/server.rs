@@ -35,7 +35,7 @@ use tokio::{
 };
 
 use crate::{
-    no_backups::NoBackups, no_dns::NoDns, no_keyring::NoKeyring,
+    backups::RecordedStates, no_dns::NoDns, no_keyring::NoKeyring,
     unchecked_certificates::UncheckedCertificates, unchecked_identity::UncheckedIdentity,
 };
 
@@ -43,6 +43,7 @@ use crate::{
 pub(crate) struct Server {
     pub(crate) api: Api,
     pub(crate) cluster: Cluster,
+    pub(crate) backups: RecordedStates,
     /// The write requests that were recorded.
     pub(crate) writes: Writes,
     /// The local socket: anyone who can open it is an operator. It is in the directory of the server.
@@ -78,7 +79,8 @@ impl Server {
         let mut tasks = JoinSet::new();
         let cluster = crate::one_node::cluster(&dir.path().join("node"), level, &mut tasks).await;
         let writes = Writes::default();
-        let node = OneNode { cluster: cluster.clone(), writes: writes.clone() };
+        let backups = RecordedStates::new(cluster.clone());
+        let node = OneNode { cluster: cluster.clone(), backups: backups.clone(), writes: writes.clone() };
         let api = Api::new(cluster.clone(), Arc::new(node));
         let (socket, bearer) = (dir.path().join("operator.sock"), dir.path().join("bearer.sock"));
         for (path, credentials) in
@@ -109,7 +111,7 @@ impl Server {
                 });
             }
         });
-        Self { api, cluster, writes, socket, tls, ca, bearer, _tasks: tasks, _dir: dir }
+        Self { api, cluster, backups, writes, socket, tls, ca, bearer, _tasks: tasks, _dir: dir }
     }
 
     /// A client with the rights of an operator.
@@ -217,6 +219,7 @@ pub(crate) fn proposal(body: Body) -> Proposal {
 /// The node of the API, as far as the tests need it.
 struct OneNode {
     cluster: Cluster,
+    backups: RecordedStates,
     writes: Writes,
 }
 
@@ -371,7 +374,7 @@ impl NodePort for OneNode {
     }
 
     fn backups(&self) -> &dyn BackupPort {
-        &NoBackups
+        &self.backups
     }
 
     fn dns(&self) -> &dyn DnsPort {

@@ -284,3 +284,72 @@ async fn explanations_include_the_organisation_and_the_port_tls() {
     let found = send(&server, ("GET", &explain), Value::Null, &["not protected"]).await;
     assert_eq!((&found["result"], &found["reason"]), (&json!("deny"), &json!("second factor required")));
 }
+
+#[tokio::test]
+async fn an_old_session_can_close_but_not_open_whatever_the_route() {
+    let (server, resource) = start().await;
+    let (state, lab) = (server.cluster.state(), server.administrators_of("lab").await);
+    let (site, target) =
+        (state.sites().keys().next().expect("a site"), state.targets().keys().next().expect("a target"));
+    let session =
+        server.sign_in(server.user("ada", json!({ "memberships": { "lab": [lab] } })).await, 2, 16).await;
+    let blueprints = json!({ "blueprints": { "domains": ["lab.example.org"] } });
+    for (line, body, opens) in [
+        ("PUT /org/lab/resource".to_owned(), json!({ "fullDomain": "new.lab.example.org" }), true),
+        (format!("PUT {resource}/target"), json!({ "siteId": site, "ip": "10.0.0.9", "port": 80 }), true),
+        (format!("POST /target/{target}"), json!({ "port": 81 }), true),
+        (format!("PUT {resource}/port"), json!({ "port": "tls" }), true),
+        (format!("POST /site/{site}/settings"), blueprints, true),
+        (format!("POST /target/{target}"), json!({ "weight": 2 }), false),
+        (format!("POST {resource}"), json!({ "name": "App", "enabled": false }), false),
+        (format!("POST {resource}"), json!({ "enabled": true }), true),
+        (format!("POST /site/{site}"), json!({ "enabled": false }), false),
+        (format!("DELETE {resource}"), Value::Null, false),
+    ] {
+        let response = session.call(&server, &line, body).await;
+        assert_eq!(response.status.is_success(), !opens, "{line}: {}", response.body);
+        assert_eq!(response.body["reason"] == "needs_sign_in", opens, "{line}: {}", response.body);
+    }
+}
+
+#[tokio::test]
+async fn a_rename_names_the_former_host_for_every_writer() {
+    let (server, _) = start().await;
+    send(&server, ("PUT", "/org/lab/resource"), json!({ "fullDomain": "*.lab.example.org" }), &[]).await;
+    let apply = async |query: &str, name: &str, expected: &[&str]| {
+        let resources =
+            json!({ "hr": { "host": format!("{name}.lab.example.org"), "access": { "sign_in": {} } } });
+        let document = json!({ "version": 1, "manifest": "m", "org": "lab", "resources": resources });
+        send(&server, ("PUT", &format!("/org/lab/manifest/m{query}")), document, expected).await;
+        server.backups.record();
+        server.cluster.state().revision().to_string()
+    };
+    let first = apply("", "hr", &[]).await;
+    apply("?dryRun=true", "people", &["hr.lab.example.org is now public"]).await;
+    let renamed = apply("", "people", &["hr.lab.example.org is now public"]).await;
+
+    let restored = send(&server, ("POST", "/cluster/restore"), json!({ "at": first }), &[]).await;
+    assert!(
+        restored["withheld"].to_string().contains("fullDomain people.lab.example.org -> hr."),
+        "{restored}"
+    );
+    let warnings = ["people.lab.example.org is now public", "hr.lab.example.org is now published"];
+    send(&server, ("POST", "/cluster/undo"), json!({ "revision": renamed }), &warnings).await;
+}
+
+#[tokio::test]
+async fn a_restore_does_not_give_a_key_the_rights_of_an_earlier_one_with_its_id() {
+    let (server, _) = start().await;
+    let id =
+        server.ok("PUT /api-key", json!({ "name": "deploy", "scope": "cluster" })).await["apiKeyId"].take();
+    server.backups.record();
+    let at = server.cluster.state().revision().to_string();
+    server.ok(&format!("DELETE /api-key/{}", id.as_str().expect("an ID")), Value::Null).await;
+    let key =
+        server.key(json!({ "scope": { "org": "lab" }, "apiKeyId": id, "secret": "a".repeat(48) })).await;
+    let rights = key.ok(&server, "GET /whoami", Value::Null).await;
+
+    let restored = server.ok("POST /cluster/restore", json!({ "at": at })).await;
+    assert!(restored["withheld"].to_string().contains("another one has its ID now"), "{restored}");
+    assert_eq!(key.ok(&server, "GET /whoami", Value::Null).await, rights);
+}

@@ -1,0 +1,127 @@
+//! Asks which visitors reach which names and ports. It reads the plan of the edge, and knows nothing about the judge.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use pangolin_core::{
+    ClusterState, HostName, NodeId, ResourceId, Timestamp,
+    access::{
+        Access, AccessPolicy, Basic, Location, Pass, RequestFacts, RequestKind, Session, account::roles_in,
+        check_access,
+    },
+    model::traffic::PortKind,
+    plan::{EdgePlan, Route},
+};
+
+pub(super) const DOMAIN: &str = "lab.example.org";
+/// Only a wildcard can serve the last name.
+const NAMES: [&str; 4] = ["app", "b", "c", "other"];
+const VISITORS: [&str; 10] =
+    ["anyone", "pin", "password", "basic", "link", "guest bob", "ada 1", "ada 2", "bob 1", "bob 2"];
+/// The address of each client, and whether it comes through the proxy.
+const CLIENTS: [([u8; 4], bool); 3] =
+    [([192, 0, 2, 1], false), ([198, 51, 100, 1], false), ([192, 0, 2, 1], true)];
+const PROXY: [u8; 4] = [10, 0, 0, 1];
+
+/// One attempt of a visitor.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Visit {
+    /// A host name, or a port.
+    pub(super) place: String,
+    /// What the visitor knows, or the user with the number of factors.
+    pub(super) visitor: &'static str,
+    client: usize,
+    path: &'static str,
+}
+
+/// Returns the visits that reach a target, with its resource.
+pub(super) fn reached(state: &ClusterState) -> BTreeMap<Visit, ResourceId> {
+    let (plan, mut found) = (pangolin_core::plan(state, NodeId(1)).edge, BTreeMap::new());
+    let is_trusted = !state.cluster_spec().expect("a cluster").proxies.is_empty();
+    for (client, (address, is_proxied)) in CLIENTS.into_iter().enumerate() {
+        let peer = IpAddr::from(if is_proxied { PROXY } else { address });
+        for port in plan.ports.iter().filter(|port| port.kind != PortKind::Tls) {
+            if port.rules.admits(peer) && !port.route.targets.is_empty() {
+                found.insert(
+                    Visit { place: port.kind.to_string(), visitor: "anyone", client, path: "" },
+                    port.route.resource,
+                );
+            }
+        }
+        for name in NAMES {
+            let host: HostName = format!("{name}.{DOMAIN}").parse().expect("a name");
+            for (visitor, path) in
+                VISITORS.into_iter().flat_map(|visitor| [(visitor, "/"), (visitor, "/admin")])
+            {
+                let visit = Visit { place: host.to_string(), visitor, client, path };
+                let address = if is_trusted { address.into() } else { peer };
+                let route = route(&plan, &host, peer, |route| admits(state, route, &host, &visit, address));
+                found.extend(
+                    route.filter(|route| !route.targets.is_empty()).map(|route| (visit, route.resource)),
+                );
+            }
+        }
+    }
+    found
+}
+
+/// Returns the route of a request that is not refused. Middlewares refuse everyone.
+fn route<'a>(
+    plan: &'a EdgePlan,
+    host: &HostName,
+    peer: IpAddr,
+    admits: impl Fn(&Route) -> bool,
+) -> Option<&'a Route> {
+    let wildcard: HostName = format!("*.{DOMAIN}").parse().expect("a name");
+    for name in [host, &wildcard] {
+        if let Some(port) = plan.ports.iter().find(|port| port.kind == PortKind::Tls && port.host == *name) {
+            return port.rules.admits(peer).then_some(&port.route);
+        }
+        if let Some(route) = plan.routes.get(name) {
+            return (!plan.middlewares.contains_key(&route.resource) && admits(route)).then_some(route);
+        }
+    }
+    None
+}
+
+fn admits(state: &ClusterState, route: &Route, host: &HostName, visit: &Visit, client: IpAddr) -> bool {
+    let Some(access) = &route.access else { return true };
+    let policy: AccessPolicy = access.policy().expect("valid rules");
+    let is = |visitor: &str| visit.visitor == visitor;
+    let (name, factors) = visit.visitor.split_once(' ').unwrap_or_default();
+    let user =
+        state.user_with_email(&format!("{name}@example.com")).filter(|user| !state.is_suspended(user.id));
+    let roles = user.map(|user| roles_in(state, user, &"lab".parse().expect("a name"))).unwrap_or_default();
+    let guest = "bob@example.com";
+    let is_locked_out = state.user_with_email(guest).is_some_and(|user| state.is_suspended(user.id));
+    let request = RequestFacts {
+        now: Timestamp(1),
+        host,
+        method: "GET",
+        method_override: None,
+        path: visit.path,
+        client,
+        place: Location::default(),
+        kind: RequestKind::Page,
+        origin: None,
+        cross_origin: false,
+        session: user.map(|user| Session::Open {
+            user: &user.email,
+            roles: &roles,
+            factors: factors.parse().expect("a number"),
+            until: Timestamp(9),
+            idle: std::time::Duration::ZERO,
+        }),
+        pin: policy.pin.filter(|_| is("pin")),
+        password: policy.password.filter(|_| is("password")),
+        basic: (is("basic") && policy.basic).then_some(Basic::Correct),
+        mail: (is("guest bob") && !is_locked_out).then_some(guest),
+        link: (is("link") && !access.keys.is_empty()).then_some(Pass::Known { until: None, has_uses: true }),
+        token: None,
+        personal_token: None,
+        token_in_basic: false,
+        device: None,
+        failures: 0,
+        isolated: std::time::Duration::ZERO,
+    };
+    matches!(check_access(&policy, &request).access, Access::Allow(_))
+}

@@ -1,0 +1,147 @@
+//! The requests of the property test, what each one names, and the routes that it leaves out.
+
+/// The access that a request asks for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Named {
+    Nothing,
+    /// That of the visitors who begin with one of these texts, at the resource in the path.
+    Visitors(&'static [&'static str]),
+    /// Everything at the resource in the path, or at that of the target in the path.
+    Resource,
+    /// Everything at the resources that are new, or have a new target or name.
+    New,
+    /// That of the user in the path.
+    User,
+    /// That of the visitors who begin with one of these texts, everywhere.
+    Everywhere(&'static [&'static str]),
+    /// Everything at the resources with a target in the site.
+    Site,
+}
+
+use Named::{Everywhere, New, Nothing, Resource, Site, User, Visitors};
+
+const USERS: &[&str] = &["ada", "bob"];
+
+/// A route, its body, and what it names. `v1` sends it below `/v1`. Words with `$` get random values.
+pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
+    ("PutResource", r#"{"fullDomain": "$HOST"}"#, New),
+    ("PutResource", r#"{"fullDomain": "$HOST", "access": "protected"}"#, New),
+    ("PutApplication", r#"{"fullDomain": "$HOST", "public": true, "target": $TARGET}"#, New),
+    ("PutApplication", r#"{"fullDomain": "$HOST", "members": true, "target": $TARGET}"#, New),
+    ("PutApplication", r#"{"fullDomain": "$HOST", "pin": "123456", "target": $TARGET}"#, New),
+    ("PostResource", r#"{"enabled": true}"#, Resource),
+    ("PostResource", r#"{"enabled": false}"#, Nothing),
+    ("PostResource", r#"{"middlewares": ["deny@file"]}"#, Nothing),
+    ("PostResource", r#"{"middlewares": []}"#, Resource),
+    ("PostResource v1", r#"{"sso": true}"#, Visitors(USERS)),
+    ("PostResource v1", r#"{"sso": false}"#, Nothing),
+    ("PostResource v1", r#"{"subdomain": "c"}"#, New),
+    ("PostResource v1", r#"{"applyRules": false}"#, Resource),
+    ("PostResourceSettings", r#"{"fullDomain": "$HOST"}"#, New),
+    ("PostResourceSettings", r#"{"access": null}"#, Nothing),
+    ("PostResourceSettings", r#"{"ports": null}"#, Nothing),
+    ("DeleteResource", "", Nothing),
+    ("PutTarget", "$TARGET", Resource),
+    ("PutTarget", r#"{"siteId": $SITE, "ip": "10.0.0.6", "port": 22, "method": "tcp"}"#, Resource),
+    ("PostTarget", r#"{"enabled": $BOOL}"#, Resource),
+    ("PostTargetSettings", r#"{"port": 81}"#, Nothing),
+    ("DeleteTarget", "", Nothing),
+    ("PutAccess", r#"{"pin": "123456"}"#, Visitors(&["pin"])),
+    ("PutAccess", r#"{"signIn": {"members": true, "secondFactor": $BOOL}}"#, Visitors(USERS)),
+    ("PostAccess", r#"{"access": "public"}"#, Resource),
+    ("PostAccess", r#"{"pin": "123456"}"#, Visitors(&["pin"])),
+    ("PostAccess", r#"{"signIn": {"roleIds": [$ROLE], "secondFactor": true}}"#, Visitors(USERS)),
+    ("PostAccess", r#"{"signIn": null}"#, Nothing),
+    ("PostAccess", r#"{"guests": ["*@example.com"]}"#, Visitors(&["guest"])),
+    ("PostAccess", r#"{"device": $BOOL}"#, Resource),
+    ("PostAccess", r#"{"rules": {"10": "deny path /admin"}}"#, Nothing),
+    ("PostAccess", r#"{"rules": {"10": "deny net 192.0.2.0/24"}}"#, Nothing),
+    ("PostAccess", r#"{"rules": {"5": "pass path /admin", "20": "allow net 198.51.100.0/24"}}"#, Resource),
+    ("PostAccess", r#"{"rules": {"10": null}}"#, Resource),
+    ("DeleteAccess", "", Resource),
+    ("PutAccessKey", r#"{"kind": "link"}"#, Visitors(&["link"])),
+    ("PostResourcePin v1", r#"{"pincode": null}"#, Nothing),
+    ("PostResourcePassword v1", r#"{"password": "correct horse"}"#, Visitors(&["password"])),
+    ("PostResourcePassword v1", r#"{"password": null}"#, Nothing),
+    ("PostResourceBasic v1", r#"{"user": "ci", "password": "correct horse"}"#, Visitors(&["basic"])),
+    ("PostResourceBasic v1", r#"{"user": null, "password": null}"#, Nothing),
+    (
+        "PutResourceRule v1",
+        r#"{"action": "DROP", "match": "PATH", "value": "/admin", "priority": 10}"#,
+        Nothing,
+    ),
+    ("PostResourceRule v1", r#"{"enabled": false}"#, Resource),
+    ("DeleteResourceRule v1", "", Resource),
+    ("PostResourceRoles v1", r#"{"roleIds": []}"#, Nothing),
+    ("PostResourceRoleAdd v1", r#"{"roleId": $ROLE}"#, Visitors(USERS)),
+    ("PostResourceRoleRemove v1", r#"{"roleId": $ROLE}"#, Nothing),
+    ("PostResourceUsers v1", r#"{"userIds": []}"#, Nothing),
+    ("PostResourceUserAdd v1", r#"{"userId": "$USER"}"#, Visitors(USERS)),
+    ("PostResourceUserRemove v1", r#"{"userId": "$USER"}"#, Nothing),
+    ("PostResourceGuests v1", r#"{"emails": []}"#, Nothing),
+    ("PostResourceGuestAdd v1", r#"{"email": "bob@example.com"}"#, Visitors(&["guest"])),
+    ("PostResourceGuestRemove v1", r#"{"email": "bob@example.com"}"#, Nothing),
+    ("PutPort", r#"{"port": "$PORT"}"#, Resource),
+    ("PutPort", r#"{"port": "$PORT", "allow": ["192.0.2.0/24"]}"#, Resource),
+    ("PostPort", r#"{"port": "$PORT", "deny": ["198.51.100.0/24"]}"#, Nothing),
+    ("PostPortClose", r#"{"port": "$PORT"}"#, Nothing),
+    ("PostSite", r#"{"enabled": $BOOL}"#, Site),
+    ("PostSite", r#"{"enabled": true}"#, Site),
+    (
+        "PostSiteSettings",
+        r#"{"blueprints": {"withoutLogin": $BOOL, "domains": ["lab.example.org"]}}"#,
+        Nothing,
+    ),
+    ("PostSiteLocal", r#"{"nodes": null}"#, Nothing),
+    ("PutSite", r#"{"name": "Other"}"#, Nothing),
+    ("DeleteSite v1", "", Nothing),
+    ("PostOrgSignIn", r#"{"secondFactor": true}"#, Nothing),
+    ("PostOrgSignIn", r#"{"secondFactor": false}"#, Everywhere(USERS)),
+    ("PutRole", r#"{"name": "staff"}"#, Nothing),
+    ("DeleteRole", "", Nothing),
+    ("PutUser", r#"{"email": "ada@example.com", "name": "Ada"}"#, Nothing),
+    (
+        "PutImportedUser",
+        r#"{"email": "bob@example.com", "name": "Bob", "memberships": {"lab": []}}"#,
+        Everywhere(&["bob"]),
+    ),
+    ("PostUser", r#"{"administrator": $BOOL}"#, User),
+    ("PostUser", r#"{"email": "eve@example.com"}"#, Nothing),
+    ("PostOrgUser", r#"{"roleIds": [$ROLE]}"#, User),
+    ("DeleteOrgUser", "", Nothing),
+    ("PostUserSuspend", "", Nothing),
+    ("PostUserResume", "", User),
+    ("DeleteUser", "", Nothing),
+    ("PostProxy", r#"{"network": "10.0.0.0/24", "source": "x-forwarded-for"}"#, Everywhere(&[""])),
+    ("PostProxyRemove", r#"{"network": "10.0.0.0/24"}"#, Nothing),
+    // An import of an installation is a manifest, too.
+    ("PutManifest", "$MANIFEST", New),
+    ("PutManifest", "$MANIFEST", New),
+    ("PutManifest", "$MANIFEST", New),
+    ("DeleteManifest", "", Nothing),
+    ("PostUndo", r#"{"revision": "$REVISION"}"#, Nothing),
+    ("PostUndo", r#"{"revision": "$REVISION"}"#, Nothing),
+    ("PostUndo", r#"{"revision": "$REVISION"}"#, Nothing),
+    ("PostRestore", r#"{"at": "$REVISION"}"#, Nothing),
+    ("PostRestore", r#"{"at": "$REVISION"}"#, Nothing),
+];
+
+/// These routes only create, replace or show the credential or right that they name, and always need a recent sign-in.
+pub(super) const CREDENTIALS: &str = "
+    PutApiKey PostRole PutUserLink PutAdministratorLink PutUserToken PutDevice PutDeviceAuthorities DeleteSecondFactor
+    DeleteUserCredential PutIdentityProvider PutMailServer PostSiteSecret PutInvitation PutProvisioningKey PutToken
+    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow";
+
+/// These routes can't give a visitor access to a name or a port.
+pub(super) const OPEN_NOTHING: &str = "
+    PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding
+    PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PostMaintenance PostTargetShare
+    DeleteAccessKey DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
+    DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest
+    PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PutPostgres DeletePostgres PutValkey DeleteValkey
+    PutCertificate DeleteCertificate PostCertificateRenew PostCertificateRevoke PutIssuer DeleteIssuer PostIssuerAccountKey
+    PutRecord PostRecord PostRecordRemove PostZoneImport PutSigning DeleteSigning PutRollover PostRollover PostRegion
+    PostNearestNode PostAutopilot PostLeave PostDisband PostLeaderTransfer PostUpgrade PostNode DeleteNode PostNodePromote
+    PostNodeCapacity PutNodeService PutBackup PostBackupsVerify PostRestorePreview PostUndoPreview PostKeyringRotate
+    PostKeyringRetire PostReplaceAuthority PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause
+    PostDatabaseResume PostDatabaseRebuild PostDatabaseRelease PostDatabaseSettings";
