@@ -7,7 +7,9 @@ use crate::{
     id::{ResourceId, SiteId},
     model::{BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, PortName, ResourceSpec},
     name::{HostName, Slug},
-    plan::{is_restricted, is_withheld},
+    openings::{Opening, OpeningKind},
+    plan::{is_restricted, serving_resource},
+    state::ClusterState,
 };
 
 impl BlueprintNeeds {
@@ -51,9 +53,7 @@ impl<'a> Planner<'a> {
         let (Some(host), old) = (&needs.host, self.replaced(name, &needs)) else { return Ok(()) };
         match old {
             Some((_, spec)) if spec.full_domain == *host => {}
-            Some((id, spec)) => {
-                self.check_move(id, spec, host, allowed).and_then(|()| self.check_name(host))?
-            }
+            Some((_, spec)) => self.check_move(spec, host).and_then(|()| self.check_name(host))?,
             None => self.check_name(host)?,
         }
         // Clients reach a port under any name, so another name must not free it from its restrictions.
@@ -100,23 +100,13 @@ impl<'a> Planner<'a> {
     }
 
     /// Checks that a resource can leave its host name.
-    fn check_move(
-        &self,
-        id: ResourceId,
-        spec: &ResourceSpec,
-        new: &HostName,
-        allowed: &BlueprintSpec,
-    ) -> Result<()> {
+    fn check_move(&self, spec: &ResourceSpec, new: &HostName) -> Result<()> {
         let old = &spec.full_domain;
-        let is_withheld =
-            || self.state.resources().get(&id).is_some_and(|resource| is_withheld(self.state, resource));
         let reason = if !spec.middlewares.is_empty() {
             "the resource has middlewares: restore full-domain, or ask an administrator of the cluster to change the host name"
                 .to_owned()
         } else if self.state.restriction(&spec.org_id, old).is_some() {
             format!("an operator has restricted it: {}", lift(old))
-        } else if !allowed.without_login && spec.ports.is_empty() && is_withheld() {
-            format!("a wildcard would serve {old} without its protection: use a new key for the new name")
         } else {
             return Ok(());
         };
@@ -141,21 +131,44 @@ impl<'a> Planner<'a> {
                 ));
             }
         }
-        // A name with its own restrictions gets them, and an existing restricted resource keeps its name from a wildcard.
-        let is_kept = |name: &HostName| {
-            state.resource_at(name).is_some_and(|one| one.enabled || is_restricted(state, one.id))
-        };
         let all = state.restrictions_of(org);
-        let mut others = all.keys().filter(|other| *other != host);
-        match others.find(|other| {
-            (other.covers(host) && !all.contains_key(host)) || (host.covers(other) && !is_kept(other))
-        }) {
-            Some(other) => Err(format!(
-                "an operator has restricted {other}, which overlaps with {host}: {}",
-                lift(other)
+        match all.keys().find(|wildcard| wildcard.covers(host) && !all.contains_key(host)) {
+            Some(wildcard) => Err(format!(
+                "an operator has restricted {wildcard}, which includes {host}: {}",
+                lift(wildcard)
             )),
             None => Ok(()),
         }
+    }
+
+    /// Returns the resource to refuse for an opening, and the reason. The site's own resources have passed [`Self::check`] and
+    /// carry their restrictions, so this is about the effects on other names.
+    pub(super) fn refuse(&self, after: &ClusterState, opening: &Opening) -> Option<(Slug, String)> {
+        let (state, host) = (self.state, opening.host.as_ref()?);
+        if let OpeningKind::Taken { by, is_public: true, .. } = &opening.kind
+            && by != host
+            && !self.site.blueprints.without_login
+        {
+            // A resource for a port has no methods, but is no protected application.
+            let moved = after.resource_spec(opening.former?).filter(|spec| spec.ports.is_empty())?;
+            let reason = format!("{by} would serve {host} without a sign-in: use a new key for the new name");
+            return Some((moved.nice_id.clone()?, reason));
+        }
+        if !host.is_wildcard() || matches!(opening.kind, OpeningKind::Target(_)) {
+            return None;
+        }
+        let wildcard = after.resource_at(host)?;
+        let disabled =
+            self.existing.values().filter(|(_, spec)| !spec.enabled && state.origin_of(spec).is_none());
+        let restricted = state.restrictions_of(&self.site.org_id);
+        let mut closed = disabled.map(|(_, spec)| &spec.full_domain).chain(restricted.keys());
+        let is_served =
+            |name: &HostName| serving_resource(after, name).is_some_and(|one| one.id == wildcard.id);
+        let name = closed.find(|name| *name != host && is_served(name))?;
+        let reason = format!(
+            "{host} would serve {name}, which an operator has closed: use other names, or ask for a protected resource with this name"
+        );
+        Some((wildcard.nice_id.clone(), reason))
     }
 }
 

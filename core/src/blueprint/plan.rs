@@ -15,10 +15,12 @@ use crate::{
     id::{ResourceId, SiteId},
     manifest::{self, ErrorKind, Manifest, ManifestError, OfSite, PlanOptions, Services},
     model::{
-        Action, Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Origin, ResourceSpec, SiteSpec,
-        Spec, WARNINGS_MAX,
+        Action, Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Operation, Origin, ResourceSpec,
+        SiteSpec, Spec, WARNINGS_MAX,
     },
     name::Slug,
+    openings::judge,
+    outcome::Refusal,
     state::ClusterState,
     time::Timestamp,
     why::decision::cut,
@@ -131,11 +133,34 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     Some(Outcome { batch, errors, missing })
 }
 
+fn refusal_of(name: &Slug, reason: String) -> ManifestError {
+    ManifestError { path: format!("resources.{name}"), reason, kind: ErrorKind::Invalid }
+}
+
 /// Returns the error for a resource that can't be published together with the restrictions of its name.
 fn conflict(name: &Slug, reason: impl std::fmt::Display) -> ManifestError {
-    let reason =
-        format!("with the restrictions of an operator, {reason}: see `pangolinctl access restriction list`");
-    ManifestError { path: format!("resources.{name}"), reason, kind: ErrorKind::Invalid }
+    refusal_of(
+        name,
+        format!("with the restrictions of an operator, {reason}: see `pangolinctl access restriction list`"),
+    )
+}
+
+/// Returns the error for a batch that is only refused because of restrictions.
+fn blame(batch: &Batch, refusal: &Refusal) -> ManifestError {
+    let is_meant =
+        |operation: &&Operation| matches!(refusal, Refusal::Batch(problem) if problem.key == operation.key);
+    match batch.operations.iter().find(is_meant).and_then(written).and_then(|spec| spec.nice_id) {
+        Some(name) => conflict(&name, refusal),
+        None => ManifestError { path: String::new(), reason: refusal.to_string(), kind: ErrorKind::Invalid },
+    }
+}
+
+/// Returns the settings that an operation writes, if they are those of a resource.
+fn written(operation: &Operation) -> Option<ResourceSpec> {
+    match (&operation.key, &operation.action) {
+        (Key::Resource(_), Action::Put { settings, .. }) => serde_json::from_str(settings).ok(),
+        _ => None,
+    }
 }
 
 fn within_one_command(batch: Batch) -> Result<Batch> {
@@ -239,7 +264,22 @@ impl<'a> Planner<'a> {
         // Without rights, only members of the organisation can be named.
         let principal = Principal { actor: Actor::Connector(site), rights: Rights::default() };
         let options = PlanOptions { adopt: true, ..PlanOptions::default() };
-        self.restrict(manifest::plan(self.state, &manifest, &principal, options, services)?.batch)
+        let declared = manifest::plan(self.state, &manifest, &principal, options, services)?;
+        let (mut batch, overruled) = self.restrict(declared.batch.clone())?;
+        let after = match batch.changes().eq(declared.batch.changes()) {
+            true => declared.after,
+            false => {
+                self.state.preview(&batch, principal.actor).map_err(|refusal| blame(&batch, &refusal))?
+            }
+        };
+        let judgement = judge(self.state, &after);
+        if let Some((name, reason)) =
+            judgement.openings.iter().find_map(|opening| self.refuse(&after, opening))
+        {
+            return Err(refusal_of(&name, reason));
+        }
+        judgement.add_conditions(self.state, &mut batch);
+        Ok((batch, overruled))
     }
 
     /// Replaces the declared settings in a batch with those that the restrictions of operators allow.
@@ -247,9 +287,8 @@ impl<'a> Planner<'a> {
         let (state, mut overruled) = (self.state, Vec::new());
         for operation in std::mem::take(&mut batch.operations) {
             let declared = match (&operation.key, &operation.action) {
-                (Key::Resource(_), Action::Put { settings, .. }) => serde_json::from_str(settings).ok(),
                 (Key::Resource(id), Action::Keep) => state.resource_spec(*id).cloned(),
-                _ => None,
+                _ => written(&operation),
             };
             let found = declared.and_then(|spec| {
                 let name = spec.nice_id.clone().filter(|name| self.accepted.contains_key(name))?;
@@ -319,6 +358,7 @@ impl<'a> Planner<'a> {
                 missing.insert(name.clone());
                 continue;
             }
+            batch.operations.retain(|condition| condition.key != key);
             batch.put(self.state, key, &unpublished(self.state, spec, origin, self.request.now).into());
         }
         missing
