@@ -270,14 +270,8 @@ fn withdrawn_access_stays_withdrawn() {
         let kinds = undone.openings.iter().map(|opening| &opening.kind);
         let reported =
             kinds.filter(|kind| matches!(kind, OpeningKind::Settings(..) | OpeningKind::Created(_)));
-        assert_eq!(
-            reported.count(),
-            usize::from(![Kind::User, Kind::Role, Kind::Mail, Kind::AlertChannel].contains(&key.kind())),
-            "{change}"
-        );
-        let changes =
-            then.spec(key).zip(now.spec(key)).into_iter().flat_map(|(old, new)| old.changes_to(new));
-        covered.extend(changes.map(|change| format!("{} {}", key.kind().as_str(), change.path.join("."))));
+        assert_eq!(reported.count(), usize::from(![&user, &Key::Mail].contains(&key)), "{change}");
+        covered.extend(differences(&then, &now));
     }
     // Requests can't set these secrets directly.
     let replaced = json!(Sealed { content: vec![9], ..sealed() });

@@ -150,6 +150,7 @@ fn lost_rules(was: &AccessSpec, is: &AccessSpec) -> Vec<Rule> {
     let kept: Vec<Rule> = enabled_rules(is).collect();
     let restricts = |rule: &Rule| match rule.action {
         Some(Action::Deny) => true,
+        Some(Action::Pass) if was.public && !was.device => false,
         Some(Action::Pass) => {
             kept.iter().any(|later| later.action == Some(Action::Allow) && later.priority >= rule.priority)
         }

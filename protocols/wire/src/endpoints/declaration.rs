@@ -46,7 +46,7 @@ pub struct Options {
     /// With a synchronous connection, a write succeeds only when Postgres has stored it. False for requests that change
     /// nothing, and for those that operators need during an outage.
     pub waits_for_postgres: bool,
-    /// The request can create credentials or grant access, so a user must have signed in recently.
+    /// A user must always have signed in recently. Other routes need this only for a change that opens something.
     pub recent_sign_in: bool,
     /// The response can contain confidential values, so the right to read is not enough.
     pub confidential_response: bool,

@@ -15,7 +15,7 @@
 //! 2. Write its handler in `control/api/src/routes`, and add it with `routes.add(import)`:
 //!    `async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport>`. It reads the request with `call.path()`,
 //!    `call.query()` and `call.body()`.
-//! 3. Add its case to `control/api/tests/rest/permissions.rs`.
+//! 3. Add its case to `control/api/tests/rest/permissions.rs`, and if it writes, to `openings/requests.rs` next to it.
 //! 4. Update `docs/openapi.json`: `PANGOLIN_UPDATE_OPENAPI=1 cargo test -p pangolin-api openapi`.
 
 mod access;

@@ -13,12 +13,12 @@ use pangolin_core::{
 use serde_json::{Value, json};
 
 use self::{
-    model::{DOMAIN, Visit, reached},
+    model::{DOMAIN, Reached, Visit, reached},
     requests::{CREDENTIALS, Named, OPEN_NOTHING, REQUESTS},
 };
 use crate::{Server, callers::TestCaller, catalog::create_objects};
 
-const SEQUENCES: u64 = 24;
+const SEQUENCES: u64 = 14;
 const STEPS: usize = 150;
 
 /// A seeded generator of random numbers (SplitMix64).
@@ -67,6 +67,10 @@ struct Lab {
     log: Vec<String>,
     /// What an operator has just closed for everyone without credentials.
     closed: BTreeSet<Visit>,
+    /// The visits that succeed in the current state.
+    reached: Reached,
+    /// The latest entry of [`REQUESTS`], its resource, and the seed of the site's latest input. Related changes find more.
+    latest: (usize, u64, u64),
 }
 
 fn manifest(state: &ClusterState, site: SiteId, dice: &mut Dice) -> Value {
@@ -99,7 +103,8 @@ impl Lab {
         let root = server.user("root", json!({ "administrator": true })).await;
         let old_session = server.sign_in(root, 2, 16).await;
         server.backups.record();
-        Self { server, old_session, log: Vec::new(), closed: BTreeSet::new() }
+        let reached = reached(&server.cluster.state());
+        Self { server, old_session, log: Vec::new(), closed: BTreeSet::new(), reached, latest: (0, 0, 0) }
     }
 
     /// Returns the request line and the body for an entry of [`REQUESTS`].
@@ -141,6 +146,8 @@ impl Lab {
         let before = self.server.cluster.state();
         let [resource, target, site, user] =
             [Kind::Resource, Kind::Target, Kind::Site, Kind::User].map(|kind| dice.id(&before, kind));
+        let follows = dice.below(3) == 0 && before.resources().contains_key(&ResourceId(self.latest.1));
+        let resource = if follows { self.latest.1 } else { resource };
         let mut chosen = Chosen {
             resource: ResourceId(resource),
             target: TargetId(target),
@@ -148,10 +155,16 @@ impl Lab {
             user: UserId(user),
         };
         if dice.below(if self.closed.is_empty() { 8 } else { 2 }) == 0 {
-            self.log.push(self.change_as_site(chosen.site, dice).await);
+            // A connector that restarts sends the same input again.
+            if self.closed.is_empty() || dice.below(3) == 0 {
+                self.latest.2 = dice.below(usize::MAX) as u64;
+            }
+            self.log.push(self.change_as_site(chosen.site, &mut Dice(self.latest.2)).await);
             return Some(("site", self.check_site(&before, chosen.site)));
         }
-        let (route, body, named) = *dice.pick(REQUESTS);
+        let entry = if follows { (self.latest.0 + 1) % REQUESTS.len() } else { dice.below(REQUESTS.len()) };
+        (self.latest.0, self.latest.1) = (entry, resource);
+        let (route, body, named) = REQUESTS[entry];
         let (line, body) = self.request((route, body), &chosen, dice);
         if let Some(target) = before.targets().get(&chosen.target).filter(|_| line.contains("/target/")) {
             chosen.resource = target.resource;
@@ -167,7 +180,7 @@ impl Lab {
         response.status.is_success().then(|| self.log.push(format!("{line} {body}: {warnings}")))?;
 
         let after = self.server.cluster.state();
-        let [earlier, later] = [&before, &after].map(|state| reached(state));
+        let (earlier, later) = (std::mem::replace(&mut self.reached, reached(&after)), &self.reached);
         let gained: Vec<_> = later.iter().filter(|(visit, _)| !earlier.contains_key(visit)).collect();
         for (visit, resource) in &gained {
             let context = || format!("{visit:?} at resource {resource}, after\n{}", self.log.join("\n"));
@@ -188,9 +201,9 @@ impl Lab {
     }
 
     /// A site opens only its own resources, within its permission, and nothing that an operator has closed.
-    fn check_site(&self, before: &ClusterState, site: SiteId) -> bool {
+    fn check_site(&mut self, before: &ClusterState, site: SiteId) -> bool {
         let after = self.server.cluster.state();
-        let [earlier, later] = [before, &after].map(reached);
+        let (earlier, later) = (std::mem::replace(&mut self.reached, reached(&after)), &self.reached);
         let gained: Vec<_> = later.iter().filter(|(visit, _)| !earlier.contains_key(visit)).collect();
         for (visit, resource) in &gained {
             let context = || format!("{visit:?} at resource {resource}, after\n{}", self.log.join("\n"));

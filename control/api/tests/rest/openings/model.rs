@@ -33,8 +33,10 @@ pub(super) struct Visit {
     path: &'static str,
 }
 
-/// Returns the visits that reach a target, with its resource.
-pub(super) fn reached(state: &ClusterState) -> BTreeMap<Visit, ResourceId> {
+/// The visits that reach a target, with its resource.
+pub(super) type Reached = BTreeMap<Visit, ResourceId>;
+
+pub(super) fn reached(state: &ClusterState) -> Reached {
     let (plan, mut found) = (pangolin_core::plan(state, NodeId(1)).edge, BTreeMap::new());
     let is_trusted = !state.cluster_spec().expect("a cluster").proxies.is_empty();
     for (client, (address, is_proxied)) in CLIENTS.into_iter().enumerate() {
