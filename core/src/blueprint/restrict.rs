@@ -6,7 +6,7 @@ use crate::{
     manifest::number_rules,
     model::{
         AccessSpec, OfKind as _, PortName, PortSpec, ResourceSpec, Restriction, Spec, rule_action,
-        traffic::PortKind,
+        rule_conditions, rule_text, traffic::PortKind,
     },
     revert::narrow::narrow,
     state::ClusterState,
@@ -66,7 +66,7 @@ impl Restriction {
         }
         // A site can declare only methods and rules.
         served.access =
-            AccessSpec { rules: self.rules(&declared.access.rules, &limit.access), ..limit.access.clone() };
+            AccessSpec { rules: self.rules(&declared.access, &limit.access), ..limit.access.clone() };
         served.access.copy_methods(&self.methods(state, declared, &limit));
 
         let rules: Vec<String> = served.access.rules.iter().map(|rule| printed(rule)).collect();
@@ -117,29 +117,36 @@ impl Restriction {
     }
 
     /// Returns the rules of the limit up to the operator's last one, and then those of the site.
-    fn rules(&self, declared: &[String], limit: &AccessSpec) -> Vec<String> {
+    fn rules(&self, declared: &AccessSpec, limit: &AccessSpec) -> Vec<String> {
+        let has_action = |rule: &str, action: &str| printed(rule).starts_with(action);
         let last = limit.rules.iter().rposition(|rule| self.is_own_rule(rule));
         let mut first: Vec<&String> = limit.rules.iter().take(last.map_or(0, |last| last + 1)).collect();
-        let wanted: Vec<String> = declared.iter().map(|rule| printed(rule)).collect();
+        let wanted: Vec<String> = declared.rules.iter().map(|rule| printed(rule)).collect();
         let earlier: Vec<String> =
             first.iter().filter(|rule| !self.is_own_rule(rule)).map(|rule| printed(rule)).collect();
         if !wanted.starts_with(&earlier) {
             // The site has changed its rules among them. The earlier ones stay only to limit what the operator's rules allow.
-            let gives_access = first.iter().any(|rule| self.is_own_rule(rule) && rule_action(rule) != "deny");
-            first.retain(|rule| self.is_own_rule(rule) || (gives_access && rule_action(rule) != "allow"));
+            let gives_access = first.iter().any(|rule| self.is_own_rule(rule) && !has_action(rule, "deny"));
+            first.retain(|rule| self.is_own_rule(rule) || (gives_access && !has_action(rule, "allow")));
         }
-        let mut rules: Vec<String> = first.into_iter().map(|rule| printed(rule)).collect();
-        let known: Vec<String> = limit.rules.iter().map(|rule| printed(rule)).collect();
-        for (stored, rule) in declared.iter().zip(wanted) {
-            let rule = match rule_action(stored) {
-                _ if known.contains(&rule) => rule,
+        // A rule of one side does not skip the sign-in that the other side requires. As `pass`, it still skips later rules.
+        let as_pass = |rule: &str| format!("pass {}", rule_conditions(rule));
+        let skips_sign_in =
+            |rule: &str| has_action(rule, "allow") && !declared.public && !wanted.contains(&printed(rule));
+        let mut rules: Vec<String> = first
+            .iter()
+            .map(|rule| if skips_sign_in(rule) { as_pass(rule) } else { rule_text(rule).to_owned() })
+            .collect();
+        let is_among =
+            |rules: &[&String], rule: &str| rules.iter().any(|known| printed(known) == printed(rule));
+        let known: Vec<&String> = limit.rules.iter().collect();
+        for rule in declared.rules.iter().filter(|rule| !is_among(&first, rule)) {
+            rules.push(match rule_action(rule) {
+                "allow" | "pass" if is_among(&known, rule) => rule_text(rule).to_owned(),
                 "allow" | "pass" if self.has_removed_rule => continue,
-                "allow" if !limit.public || limit.device => rule.replacen("allow", "pass", 1),
-                _ => rule,
-            };
-            if !rules.contains(&rule) {
-                rules.push(rule);
-            }
+                "allow" if !limit.public || limit.device => as_pass(rule),
+                _ => rule_text(rule).to_owned(),
+            });
         }
         number_rules(&rules.iter().map(String::as_str).collect::<Vec<_>>(), &limit.rules)
     }

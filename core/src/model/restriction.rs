@@ -19,7 +19,7 @@ pub struct Restriction {
     settings: String,
     /// The methods of the limit that an operator has set, by their fields. The site has set the others.
     pub(crate) own_methods: BTreeSet<String>,
-    /// The rules of the limit that an operator has set, without their numbers.
+    /// The conditions of the rules that an operator has set. Their numbers and actions can differ when they are served.
     own_rules: BTreeSet<String>,
     /// Whether an operator has removed a rule with which the site gave access.
     pub(crate) has_removed_rule: bool,
@@ -31,8 +31,13 @@ pub struct Restriction {
 pub type Restrictions = OrdMap<HostName, Restriction>;
 
 /// Returns a stored rule without its number.
-fn rule_text(rule: &str) -> &str {
+pub(crate) fn rule_text(rule: &str) -> &str {
     rule.split_once(' ').map_or(rule, |(_, text)| text)
+}
+
+/// Returns a stored rule without its number and its action.
+pub(crate) fn rule_conditions(rule: &str) -> &str {
+    rule_text(rule).split_once(' ').map_or("", |(_, conditions)| conditions)
 }
 
 /// Returns the first word after the number of a rule.
@@ -89,7 +94,7 @@ impl Restriction {
 
     /// Returns whether an operator has set a rule of the limit.
     pub(crate) fn is_own_rule(&self, rule: &str) -> bool {
-        self.own_rules.contains(rule_text(rule))
+        self.own_rules.contains(rule_conditions(rule))
     }
 
     /// Returns about how many bytes the state needs for it.
@@ -188,7 +193,7 @@ impl Restriction {
         let mut giving = old.rules.iter().filter(|rule| matches!(rule_action(rule), "allow" | "pass"));
         self.has_removed_rule |= giving.any(|rule| is_gone(rule) && !self.is_own_rule(rule));
         let own = rules.iter().filter(|rule| !old.rules.contains(rule) || self.is_own_rule(rule));
-        self.own_rules = own.map(|rule| rule_text(rule).to_owned()).collect();
+        self.own_rules = own.map(|rule| rule_conditions(rule).to_owned()).collect();
         let matter = !limit.public || limit.device || self.has_removed_rule || !self.own_rules.is_empty();
         limit.rules = if matter { rules.clone() } else { Vec::new() };
     }

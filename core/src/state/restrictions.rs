@@ -110,15 +110,17 @@ impl ClusterState {
             let known = |spec: &ResourceSpec| {
                 before.restriction(&spec.org_id, &spec.full_domain).map(Cow::into_owned)
             };
-            let restriction = match before.resource_spec(*id).filter(|_| batch.restores.is_none()) {
-                Some(old) if before.origin_of(old).is_some() => {
-                    let mut restriction = known(old).or_else(|| known(&new)).unwrap_or_default();
+            let old = before.resource_spec(*id);
+            let own = old.filter(|old| before.origin_of(old).is_some());
+            let restriction = match (own, own.and_then(known).or_else(|| known(&new))) {
+                (Some(old), found) if found.is_some() || batch.restores.is_none() => {
+                    let mut restriction = found.unwrap_or_default();
                     restriction.record(old, &new);
                     restriction
                 }
-                Some(_) => handed_over(&new),
-                // Earlier settings can come from the site, and lift nothing.
-                None => known(&new).unwrap_or_else(|| before.infer_restriction(*id, &new)),
+                (None, _) if old.is_some() => handed_over(&new),
+                // The settings that a restore brings back can be those of the site.
+                (_, found) => found.unwrap_or_else(|| before.infer_restriction(*id, &new)),
             };
             self.store_restriction(&new, restriction);
         }

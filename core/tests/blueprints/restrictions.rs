@@ -1,8 +1,12 @@
 //! What an operator has closed stays closed, whatever a site declares.
 
 use pangolin_core::{
-    Body, ResourceId, access::print_rule, cluster::tunnels::TunnelsChange, model::Key,
-    plan::serving_resource, revert::undo,
+    Body, ResourceId,
+    access::print_rule,
+    cluster::tunnels::TunnelsChange,
+    model::Key,
+    plan::serving_resource,
+    revert::{restore, undo},
 };
 
 use super::{facts::host, *};
@@ -82,6 +86,7 @@ fn the_stricter_settings_are_served_under_every_key_and_after_a_deletion() {
         (String::new(), users.clone(), PIN.to_owned(), "users", "auth"),
         (String::new(), users.clone(), rules("allow:/a deny:/*"), "users pass:/a deny:/*", "auth, rules"),
         (String::new(), json!({ "public": false, "pin": own_pin }), PIN.to_owned(), "999999", "auth"),
+        (PIN.to_owned(), deny(&["1 allow path /x", "2 deny"]), PIN.to_owned(), "012345 pass:/x deny", ""),
         (String::new(), json!({ "device": true }), PIN.to_owned(), "device 012345", ""),
         (PIN.to_owned(), users.clone(), "auth.pincode=654321".to_owned(), "users 654321", ""),
         (PIN.to_owned(), users, String::new(), "users", "auth"),
@@ -175,6 +180,19 @@ fn an_undo_adds_a_restriction_and_an_operator_lifts_it() {
 }
 
 #[test]
+fn a_method_that_a_restore_removes_does_not_return() {
+    let mut state = cluster();
+    labels(&mut state, "a", &[("wiki", PIN)], &[]);
+    let backup = state.clone();
+    edit(&mut state, Kind::Resource, "wiki", &json!({ "access": { "signIn": { "members": true } } }));
+    for body in restore(&state, &backup, None, &|_| None).expect("prepared").bodies {
+        state = state.after(body, Actor::Operator("root".to_owned())).expect("restored");
+    }
+    labels(&mut state, "a", &[("wiki", PIN)], &[]);
+    assert_eq!(served(&state, "wiki"), "012345");
+}
+
+#[test]
 fn a_disabled_name_stays_closed() {
     for level in [feature::THIRD, feature::NEWEST] {
         let mut state = permissive(cluster_at(level));
@@ -197,7 +215,10 @@ fn a_disabled_name_stays_closed() {
         if level == feature::NEWEST {
             labels(&mut state, "a", &[("wiki", ""), ("all", "full-domain=*.apps.acme.example")], &[]);
             assert_eq!(served(&state, "wiki"), "nothing");
-            lift(&mut state.clone(), "wiki");
+            let mut lifted = state.clone();
+            lift(&mut lifted, "wiki");
+            labels(&mut lifted, "a", &[("wiki", "")], &[]);
+            assert_eq!(served(&lifted, "wiki"), "public");
         }
         edit(&mut state, Kind::Resource, "wiki", &json!({ "enabled": true }));
         labels(&mut state, "a", &[("wiki", "")], &[]);
