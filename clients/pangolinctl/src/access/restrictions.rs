@@ -10,7 +10,7 @@ use pangolin_wire::{
 use crate::{
     failure::Failure,
     names,
-    print::{self, cell, list, or_dash},
+    print::{self, cell, or_dash},
     session::Session,
 };
 
@@ -31,7 +31,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::List => session.show(&session.call(GetRestrictions(org)).await?, |all: RestrictionList| {
             let rows = all.hosts.iter().map(|one| {
-                [cell(&one.full_domain), cell(or_dash(one.resource_id)), cell(list(&one.restrictions))]
+                [cell(&one.full_domain), cell(or_dash(one.resource_id)), cell(one.restrictions.join(", "))]
             });
             print::table(["HOST", "RESOURCE", "RESTRICTIONS"], rows)
         }),

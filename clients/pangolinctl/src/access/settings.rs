@@ -283,7 +283,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("requests/min", or_dash(access.requests_per_minute)),
             ("cluster rate", or_dash(access.cluster_requests_per_minute)),
             ("managed by", or_dash(access.managed_by)),
-            ("restrictions", list(&access.restrictions)),
+            ("restrictions", or_dash(Some(access.restrictions.join(", ")).filter(|text| !text.is_empty()))),
         ])
     })?;
     session.warn(&session.parse::<ResourceAccess>(&answer)?.warnings);

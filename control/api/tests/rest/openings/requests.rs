@@ -49,6 +49,10 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PutAccess", r#"{"pin": "123456"}"#, Visitors(&["pin"])),
     ("PutAccess", r#"{"signIn": {"members": true, "secondFactor": $BOOL}}"#, Visitors(USERS)),
     ("PostAccess", r#"{"access": "public"}"#, Resource),
+    // These need a resource with users, so they also follow a request that adds some.
+    ("PostAccess", r#"{"signIn": {"roleIds": [$ROLE]}}"#, Visitors(USERS)),
+    ("PostResourceRoleAdd v1", r#"{"roleId": $ROLE}"#, Visitors(USERS)),
+    ("PostResourceRoleRemove v1", r#"{"roleId": $ROLE}"#, Nothing),
     ("PostAccess", r#"{"pin": "123456"}"#, Visitors(&["pin"])),
     ("PostAccess", r#"{"signIn": {"roleIds": [$ROLE], "secondFactor": true}}"#, Visitors(USERS)),
     ("PostAccess", r#"{"signIn": null}"#, Nothing),
