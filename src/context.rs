@@ -58,6 +58,7 @@ impl NodeContext {
             node: self.node,
             has_leader: raft.has_leader_contact(),
             voters: raft.voters,
+            state_size: self.cluster.state_size(),
         }
     }
 

@@ -67,6 +67,8 @@ async fn nodes_that_cannot_evaluate_rules_are_named_until_their_databases_are_re
     }
     wait_for_status("the rules are named", [true, true, true]).await;
 
+    assert!(!ctl(&["status"]).contains("refuses visitors"), "n1 can evaluate the rules");
+
     let in_country = |code: &str| json!({"country": {"iso_code": code}});
     let content = database(&[("203.0.113.0/24", in_country("FR")), ("198.51.100.0/24", in_country("DE"))]);
     fs::write(cluster.dir().join("country.mmdb"), content).expect("written");
@@ -98,5 +100,22 @@ async fn nodes_that_cannot_evaluate_rules_are_named_until_their_databases_are_re
     ] {
         let rule = deciding_rule(&cluster, from);
         assert_eq!(rule.as_deref().and_then(|rule| rule.split(' ').next()), number, "{from}");
+    }
+}
+
+#[tokio::test]
+async fn a_rule_that_refuses_everyone_without_a_database_is_a_problem() {
+    let cluster = Cluster::start(stable_leader_options(1)).await.expect("a cluster");
+    Site::create_org(&cluster).await.expect("an organisation and a domain");
+    let ctl = |words: &[&str]| pangolinctl(&cluster, 0, &[&["--org", "demo"], words].concat()).stdout;
+    ctl(&["resource", "create", "wiki.demo.test"]);
+    for (rule, is_problem) in [("10 deny country not DE", true), ("10 off country not DE", false)] {
+        ctl(&["access", "set", "wiki.demo.test", "--public", "--rule", rule]);
+        wait_for("the status follows the rule", async || {
+            let status = ctl(&["status"]);
+            let parts = ["1 critical problem", "wiki.demo.test refuses visitors from the internet"];
+            parts.iter().all(|part| status.contains(part) == is_problem).then_some(())
+        })
+        .await;
     }
 }

@@ -18,6 +18,7 @@ mod http3;
 mod import;
 mod issuance;
 mod keyring;
+mod limits;
 mod locations;
 mod manifests;
 mod members;

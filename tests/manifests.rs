@@ -7,7 +7,7 @@ use pangolin_chaos::{cluster::Cluster, process::run};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::hosts::{TIMEOUT, stable_leader_options};
+use crate::hosts::{TIMEOUT, pangolinctl, stable_leader_options};
 
 /// Runs `pangolinctl` on the second node, checks its exit code, and returns all of its output.
 fn expect(cluster: &Cluster, code: i32, arguments: &str, input: &str) -> String {
@@ -53,8 +53,15 @@ async fn the_example_of_the_manual_is_applied_reviewed_and_exported() {
     ctl(1, "export --org acme");
     assert_contains(&ctl(0, "apply -f acme"), &["manifest company applied"]);
     assert_contains(&ctl(0, "apply -f acme --exit-code"), &["no changes"]);
-    let exported = ctl(0, "export");
-    assert_eq!(exported, ctl(0, "export --manifest company"));
+    ctl(0, "org sign-in acme --second-factor true");
+    assert_eq!(ctl(0, "export"), ctl(0, "export --manifest company"));
+    let output = pangolinctl(&cluster, 1, &["export"]);
+    assert_contains(
+        &output.stderr,
+        &["warning: not exported from org acme", "second_factor", "PINs, passwords"],
+    );
+    ctl(0, "org sign-in acme --second-factor false");
+    let exported = output.stdout;
     assert_contains(&exported, &["pin: stored", "secret: stored"]);
     apply(0, " --exit-code", &exported);
 

@@ -141,6 +141,7 @@ impl Lab {
         seen.insert(NodeId(1), self.now - Duration::from_secs(60), report);
         seen.insert(*self.state.nodes().keys().max().expect("n2"), self.now, Report::default());
         let all = problems::problems(&Situation {
+            state_size: 0,
             agents: Default::default(),
             state: self.state.clone(),
             seen,

@@ -245,6 +245,8 @@ fn errors_name_the_place_and_the_remedy() {
         (wiki(json!({ "rules": ["5 deny path /a", "deny path /b"] })), "resources.wiki.rules[1]", "or none"),
         (access(json!("open")), "resources.wiki.access", "use public"),
         (access(json!({ "pin": "012345" })), "resources.wiki.access.pin", "{env: NAME}, {file: PATH}"),
+        (access(json!({ "device": [{}] })), "resources.wiki.access.device", "not a list or fields"),
+        (access(json!({ "guests": vec![0; 5001] })), "resources.wiki.access.guests", "too many entries"),
         (access(json!({ "pin": "stored" })), "resources.wiki.access.pin", "no value is stored"),
         (access(json!({ "pin": { "env": "PIN" } })), "resources.wiki.access.pin", "only pangolinctl"),
         (access(json!({ "pin": { "value": "1" } })), "resources.wiki.access.pin", "too short"),
@@ -498,4 +500,50 @@ proptest! {
             apply(&mut FULL.clone(), &document, ALL);
         }
     }
+}
+
+#[test]
+fn an_export_names_what_it_leaves_out() {
+    let mut state = facts::full::full_cluster();
+    let key = facts::full::add_key(&mut state, "KEYOFFULLABCDEF", &json!({ "orgId": "full" }));
+    let of_org = Principal::of(&state, key);
+    let all = manifest::omissions(&state, &slug("full"), None, &operator());
+    let [own, of_cluster, secrets] = &all[..] else { panic!("{all:#?}") };
+    for (text, parts) in [
+        (own, &["org settings (device_authorities, limits, name, second_factor, session_limit_seconds)"][..]),
+        (own, &["zone settings (secondaries)", "origin", "2 API keys", "1 member", "1 role"]),
+        (
+            of_cluster,
+            &[
+                "proxies",
+                "node settings (sites, weight)",
+                "identity provider",
+                "mail server",
+                "alert channel",
+            ],
+        ),
+        (secrets, &["PINs, passwords and connector secrets of 2 objects"]),
+    ] {
+        assert!(parts.iter().all(|part| text.contains(part)), "{parts:?} in {text}");
+    }
+    assert_eq!(manifest::omissions(&state, &slug("full"), None, &of_org), [own.clone(), secrets.clone()]);
+
+    let mut state = small_cluster();
+    apply(&mut state, &document("new", &json!({ "org": "new", "domains": { "new.example": {} } })), NONE);
+    assert_eq!(manifest::omissions(&state, &slug("new"), None, &of_org), [""; 0]);
+}
+
+#[test]
+fn one_error_names_all_missing_secrets_roles_and_users() {
+    let resource = |name: &str, access| json!({ "host": format!("{name}.demo.test"), "access": access });
+    let resources = json!({
+        "a": resource("a", json!({ "pin": "stored", "users": ["staff"] })),
+        "b": resource("b", json!({ "password": "stored", "users": ["staff", "joe@example.com"] })),
+    });
+    let error = plan(&small_cluster(), &document("new", &json!({ "resources": resources })), NONE)
+        .err()
+        .expect("refused");
+    assert_eq!(error.path, "resources.a.access.pin");
+    let others = r#"Also missing: role "staff", resources.b.access.password, user "joe@example.com""#;
+    assert!(error.reason.ends_with(others), "{error}");
 }

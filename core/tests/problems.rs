@@ -13,13 +13,14 @@ use pangolin_core::{
     Body, ClusterState, NodeId, Observations, Outcome, Report, ResourceId, SiteId, TargetId, Timestamp,
     cluster::delegation::{DelegationSeen, ParentAnswer},
     cluster::observation::{
-        BackupStep, DiskWarning, LastRequest, Reachability, SignInService, TargetFailure, TargetHealth,
+        BackupStep, DiskWarning, LastRequest, LocationDatabases, Reachability, SignInService, TargetFailure,
+        TargetHealth,
     },
     feature,
     legacy::commands::CatalogChange,
     model::{Batch, Key},
     problems::{
-        ClusterProblem, Situation, problems,
+        ClusterProblem, ProblemKind, Situation, problems,
         recorded::{ENDED_MAX, OPEN_MAX, ProblemsChange},
         summary::{ApplicationState, Effects, sentence},
         tracker::{Now, Tracker},
@@ -40,6 +41,7 @@ struct Lab {
     reports: BTreeMap<NodeId, Report>,
     clocks: [i64; 3],
     has_leader: bool,
+    state_size: usize,
     agents: BTreeMap<pangolin_core::database::Kind, pangolin_core::database::Reports>,
 }
 
@@ -51,6 +53,7 @@ impl Lab {
             reports: BTreeMap::new(),
             clocks: [0; 3],
             has_leader: true,
+            state_size: 0,
             agents: BTreeMap::new(),
         };
         lab.apply(Body::TokenCreated(Box::new(token(3, Timestamp(u64::MAX)))));
@@ -134,6 +137,7 @@ impl Lab {
             node: self.nodes[0],
             voters: self.nodes.iter().copied().collect(),
             has_leader: self.has_leader,
+            state_size: self.state_size,
             clocks: self.nodes.iter().copied().zip(self.clocks).collect(),
         })
     }
@@ -518,5 +522,72 @@ fn a_resource_with_middlewares_fails_if_no_node_has_a_working_traefik() {
     for (traefik, fails) in [(Ok(()), false), (Err("connection refused".to_owned()), true)] {
         lab.reports.values_mut().next().expect("a report").traefik = Some(traefik);
         assert_eq!(lab.problems().iter().any(|problem| problem.fails.contains(&RESOURCE)), fails);
+    }
+}
+
+#[test]
+fn a_nearly_full_state_names_the_largest_organisation() {
+    use ApplicationState::Works;
+    check(&[
+        ("room", |lab| lab.state_size = 79 << 20, &[], Works),
+        (
+            "nearly full",
+            |lab| lab.state_size = 80 << 20,
+            &[
+                "warning: the state of the cluster is almost full: it uses 80 of 96 MiB, and the largest organisation is acme.",
+            ],
+            Works,
+        ),
+        ("full", |lab| lab.state_size = 96 << 20, &["critical: the state of the cluster is full"], Works),
+    ]);
+}
+
+/// Returns a cluster with these rules, in which only the first node can have a database with countries.
+fn with_rules(level: feature::FeatureLevel, rules: &[&str], has_countries: Option<bool>) -> Lab {
+    let (mut lab, key, mut batch) = (Lab::new(), Key::Resource(RESOURCE), Batch::default());
+    facts::upgrade(&mut lab.state, level);
+    let spec = lab.state.spec(&key).expect("a resource").merged(&json!({ "access": { "rules": rules } }));
+    batch.put(&lab.state, key, &spec.expect("valid"));
+    lab.apply(Body::Batch(Box::new(batch)));
+    lab.reports.values_mut().for_each(|report| report.locations = Some(LocationDatabases::default()));
+    lab.report(1).locations =
+        has_countries.map(|has_countries| LocationDatabases { has_countries, ..Default::default() });
+    lab
+}
+
+#[test]
+fn a_rule_that_no_node_can_evaluate_is_a_problem_if_it_refuses_visitors() {
+    let cases: [(&[&str], _, _); 11] = [
+        (&["10 deny country not DE"], Some(false), Some(10)),
+        (&["10 deny country not DE"], Some(true), None),
+        (&["10 deny country not DE"], None, None),
+        (&["10 allow net 192.0.2.0/24", "20 deny ASN 64496 and path /a"], Some(true), Some(20)),
+        (&["10 pass country DE", "20 off", "30 deny"], Some(false), Some(10)),
+        (&["10 allow country DE", "20 deny path /a"], Some(false), None),
+        (&["10 allow country DE", "20 pass"], Some(false), None),
+        (&["10 pass", "20 deny country FR"], Some(false), None),
+        (&["10 deny", "20 deny country FR"], Some(false), None),
+        (&["10 off country FR"], Some(false), None),
+        (&["10 deny path /country"], Some(false), None),
+    ];
+    for (rules, has_countries, expected) in cases {
+        let found = with_rules(feature::NEWEST, rules, has_countries).problems();
+        assert_eq!(found.len(), usize::from(expected.is_some()), "{rules:?}: {found:?}");
+        for (problem, number) in found.iter().zip(expected) {
+            assert_eq!(problem.summary, "hello.demo.test refuses visitors from the internet");
+            assert!(
+                problem.cause.contains(&format!("the rule `{number} ")) && problem.fails == [RESOURCE],
+                "{problem}"
+            );
+        }
+    }
+}
+
+#[test]
+fn new_kinds_of_problems_wait_for_their_feature_level() {
+    use ProblemKind::{Application, Disk, Rule, State};
+    for (level, expected) in [(feature::THIRD, [Application, Disk]), (feature::FOURTH, [Rule, State])] {
+        let lab = Lab { state_size: 80 << 20, ..with_rules(level, &["10 deny country FR"], Some(false)) };
+        assert_eq!(lab.problems().iter().map(|problem| problem.kind).collect::<Vec<_>>(), expected);
     }
 }

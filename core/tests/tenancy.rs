@@ -4,6 +4,8 @@
 mod actors;
 #[allow(dead_code, reason = "each test file uses only a part of the sample data")]
 mod facts;
+#[path = "tenancy/sizes.rs"]
+mod sizes;
 
 use facts::{applied, beginning, command, created, host, sealed, slug, spec};
 use pangolin_core::{

@@ -256,6 +256,7 @@ impl Lab {
         let voters = self.ids.iter().copied().take(self.voters).collect();
         let has_leader = self.reports.iter().take(self.voters).flatten().count() > self.voters / 2;
         Situation {
+            state_size: 0,
             agents: Default::default(),
             state: self.state.clone(),
             seen,

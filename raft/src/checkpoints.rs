@@ -6,15 +6,16 @@ use std::{
 };
 
 use pangolin_core::{
-    cluster::agreement::{HASHES_KEPT, StateHash},
+    cluster::agreement::{CHECKPOINT_PERIOD, HASHES_KEPT, StateHash},
     state::ClusterState,
 };
 use pangolin_storage::SnapshotStore;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use crate::cluster::Inner;
 
 /// Hashes the state at checkpoints. Skips all but the latest one, because a node that catches up passes many.
+/// Also measures the size of the state.
 pub(crate) async fn hash_checkpoints(
     inner: Weak<Inner>,
     mut checkpoints: watch::Receiver<Option<Arc<ClusterState>>>,
@@ -32,12 +33,27 @@ pub(crate) async fn hash_checkpoints(
                 continue;
             }
         };
-        let Some(inner) = inner.upgrade() else { return };
-        inner.state_size.store(size, Ordering::Relaxed);
-        let mut hashes = inner.hashes.lock();
-        hashes.push_back(StateHash { revision, digest });
-        while hashes.len() > HASHES_KEPT {
-            hashes.pop_front();
+        match inner.upgrade() {
+            Some(inner) => {
+                inner.state_size.store(size, Ordering::Relaxed);
+                let mut hashes = inner.hashes.lock();
+                hashes.push_back(StateHash { revision, digest });
+                while hashes.len() > HASHES_KEPT {
+                    hashes.pop_front();
+                }
+            }
+            None => return,
+        }
+        // The last changes before a pause have no checkpoint, but they can fill the state, or free it.
+        if timeout(CHECKPOINT_PERIOD, checkpoints.changed()).await.is_ok() {
+            checkpoints.mark_changed();
+        } else if let Some(state) = inner.upgrade().map(|inner| inner.state.borrow().clone())
+            && state.revision() != revision
+            && let Ok(size) =
+                snapshots.run_aside(move |_| Ok(state.encode().map_err(io::Error::other)?.len())).await
+            && let Some(inner) = inner.upgrade()
+        {
+            inner.state_size.store(size, Ordering::Relaxed);
         }
     }
 }

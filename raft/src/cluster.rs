@@ -345,6 +345,12 @@ impl Cluster {
         self.inner.log.is_full()
     }
 
+    /// Length of the encoded state, in bytes. After a change, it is an estimate for some seconds.
+    #[must_use]
+    pub fn state_size(&self) -> usize {
+        self.inner.state_size.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Space on the disk with the state of this node, if known.
     #[must_use]
     pub fn disk_space(&self) -> Option<DiskSpace> {

@@ -73,7 +73,7 @@ pub enum ProposeError {
     /// Not proposed, because the state has reached its largest size.
     #[error(
         "the cluster's state has {size} bytes, but only {limit} are allowed: delete objects that you no longer \
-             need"
+         need. `pangolinctl status` names the largest organisation"
     )]
     StateFull {
         /// Size of the state.
@@ -81,6 +81,9 @@ pub enum ProposeError {
         /// The limit.
         limit: usize,
     },
+    /// Not proposed, because an organisation would exceed its limit.
+    #[error("{0}")]
+    Limit(pangolin_core::Refusal),
     /// Not proposed, because it is too large for the log.
     #[error("the change has {size} bytes, but only {limit} are allowed")]
     TooLarge {

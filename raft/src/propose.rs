@@ -8,7 +8,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use openraft::{errors::ClientWriteError, impls::ProgressResponder};
 use pangolin_core::{
-    access::tenancy::{self, STATE_MAX},
+    access::tenancy,
     cluster::node_authority::AuthorityChange,
     codec::{self, COMMAND_MAX},
     command::{Body, Cause, Command, Fence},
@@ -104,6 +104,8 @@ impl Cluster {
         let inner = &self.inner;
         proposal.check_level(&inner.state.borrow())?;
         let size = proposal.size()?;
+        tenancy::check_sizes(&self.state(), &proposal.body, &proposal.cause.actor)
+            .map_err(ProposeError::Limit)?;
         inner.check_state_size(&proposal.body, size)?;
         let admitted = inner.check_space(&proposal.cause).and_then(|()| inner.admit(size));
         let _permit = admitted.map_err(|reason| ProposeError::NotAppended { reason })?;
@@ -136,9 +138,9 @@ impl Cluster {
 }
 
 /// Whether a state of this size can grow by so many bytes.
-fn check_room(size: usize, more: usize) -> Result<(), ProposeError> {
-    if size.saturating_add(more) > STATE_MAX {
-        return Err(ProposeError::StateFull { size, limit: STATE_MAX });
+fn check_room(size: usize, more: usize, limit: usize) -> Result<(), ProposeError> {
+    if size.saturating_add(more) > limit {
+        return Err(ProposeError::StateFull { size, limit });
     }
     Ok(())
 }
@@ -147,14 +149,9 @@ impl Inner {
     /// Rejects a change if the state would become too large, and adds its size to the estimate.
     fn check_state_size(&self, body: &Body, more: usize) -> Result<(), ProposeError> {
         let state = self.state.borrow().clone();
-        if !tenancy::adds(body)
-            && !tenancy::is_first_sign_in(&state, body)
-            && !tenancy::extends_settings(&state, body)
-        {
-            return Ok(());
-        }
+        let Some(limit) = tenancy::state_limit(&state, body) else { return Ok(()) };
         let size = self.state_size.load(Ordering::Relaxed);
-        check_room(size, more)?;
+        check_room(size, more, limit)?;
         // This estimate applies until the state is measured again.
         self.state_size.fetch_add(more, Ordering::Relaxed);
         Ok(())
@@ -363,7 +360,7 @@ mod tests {
             (LIMIT - 1, 2, false),
             (1, usize::MAX, false),
         ] {
-            match check_room(size, more) {
+            match check_room(size, more, tenancy::STATE_MAX) {
                 Ok(()) => assert!(fits, "{size} + {more}"),
                 Err(error) => {
                     assert!(!fits, "{size} + {more}: {error}");

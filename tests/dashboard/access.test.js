@@ -2,6 +2,7 @@
 const fs = require('node:fs');
 const path = require('node:path');
 const { api, assert, axe, cluster, createUser, ctl, open, screenshot, submit, test, visit } = require('./harness');
+const { until } = require('./support/processes');
 
 async function createResource(name, org = 'lab') {
   const { resourceId, niceId } = await api('PUT', `/org/${org}/resource`, { name, fullDomain: `${name}.${org}.test` });
@@ -56,6 +57,23 @@ test('every method can be added and removed', async () => {
   await screenshot(page, 'access-public');
   assert.equal((await submit(page, `${tab}/public`)).command, `${set} --public`);
   assert.equal((await read()).access, 'public');
+});
+
+test('a rule that would refuse everyone is saved only after a question, and is then a problem', async () => {
+  const { tab, read } = await createResource('embassy');
+  const page = await open('org-administrator');
+  const form = `${tab}/rules/new`;
+  assert.match((await submit(page, form, { Conditions: 'country not DE' })).error, /Nothing was saved yet.*refuse everyone/);
+  await axe(page);
+  await screenshot(page, 'access-question');
+  const again = values => submit(page, form, values, { here: true, preview: false });
+  assert.match((await again({ Conditions: 'asn 64496' })).error, /no node has a database for asn/);
+  assert.deepEqual((await read()).rules, {});
+  await again({});
+  assert.deepEqual((await read()).rules, { 10: 'deny asn 64496' });
+  await until('the problem is listed', async () => /embassy\S* refuses visitors from the internet/i.test(await visit(page, '/problems')));
+  await submit(page, `${tab}/rules/10/remove`);
+  assert.deepEqual((await read()).rules, {});
 });
 
 test('rules are added, moved, edited, explained and removed without JavaScript', async () => {

@@ -116,7 +116,20 @@ resources:
 
   await visit(page, '/resources/export');
   const [download] = await Promise.all([page.waitForEvent('download'), page.click('text=Download lab.yaml')]);
-  assert.match(await readText(await download.createReadStream()), /^ {4}host: shop\.lab\.test$/m);
+  const file = await readText(await download.createReadStream());
+  assert.match(file, /^ {4}host: shop\.lab\.test$/m);
+  assert.match(file, /^# not exported from org lab: .*member/m);
+});
+
+test('a file is parsed only for administrators, and its aliases are limited', async () => {
+  const levels = [1, 2, 3, 4, 5].map(level => `a${level}: &a${level} [${Array(9).fill(`*a${level - 1}`)}]`);
+  const values = { Manifest: ['a0: &a0 {"": 0}', ...levels].join('\n') };
+  assert.match((await submit(await open('org-administrator'), '/resources/apply', values, { fails: true })).error, /aliases expanded/);
+  const page = await open('viewer');
+  await visit(page, '/resources/apply');
+  await page.locator('form.change button[disabled]').evaluate(button => (button.disabled = false));
+  const { status, error } = await submit(page, '/resources/apply', values, { here: true, fails: true });
+  assert.deepEqual([status, error], [403, '']);
 });
 
 test('settings are changed in the same way by forms, commands and files', async () => {

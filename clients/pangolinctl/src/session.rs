@@ -128,6 +128,11 @@ impl Session {
         Ok(self.received(self.client.send(Method::GET, path, None, Uuid::new_v4()).await?))
     }
 
+    /// Returns the data of a GET request whose warnings don't concern the command.
+    pub(crate) async fn get_without_warnings(&self, path: &str) -> Result<serde_json::Value, Failure> {
+        Ok(self.client.send(Method::GET, path, None, Uuid::new_v4()).await?.data)
+    }
+
     /// Sends a PUT request that can take up to `timeout`.
     pub(crate) async fn put_within(
         &self,

@@ -32,7 +32,7 @@ pub(crate) fn limits(bytes: usize, state: &ClusterState, headers: &HeaderMap, ca
 }
 
 /// Removes a byte-order mark.
-fn without_mark(body: &[u8]) -> &[u8] {
+pub(crate) fn without_mark(body: &[u8]) -> &[u8] {
     body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
 }
 

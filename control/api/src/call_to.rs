@@ -2,7 +2,11 @@
 
 use std::ops::Deref;
 
-use pangolin_wire::endpoints::{Endpoint, Query};
+use pangolin_wire::{
+    Code,
+    endpoints::{Endpoint, Query},
+    limits::check_values,
+};
 
 use crate::{body, call::Call, failure::ApiFailure, response::ApiResponse};
 
@@ -33,6 +37,8 @@ impl<E: Endpoint> CallTo<E> {
     /// Parses the body.
     pub(crate) fn body(&self) -> Result<E::Body, ApiFailure> {
         let bytes = &self.call.request.body;
+        check_values(body::without_mark(bytes), E::DECLARATION.options.body_max)
+            .map_err(|reason| ApiFailure::new(Code::TooLarge, reason))?;
         let parsed = body::parse(bytes);
         if !E::DECLARATION.options.optional_body && parsed.is_ok() {
             body::reject_empty(bytes)?;

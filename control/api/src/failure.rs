@@ -6,7 +6,7 @@ use pangolin_core::{
     model::{Fault, InvalidSetting, Key, Problem},
 };
 use pangolin_raft::ProposeError;
-use pangolin_wire::{Code, endpoints::ParameterError};
+use pangolin_wire::{Code, endpoints::ParameterError, limits::Busy};
 
 /// The `reason` of a conflict with a concurrent change to the same object.
 pub(crate) const CHANGED: &str = "changed";
@@ -172,6 +172,13 @@ impl From<NameError> for ApiFailure {
     }
 }
 
+impl From<Busy> for ApiFailure {
+    fn from(busy: Busy) -> Self {
+        Self { reason: Some("busy"), ..Self::new(Code::Behind, busy.to_string()) }
+            .hint("Repeat the request, or use another node.")
+    }
+}
+
 impl From<ParameterError> for ApiFailure {
     fn from(error: ParameterError) -> Self {
         Self::invalid(error.message).field(error.name)
@@ -188,6 +195,7 @@ impl From<ProposeError> for ApiFailure {
                 Self { reason, ..Self::new(Code::Conflict, error.to_string()) }
             }
             ProposeError::StateFull { .. } => Self::new(Code::Conflict, error.to_string()),
+            ProposeError::Limit(refusal) => refusal.clone().into(),
             ProposeError::TooLarge { .. } => Self::new(Code::TooLarge, error.to_string()),
         }
     }

@@ -7,6 +7,7 @@ use crate::body;
 
 /// Parses the body of a request as each type of request.
 pub fn bodies(bytes: &[u8]) {
+    let _ = wire::limits::check_values(bytes, bytes.len());
     macro_rules! all {
         ($($request:ident),+ $(,)?) => { $(let _ = body::parse::<wire::$request>(bytes);)+ };
     }

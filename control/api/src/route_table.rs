@@ -14,9 +14,11 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, Method, Request, Uri};
 use http_body_util::Empty;
 use pangolin_wire::{
-    BASE_PATH, Code,
+    BASE_PATH, Code, REQUEST_BODY_MAX,
     endpoints::{Declaration, Endpoint, GetOpenApi},
+    limits::Slots,
 };
+use tokio::{runtime::Handle, sync::oneshot};
 use tower::Service as _;
 use warp::{Filter, filters::BoxedFilter, reply::Response};
 
@@ -26,10 +28,14 @@ use crate::{
     failure::ApiFailure,
     openapi::{self, Shape},
     response::EncodedResponse,
+    settings::without_blocking,
 };
 
 /// The methods of routes, in the order of the header `Allow`.
 static METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::POST, Method::DELETE];
+
+/// Most slow handlers that run at the same time. Only one can have a large body, so the other slot serves small requests.
+const SLOW_HANDLERS_MAX: usize = 2;
 
 pub(crate) type Encoded = Result<EncodedResponse, ApiFailure>;
 pub(crate) type CallHandler = dyn Fn(Call) -> BoxFuture<'static, Encoded> + Send + Sync;
@@ -57,8 +63,16 @@ pub(crate) struct Matched {
 }
 
 /// Collects the routes.
-#[derive(Default)]
-pub(crate) struct Routes(Vec<Arc<Route>>);
+pub(crate) struct Routes {
+    all: Vec<Arc<Route>>,
+    slow_handlers: Slots,
+}
+
+impl Default for Routes {
+    fn default() -> Self {
+        Self { all: Vec::new(), slow_handlers: Slots::new(SLOW_HANDLERS_MAX) }
+    }
+}
 
 impl Routes {
     /// Adds the handler of the endpoint that its argument names.
@@ -67,9 +81,36 @@ impl Routes {
         E: Endpoint,
         F: Future<Output = Reply<E>> + Send + 'static,
     {
+        debug_assert!(E::DECLARATION.options.body_max <= REQUEST_BODY_MAX, "use add_slow for large bodies");
         self.push::<E>(Handler::Authenticated(Box::new(move |call| {
             async move { handler(CallTo::new(call)?).await?.encode(E::DECLARATION.status) }.boxed()
         })));
+    }
+
+    /// Like [`Self::add`], for a handler that can compute for seconds. It gets its own thread, because the others serve visitors.
+    pub(crate) fn add_slow<E, F>(&mut self, handler: fn(CallTo<E>) -> F)
+    where
+        E: Endpoint,
+        F: Future<Output = Reply<E>> + 'static,
+    {
+        let slots = self.slow_handlers.clone();
+        let run = move |call, slots: Slots| async move {
+            let slot = slots.acquire().await?;
+            // If the client leaves, the handler ends at its next `await`. Until then, it keeps its slot.
+            let (_waiting, left) = oneshot::channel::<()>();
+            let work = move || {
+                let _slot = slot;
+                Handle::current().block_on(async {
+                    tokio::select! {
+                        biased;
+                        _ = left => Err(ApiFailure::outcome_unknown("the client has left")),
+                        reply = handler(CallTo::new(call)?) => reply?.encode(E::DECLARATION.status),
+                    }
+                })
+            };
+            without_blocking(work).await
+        };
+        self.push::<E>(Handler::Authenticated(Box::new(move |call| run(call, slots.clone()).boxed())));
     }
 
     /// Adds the handler of an endpoint that needs no credentials.
@@ -80,7 +121,7 @@ impl Routes {
     }
 
     fn push<E: Endpoint>(&mut self, handler: Handler) {
-        self.0.push(Arc::new(Route { declaration: E::DECLARATION, handler, shape: Shape::of::<E>() }));
+        self.all.push(Arc::new(Route { declaration: E::DECLARATION, handler, shape: Shape::of::<E>() }));
     }
 }
 
@@ -98,7 +139,7 @@ pub(crate) struct RouteTable {
 impl RouteTable {
     pub(crate) fn new(app: App, mut routes: Routes) -> Self {
         routes.push::<GetOpenApi>(Handler::Public(Box::new(|table| Ok(table.document()))));
-        let Routes(routes) = routes;
+        let routes = routes.all;
         let mut ordered = routes.clone();
         // `/node/journal` must be tried before `/node/{nodeId}`.
         ordered.sort_by_key(|route| route.declaration.parameter_names().count());

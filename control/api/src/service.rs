@@ -1,8 +1,8 @@
 //! The API as a service: one request in, one response out.
 
-use std::{error::Error, pin::pin, sync::Arc};
+use std::{error::Error, sync::Arc};
 
-use bytes::{Buf, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty, combinators::UnsyncBoxBody};
 use pangolin_core::{RequestId, id::ClientId};
@@ -10,6 +10,7 @@ use pangolin_raft::Cluster;
 use pangolin_wire::{
     Code, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,
     endpoints::{Declaration, Options, Permission},
+    limits::{BodyError, Slots, receive},
 };
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
@@ -26,8 +27,8 @@ use crate::{
     routes,
 };
 
-/// If a body is too large, up to this many bytes are read before the response.
-const DISCARDED_MAX: usize = 8 * 1024 * 1024;
+/// Most large bodies in memory. One manifest can need 400 MB while it is planned.
+const LARGE_BODIES_MAX: usize = 1;
 
 /// Body of the API's responses.
 pub type ResponseBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
@@ -37,6 +38,7 @@ pub type ResponseBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 pub struct Api {
     route_table: Arc<RouteTable>,
     cluster: Cluster,
+    large_bodies: Slots,
 }
 
 impl std::fmt::Debug for Api {
@@ -48,7 +50,8 @@ impl std::fmt::Debug for Api {
 impl Api {
     /// Creates the API of a node.
     pub fn new(cluster: Cluster, node: Arc<dyn NodePort>) -> Self {
-        Self { route_table: Arc::new(routes::create_table(cluster.clone(), node)), cluster }
+        let route_table = Arc::new(routes::create_table(cluster.clone(), node));
+        Self { route_table, cluster, large_bodies: Slots::new(LARGE_BODIES_MAX) }
     }
 
     /// The declarations of all routes.
@@ -91,7 +94,7 @@ impl Api {
             let options =
                 matched.as_ref().map_or(Options::DEFAULT, |matched| matched.route.declaration.options);
             let limits = body::limits(options.body_max, &self.cluster.state(), &head.headers, &caller);
-            let body = receive_body(body, limits).await?;
+            let body = receive_body(body, limits, &self.large_bodies).await?;
             let Some(matched) = matched else {
                 return Err(self.route_table.no_route(&head.uri, is_pangolin).await);
             };
@@ -183,35 +186,19 @@ fn freshness(headers: &HeaderMap) -> Result<Freshness, ApiFailure> {
     })
 }
 
-/// Reads a whole body; none if it is larger than `limit`. In this case, reading continues for a while, because a client
-/// that is still sending when the connection is closed never receives the response.
-async fn receive_limited<B: http_body::Body>(body: B, limit: usize) -> Result<Option<Bytes>, B::Error> {
-    let mut body = pin!(body);
-    let (mut kept, mut length) = (BytesMut::new(), 0);
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame?.into_data() else { continue };
-        length += data.remaining();
-        if length <= limit {
-            kept.put(data);
-        } else if length > limit.max(DISCARDED_MAX) {
-            break;
-        }
-    }
-    Ok((length <= limit).then(|| kept.freeze()))
-}
-
-async fn receive_body<B>(body: B, limits: BodyLimits) -> Result<Bytes, ApiFailure>
+async fn receive_body<B>(body: B, limits: BodyLimits, slots: &Slots) -> Result<Bytes, ApiFailure>
 where
     B: http_body::Body,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    match tokio::time::timeout(limits.time, receive_limited(body, limits.bytes)).await {
-        Ok(Ok(Some(body))) => Ok(body),
-        Ok(Ok(None)) => Err(ApiFailure::new(
+    match tokio::time::timeout(limits.time, receive(body, limits.bytes, slots)).await {
+        Ok(Ok(body)) => Ok(body),
+        Ok(Err(BodyError::Busy(busy))) => Err(busy.into()),
+        Ok(Err(BodyError::TooLarge)) => Err(ApiFailure::new(
             Code::TooLarge,
             format!("the request body is larger than {} KiB, the limit", limits.bytes / 1024),
         )),
-        Ok(Err(error)) => {
+        Ok(Err(BodyError::Broken(error))) => {
             let error: Box<dyn Error + Send + Sync> = error.into();
             Err(ApiFailure::invalid(format!("can't read the request body: {error}")))
         }

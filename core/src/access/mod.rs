@@ -32,7 +32,7 @@ use device::ClientDevice;
 pub use parse::{ConditionError, ParsedRule, RuleError, split_rule};
 use path::PathError;
 pub use readings::merge_first_slashes;
-pub use review::{print_rule, rule_to_store, rule_warnings, rules_to_review};
+pub use review::{blocking_rule, print_rule, rule_to_store, rule_warnings, rules_to_review};
 use rule::Values;
 pub use rule::{Action, Rule};
 pub use stored::{

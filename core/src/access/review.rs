@@ -2,7 +2,7 @@
 
 use super::{
     parse::{ParsedRule, RuleError, split_rule},
-    rule::{Action, Condition, Values},
+    rule::{Action, Condition, Rule, Values},
 };
 use crate::{
     ClusterState,
@@ -53,6 +53,31 @@ pub fn rule_warnings(stored: &str) -> Vec<String> {
     let doubts = rule.conditions.iter().flat_map(|condition| doubts(condition, action));
     let doubts = doubts.chain(repeated_kind(&rule.conditions));
     doubts.map(|doubt| format!("rule {}: {doubt}", rule.priority)).collect()
+}
+
+/// Explains which rule refuses visitors from every location, because no node can evaluate the conditions in `unknown`. The rules
+/// must be sorted.
+pub fn blocking_rule(rules: impl IntoIterator<Item = Rule>, unknown: &[String]) -> Option<String> {
+    let explain = |rule: &Rule| {
+        let kind = unknown.iter().find(|kind| rule.uses(|values| values.kind() == *kind))?;
+        Some(format!(
+            "no node has a database for `{kind}`, so the rule `{rule}` can't be evaluated, and the strictest rule applies to \
+             every public address"
+        ))
+    };
+    let mut exception = None;
+    for rule in rules {
+        match (rule.action, explain(&rule)) {
+            (None, _) => {}
+            (Some(Action::Deny), Some(text)) => return Some(text),
+            // No later rule is checked. If this one denies, it overrules an earlier one that might match.
+            (Some(action), _) if rule.conditions.is_empty() => {
+                return exception.filter(|_| action == Action::Deny);
+            }
+            (_, text) => exception = exception.or(text),
+        }
+    }
+    None
 }
 
 /// Names the rules from version 0.2.0 that have a mistake, or another meaning now.

@@ -4,23 +4,27 @@
 //! proposes a command.
 
 mod counting;
+mod room;
+pub(crate) mod sizes;
 
 use imbl::OrdMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::counting::usage;
+pub use self::{
+    room::{STATE_MAX, state_limit},
+    sizes::largest_org,
+};
 use crate::{
-    access::{device::DeviceChange, people::PeopleChange},
     certificates::CertificatesChange,
     cluster::tunnels::TunnelsChange,
-    command::{Actor, Body, Command},
+    command::{Actor, Body, Cause, Command, Fence},
     feature,
     legacy::{
         commands::{CatalogChange, RoutingChange, TrafficChange},
-        object::{Action, Patch},
+        object::Action,
     },
-    model::{self, Fault, Key, Problem, dns::DnsChange, traffic::PortKind},
+    model::{Fault, Key, Problem, dns::DnsChange, traffic::PortKind},
     name::{HostName, Slug},
     outcome::Refusal,
     record::{KeyScope, RecordData, RecordKind},
@@ -30,11 +34,8 @@ use crate::{
 /// First label of names that certificate authorities query for DNS-01 challenges (RFC 8555 §8.4).
 const PROOF: &str = "_acme-challenge";
 
-/// Number of bytes by which settings can grow even if the state is full, for example to disable an object.
-const GROWTH_MAX: usize = 32;
-
-/// Maximum length of the encoded state. Snapshots can have 256 MiB, and a restore needs space for two catalogs.
-pub const STATE_MAX: usize = 96 * 1024 * 1024;
+/// How much a small addition to existing objects can count.
+const ADDITION_UNITS: u64 = (room::ADDITION_MAX / counting::UNIT) as u64;
 
 /// Limits of an organisation. Existing objects remain if a limit is reduced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -42,7 +43,7 @@ pub const STATE_MAX: usize = 96 * 1024 * 1024;
 pub struct Limits {
     /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields, redirects,
     /// access rules, Basic users, guests, origins, share links, access tokens and accounts at identity providers
-    /// together.
+    /// together. Long objects and imported certificates count once for each 512 bytes.
     pub objects: u32,
     /// Maximum number of open ports.
     pub ports: u32,
@@ -82,11 +83,40 @@ pub struct Usage {
 /// Limits by organisation. Default limits are not stored.
 pub type Tenancy = OrdMap<Slug, Limits>;
 
+/// Returns the number of objects of an organisation.
+#[must_use]
+pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
+    let counted = counting::usage(state, org);
+    Usage { objects: counted.objects + sizes::of_org(state, org), ..counted }
+}
+
 /// Checks a command. `before` and `after` are the states before and after it.
 ///
 /// # Errors
 /// [`Refusal::Forbidden`] or [`Refusal::Limit`] if the actor has no permission, or an organisation exceeds a limit.
 pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Command) -> Result<(), Refusal> {
+    check_counting((before, after), command, before.feature_level() >= feature::FOURTH)
+}
+
+/// Checks the sizes of objects before a proposal, as long as the feature level is too low for `apply` to count them.
+///
+/// # Errors
+/// An organisation exceeds its limit only because of the sizes. `apply` finds all other faults.
+pub fn check_sizes(state: &ClusterState, body: &Body, actor: &Actor) -> Result<(), Refusal> {
+    if state.feature_level() >= feature::FOURTH || !matches!(body, Body::Batch(_) | Body::Certificates(_)) {
+        return Ok(());
+    }
+    let Ok(after) = state.after(body.clone(), actor.clone()) else { return Ok(()) };
+    let cause = Cause::new(actor.clone(), "");
+    let command = Command { request: None, at: state.time(), cause, fence: Fence::None, body: body.clone() };
+    check_counting((state, &after), &command, true)
+}
+
+fn check_counting(
+    (before, after): (&ClusterState, &ClusterState),
+    command: &Command,
+    with_sizes: bool,
+) -> Result<(), Refusal> {
     // Nodes with an earlier version apply the same log, and do not have these rules.
     if before.feature_level() < feature::SECOND {
         return Ok(());
@@ -101,10 +131,16 @@ pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Comma
         let keys = batch.changes().map(|operation| &operation.key);
         super::claims::check((before, after), &org, keys).map_err(Refusal::Batch)?;
     }
-    if !counting::might_grow(before, after, &org) {
+    if !(counting::might_grow(before, after, &org) || (with_sizes && sizes::might_grow(before, after))) {
         return Ok(());
     }
-    let (limits, now) = (before.limits_of(&org), usage(after, &org));
+    // Returns the usage, and the number of objects without their sizes.
+    let count = |state| {
+        let counted = counting::usage(state, &org);
+        let sizes = if with_sizes { sizes::of_org(state, &org) } else { 0 };
+        (Usage { objects: counted.objects + sizes, ..counted }, counted.objects)
+    };
+    let (limits, (now, parts)) = (before.limits_of(&org), count(after));
     let exceeded = |now: u64, limit: u32| now > u64::from(limit);
     if !exceeded(now.objects, limits.objects)
         && !exceeded(now.ports, limits.ports)
@@ -113,7 +149,12 @@ pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Comma
     {
         return Ok(());
     }
-    let was = usage(before, &org);
+    let (mut was, former_parts) = count(before);
+    // Small additions to existing objects have a reserve, so that an organisation at its limit can still add a PIN.
+    let has_reserve = now.objects <= 2 * parts.max(limits.objects.into()) + ADDITION_UNITS;
+    if has_reserve && parts <= former_parts && after.certificates().len() <= before.certificates().len() {
+        was.objects += ADDITION_UNITS;
+    }
     for (field, what, was, now, limit) in [
         ("objects", "objects", was.objects, now.objects, limits.objects),
         ("ports", "open ports", was.ports, now.ports, limits.ports),
@@ -152,72 +193,9 @@ fn catalog_change(body: &Body) -> Option<&CatalogChange> {
     }
 }
 
-/// Returns whether a command can permanently increase the size of the state.
-#[must_use]
-pub fn adds(body: &Body) -> bool {
-    use CatalogChange as C;
-    if let Some(change) = catalog_change(body) {
-        return matches!(
-            change,
-            C::OrgCreated { .. }
-                | C::UserCreated { .. }
-                | C::RoleCreated { .. }
-                | C::ApiKeyCreated { .. }
-                | C::SiteCreated { .. }
-                | C::DomainCreated { .. }
-                | C::ResourceCreated { .. }
-                | C::TargetCreated { .. }
-                | C::RecordSetSet { set: Some(_), .. }
-        );
-    }
-    match body {
-        Body::Dns(change) => {
-            matches!(**change, DnsChange::RecordAdded { .. } | DnsChange::RecordsImported { .. })
-        }
-        Body::Certificates(change) => matches!(**change, CertificatesChange::Imported(_)),
-        Body::Tunnels(change) => {
-            matches!(
-                **change,
-                TunnelsChange::ProvisioningKeyCreated { .. } | TunnelsChange::SiteProvisioned { .. }
-            )
-        }
-        Body::CatalogStaged { .. } => true,
-        Body::Batch(batch) => batch.changes().any(|operation| operation.expected.is_none()),
-        Body::Routing(change) => change.adds(),
-        Body::Access(change) => change.adds(),
-        Body::Account(change) => change.adds(),
-        Body::Identity(change) => change.adds(),
-        Body::Devices(change) => matches!(**change, DeviceChange::Added { .. }),
-        Body::People(change) => matches!(**change, PeopleChange::TokenCreated { .. }),
-        Body::Object(change) => matches!(
-            change.action,
-            Action::Update(
-                _,
-                Patch::Access { settings: Some(_), .. }
-                    | Patch::AccessOfUsers { settings: Some(_), .. }
-                    | Patch::AccessOfGuests { settings: Some(_), .. }
-            )
-        ),
-        _ => false,
-    }
-}
-
-/// Returns whether a command makes the settings of an existing object longer.
-#[must_use]
-pub fn extends_settings(state: &ClusterState, body: &Body) -> bool {
-    let Body::Batch(batch) = body else { return false };
-    batch.changes().any(|operation| match (&operation.action, state.spec(&operation.key)) {
-        (model::Action::Put { settings, .. }, Some(known)) => {
-            settings.len() > known.without_defaults().to_string().len() + GROWTH_MAX
-        }
-        _ => false,
-    })
-}
-
 /// Returns whether a command is the first sign-in of a person at an identity provider. Only this one increases the size
 /// of the state permanently, so the others still work if the state is full.
-#[must_use]
-pub fn is_first_sign_in(state: &ClusterState, body: &Body) -> bool {
+fn is_first_sign_in(state: &ClusterState, body: &Body) -> bool {
     let key = body.confirmation().map(|confirmed| (confirmed.provider.clone(), confirmed.subject.clone()));
     key.is_some_and(|key| !state.identity().subjects.contains_key(&key))
 }

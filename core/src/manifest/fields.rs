@@ -7,11 +7,14 @@ use crate::{
     why::decision::cut,
 };
 
+/// The settings that follow from the position of an object in the document.
+pub(super) const BY_POSITION: [&str; 5] = ["orgId", "niceId", "manifest", "baseDomain", "resourceId"];
+
 /// Returns the field of the document from which a setting is derived, if it has no field of its own. Empty: it follows from
 /// the position of the object in the document.
 pub(super) fn derived_from(kind: Kind, setting: &str) -> Option<&'static str> {
     Some(match (kind, setting) {
-        (_, "orgId" | "niceId" | "manifest" | "baseDomain" | "resourceId") => "",
+        _ if BY_POSITION.contains(&setting) => "",
         (Kind::Resource, "origin") | (Kind::Site, "blueprintWarnings") => "",
         (Kind::Resource, "fullDomain" | "domainId") => "host",
         (Kind::Target, "method" | "ip" | "port") => "url",

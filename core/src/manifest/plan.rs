@@ -15,7 +15,8 @@ use super::{
     short::{has_number, number_rules},
 };
 use crate::{
-    access::principal::Principal,
+    access::{principal::Principal, tenancy::check_sizes},
+    command::Body,
     id::{DomainId, ResourceId, SiteId, TargetId},
     model::{Batch, Key, Kind, OfKind, OrgSpec, ResourceSpec, SiteSpec, Spec, TargetSpec},
     name::Slug,
@@ -74,25 +75,21 @@ pub fn plan(
         manifest,
         options,
         inventory: Inventory::of(state, org),
-        resolver: Resolver { state, principal, org, services, ids: roles.chain(nodes).collect() },
+        resolver: Resolver {
+            state,
+            principal,
+            org,
+            services,
+            ids: roles.chain(nodes).collect(),
+            missing: Vec::new().into(),
+        },
         batch: Batch::default(),
         paths: BTreeMap::new(),
         joining: BTreeSet::new(),
     };
-    if !state.orgs().contains_key(org) {
-        let spec = OrgSpec { name: org.to_string(), ..OrgSpec::default() };
-        planner.put(Key::Org(org.clone()), spec.into(), "org")?;
-    }
-    manifest.domains.iter().try_for_each(|domain| planner.domain(domain))?;
-    for (site, id) in manifest.sites.iter().zip(planner.identify(Kind::Site, &manifest.sites)?) {
-        planner.site(site, SiteId(id))?;
-    }
-    planner.add_names_of_others();
-    for (resource, id) in
-        manifest.resources.iter().zip(planner.identify(Kind::Resource, &manifest.resources)?)
-    {
-        planner.resource(resource, ResourceId(id))?;
-    }
+    let planned = planner.objects();
+    // A site gets one warning for each resource.
+    planner.resolver.check_missing(manifest.of_site.is_none()).and(planned)?;
     match &manifest.of_site {
         Some(site) => site.deleted.iter().for_each(|key| planner.batch.delete(state, key.clone())),
         None => planner.delete_missing()?,
@@ -128,7 +125,11 @@ fn finish(
     involved.difference(&included).for_each(|key| batch.keep(state, key.clone()));
     let actor = principal.actor.clone();
     let after = match batch.changes().next() {
-        Some(_) => state.preview(&batch, actor).map_err(|refusal| refused(state, org, paths, refusal))?,
+        Some(_) => {
+            let body = Body::Batch(Box::new(batch.clone()));
+            let after = check_sizes(state, &body, &actor).and_then(|()| state.after(body, actor));
+            after.map_err(|refusal| refused(state, org, paths, refusal))?
+        }
         None => state.clone(),
     };
     let (changes, warnings) = (changes(state, &after), warnings(state, &after));
@@ -149,6 +150,27 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
+    /// Adds all objects of the document to the batch.
+    fn objects(&mut self) -> Result<()> {
+        let (state, manifest) = (self.state, self.manifest);
+        let org = &manifest.org;
+        if !state.orgs().contains_key(org) {
+            let spec = OrgSpec { name: org.to_string(), ..OrgSpec::default() };
+            self.put(Key::Org(org.clone()), spec.into(), "org")?;
+        }
+        manifest.domains.iter().try_for_each(|domain| self.domain(domain))?;
+        for (site, id) in manifest.sites.iter().zip(self.identify(Kind::Site, &manifest.sites)?) {
+            self.site(site, SiteId(id))?;
+        }
+        self.add_names_of_others();
+        for (resource, id) in
+            manifest.resources.iter().zip(self.identify(Kind::Resource, &manifest.resources)?)
+        {
+            self.resource(resource, ResourceId(id))?;
+        }
+        Ok(())
+    }
+
     /// Adds an object with its final settings to the batch.
     fn put(&mut self, key: Key, mut spec: Spec, path: &str) -> Result<()> {
         let (mut written, located) = (spec.clone(), |error| in_object(key.kind(), path, &error));
@@ -163,7 +185,7 @@ impl Planner<'_> {
     }
 
     /// Adds an object of the document to the manifest. `derived` contains settings that the entry can't have, or their defaults.
-    fn put_member(&mut self, key: Key, entry: &Entry, mut derived: Value) -> Result<()> {
+    fn put_member(&mut self, key: Key, entry: Entry, mut derived: Value) -> Result<()> {
         let before = self.state.spec(&key);
         if let Some(owner) = before.map(manifest_of).filter(|owner| *owner != Some(&self.manifest.name)) {
             let what = key.kind().as_str();
@@ -185,8 +207,8 @@ impl Planner<'_> {
             }
         }
         derived["manifest"] = json!(self.manifest.of_site.is_none().then_some(&self.manifest.name));
-        for (name, value) in &entry.settings {
-            derived[name] = value.clone();
+        for (name, value) in entry.settings {
+            derived[name] = value;
         }
         let spec = self.resolver.spec(key.kind(), derived, before, &entry.path)?;
         self.put(key, spec, &entry.path)
@@ -200,7 +222,9 @@ impl Planner<'_> {
         let id = known.map_or_else(|| DomainId(self.batch.new_id()), |known| known.id);
         let key = Key::Domain(id);
         match self.state.spec(&key) {
-            _ if *is_managed => self.put_member(key, entry, json!({ "orgId": org, "baseDomain": name }))?,
+            _ if *is_managed => {
+                self.put_member(key, entry.clone(), json!({ "orgId": org, "baseDomain": name }))?
+            }
             Some(spec) if manifest_of(spec) == Some(&self.manifest.name) => {
                 self.put(key, released(spec)?, &entry.path)?
             }
@@ -234,7 +258,7 @@ impl Planner<'_> {
                     .into();
             }
             let entry = Entry { path: entry.path.clone(), settings };
-            self.put_member(Key::RecordSet(owner.clone(), *kind), &entry, json!({}))?;
+            self.put_member(Key::RecordSet(owner.clone(), *kind), entry, json!({}))?;
         }
         Ok(())
     }
@@ -273,7 +297,7 @@ impl Planner<'_> {
             "blueprintWarnings": before.map(|site| site.blueprint_warnings.clone()).unwrap_or_default(),
         });
         self.resolver.ids.insert((Kind::Site, name.to_string()), id.0);
-        self.put_member(Key::Site(id), entry, derived)
+        self.put_member(Key::Site(id), entry.clone(), derived)
     }
 
     /// Lets resources refer to the sites and domains that are not part of the manifest.
@@ -313,7 +337,7 @@ impl Planner<'_> {
                 *rules = number_rules(&texts, before.map_or(&[], |old| &old.access.rules)).into();
             }
         }
-        self.put_member(Key::Resource(id), &entry, derived)?;
+        self.put_member(Key::Resource(id), entry, derived)?;
         self.targets(id, targets)
     }
 

@@ -22,6 +22,9 @@ use crate::{
 /// Maximum number of domains, record sets, sites, resources and targets in a manifest.
 pub const OBJECTS_MAX: usize = 20_000;
 
+/// Most entries of one setting that are copied. Each setting has a lower limit, which the plan checks.
+const ENTRIES_MAX: usize = 5000;
+
 /// A document with a valid structure. It contains secrets, so it can't be printed.
 pub struct Manifest {
     /// Its name.
@@ -46,6 +49,7 @@ pub enum Source {
 }
 
 /// An object of a document.
+#[derive(Clone)]
 pub(super) struct Entry {
     pub(super) path: String,
     /// The settings as in the model, but with names instead of IDs, and with `stored` or `{"value": …}` for secrets.
@@ -118,13 +122,18 @@ fn object<'a>(value: &'a Value, path: &str) -> Result<&'a Fields> {
 }
 
 /// Returns the items of a list with their paths.
-fn items<'a>(value: &'a Value, path: &str) -> Result<Vec<(String, &'a Value)>> {
-    let items = value.as_array().ok_or_else(|| invalid(path, "expected a list, such as [a, b] or []"))?;
-    Ok(items.iter().enumerate().map(|(position, item)| (format!("{path}[{position}]"), item)).collect())
+fn items(value: &Value, path: String) -> Result<impl ExactSizeIterator<Item = (String, &Value)>> {
+    let items = value.as_array().ok_or_else(|| invalid(&path, "expected a list, such as [a, b] or []"))?;
+    Ok(items.iter().enumerate().map(move |(position, item)| (format!("{path}[{position}]"), item)))
 }
 
-fn list<'a>(fields: &'a Fields, path: &str, name: &str) -> Result<Vec<(String, &'a Value)>> {
-    fields.get(name).map_or(Ok(Vec::new()), |value| items(value, &join(path, name)))
+fn list<'a>(
+    fields: &'a Fields,
+    path: &str,
+    name: &str,
+) -> Result<impl ExactSizeIterator<Item = (String, &'a Value)> + use<'a>> {
+    static EMPTY: Value = Value::Array(Vec::new());
+    items(fields.get(name).unwrap_or(&EMPTY), join(path, name))
 }
 
 fn text<'a>(value: &'a Value, path: &str) -> Result<&'a str> {
@@ -297,12 +306,21 @@ impl Reader {
     fn value(&mut self, shape: &Shape, value: &Value, path: &str) -> Result<Value> {
         Ok(match &shape.form {
             _ if value.is_null() && shape.is_nullable => Value::Null,
+            _ if value.as_array().map(Vec::len).or(value.as_object().map(Map::len)) > Some(ENTRIES_MAX) => {
+                return Err(invalid(
+                    path,
+                    format!("too many entries: no setting can have more than {ENTRIES_MAX}"),
+                ));
+            }
+            Form::Plain if value.is_array() || value.is_object() => {
+                return Err(invalid(path, "expected one text, number or boolean, not a list or fields"));
+            }
             Form::Plain => value.clone(),
             Form::Confidential => self.confidential(value, path)?,
             Form::Secret => self.secret(value, path)?,
             Form::Reference(_) => text(value, path)?.into(),
             Form::List(shape) => {
-                let items = items(value, path)?.into_iter();
+                let items = items(value, path.to_owned())?;
                 items.map(|(path, item)| self.value(shape, item, &path)).collect::<Result<_>>()?
             }
             Form::Map(shape) => {
@@ -326,7 +344,7 @@ impl Reader {
         let mut access = self.fields(shape, fields, path, &["users"], &|_| true)?;
         if fields.contains_key("users") {
             let names = list(fields, path, "users")?;
-            let names = names.iter().map(|(path, name)| text(name, path)).collect::<Result<Vec<_>>>()?;
+            let names = names.map(|(path, name)| text(name, &path)).collect::<Result<Vec<_>>>()?;
             let (users, roles): (Vec<&str>, Vec<&str>) = names.iter().partition(|name| name.contains('@'));
             if access.insert("signIn".to_owned(), json!({ "users": users, "roles": roles })).is_some() {
                 return Err(invalid(

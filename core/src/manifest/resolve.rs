@@ -1,6 +1,6 @@
 //! Turns the entries of a document into settings: names become IDs, and secrets become hashes.
 
-use std::collections::BTreeMap;
+use std::{cell::RefCell, collections::BTreeMap};
 
 use serde_json::{Value, json};
 
@@ -65,7 +65,13 @@ pub(super) struct Resolver<'a> {
     pub(super) services: &'a dyn Services,
     /// IDs by kind and name. Users are not included.
     pub(super) ids: BTreeMap<(Kind, String), u64>,
+    /// The secrets, roles and users that don't exist, each with its name and its error. The plan continues without them, so
+    /// that one attempt finds all.
+    pub(super) missing: RefCell<Vec<(String, ManifestError)>>,
 }
+
+/// Most missing secrets, roles and users that one error names.
+const MISSING_MAX: usize = 50;
 
 /// Returns the error about a setting of the object at `path`.
 pub(super) fn in_object(kind: Kind, path: &str, error: &InvalidSetting) -> ManifestError {
@@ -74,6 +80,28 @@ pub(super) fn in_object(kind: Kind, path: &str, error: &InvalidSetting) -> Manif
 }
 
 impl Resolver<'_> {
+    fn note_missing(&self, name: String, error: ManifestError) -> Result<()> {
+        let mut missing = self.missing.borrow_mut();
+        if missing.len() == MISSING_MAX {
+            return Err(error);
+        }
+        if missing.iter().all(|(known, _)| *known != name) {
+            missing.push((name, error));
+        }
+        Ok(())
+    }
+
+    /// Returns the error for the first missing secret, role or user. With `names_all`, it also names the others.
+    pub(super) fn check_missing(&self, names_all: bool) -> Result<()> {
+        let mut missing = self.missing.take().into_iter();
+        let Some((_, mut first)) = missing.next() else { return Ok(()) };
+        let others: Vec<String> = missing.filter(|_| names_all).map(|(name, _)| name).collect();
+        if !others.is_empty() {
+            first.reason += &format!(". Also missing: {}", others.join(", "));
+        }
+        Err(first)
+    }
+
     /// Returns the settings of an object. They are not prepared yet.
     pub(super) fn spec(
         &self,
@@ -114,7 +142,12 @@ impl Resolver<'_> {
             }
             (Form::Map(shape), Value::Object(entries)) => {
                 for (name, entry) in entries {
-                    self.value(shape, entry, &old[name], Place { path: &join(place.path, name), ..place })?;
+                    self.value(
+                        shape,
+                        entry,
+                        &old[name],
+                        Place { path: &join(place.path, &cut(name, 300)), ..place },
+                    )?;
                 }
             }
             (Form::Object(shapes), Value::Object(fields)) => {
@@ -150,7 +183,7 @@ impl Resolver<'_> {
                 .find(|key| key.kind() == kind && matches!(kind, Kind::User | Kind::Node) && is_named(key))?
                 .id()
         };
-        known.or_else(kept).ok_or_else(|| {
+        known.or_else(kept).map(Ok).unwrap_or_else(|| {
             let name = cut(name, 254);
             let reason = match kind {
                 Kind::Node => format!("there is no node {name:?}"),
@@ -159,7 +192,13 @@ impl Resolver<'_> {
                 }
                 _ => format!("org {org} has no {0} {name:?}: see `pangolinctl {0} list`", kind.as_str()),
             };
-            invalid(place.path, reason)
+            let error = invalid(place.path, reason);
+            match kind {
+                Kind::Role | Kind::User => {
+                    self.note_missing(format!("{} {name:?}", kind.as_str()), error).map(|()| 0)
+                }
+                _ => Err(error),
+            }
         })
     }
 
@@ -185,7 +224,8 @@ impl Resolver<'_> {
             // A site can get its secret later. A resource must not silently lose a way to sign in.
             if old.is_null() && kind != SecretKind::Connector {
                 let reason = format!("no value is {STORED} yet: use {{env: NAME}} or {{file: PATH}}");
-                return Err(invalid(place.path, reason));
+                self.note_missing(place.path.to_owned(), invalid(place.path, reason))?;
+                return Ok(STORED.into());
             }
             return Ok(old.clone());
         };

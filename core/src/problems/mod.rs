@@ -11,7 +11,9 @@ mod databases;
 mod delegation;
 mod nodes;
 pub mod recorded;
+mod rules;
 mod services;
+mod state_size;
 pub mod summary;
 pub mod tracker;
 mod traefik;
@@ -32,6 +34,7 @@ use crate::{
     access::principal::Principal,
     cluster::observation::{Observations, Report},
     database::{self, Reports},
+    feature::{self, FeatureLevel},
     id::{NodeId, ResourceId},
     state::ClusterState,
     time::Timestamp,
@@ -59,6 +62,8 @@ pub struct Situation {
     pub clocks: BTreeMap<NodeId, i64>,
     /// The reports of the agents of supervised databases. Only the leader has them.
     pub agents: BTreeMap<database::Kind, Reports>,
+    /// Length of the encoded state, in bytes.
+    pub state_size: usize,
 }
 
 impl Situation {
@@ -188,6 +193,21 @@ kinds! {
     Traefik = "traefik",
     /// A supervised database has no primary, or its standbys could not replace it.
     Database = "database",
+    /// The state of the cluster is full, or almost full.
+    State = "state",
+    /// A resource refuses visitors, because no node can evaluate one of its rules.
+    Rule = "rule",
+}
+
+impl ProblemKind {
+    /// Returns the most similar kind that all nodes know. They read kinds from the log, and from the leader.
+    fn at_level(self, level: FeatureLevel) -> Self {
+        match self {
+            Self::State if level < feature::FOURTH => Self::Disk,
+            Self::Rule if level < feature::FOURTH => Self::Application,
+            kind => kind,
+        }
+    }
 }
 
 /// Something that is broken, or about to break.
@@ -276,8 +296,13 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         alerts::failing_channels,
         traefik::nodes,
         databases::supervised,
+        state_size::nearly_full,
+        rules::without_database,
     ];
     let mut found: Vec<ClusterProblem> = checks.iter().flat_map(|check| check(situation)).collect();
+    found
+        .iter_mut()
+        .for_each(|problem| problem.kind = problem.kind.at_level(situation.state.feature_level()));
     found.sort_by(|a, b| order(a).cmp(&order(b)));
     found
 }

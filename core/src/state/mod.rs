@@ -67,7 +67,7 @@ use crate::{
         device::Devices,
         identity::Identity,
         people::{AccountRefusal, People},
-        tenancy::{self, Limits, Tenancy},
+        tenancy::{self, Limits, Tenancy, sizes::LongObjects},
     },
     alerts::ChannelProgress,
     certificates::Issuance,
@@ -161,6 +161,8 @@ pub struct ClusterState {
     specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
     unusual: UnusualResources,
+    /// Derived from `specs`.
+    pub(crate) long_objects: LongObjects,
     /// Derived from the records.
     pub(crate) index: Index,
 }

@@ -56,6 +56,7 @@ impl ClusterState {
             // These follow from the records and `specs`.
             index: _,
             unusual: _,
+            long_objects: _,
             // Plans do not read these.
             time: _,
             sequence: _,

@@ -9,6 +9,7 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::ClusterState;
 use crate::{
+    access::tenancy::sizes,
     id::{NodeId, ResourceId, SiteId, TargetId},
     model::{
         AccessSpec, CapacitySpec, ClusterSpec, Key, OfKind, OrgSpec, PortName, PortSpec, ResourceSpec,
@@ -222,6 +223,7 @@ impl ClusterState {
             if spec.is_some() && spec.as_ref() == self.specs.get(&key) {
                 continue;
             }
+            sizes::measure(&mut self.long_objects, &key, spec.as_ref());
             match (&key, &spec) {
                 (Key::Resource(id), Some(Spec::Resource(spec))) if is_unusual(spec) => {
                     self.unusual.insert(*id, Arc::clone(spec));

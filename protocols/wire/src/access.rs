@@ -84,6 +84,9 @@ response! {
         /// Most requests per minute of one client at all nodes together; none = without a limit.
         #[serde(default)]
         cluster_requests_per_minute: Option<u32>,
+        /// The conditions of rules, `country` and `asn`, for which no node has a location database.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unknown_conditions: Vec<String>,
         /// Settings that probably have another effect than expected.
         warnings: Vec<String>,
     }

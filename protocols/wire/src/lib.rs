@@ -25,6 +25,7 @@ mod identity;
 mod import;
 mod journal;
 mod keyring;
+pub mod limits;
 mod manifest;
 mod nodes;
 mod pages;

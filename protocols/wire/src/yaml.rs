@@ -3,8 +3,14 @@
 use serde::{Serialize, Serializer, de::DeserializeOwned};
 use serde_json::Value;
 
+use crate::MANIFEST_MAX;
+
 /// Most keys and values in a file.
 const NODES_MAX: usize = 1_000_000;
+/// Most keys and values in a text from another host: this many, and [`NODES_PER_BYTE`] for each of its bytes.
+const NODES_MIN: usize = 10_000;
+/// Only aliases can reach this.
+const NODES_PER_BYTE: usize = 10;
 /// The fields that are written first, in this order. The others are sorted by name.
 const FIRST: [&str; 11] =
     ["version", "manifest", "org", "domains", "sites", "resources", "name", "host", "site", "url", "type"];
@@ -14,6 +20,18 @@ const FIRST: [&str; 11] =
 /// # Errors
 /// The line and the text of a mistake.
 pub fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+    read_at_most(text, NODES_MAX)
+}
+
+/// Like [`read`], but aliases can only use memory in proportion to the text.
+///
+/// # Errors
+/// The line and the text of a mistake.
+pub fn read_untrusted<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+    read_at_most(text, NODES_MAX.min(NODES_MIN + NODES_PER_BYTE * text.len()))
+}
+
+fn read_at_most<T: DeserializeOwned>(text: &str, nodes: usize) -> Result<Vec<T>, String> {
     let options = serde_saphyr::options! {
         // Otherwise, `region: no` is a boolean, and `012` is a number.
         strict_booleans: true,
@@ -22,8 +40,10 @@ pub fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
         // The line might contain a secret.
         with_snippet: false,
         budget: serde_saphyr::budget! {
-            max_nodes: NODES_MAX,
-            max_events: 2 * NODES_MAX,
+            max_nodes: nodes,
+            max_events: 2 * nodes,
+            max_recorded_anchor_events: nodes,
+            max_total_scalar_bytes: MANIFEST_MAX,
             enforce_alias_anchor_ratio: false,
         },
     };
@@ -33,6 +53,11 @@ pub fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
             Some(line) => {
                 format!("line {} is indented with a tab, which YAML does not allow: use spaces", line + 1)
             }
+            None if matches!(error.original_error(), serde_saphyr::Error::Budget { .. }) => format!(
+                "the text is too large, or nested too deeply: with its aliases expanded, it can have {nodes} keys and values, and \
+                 {} MiB",
+                MANIFEST_MAX >> 20
+            ),
             None => error.render_with_formatter(&serde_saphyr::UserMessageFormatter),
         }
     })

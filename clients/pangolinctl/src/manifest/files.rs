@@ -140,7 +140,7 @@ impl Files {
             };
             self.error_at(&error.path, format!("{error}{}", first.unwrap_or_default()))
         })?;
-        let mut secrets = BTreeMap::new();
+        let (mut secrets, mut missing) = (BTreeMap::new(), Vec::new());
         for (path, source) in sources {
             let secret = match source {
                 Source::Env(name) => variable(&name)
@@ -153,8 +153,15 @@ impl Files {
                     secret::read_file(&folder.join(file)).map_err(|failure| failure.message().to_owned())
                 }
             };
-            let secret = secret.map_err(|reason| self.error_at(&path, format!("{path}: {reason}")))?;
-            secrets.insert(path, secret);
+            match secret {
+                Ok(secret) => drop(secrets.insert(path, secret)),
+                Err(reason) => {
+                    missing.push(self.error_at(&path, format!("{path}: {reason}")).message().to_owned())
+                }
+            }
+        }
+        if !missing.is_empty() {
+            return Err(Failure::usage(missing.join("\n")));
         }
         if !secrets.is_empty() {
             insert(&mut self.document, "", &secrets);
@@ -286,6 +293,7 @@ mod tests {
             ),
             (&[wiki("    access: {pin: 012345}\n")], &["a.yaml:7:14: ", "{env: NAME}"]),
             (&[wiki("    access: {pin: {env: OTHER}}\n")], &["a.yaml:7:14: ", "OTHER is not set"]),
+            (&[wiki("    access: {pin: {env: A}, password: {env: B}}\n")], &["A is not set", "B is not set"]),
             (&[wiki("    access: {pin: {file: missing}}\n")], &["a.yaml:7:14: ", "can't read ./missing"]),
             (&[wiki("    host: other.example.com\n")], &["a.yaml: ", "duplicate", "line 7"]),
             (&[wiki("\taccess: public\n")], &["a.yaml: line 7 is indented with a tab"]),

@@ -37,7 +37,8 @@ impl ImportedManifest {
     /// Applies it, and returns the message of the response.
     pub(crate) async fn apply(&self, session: &Session, adopt: bool) -> Result<String, Failure> {
         let path = self.endpoint.uri(&ApplyQuery { adopt: adopt.then_some(true), ..ApplyQuery::default() });
-        let current: Value = session.parse_exact(&session.call(GetExport(self.endpoint.0.clone())).await?)?;
+        let current: Value =
+            session.get_without_warnings(&GetExport(self.endpoint.0.clone()).uri(&())).await?;
         let mut document = self.files.document.clone();
         let resources = document.get_mut("resources").and_then(Value::as_object_mut);
         for (name, resource) in resources.into_iter().flatten() {

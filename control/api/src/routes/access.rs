@@ -41,6 +41,7 @@ async fn show(call: CallTo<GetAccess>) -> Reply<GetAccess> {
     let GetAccess(id) = call.path();
     let resource = call.view().resource(id)?;
     let mut access = render(call.view(), resource);
+    access.unknown_conditions = call.app.node.situation().unknown_conditions();
     access.warnings.extend(call.app.node.location_warnings(&call.state, resource));
     Ok(ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), access))
 }
@@ -80,6 +81,7 @@ pub(super) fn respond(
 ) -> Result<ApiResponse<ResourceAccess>, ApiFailure> {
     let resource = call.view_of(changed).resource(id)?;
     let mut access = render(call.view_of(changed), resource);
+    access.unknown_conditions = call.app.node.situation().unknown_conditions();
     let mut opened = call.compare(changed).of_access(resource, named);
     // The other methods replace all settings.
     if call.request.method == http::Method::POST {
@@ -272,6 +274,7 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
         warnings: warnings(state, resource),
         origins: settings.origins.clone(),
+        unknown_conditions: Vec::new(),
         isolated_grace_seconds: settings.isolated_grace_seconds,
         requests_per_minute: settings.requests_per_minute,
         cluster_requests_per_minute: settings.cluster_requests_per_minute,

@@ -46,7 +46,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(records);
     routes.add(file);
     routes.add(check);
-    routes.add(import::import);
+    routes.add_slow(import::import);
     routes.add(set_secondary);
     routes.add(query);
     routes.add(regions);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     ResourceId,
-    model::{Key, OfKind, ResourceSpec, Spec},
+    model::{Key, Kind, OfKind, ResourceSpec, Spec},
 };
 use pangolin_wire::{
     SetAccess, SettingsChange, SettingsOf,
@@ -23,6 +23,9 @@ use crate::{
     route_table::Routes,
     view::View,
 };
+
+/// The settings that only the cluster writes. Clients can send back their current values.
+const READ_ONLY: &[(Kind, &str)] = &[(Kind::Site, "blueprintWarnings")];
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(show_site);
@@ -78,10 +81,20 @@ async fn change<T>(call: &Call, key: &Key, wanted: &SettingsChange<T>) -> Result
     }
     let merge = |before: &Spec| {
         let after = before.merged(&wanted.to_json())?;
+        check_read_only(before, &after)?;
         check_users(call, before, &after)?;
         Ok(after)
     };
     call.change_settings(key, merge).await
+}
+
+fn check_read_only(before: &Spec, after: &Spec) -> Result<(), ApiFailure> {
+    let mut fields = before.changes_to(after).into_iter().filter_map(|change| change.path.into_iter().next());
+    let Some(field) = fields.find(|field| READ_ONLY.contains(&(after.kind(), field.as_str()))) else {
+        return Ok(());
+    };
+    Err(ApiFailure::invalid(format!("only the cluster can change {field}: remove it from the request"))
+        .field(field))
 }
 
 /// An organisation can only give access to its own members. Administrators of the cluster can name all users.

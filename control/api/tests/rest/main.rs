@@ -11,6 +11,7 @@ mod edits;
 mod fields;
 mod identity;
 mod levels;
+mod limits;
 mod manifests;
 mod no_backups;
 mod no_dns;

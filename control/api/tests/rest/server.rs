@@ -279,6 +279,7 @@ impl NodePort for OneNode {
     fn situation(&self) -> pangolin_core::problems::Situation {
         let state = ClusterState::clone(&self.cluster.state());
         pangolin_core::problems::Situation {
+            state_size: 0,
             agents: Default::default(),
             now: state.time(),
             clock: state.time(),

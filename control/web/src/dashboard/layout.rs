@@ -57,7 +57,7 @@ const MENU: [MenuEntry; 11] = [
     },
     MenuEntry {
         icon: "M3 5h14M3 10h14M3 15h9",
-        ..entry("Resources", &["/resources"], &["application", "missing_target", "closed_port"])
+        ..entry("Resources", &["/resources"], &["application", "missing_target", "closed_port", "rule"])
     },
     MenuEntry {
         icon: "M3 10h4m6 0h4M7 10a3 3 0 1 0 6 0a3 3 0 1 0-6 0",
@@ -74,7 +74,7 @@ const MENU: [MenuEntry; 11] = [
     entry("Requests", &["/requests", "/usage"], &[]),
     MenuEntry { needs_cluster: true, ..entry("Backups", &["/backups"], &["backup"]) },
     entry("People", &["/people", "/roles", "/keys", "/devices", "/identity"], &["mail", "provider"]),
-    entry("Settings", &["/settings"], &["postgres", "valkey", "database", "alert"]),
+    entry("Settings", &["/settings"], &["postgres", "valkey", "database", "alert", "state"]),
 ];
 
 /// Returns the response for the result of a page.

@@ -29,6 +29,7 @@ use pangolin_core::{Actor, UserId, access::rights::Rights, id::SessionId};
 use pangolin_edge::{EdgeBody, RequestBody};
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
+use pangolin_wire::limits::Slots;
 use routes::{Handler, Routes};
 use tokio_util::sync::CancellationToken;
 
@@ -50,6 +51,9 @@ pub struct Dashboard {
     /// Those of users in organisations, and those of users with rights for the cluster.
     streams: [live::Streams; 2],
     problems: shared_problems::SharedProblems,
+    /// One large form can be in memory, and one manifest can be parsed. Each can need hundreds of megabytes.
+    large_forms: Slots,
+    parsers: Slots,
     shutdown: CancellationToken,
 }
 
@@ -64,6 +68,8 @@ impl Dashboard {
             routes: pages::all(),
             streams: Default::default(),
             problems: Default::default(),
+            large_forms: Slots::new(1),
+            parsers: Slots::new(1),
             shutdown,
         }
     }
@@ -144,10 +150,7 @@ impl Dashboard {
             }
         };
         let shown = match (&ctx.handler, is_form) {
-            (Some(Handler::Form(_)), true) => match form::Values::receive(&head.headers, body).await {
-                Ok(values) => form::submit(&ctx, values).await,
-                Err(failure) => Err(failure.into()),
-            },
+            (Some(Handler::Form(_)), true) => form::submit(&ctx, &head.headers, body).await,
             (_, true) => Err(PageError::NotFound),
             (_, false) => ctx.show().await,
         };
@@ -183,6 +186,6 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = ROUTES.find(&format!("/sites/{text}"));
     let _ = notice::Notice::decode(&text);
     let _ = pangolin_wire::Address::with_any_method(&text);
-    let _ = pangolin_wire::yaml::read::<serde_json::Value>(&text);
+    let _ = pangolin_wire::yaml::read_untrusted::<serde_json::Value>(&text);
     form::fuzz(bytes);
 }

@@ -1,4 +1,4 @@
-//! Counts the objects of an organisation for its limits.
+//! Counts the objects of an organisation and their parts. Earlier versions count the same, so this must not change.
 
 use std::collections::BTreeSet;
 
@@ -8,21 +8,20 @@ use super::Usage;
 use crate::{
     feature,
     id::ResourceId,
-    model::{AccessSpec, Key, ResourceSpec},
+    model::{AccessSpec, Key, ResourceSpec, Spec},
     name::{HostName, Slug},
     record::{KeyScope, RecordData, Resource},
     state::{ClusterState, TargetsByResource},
 };
 
-/// Number of bytes in a DNS record, header field or redirect that count as one object.
-const RECORD_UNIT: usize = 512;
+/// Number of bytes that count as one object.
+pub(super) const UNIT: usize = 512;
 
 /// A resource, its settings, and the number of its targets.
 type CountedResource<'a> = (&'a Resource, Option<&'a ResourceSpec>, usize);
 
-/// Returns the number of objects of an organisation.
-#[must_use]
-pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
+/// Returns the number of objects of an organisation, without their [sizes](super::sizes).
+pub(super) fn usage(state: &ClusterState, org: &Slug) -> Usage {
     // Each resource has settings, and both are sorted by ID.
     let (targets, mut specs) = (TargetsByResource::new(state), state.resource_specs());
     let own = state.resources().values().filter(|resource| resource.org == *org).map(|resource| {
@@ -87,10 +86,7 @@ fn count<'a>(
         objects += 1 + targets as u64;
         if let Some(spec) = spec {
             ports += spec.ports.len() as u64;
-            let headers = spec.request_headers.iter().chain(&spec.response_headers);
-            objects += headers.map(|field| units(field.value.len())).sum::<u64>();
-            objects += spec.redirects.iter().map(|redirect| units(redirect.to.len())).sum::<u64>();
-            objects += access_weight(&spec.access);
+            objects += resource_weight(spec);
         }
         apart += u64::from(!below(&resource.host) && !domains.contains(resource.host.as_str()));
     }
@@ -112,6 +108,21 @@ fn count<'a>(
     }
 }
 
+/// Returns how much an object counts at least, with its parts.
+pub(super) fn parts(spec: &Spec) -> u64 {
+    match spec {
+        Spec::Resource(resource) => 1 + resource_weight(resource),
+        Spec::RecordSet(set) => set.values.len() as u64,
+        _ => 1,
+    }
+}
+
+fn resource_weight(spec: &ResourceSpec) -> u64 {
+    let headers = spec.request_headers.iter().chain(&spec.response_headers).map(|field| field.value.len());
+    let redirects = spec.redirects.iter().map(|redirect| redirect.to.len());
+    headers.chain(redirects).map(units).sum::<u64>() + access_weight(&spec.access)
+}
+
 fn access_weight(settings: &AccessSpec) -> u64 {
     let rules: u64 = settings.rules.iter().map(|rule| units(rule.len())).sum();
     rules + (settings.basic.len() + settings.origins.len() + settings.guests.len()) as u64
@@ -126,5 +137,5 @@ fn weight(data: &RecordData) -> u64 {
 }
 
 fn units(bytes: usize) -> u64 {
-    1 + (bytes / RECORD_UNIT) as u64
+    1 + (bytes / UNIT) as u64
 }

@@ -26,9 +26,7 @@ const ATTEMPTS_MAX: u64 = 5;
 pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport> {
     let PostZoneImport(zone) = call.path();
     let ImportRecords { text, replace, skip_invalid } = call.body()?;
-    let (app, apex) = (call.app.clone(), zone.clone());
-    let read = move || app.node.dns().read_zone(&apex, &text);
-    let ZoneRecords { mut sets, skipped, invalid, warnings } = without_blocking(read).await?;
+    let ZoneRecords { mut sets, skipped, invalid, warnings } = call.app.node.dns().read_zone(&zone, &text)?;
     if !invalid.is_empty() && !skip_invalid {
         return Err(ApiFailure::invalid(invalid.join("\n")).field("text").hint(
             "Nothing was changed. To import the other records, add --skip-invalid (in the API: \"skipInvalid\": true).",

@@ -31,11 +31,11 @@ use crate::{
 };
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.add(export_org);
-    routes.add(export_object);
-    routes.add(export);
-    routes.add(apply);
-    routes.add(delete);
+    routes.add_slow(export_org);
+    routes.add_slow(export_object);
+    routes.add_slow(export);
+    routes.add_slow(apply);
+    routes.add_slow(delete);
 }
 
 impl From<ManifestError> for ApiFailure {
@@ -65,7 +65,9 @@ fn document(
     let Some(Value::Object(document)) = manifest::export(&call.state, org, name) else {
         return Err(not_found(org, name.unwrap_or(org)));
     };
-    Ok(ApiResponse::new(call.state.revision(), format!("objects of org {org}"), ManifestDocument(document)))
+    let omissions = manifest::omissions(&call.state, org, name, &call.principal);
+    Ok(ApiResponse::new(call.state.revision(), format!("objects of org {org}"), ManifestDocument(document))
+        .with_more_warnings(omissions))
 }
 
 async fn export_org(call: CallTo<GetExport>) -> Reply<GetExport> {

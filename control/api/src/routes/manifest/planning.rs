@@ -47,27 +47,24 @@ impl Services for NodeServices {
 }
 
 /// Returns the plan for a manifest. If it has PINs or passwords, a first plan with empty hashes finds them, so that an
-/// invalid manifest causes no hashing.
+/// invalid manifest causes no hashing. This blocks its thread, so it is only for slow handlers.
 pub(super) async fn plan(
     call: &Call,
-    state: &Arc<ClusterState>,
+    state: &ClusterState,
     manifest: Manifest,
     options: PlanOptions,
 ) -> Result<ManifestPlan, ApiFailure> {
-    let (org, manifest) = (manifest.org.to_string(), Arc::new(manifest));
+    let org = manifest.org.to_string();
     let run = |hashes: Hashes| {
-        let (state, manifest, principal) = (state.clone(), manifest.clone(), call.principal.clone());
         let services = NodeServices { node: call.app.node.clone(), hashes: hashes.into() };
-        tokio::task::spawn_blocking(move || {
-            let plan = manifest::plan(&state, &manifest, &principal, options, &services);
-            plan.map(|plan| (plan, services.hashes.into_inner()))
-        })
+        let plan = manifest::plan(state, &manifest, &call.principal, options, &services);
+        plan.map(|plan| (plan, services.hashes.into_inner()))
     };
-    let failed = |error| ApiFailure::internal(format!("failed to plan the changes: {error}"));
-    let (first, mut hashes) = run(Hashes::new()).await.map_err(failed)??;
+    let (first, mut hashes) = run(Hashes::new())?;
     if hashes.is_empty() {
         return Ok(first);
     }
+    drop(first);
     if hashes.len() > PASSWORDS_MAX {
         let text = format!("too many PINs and passwords: the limit is {PASSWORDS_MAX}");
         return Err(ApiFailure::limit(text)
@@ -79,7 +76,7 @@ pub(super) async fn plan(
             HashError::Busy => ApiFailure::not_appended(error),
         })?;
     }
-    Ok(run(hashes).await.map_err(failed)??.0)
+    Ok(run(hashes)?.0)
 }
 
 /// Checks the length and the characters of a secret.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Values;
+use super::{Values, values::VALUES_MAX};
 
 type Parse = Box<dyn Fn(&[u8]) -> Result<Value, String> + Send + Sync>;
 
@@ -280,6 +280,9 @@ impl Field {
                 .ok_or_else(|| "This option no longer exists. Choose another one".to_owned())
         };
         let value = match (&self.parse, &self.input) {
+            (_, Input::Lines) if text.lines().nth(VALUES_MAX).is_some() => {
+                return Err(format!("Enter at most {VALUES_MAX} lines"));
+            }
             (Some(parse), _) => parse(bytes)?,
             (_, Input::Number) => self.read_number(text)?.into(),
             (_, Input::Secret) => typed.as_str().into(),

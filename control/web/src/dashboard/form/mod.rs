@@ -23,7 +23,7 @@ use pangolin_wire::{
 use serde::Serialize;
 use serde_json::Value;
 pub(super) use submit::{Done, Submission, submit};
-pub(super) use values::Values;
+use values::Values;
 
 use super::{
     content::{Content, PageError},
@@ -34,6 +34,7 @@ pub(super) type Prepared = Result<ChangeForm, PageError>;
 
 type Outcome = BoxFuture<'static, Result<Done, Failure>>;
 type Action = Box<dyn Fn(Arc<Submission>) -> Outcome + Send + Sync>;
+type Question = Box<dyn Fn(&Value) -> Option<String> + Send + Sync>;
 type FromValues<T> = Box<dyn Fn(PageContext, Value) -> BoxFuture<'static, Result<T, Failure>> + Send + Sync>;
 
 /// A form with its own page. Other pages can embed it.
@@ -59,6 +60,7 @@ pub(super) struct ChangeForm {
     shown: Value,
     notice: String,
     action: Option<Action>,
+    question: Option<Question>,
     command: Option<Box<dyn Fn(CommandLine) -> CommandLine + Send + Sync>>,
     request: Option<FromValues<Value>>,
     file: Option<FromValues<String>>,
@@ -85,6 +87,7 @@ impl ChangeForm {
             shown: Value::Null,
             notice: "Saved".to_owned(),
             action: None,
+            question: None,
             command: None,
             request: None,
             file: None,
@@ -152,6 +155,11 @@ impl ChangeForm {
     /// Asks the user to type a name.
     pub(super) fn confirmed_by(self, name: impl Into<String>) -> Self {
         Self { confirmation: Some(name.into()), ..self }
+    }
+
+    /// Asks before the change if the function returns a warning for the values of the fields.
+    pub(super) fn question(self, ask: impl Fn(&Value) -> Option<String> + Send + Sync + 'static) -> Self {
+        Self { question: Some(Box::new(ask)), ..self }
     }
 
     /// Refuses the change if any part of the object has changed. Without a tag, only the values of the fields are compared.

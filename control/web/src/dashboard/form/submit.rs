@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use maud::html;
 use pangolin_core::Revision;
+use pangolin_edge::RequestBody;
 use pangolin_wire::{BASE_PATH, Code, Failure, endpoints::Endpoint};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
@@ -40,6 +41,8 @@ pub(super) const SEEN: &str = "_seen";
 pub(super) const AGAIN: &str = "_again";
 /// The button that shows the command instead of making the change.
 pub(super) const PREVIEW: &str = "_preview";
+/// Hidden field: the question that the user has seen, and has answered by sending the form again.
+pub(super) const ANSWERED: &str = "_answered";
 pub(super) const CONFIRMATION: &str = "_confirmation";
 
 /// What follows a change.
@@ -101,8 +104,11 @@ impl Submission {
         self.change(call).await
     }
 
-    /// The API combines the ID with the method and the path, so all calls can have the same one.
-    async fn change<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T, Failure> {
+    /// Makes a change. The API combines the ID with the method and the path, so all calls can have the same one.
+    pub(in crate::dashboard) async fn change<T: DeserializeOwned>(
+        &self,
+        call: ApiCall,
+    ) -> Result<T, Failure> {
         let if_match = self.tag.lock().take();
         let reply = self.ctx.call(ApiCall { id: Some(self.id), if_match, ..call }).await?;
         let mut results = self.results.lock();
@@ -113,7 +119,9 @@ impl Submission {
 }
 
 /// Makes the change of a form, or shows the form again with what was typed.
-pub(in crate::dashboard) async fn submit(ctx: &PageContext, values: Values) -> Shown {
+pub(in crate::dashboard) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: RequestBody) -> Shown {
+    let received = Values::receive(ctx, body).await?;
+    let values = Values::parse(headers, &received).await?;
     let Some(Handler::Form(prepare)) = &ctx.handler else { return Err(PageError::NotFound) };
     let form = prepare(ctx.clone()).await?;
     let mut attempt =
@@ -135,6 +143,10 @@ pub(in crate::dashboard) async fn submit(ctx: &PageContext, values: Values) -> S
     }
     if values.text(SEEN) != form.seen() {
         return Ok(form.show_conflict(ctx, &values));
+    }
+    let question = form.question.as_ref().and_then(|ask| ask(&body));
+    if question.as_ref().is_some_and(|question| *question != values.text(ANSWERED)) {
+        return Ok(form.show_attempt(ctx, &Attempt { question, status: StatusCode::OK, ..attempt }));
     }
     let submission = Arc::new(Submission {
         ctx: ctx.clone(),

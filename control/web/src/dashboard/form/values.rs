@@ -4,16 +4,18 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, header};
-use http_body_util::{BodyExt as _, Limited};
 use pangolin_edge::RequestBody;
-use pangolin_wire::{Code, Failure};
+use pangolin_wire::{
+    Code, Failure, REQUEST_BODY_MAX,
+    limits::{BodyError, receive},
+};
 
-use crate::dashboard::api::failure;
+use crate::dashboard::{api::failure, context::PageContext};
 
 /// Largest form, in MiB. It has room for the largest manifest.
 const SIZE_MAX_MIB: usize = 9;
-/// Most values in a form.
-const VALUES_MAX: usize = 5000;
+/// Most values in a form, and most lines in a list.
+pub(super) const VALUES_MAX: usize = 5000;
 /// How long a client can take to send a form.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -22,20 +24,32 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(in crate::dashboard) struct Values(BTreeMap<String, Vec<Bytes>>);
 
 impl Values {
+    /// Receives the body of a form. A large one uses a slot until it is dropped.
     pub(in crate::dashboard) async fn receive(
-        headers: &HeaderMap,
+        ctx: &PageContext,
         body: RequestBody,
-    ) -> Result<Self, Failure> {
-        let body = tokio::time::timeout(TIMEOUT, Limited::new(body, SIZE_MAX_MIB << 20).collect()).await;
+    ) -> Result<Bytes, Failure> {
+        let limit = if ctx.can_change_anything() { SIZE_MAX_MIB << 20 } else { REQUEST_BODY_MAX };
+        let body = tokio::time::timeout(TIMEOUT, receive(body, limit, &ctx.dashboard.large_forms)).await;
         let body = body.map_err(|_| failure(Code::RequestTimeout, "the form did not arrive in time"))?;
-        let too_large = |_| {
-            failure(Code::TooLarge, format!("the form is incomplete, or has more than {SIZE_MAX_MIB} MiB"))
-        };
-        let body = body.map_err(too_large)?.to_bytes();
+        body.map_err(|error| match error {
+            BodyError::Busy(busy) => failure(Code::Behind, busy.to_string()),
+            BodyError::TooLarge if limit == REQUEST_BODY_MAX => failure(
+                Code::TooLarge,
+                format!("only administrators can send a form with more than {} KiB", limit >> 10),
+            ),
+            _ => failure(
+                Code::TooLarge,
+                format!("the form is incomplete, or has more than {SIZE_MAX_MIB} MiB"),
+            ),
+        })
+    }
+
+    pub(in crate::dashboard) async fn parse(headers: &HeaderMap, body: &Bytes) -> Result<Self, Failure> {
         let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         match kind.and_then(|kind| multer::parse_boundary(kind).ok()) {
-            Some(boundary) => Self::decode_parts(body, boundary).await,
-            None => Self::decode(&body),
+            Some(boundary) => Self::decode_parts(body.clone(), boundary).await,
+            None => Self::decode(body),
         }
     }
 

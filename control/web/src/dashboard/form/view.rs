@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::{
     ChangeForm, Field, Values,
     field::{Input, text_of},
-    submit::{AGAIN, CONFIRMATION, PREVIEW, REQUEST, SEEN},
+    submit::{AGAIN, ANSWERED, CONFIRMATION, PREVIEW, REQUEST, SEEN},
 };
 use crate::dashboard::{
     components::{copy, crumbs, section, with_code},
@@ -34,6 +34,8 @@ pub(super) struct Attempt<'a> {
     /// The form needs several calls, and a later one has failed.
     pub(super) is_partly_saved: bool,
     pub(super) equivalents: Option<Equivalents>,
+    /// A consequence that the user must accept.
+    pub(super) question: Option<String>,
 }
 
 /// The same change without the dashboard.
@@ -118,8 +120,14 @@ impl ChangeForm {
                     ul.outcome { @for (is_warning, text) in &self.consequences { li.warn[*is_warning] { (text) } } }
                 }
                 @if let Some(name) = &self.confirmation { (show(&Field::text(CONFIRMATION, &format!("Type {name} to confirm")))) }
+                @if let Some(question) = &attempt.question {
+                    p.note.bad role="alert" tabindex="-1" autofocus { b { "Nothing was saved yet. " } (with_code(question)) }
+                    input type="hidden" name=(ANSWERED) value=(question);
+                }
                 p.row {
-                    button.primary[!is_embedded].danger[self.is_dangerous] disabled[!self.is_allowed(ctx)] { (self.button) }
+                    button.primary[!is_embedded].danger[self.is_dangerous || attempt.question.is_some()] disabled[!self.is_allowed(ctx)] {
+                        (self.button) @if attempt.question.is_some() { " anyway" }
+                    }
                     @if !is_embedded { a.button href=(self.back()) { "Cancel" } }
                     button.plain name=(PREVIEW) value="1" formnovalidate { "Show as command" @if self.file.is_some() { " and file" } }
                 }

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use pangolin_core::RoleId;
+use pangolin_core::{
+    RoleId,
+    access::{ParsedRule, blocking_rule},
+};
 use pangolin_wire::{AccessMode, SetAccess, SetSignIn, endpoints::PostAccess};
 use serde_json::{Value, json};
 
@@ -15,6 +18,24 @@ use crate::dashboard::{
 
 /// The names of roles. Commands and files use them instead of IDs.
 pub(super) type RoleNames = BTreeMap<RoleId, String>;
+
+/// Returns a warning if a request changes the rules so that they refuse visitors, because no node can evaluate them.
+fn question(stored: &BTreeMap<u32, String>, request: SetAccess, unknown: &[String]) -> Option<String> {
+    let mut rules: BTreeMap<_, _> =
+        stored.iter().map(|(number, rule)| (*number, Some(rule.clone()))).collect();
+    let explain = |rules: &BTreeMap<u32, Option<String>>| {
+        let parse = |(number, rule): (&u32, &Option<String>)| {
+            ParsedRule::stored(&format!("{number}: {}", rule.as_ref()?)).ok()
+        };
+        blocking_rule(rules.iter().filter_map(parse).map(|parsed| parsed.rule), unknown)
+    };
+    let before = explain(&rules);
+    rules.extend(request.rules);
+    let reason = explain(&rules).filter(|after| Some(after) != before.as_ref())?;
+    Some(format!(
+        "This would refuse everyone from the internet: {reason}. First add a location database to `dns.regions` on each node."
+    ))
+}
 
 impl Access {
     /// Returns a form whose fields are those of the request.
@@ -35,7 +56,8 @@ impl Access {
                 .map_err(|error| invalid("", error.to_string()))
         };
         let shared = Arc::new((request, roles, self.settings.rules.clone()));
-        let (for_command, for_file) = (shared.clone(), shared.clone());
+        let (for_command, for_file, for_question) = (shared.clone(), shared.clone(), shared.clone());
+        let unknown = if self.passes_tls() { Vec::new() } else { self.settings.unknown_conditions.clone() };
         let (org, name) = (self.resource.org_id.clone(), self.resource.nice_id.clone());
         let object = file::Object::resource(&org, &name);
         let mut form = self.form(title, &PostAccess(self.resource.resource_id));
@@ -45,6 +67,7 @@ impl Access {
         form.introduction(manifest_note(&self.spec))
             .if_match(self.tag.clone())
             .notice("Access saved")
+            .question(move |fields| question(&for_question.2, for_question.0(fields).ok()?, &unknown))
             .action(move |form| {
                 let request = shared.0(&form.body);
                 async move {

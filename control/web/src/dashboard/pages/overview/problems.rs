@@ -149,6 +149,7 @@ fn group_sign(ctx: &PageContext, first: &Problem, group: &[Problem]) -> Markup {
         "application" if is_critical => format!("{count} resources fail"),
         "application" => format!("{count} resources have lost targets"),
         "missing_target" => format!("{count} resources or ports have no target"),
+        "rule" => format!("{count} resources refuse visitors from the internet"),
         "certificate" => format!("{count} certificates need attention"),
         _ => format!(
             "{}, and {}",

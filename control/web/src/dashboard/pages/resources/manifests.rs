@@ -6,7 +6,7 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use maud::{Markup, html};
 use pangolin_core::{Slug, manifest::Manifest};
 use pangolin_wire::{
-    AppliedManifest, Code, Failure, ManifestAction, ManifestChange,
+    AppliedManifest, Code, Failure, ManifestAction, ManifestChange, ManifestDocument,
     endpoints::{ApplyQuery, DeleteManifest, DeleteManifestQuery, GetExport, PutManifest},
     yaml,
 };
@@ -37,9 +37,11 @@ const OPTIONS: [(&str, &str, &str); 3] = [
 pub(super) async fn export(ctx: PageContext) -> Shown {
     if let Some(org) = ctx.filter("org") {
         let org: Slug = org.parse().map_err(|_| PageError::NotFound)?;
-        let document = ctx.get(GetExport(org.clone())).await?;
+        let reply = ctx.call(ApiCall::to(&GetExport(org.clone()), &())).await?;
+        let document: ManifestDocument = reply.data()?;
         let file = yaml::write(&document.0.into()).map_err(|reason| failure(Code::Internal, reason))?;
-        return Err(PageError::download(&format!("{org}.yaml"), file));
+        let notes: String = reply.warnings().iter().flat_map(|warning| ["# ", warning, "\n"]).collect();
+        return Err(PageError::download(&format!("{org}.yaml"), notes + &file));
     }
     let (orgs, total) = search_in(&ctx, own_orgs(&ctx).await?, ToString::to_string);
     let rows = orgs.iter().map(|org| {
@@ -52,7 +54,7 @@ pub(super) async fn export(ctx: PageContext) -> Shown {
     let main = html! {
         (crumbs(&[("Resources", "/resources")]))
         (title("Export", "One file with the domains, DNS records, sites and resources of an organisation.", ""))
-        p.note { "Files contain no PINs, passwords or connector secrets. They do contain the values of header fields, so check them before you share a file." }
+        p.note { "The comments at the top of a file name what it leaves out, such as PINs, roles and the settings of the organisation. Files do contain the values of header fields, so check them before you share a file." }
         .filters { @if total > orgs.len() || ctx.filter("q").is_some() { (search(&ctx, "Part of a name", &[], "")) } }
         (table("exports", ["Organisation", "Command", "File"], rows, "There is no organisation that you can export."))
         (pager(&ctx, total))
@@ -90,17 +92,24 @@ pub(super) fn form(has_plan: bool) -> Result<ChangeForm, Failure> {
     })
 }
 
-/// Returns the only document in a text, with its endpoint.
-fn read(text: &str) -> Result<(Value, PutManifest), String> {
-    let Ok([document]) = <[Value; 1]>::try_from(yaml::read(text)?) else {
+/// Returns the only document in a text as JSON, with its endpoint.
+fn read(text: &str) -> Result<(String, PutManifest), String> {
+    let Ok([mut document]) = <[Value; 1]>::try_from(yaml::read_untrusted(text)?) else {
         return Err("enter or upload exactly one manifest".to_owned());
     };
+    let json = document.to_string();
+    // The API checks the objects, after the right to change them.
+    let sections = document.as_object_mut().into_iter().flat_map(|fields| fields.values_mut());
+    sections.filter_map(Value::as_object_mut).for_each(serde_json::Map::clear);
     let Manifest { org, name, .. } = Manifest::read(&document).map_err(|error| error.to_string())?;
-    Ok((document, PutManifest(org, name)))
+    Ok((json, PutManifest(org, name)))
 }
 
 async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
     let (ctx, mut values) = (&submission.ctx, submission.body.clone());
+    if !ctx.can_change_anything() {
+        return Err(failure(Code::Forbidden, "only administrators can apply a file"));
+    }
     let source = match (values["file"].take(), values["text"].is_null()) {
         (Value::Null, _) => "text",
         (_, false) => return Err(invalid("file", "enter a manifest or upload one, not both")),
@@ -110,23 +119,31 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
         }
     };
     let text = values["text"].as_str().unwrap_or_default().to_owned();
-    let found = tokio::task::spawn_blocking(move || read(&text)).await;
+    let slot =
+        ctx.dashboard.parsers.acquire().await.map_err(|busy| failure(Code::Behind, busy.to_string()))?;
+    let found = tokio::task::spawn_blocking(move || {
+        let _slot = slot;
+        read(&text)
+    });
     let (document, endpoint) = found
+        .await
         .map_err(|error| failure(Code::Internal, error.to_string()))?
         .map_err(|reason| invalid(source, reason))?;
     let [adopt, take_over, delete_many] = OPTIONS.map(|(name, ..)| values[name].as_bool());
     let query = ApplyQuery { dry_run: None, adopt, take_over, delete_many };
     let dry_run = ApiCall::to(&endpoint, &ApplyQuery { dry_run: Some(true), ..query });
     let reply = ctx
-        .call(ApiCall { body: document.to_string().into_bytes(), ..dry_run })
+        .call(ApiCall { body: document.clone().into_bytes(), ..dry_run })
         .await
         .map_err(|failure| at_field(failure, source))?;
     let plan: AppliedManifest = reply.data()?;
     // The digest is part of an address. Without the session, a PIN in the document could be guessed from it.
-    let planned = json!([ctx.session.1.to_string(), document, plan.etag, adopt, take_over, delete_many]);
-    let digest = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(planned.to_string()));
+    let planned = json!([ctx.session.1.to_string(), plan.etag, adopt, take_over, delete_many]).to_string();
+    let digest =
+        BASE64_URL_SAFE_NO_PAD.encode(Sha256::new_with_prefix(planned).chain_update(&document).finalize());
     if plan.changed && ctx.query.get("plan") == digest {
-        submission.send_to(endpoint, query, &document).await?;
+        let call = ApiCall { body: document.into_bytes(), ..ApiCall::to(&endpoint, &query) };
+        submission.change::<serde::de::IgnoredAny>(call).await?;
         return Ok(Done::Back);
     }
     let PutManifest(org, name) = &endpoint;

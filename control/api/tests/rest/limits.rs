@@ -1,0 +1,108 @@
+//! Limits for the size of requests, of organisations and of the state.
+
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use pangolin_core::{access::tenancy::STATE_MAX, feature};
+use pangolin_wire::{Code, REQUEST_BODY_MAX};
+use serde_json::{Value, json};
+use tokio::{io::AsyncWriteExt as _, net::UnixStream};
+
+use crate::{Server, catalog::create_objects};
+
+fn site_with_role(name: &str, bytes: usize) -> String {
+    let site = json!({ "blueprints": { "roles": ["r".repeat(bytes)] } });
+    json!({ "version": 1, "manifest": name, "org": "lab", "sites": { name: site } }).to_string()
+}
+
+#[tokio::test]
+async fn an_organisation_cannot_store_long_settings_at_any_level() {
+    for level in [feature::THIRD, feature::NEWEST] {
+        let server = Server::at_level(level).await;
+        let site = format!("/site/{}/settings", create_objects(&server, "lab").await.site.site.site_id);
+        let key = server.ok("PUT /api-key", json!({ "name": "key", "scope": { "org": "lab" } })).await;
+        let bearer = format!("Bearer {}", key["key"].as_str().expect("the key"));
+        let headers = [("authorization", bearer.as_str())];
+        let send = async |method, path: &str, body: String| {
+            server.send_as_client(&headers, method, path, body).await
+        };
+        let response = send(Method::PUT, "/org/lab/manifest/one", site_with_role("one", 7_900_000)).await;
+        response.assert_error(Code::Conflict, "10000");
+
+        server.ok("POST /org/lab/limits", json!({ "objects": 100 })).await;
+        let roles = |bytes| json!({ "blueprints": { "roles": ["r".repeat(bytes)] } }).to_string();
+        // The second batch is longer than one command.
+        for bytes in [100_000, 200_000] {
+            send(Method::POST, &site, roles(bytes)).await.assert_error(Code::Conflict, "100");
+        }
+        assert_eq!(send(Method::POST, &site, roles(20_000)).await.status, StatusCode::OK);
+    }
+}
+
+#[tokio::test]
+async fn only_the_cluster_writes_the_warnings_of_a_site() {
+    let server = Server::start().await;
+    let site = format!("/site/{}/settings", create_objects(&server, "lab").await.site.site.site_id);
+    let response = server.send(Method::POST, &site, r#"{"blueprintWarnings": {"file": ["text"]}}"#).await;
+    response.assert_error(Code::Invalid, "only the cluster can change blueprintWarnings");
+    server.ok(&format!("POST {site}"), json!({ "blueprintWarnings": {}, "name": "Shed" })).await;
+}
+
+#[tokio::test]
+async fn values_are_counted_before_they_are_stored() {
+    let server = Server::start().await;
+    let site = format!("/site/{}/settings", create_objects(&server, "lab").await.site.site.site_id);
+    let body = format!("\u{feff}{}", json!({ "name": vec![json!({ "": 0 }); 30_000] }));
+    server.send(Method::POST, &site, body).await.assert_error(Code::TooLarge, "too many values");
+}
+
+#[tokio::test]
+async fn a_second_large_body_is_refused_until_the_first_has_gone() {
+    let server = Server::start().await;
+    create_objects(&server, "lab").await;
+    let mut first = UnixStream::connect(&server.socket).await.expect("a connection");
+    let head =
+        "PUT /api/v1/org/lab/manifest/one HTTP/1.1\r\nhost: localhost\r\ncontent-length: 8000000\r\n\r\n";
+    // The socket buffers much less, so the server has read more than a small body.
+    first.write_all(format!("{head}{}", " ".repeat(4 << 20)).as_bytes()).await.expect("sent");
+    let (path, small) = ("/org/lab/manifest/two", site_with_role("two", 1));
+    let large = format!("{small}{}", " ".repeat(REQUEST_BODY_MAX));
+    server.send(Method::PUT, path, large.clone()).await.assert_error(Code::Behind, "busy");
+    assert_eq!(server.send(Method::PUT, path, small).await.status, StatusCode::OK);
+    drop(first);
+    assert_eq!(server.send(Method::PUT, path, large).await.status, StatusCode::OK);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_state_accepts_protection_and_has_room_again_after_a_deletion() {
+    let server = Server::start().await;
+    let resource = format!("/resource/{}", create_objects(&server, "lab").await.resource.resource_id);
+    let mut count = 0;
+    for bytes in [8_000_000, 1_000_000, 100_000, 10_000, 1000, 100, 1] {
+        loop {
+            let (path, site) =
+                (format!("/org/lab/manifest/m{count}"), site_with_role(&format!("m{count}"), bytes));
+            if server.cluster.state_size() + bytes > STATE_MAX
+                || server.send(Method::PUT, &path, site).await.status != StatusCode::OK
+            {
+                break;
+            }
+            count += 1;
+        }
+    }
+    let create =
+        async || server.send(Method::PUT, "/org/lab/manifest/new", site_with_role("new", 100_000)).await;
+    create().await.assert_error(Code::Conflict, "the cluster's state has");
+    let origins: Vec<String> = (0..20).map(|n| format!("https://{}.{n}.example", "a".repeat(60))).collect();
+    let access = json!({ "pin": "123456", "signIn": { "members": true }, "rules": { "10": "deny path /a/*" }, "origins": origins });
+    server.ok(&format!("POST {resource}/access"), access).await;
+    server.ok(&format!("POST {resource}/settings"), json!({ "enabled": false })).await;
+
+    server.ok("DELETE /org/lab/manifest/m0", Value::Null).await;
+    let has_room = async {
+        while create().await.status != StatusCode::OK {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(50), has_room).await.expect("the state is measured again");
+}
