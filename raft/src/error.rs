@@ -81,9 +81,6 @@ pub enum ProposeError {
         /// The limit.
         limit: usize,
     },
-    /// Not proposed, because an organisation would exceed its limit.
-    #[error("{0}")]
-    Limit(pangolin_core::Refusal),
     /// Not proposed, because it is too large for the log.
     #[error("the change has {size} bytes, but only {limit} are allowed")]
     TooLarge {

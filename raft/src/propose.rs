@@ -104,8 +104,6 @@ impl Cluster {
         let inner = &self.inner;
         proposal.check_level(&inner.state.borrow())?;
         let size = proposal.size()?;
-        tenancy::check_sizes(&self.state(), &proposal.body, &proposal.cause.actor)
-            .map_err(ProposeError::Limit)?;
         inner.check_state_size(&proposal.body, size)?;
         let admitted = inner.check_space(&proposal.cause).and_then(|()| inner.admit(size));
         let _permit = admitted.map_err(|reason| ProposeError::NotAppended { reason })?;

@@ -195,7 +195,6 @@ impl From<ProposeError> for ApiFailure {
                 Self { reason, ..Self::new(Code::Conflict, error.to_string()) }
             }
             ProposeError::StateFull { .. } => Self::new(Code::Conflict, error.to_string()),
-            ProposeError::Limit(refusal) => refusal.clone().into(),
             ProposeError::TooLarge { .. } => Self::new(Code::TooLarge, error.to_string()),
         }
     }

@@ -83,7 +83,11 @@ impl Routes {
     {
         debug_assert!(E::DECLARATION.options.body_max <= REQUEST_BODY_MAX, "use add_slow for large bodies");
         self.push::<E>(Handler::Authenticated(Box::new(move |call| {
-            async move { handler(CallTo::new(call)?).await?.encode(E::DECLARATION.status) }.boxed()
+            let findings = call.findings.clone();
+            async move {
+                handler(CallTo::new(call)?).await?.with_findings(&findings).encode(E::DECLARATION.status)
+            }
+            .boxed()
         })));
     }
 
