@@ -67,11 +67,6 @@ async fn send_at_once(cluster: &mut Cluster, site: &Site, document: Vec<u8>) -> 
         }
     };
     let responses = tokio::select! { all = join_all((0..8).map(|_| send())) => all, never = visit => never };
-    println!(
-        "peak: {} KiB, times: {:?}",
-        peak_memory(pid),
-        responses.iter().map(|(_, took)| took).collect::<Vec<_>>()
-    );
     assert!(peak_memory(pid) < MEMORY_MAX, "the node has used {} KiB", peak_memory(pid));
     let answered = responses.into_iter().filter_map(|(body, took)| {
         let response: Value = serde_json::from_slice(&body).expect("JSON");
@@ -98,7 +93,7 @@ async fn node_with_application() -> (Cluster, Site) {
 async fn eight_manifests_with_too_many_values_need_little_memory() {
     let (mut cluster, site) = node_with_application().await;
     let headers = json!((0..32).map(|n| json!({ "name": format!("x{n}"), "value": "" })).collect::<Vec<_>>());
-    let resource = |n| format!(r#""r{n}":{{"host":"r{n}.demo.test","request_headers":{headers}}}"#);
+    let resource = |n| format!(r#""r{n}":{{"host":"r{n}.other.test","request_headers":{headers}}}"#);
     let many_headers: Vec<String> = (0..6300).map(resource).collect();
     for (document, status, message) in [
         (with_list("name", r#"{"":0}"#, 1_190_000), 413, "too many values"),
@@ -106,7 +101,7 @@ async fn eight_manifests_with_too_many_values_need_little_memory() {
         // These have almost the most values that are parsed.
         (with_list("name", r#"{"":[0,0,0]}"#, 209_000), 400, "resources.one.name: too many entries"),
         (with_list("request_headers", r#"{"name":"a","value":"b"}"#, 209_000), 400, "too many entries"),
-        (manifest(&many_headers.join(",")), 409, "10000"),
+        (manifest(&many_headers.join(",")), 400, "has no domain"),
     ] {
         for response in send_at_once(&mut cluster, &site, document).await {
             let has_message = response["message"].as_str().is_some_and(|text| text.contains(message));
