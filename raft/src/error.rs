@@ -73,7 +73,7 @@ pub enum ProposeError {
     /// Not proposed, because the state has reached its largest size.
     #[error(
         "the cluster's state has {size} bytes, but only {limit} are allowed: delete objects that you no longer \
-             need"
+         need. `pangolinctl status` names the largest organisation"
     )]
     StateFull {
         /// Size of the state.

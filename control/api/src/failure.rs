@@ -6,7 +6,7 @@ use pangolin_core::{
     model::{Fault, InvalidSetting, Key, Problem},
 };
 use pangolin_raft::ProposeError;
-use pangolin_wire::{Code, endpoints::ParameterError};
+use pangolin_wire::{Code, endpoints::ParameterError, limits::Busy};
 
 /// The `reason` of a conflict with a concurrent change to the same object.
 pub(crate) const CHANGED: &str = "changed";
@@ -169,6 +169,13 @@ impl From<Refusal> for ApiFailure {
 impl From<NameError> for ApiFailure {
     fn from(error: NameError) -> Self {
         Self::invalid(error.to_string())
+    }
+}
+
+impl From<Busy> for ApiFailure {
+    fn from(busy: Busy) -> Self {
+        Self { reason: Some("busy"), ..Self::new(Code::Behind, busy.to_string()) }
+            .hint("Repeat the request, or use another node.")
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pangolin_core::{
     Body, ClusterState,
+    access::tenancy::check_sizes,
     model::Batch,
     openings::{Judgement, Opening, judge, shortened},
 };
@@ -72,6 +73,7 @@ impl Call {
     ) -> Result<(Batch, Findings), ApiFailure> {
         let (before, actor, is_long) = (state.clone(), self.actor(), batch.operations.len() > INLINE_MAX);
         let preview = move || {
+            check_sizes(&before, &Body::Batch(Box::new(batch.clone())), &actor)?;
             let after = before.preview(&batch, actor)?;
             let judgement = judge(&before, &after);
             judgement.add_conditions(&before, &mut batch);
@@ -85,6 +87,7 @@ impl Call {
 
     /// Judges another command. It can only open what it contains, so this matters only for sessions.
     pub(crate) fn judge_command(&self, body: &Body) -> Result<(), ApiFailure> {
+        check_sizes(&self.state, body, &self.principal.actor)?;
         if permission::is_recent(self) {
             return Ok(());
         }

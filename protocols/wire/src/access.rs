@@ -90,6 +90,9 @@ response! {
         /// For a resource of a site: what operators have restricted, which the site can't change.
         #[serde(default)]
         restrictions: Vec<String>,
+        /// The conditions of rules, `country` and `asn`, for which no node has a location database.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unknown_conditions: Vec<String>,
         /// Settings that probably have another effect than expected.
         warnings: Vec<String>,
     }

@@ -26,6 +26,7 @@ mod identity;
 mod import;
 mod journal;
 mod keyring;
+pub mod limits;
 mod manifest;
 mod nodes;
 mod pages;

@@ -12,6 +12,7 @@ mod edits;
 mod fields;
 mod identity;
 mod levels;
+mod limits;
 mod manifests;
 mod no_dns;
 mod no_keyring;
