@@ -58,7 +58,10 @@ fn full_cluster() -> ClusterState {
         (find(&state, Kind::Site, "rack"), "blueprintWarnings"),
         (find(&state, Kind::Resource, "wiki"), "origin"),
     ] {
-        let spec = state.spec(&key).expect("there").merged(&json!({ field: null })).expect("valid");
+        let mut spec = state.spec(&key).expect("there").merged(&json!({ field: null })).expect("valid");
+        if let Spec::Resource(resource) = &mut spec {
+            std::sync::Arc::make_mut(resource).rule_ids.clear();
+        }
         batch.put(&state, key, &spec);
     }
     commit(&mut state, batch).expect("accepted");

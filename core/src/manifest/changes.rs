@@ -53,6 +53,7 @@ pub(super) fn changes(before: &ClusterState, after: &ClusterState) -> Vec<Planne
         let (key, existed, exists) = (change.key, change.before.is_some(), change.after.is_some());
         let (kind, name) = (key.kind(), name(if exists { after } else { before }, key));
         let mut edits = if exists { edits(change, before, after) } else { Vec::new() };
+        edits.retain(|edit| !edit.field.starts_with("ruleIds"));
         if !existed {
             edits.retain(|edit| derived_from(kind, setting(key, edit)).is_none());
             if let Some(Spec::Resource(new)) = change.after {

@@ -13,6 +13,7 @@ pub(super) fn derived_from(kind: Kind, setting: &str) -> Option<&'static str> {
     Some(match (kind, setting) {
         (_, "orgId" | "niceId" | "manifest" | "baseDomain" | "resourceId") => "",
         (Kind::Resource, "origin") | (Kind::Site, "blueprintWarnings") => "",
+        (Kind::Resource, "ruleIds") => "",
         (Kind::Resource, "fullDomain" | "domainId") => "host",
         (Kind::Target, "method" | "ip" | "port") => "url",
         (Kind::Site, "connectorId") => "credentials.id",

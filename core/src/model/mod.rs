@@ -27,6 +27,7 @@ mod provider;
 mod resource;
 mod restore;
 pub mod routing;
+mod rule_ids;
 mod schemas;
 mod secret;
 mod services;

@@ -67,6 +67,11 @@ pub struct ResourceSpec {
     #[serde(default)]
     #[schemars(extend("x-restore" = "stricter"))]
     pub access: AccessSpec,
+    /// The `ruleId` of each access rule by its number, if the two differ. The cluster maintains it: an empty map changes nothing,
+    /// and entries without a rule or with a repeated ID are dropped.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 4))]
+    pub rule_ids: BTreeMap<u32, u32>,
     /// Open ports other than HTTPS, such as `25565/tcp`, `53/udp` or `tls`.
     #[serde(default)]
     #[schemars(extend("x-restore" = "stricter"))]
@@ -173,6 +178,7 @@ impl ResourceSpec {
             answers: AnswerPolicy::default(),
             balancing: Balancing::default(),
             access: AccessSpec::default(),
+            rule_ids: BTreeMap::new(),
             ports: BTreeMap::new(),
             request_headers: Vec::new(),
             response_headers: Vec::new(),
@@ -237,6 +243,7 @@ impl Settings for ResourceSpec {
         }
         title(&mut self.name, before.map(|before| &before.name))?;
         self.access.prepare(before.map(|before| &before.access)).map_err(|error| error.within("access"))?;
+        self.prepare_rule_ids(before);
         at_most("ports", "open ports", self.ports.len(), PORTS_MAX)?;
         for (name, port) in &mut self.ports {
             let before = before.and_then(|before| before.ports.get(name));

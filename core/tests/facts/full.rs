@@ -105,7 +105,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             json!({
                 "orgId": "full", "niceId": "wiki", "name": "Our wiki", "domainId": domain, "fullDomain": "wiki.full.example",
                 "enabled": false, "answers": "nearest", "balancing": "cookie", "requestLog": false, "manifest": "all",
-                "middlewares": ["crowdsec@file", "compress"], "compression": true,
+                "middlewares": ["crowdsec@file", "compress"], "compression": true, "ruleIds": { "10": 7 },
                 "access": {
                     "pin": hash, "password": hash, "basic": { "ci": hash }, "guests": ["*@example.org"],
                     "signIn": { "members": true, "users": [user], "roles": [role], "secondFactor": true },

@@ -56,7 +56,7 @@ response! {
 
     /// An access rule.
     ResourceRule {
-        /// Id, which is the same as the priority.
+        /// Id, which stays when the priority changes. A new rule gets its priority, unless another rule has this id.
         rule_id: u32,
         /// The resource.
         resource_id: ResourceId,

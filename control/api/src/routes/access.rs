@@ -3,6 +3,7 @@
 use pangolin_core::{
     ClusterState, ResourceId, Slug, Timestamp,
     access::{account::needs_second_factor, print_rule},
+    feature,
     model::{AccessSpec, Key, ResourceSpec, Secret, UsersSpec},
     record,
     state::BASIC_USERS_MAX,
@@ -108,7 +109,13 @@ async fn change(
     id: ResourceId,
     settings: impl Fn(AccessSpec) -> AccessSpec,
 ) -> Result<AppliedChange, ApiFailure> {
-    let change = |resource: &mut ResourceSpec| resource.access = settings(resource.access.clone());
+    let change = |resource: &mut ResourceSpec| {
+        let before = resource.clone();
+        resource.access = settings(before.access.clone());
+        if call.state.feature_level() >= feature::FOURTH {
+            resource.follow_moved_rules(&before);
+        }
+    };
     call.set(Key::Resource(id), change).await.map_err(|failure| failure.inside("access"))
 }
 

@@ -15,7 +15,10 @@ struct Script {
 
 impl Script {
     async fn start(prefix: &'static str) -> Self {
-        let server = Server::start().await;
+        Self::at(Server::start().await, prefix).await
+    }
+
+    async fn at(server: Server, prefix: &'static str) -> Self {
         let objects = create_objects(&server, "lab").await;
         let key = server.key(json!({ "scope": { "org": "lab" } })).await;
         Self {
@@ -193,10 +196,10 @@ async fn rules_count_only_while_they_are_applied() {
         (200, "POST", "/rule/5", json!({ "priority": 5, "enabled": false }), "login"),
         (400, "POST", "/rule/5", json!({ "priority": 5, "enabled": true }), "login"),
         (200, "POST", "/rule/5", json!({ "priority": 7, "enabled": true, "action": "DROP" }), "deny"),
-        (404, "DELETE", "/rule/5", Value::Null, "deny"),
+        (404, "DELETE", "/rule/7", Value::Null, "deny"),
         (200, "POST", "", json!({ "applyRules": false }), "login"),
         (200, "POST", "", json!({ "applyRules": true }), "deny"),
-        (200, "POST", "/rule/7", json!({ "match": "IP", "value": "192.0.2.1" }), "login"),
+        (200, "POST", "/rule/5", json!({ "match": "IP", "value": "192.0.2.1" }), "login"),
     ] {
         script.send(status, &format!("{method} {resource}{route}"), body.clone()).await;
         assert_eq!(script.decision(&resource, "/open/a").await, expected, "after {route} {body}");
@@ -204,10 +207,76 @@ async fn rules_count_only_while_they_are_applied() {
     let listed = script.get(&format!("{resource}/rules")).await;
     assert_has(
         &listed["rules"][0],
-        &json!({ "ruleId": 7, "action": "DROP", "match": "IP", "value": "192.0.2.1" }),
+        &json!({ "ruleId": 5, "priority": 7, "action": "DROP", "match": "IP", "value": "192.0.2.1" }),
     );
-    script.send(200, &format!("DELETE {resource}/rule/7"), Value::Null).await;
+    script.send(200, &format!("DELETE {resource}/rule/5"), Value::Null).await;
     assert_eq!(script.get(&format!("{resource}/rules")).await["rules"], json!([]));
+}
+
+fn rule(path: &str, priority: u32) -> Value {
+    json!({ "action": "DROP", "match": "PATH", "value": path, "priority": priority })
+}
+
+#[tokio::test]
+async fn a_rule_keeps_its_id() {
+    let script = Script::start("/v1").await;
+    let resource = script.resource().await;
+    let native = resource.replace("public-", "");
+    let rules = |rules: Value| json!({ "rules": rules });
+    // Each request, with the ID, path and priority of each rule after it.
+    for (line, body, expected) in [
+        ("PUT /rule", rule("/a", 7), "7 /a 7"),
+        ("POST /rule/7", rule("/b", 8), "7 /b 8"),
+        ("POST /rule/7", json!({ "value": "/a" }), "7 /a 8"),
+        ("PUT /rule", rule("/b", 7), "1000001 /b 7, 7 /a 8"),
+        ("PUT /rule", rule("/c", 9), "1000001 /b 7, 7 /a 8, 9 /c 9"),
+        (
+            "POST /access",
+            rules(json!({ "8": "deny path /c", "9": "deny path /a" })),
+            "1000001 /b 7, 9 /c 8, 7 /a 9",
+        ),
+        ("POST /access", rules(json!({ "8": "deny path /d" })), "1000001 /b 7, 9 /d 8, 7 /a 9"),
+        ("POST /settings", json!({ "name": "Other" }), "1000001 /b 7, 9 /d 8, 7 /a 9"),
+        ("DELETE /rule/7", Value::Null, "1000001 /b 7, 9 /d 8"),
+        ("DELETE /rule/1000001", Value::Null, "9 /d 8"),
+        ("POST /rule/9", json!({ "priority": 9 }), "9 /d 9"),
+        ("PUT /rule", rule("/e", 8), "8 /e 8, 9 /d 9"),
+        ("POST /access", rules(json!({ "8": null, "20": "deny path /e" })), "9 /d 9, 8 /e 20"),
+    ] {
+        script.key.ok(&script.server, &line.replace(' ', &format!(" {native}")), body).await;
+        let listed = script.get(&format!("{resource}/rules")).await;
+        let show = |rule: &Value| {
+            format!("{} {} {}", rule["ruleId"], rule["value"], rule["priority"]).replace('"', "")
+        };
+        let found: Vec<String> = listed["rules"].as_array().expect("rules").iter().map(show).collect();
+        assert_eq!(found.join(", "), expected, "after {line}");
+    }
+
+    // Files neither contain nor reset IDs.
+    let mut document = script.server.ok("GET /org/lab/export", Value::Null).await;
+    assert!(
+        document.to_string().contains("deny path /e") && !document.to_string().contains("rule_ids"),
+        "{document}"
+    );
+    document["manifest"] = "all".into();
+    let applied = script.server.ok("PUT /org/lab/manifest/all?adopt=true", document).await;
+    assert!(!applied.to_string().contains("rule"), "{applied}");
+    assert_eq!(script.get(&format!("{resource}/rules")).await["rules"][1]["ruleId"], 8);
+}
+
+#[tokio::test]
+async fn the_id_of_a_rule_follows_its_priority_during_an_upgrade() {
+    let script = Script::at(Server::at_level(pangolin_core::feature::THIRD).await, "/v1").await;
+    let resource = script.resource().await;
+    script.send(201, &format!("PUT {resource}/rule"), rule("/a", 7)).await;
+    let moved = script.send(200, &format!("POST {resource}/rule/7"), json!({ "priority": 8 })).await;
+    assert!(
+        moved["data"]["ruleId"] == 8 && moved["warnings"].to_string().contains("now has the ID 8"),
+        "{moved}"
+    );
+    let native = format!("POST {}/access", resource.replace("public-", ""));
+    script.server.ok(&native, json!({ "rules": { "8": null, "9": "deny path /a" } })).await;
+    assert_eq!(script.get(&format!("{resource}/rules")).await["rules"][0]["ruleId"], 9);
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use pangolin_wire::{
 };
 
 use crate::{
-    call::Call,
+    call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
@@ -37,9 +37,16 @@ pub(super) async fn change(
     named: &SetAccess,
     edit: impl Fn(&mut AccessSpec) -> Result<(), ApiFailure>,
 ) -> AccessReply {
-    let changed =
-        call.update(Key::Resource(id), |resource: &mut ResourceSpec| edit(&mut resource.access)).await;
-    access::respond(call, &changed.map_err(|failure| failure.inside("access"))?, id, named)
+    access::respond(call, &update(call, id, |resource| edit(&mut resource.access)).await?, id, named)
+}
+
+/// Changes a resource. Errors name the fields of its access settings.
+pub(super) async fn update(
+    call: &Call,
+    id: ResourceId,
+    edit: impl Fn(&mut ResourceSpec) -> Result<(), ApiFailure>,
+) -> Result<AppliedChange, ApiFailure> {
+    call.update(Key::Resource(id), edit).await.map_err(|failure| failure.inside("access"))
 }
 
 fn has_method(access: &AccessSpec) -> bool {

@@ -1,26 +1,30 @@
-//! Pangolin's routes for access rules. The number of a rule is both its priority and its ID.
+//! Pangolin's routes for access rules. The number of a rule is its priority.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use pangolin_core::{
-    ResourceId,
+    ClusterState, ResourceId,
     access::print_rule,
     blueprint::{PRIVATE_NETWORKS, convert_match},
-    model::AccessSpec,
+    feature,
+    model::{AccessSpec, ResourceSpec},
 };
 use pangolin_wire::{
     Code, ResourceRule, ResourceRuleList, RuleAction, RuleMatch, SetAccess, SetResourceRule,
     endpoints::{DeleteResourceRule, GetResourceRules, PostResourceRule, PutResourceRule},
 };
 
-use super::{fields::unsupported, methods::change};
+use super::{fields::unsupported, methods};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    routes::{access::apply_changes, access_rules},
+    routes::{
+        access::{apply_changes, respond},
+        access_rules,
+    },
 };
 
 /// The rule that stands for `applyRules: false`: it is checked first, and skips all others.
@@ -51,7 +55,7 @@ pub(crate) fn applies_rules(access: &AccessSpec) -> bool {
 pub(super) fn switch(access: &mut AccessSpec, applies: bool) -> Result<(), ApiFailure> {
     access.rules.retain(|rule| !is_skip_rule(rule));
     if !applies {
-        if find(access, 0).is_ok() {
+        if has_number(access, 0) {
             return Err(unsupported(
                 "applyRules",
                 "it needs the number 0: change the priority of rule 0 first",
@@ -67,9 +71,26 @@ fn rules_of(access: &AccessSpec) -> impl Iterator<Item = (u32, String)> {
     access.rules.iter().filter(|rule| !is_skip_rule(rule)).filter_map(|rule| print_rule(rule))
 }
 
-fn find(access: &AccessSpec, id: u64) -> Result<(u32, String), ApiFailure> {
-    let found = rules_of(access).find(|(number, _)| u64::from(*number) == id);
+fn has_number(access: &AccessSpec, number: u32) -> bool {
+    rules_of(access).any(|(own, _)| own == number)
+}
+
+/// Returns the number and the text of the rule with an ID.
+fn find(resource: &ResourceSpec, id: u64) -> Result<(u32, String), ApiFailure> {
+    let ids = resource.ids_of_rules();
+    let found = rules_of(&resource.access)
+        .find(|(number, _)| ids.get(number).is_some_and(|own| u64::from(*own) == id));
     found.ok_or_else(|| ApiFailure::new(Code::NotFound, format!("the resource has no rule {id}")))
+}
+
+/// Returns the ID of each rule of a resource by its number.
+fn ids_in(state: &ClusterState, resource: ResourceId) -> BTreeMap<u32, u32> {
+    state.resource_spec(resource).map(ResourceSpec::ids_of_rules).unwrap_or_default()
+}
+
+/// Returns the number of the rule with an ID, when the request has arrived.
+fn number_of(call: &Call, resource: ResourceId, id: u64) -> Option<u32> {
+    Some(find(call.state.resource_spec(resource)?, id).ok()?.0)
 }
 
 async fn create(call: CallTo<PutResourceRule>) -> Reply<PutResourceRule> {
@@ -79,8 +100,12 @@ async fn create(call: CallTo<PutResourceRule>) -> Reply<PutResourceRule> {
 async fn list(call: CallTo<GetResourceRules>) -> Reply<GetResourceRules> {
     let GetResourceRules(id) = call.path();
     let rules: BTreeMap<u32, String> = rules_of(call.state.access_of(id)).collect();
-    let (rules, pagination) =
-        call.list(rules.into_iter(), |(number, _)| *number, |(number, text)| render(id, number, &text))?;
+    let ids = ids_in(&call.state, id);
+    let (rules, pagination) = call.list(
+        rules.into_iter(),
+        |(number, _)| *number,
+        |(number, text)| render((id, &ids), number, &text),
+    )?;
     Ok(ApiResponse::new(
         call.state.revision(),
         format!("rules of resource {id}"),
@@ -98,18 +123,17 @@ async fn update(call: CallTo<PostResourceRule>) -> Reply<PostResourceRule> {
 
 async fn remove(call: CallTo<DeleteResourceRule>) -> Reply<DeleteResourceRule> {
     let DeleteResourceRule(resource, id) = call.path();
-    let named = removal(Some(id));
-    let edit = |access: &mut AccessSpec| {
-        find(access, id)?;
-        *access = apply_changes(&named, &None, access.clone());
+    let edit = |spec: &mut ResourceSpec| {
+        spec.access = apply_changes(&removal(Some(find(spec, id)?.0)), &None, spec.access.clone());
         Ok(())
     };
-    Ok(change(&call, resource, &named, edit).await?.map(|_| ((), Vec::new())))
+    let changed = methods::update(&call, resource, edit).await?;
+    let named = removal(number_of(&call, resource, id));
+    Ok(respond(&call, &changed, resource, &named)?.map(|_| ((), Vec::new())))
 }
 
-/// Returns the request that removes a rule.
-fn removal(id: Option<u64>) -> SetAccess {
-    let number = id.and_then(|id| u32::try_from(id).ok());
+/// Returns the request that removes the rule with a number.
+fn removal(number: Option<u32>) -> SetAccess {
     SetAccess { rules: number.map(|number| (number, None)).into_iter().collect(), ..SetAccess::default() }
 }
 
@@ -120,34 +144,48 @@ async fn store(
     id: Option<u64>,
     wanted: &SetResourceRule,
 ) -> Result<ApiResponse<ResourceRule>, ApiFailure> {
-    let named = removal(id);
-    let number =
-        wanted.priority.or_else(|| named.rules.keys().next().copied()).ok_or_else(|| missing("priority"))?;
-    let edit = |access: &mut AccessSpec| {
-        let before = id.map(|id| find(access, id)).transpose()?.map(|(_, text)| text);
-        let is_new_number = id != Some(number.into());
+    let level = call.state.feature_level();
+    let edit = |spec: &mut ResourceSpec| {
+        let (former, before) = id.map(|id| find(spec, id)).transpose()?.unzip();
+        let number = wanted.priority.or(former).ok_or_else(|| missing("priority"))?;
+        let is_new_number = former != Some(number);
         if is_new_number && number == 0 {
             return Err(unsupported("priority", "use 1 or more"));
         }
-        if is_new_number && find(access, number.into()).is_ok() {
+        if is_new_number && has_number(&spec.access, number) {
             let message = format!("another rule has the priority {number}: use one for each rule");
             return Err(ApiFailure {
                 reason: Some("exists"),
                 ..ApiFailure::new(Code::Conflict, message).field("priority")
             });
         }
-        let mut changes = named.clone();
+        let mut changes = removal(former);
         changes.rules.insert(number, Some(text_of(wanted, before.as_deref())?));
-        access_rules::prepare(&mut changes.rules, (&access.rules, true), call.state.feature_level())
+        access_rules::prepare(&mut changes.rules, (&spec.access.rules, true), level)
             .map_err(|failure| failure.field("value"))?;
-        *access = apply_changes(&changes, &None, access.clone());
+        if let Some(former) = former.filter(|_| level >= feature::FOURTH) {
+            spec.rule_ids = spec.ids_of_rules();
+            let id = spec.rule_ids.remove(&former);
+            spec.rule_ids.extend(id.map(|id| (number, id)));
+        }
+        spec.access = apply_changes(&changes, &None, spec.access.clone());
         Ok(())
     };
-    let response = change(call, resource, &named, edit).await?;
-    Ok(response.map(|access| {
-        let rule = render(resource, number, access.rules.get(&number).map_or("off", String::as_str));
+    let changed = methods::update(call, resource, edit).await?;
+    let ids = ids_in(&changed.state, resource);
+    let by_id = || ids.iter().find(|(_, own)| Some(u64::from(**own)) == id).map(|(number, _)| *number);
+    let number = wanted.priority.or_else(by_id).unwrap_or_default();
+    let named = removal(id.and_then(|id| number_of(call, resource, id)));
+    Ok(respond(call, &changed, resource, &named)?.map(|access| {
+        let rule = render((resource, &ids), number, access.rules.get(&number).map_or("off", String::as_str));
         let mut warnings = access.warnings;
         warnings.extend(private_warning(&rule));
+        warnings.extend(id.filter(|id| *id != u64::from(rule.rule_id)).map(|id| {
+            format!(
+                "rule {id} now has the ID {}: IDs change with the priority until you run `pangolinctl upgrade finish`",
+                rule.rule_id
+            )
+        }));
         (rule, warnings)
     }))
 }
@@ -234,12 +272,12 @@ fn match_of(conditions: &str) -> Option<(RuleMatch, String)> {
     })
 }
 
-fn render(resource_id: ResourceId, number: u32, text: &str) -> ResourceRule {
+fn render((resource_id, ids): (ResourceId, &BTreeMap<u32, u32>), number: u32, text: &str) -> ResourceRule {
     let (action, conditions) = split(text);
     let (kind, value) = match_of(conditions).unzip();
     let value = value.unwrap_or_else(|| conditions.to_owned());
     ResourceRule {
-        rule_id: number,
+        rule_id: ids.get(&number).copied().unwrap_or(number),
         resource_id,
         action,
         kind,
