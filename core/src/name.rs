@@ -94,6 +94,19 @@ pub fn check_title(kind: &'static str, text: &str, level: FeatureLevel) -> Resul
     Ok(())
 }
 
+/// Returns whether a character controls terminals, ends a line, or changes the direction of text.
+#[must_use]
+pub fn is_layout_control(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Removes the [layout controls](is_layout_control) from a text. Names that version 0.3 has stored can contain some.
+#[must_use]
+pub fn without_layout_controls(text: &str) -> String {
+    text.replace(is_layout_control, "")
+}
+
 /// Returns a host as URLs contain it: with brackets around an IPv6 address.
 #[must_use]
 pub fn url_host(host: &str) -> Cow<'_, str> {

@@ -28,6 +28,16 @@ async fn the_control_host_shows_applications_and_signs_people_out() {
     );
     assert_eq!(lab.browser.open(&service).await.status, 200);
 
+    for (character, is_changed) in [("%E2%80%AE", false), ("%E2%80%A8", false), ("%D7%90", true)] {
+        let page = lab
+            .browser
+            .send("POST", &format!("{control}/account/name"), &format!("name=A{character}b"))
+            .await;
+        let expected =
+            if is_changed { "Your name was changed" } else { "remove the invisible character U+202" };
+        assert!(page.text.contains(expected), "{page:?}");
+    }
+
     // Signing in again replaces the session, so that signing out ends all access of this browser.
     let page = lab.browser.send("POST", &format!("{control}/sign-in"), &form).await;
     assert_eq!(page.text.matches("name=\"session\"").count(), 2, "this one, and that of the link: {page:?}");

@@ -2,13 +2,8 @@
 //!
 //! The escapes are those of JSON. An escaped JSON document therefore stays valid, and has the same values.
 
+use pangolin_core::name::is_layout_control;
 use serde_json::Value;
-
-/// Returns whether a character controls terminals, ends a line, or changes the direction of text.
-fn is_control(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// Escapes all control characters. The result is one line.
 pub(crate) fn line(text: &str) -> String {
@@ -20,7 +15,9 @@ pub(crate) fn except(text: &str, kept: &[&str]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {
         match c {
-            c if !is_control(c) || kept.iter().any(|kept| text[at..].starts_with(kept)) => escaped.push(c),
+            c if !is_layout_control(c) || kept.iter().any(|kept| text[at..].starts_with(kept)) => {
+                escaped.push(c)
+            }
             '\n' => escaped.push_str("\\n"),
             '\r' => escaped.push_str("\\r"),
             '\t' => escaped.push_str("\\t"),

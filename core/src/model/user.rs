@@ -6,13 +6,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Key, Secret, Settings,
+    InvalidSetting, Key, Secret, Settings,
     invalid::{Checked, fixed, in_field, title},
 };
 use crate::{
     feature,
     id::{RoleId, UserId},
-    name::{Slug, check_title},
+    name::{Slug, check_title, is_layout_control},
     record::Digest,
     typed::mail_address,
 };
@@ -55,7 +55,20 @@ impl Settings for UserSpec {
             self.email = mail_address(&self.email).map_err(in_field("email"))?.to_lowercase();
             check_title("email address", &self.email, feature::NEWEST).map_err(in_field("email"))?;
         }
-        title(&mut self.name, before.map(|before| &before.name))
+        let before = before.map(|before| &before.name);
+        title(&mut self.name, before)?;
+        // People choose their names, and applications show them to others.
+        match self.name.chars().find(|c| is_layout_control(*c)).filter(|_| before != Some(&self.name)) {
+            Some(c) => Err(InvalidSetting::new(
+                "name",
+                format!(
+                    "invalid name {:?}: remove the invisible character U+{:04X}, which ends a line or changes the direction of text",
+                    self.name,
+                    u32::from(c)
+                ),
+            )),
+            None => Ok(()),
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use pangolin_core::{
     feature,
     id::ClientId,
     model::{Key, OrgSpec},
+    name::without_layout_controls,
 };
 use pangolin_wire::{
     Code, CreateAccountLink, CreatedAccountLink, OrgSignIn, SetOrgSignIn, UserSession, UserSessionList,
@@ -73,8 +74,8 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
     let until = link.expires_at.to_string().replace('T', " ");
     let text = format!(
         "Hello {},\n\n{} has invited you to the applications at {}\nTo choose a password, open this link by {} UTC:\n\n{}\n",
-        user.name,
-        sender.map_or("an administrator", |sender| &sender.name),
+        without_layout_controls(&user.name),
+        without_layout_controls(sender.map_or("an administrator", |sender| &sender.name)),
         site::endpoint(state),
         until.get(..16).unwrap_or(&until),
         link.url

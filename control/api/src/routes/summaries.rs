@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use pangolin_core::{RoleId, Slug, access::credential_list::CredentialId, record::User};
+use pangolin_core::{
+    RoleId, Slug, access::credential_list::CredentialId, name::without_layout_controls, record::User,
+};
 use pangolin_wire::{
     RoleSummary, RoleSummaryList, UserSummary, UserSummaryList,
     endpoints::{GetRoleSummaries, GetUserSummaries, PageQuery, UserSummariesQuery},
@@ -54,7 +56,7 @@ fn render(view: View<'_>, user: &User) -> UserSummary {
     UserSummary {
         user_id: user.id,
         email: user.email.clone(),
-        name: user.name.clone(),
+        name: without_layout_controls(&user.name),
         administrator: user.administrator,
         viewer: state.user_spec(user.id).is_some_and(|spec| spec.viewer),
         suspended: state.is_suspended(user.id),

@@ -3,6 +3,7 @@
 use pangolin_core::{
     ClusterState, Object, Slug, UserId,
     model::{Key, UserSpec},
+    name::without_layout_controls,
     openings::listed,
     record,
 };
@@ -173,7 +174,7 @@ pub(super) fn render(state: &ClusterState, user: &record::User) -> User {
     User {
         user_id: user.id,
         email: user.email.clone(),
-        name: user.name.clone(),
+        name: without_layout_controls(&user.name),
         administrator: user.administrator,
         memberships: memberships.collect(),
         created_at: user.created_at.into(),

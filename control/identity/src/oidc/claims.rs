@@ -1,5 +1,6 @@
 //! What a provider says about a user.
 
+use pangolin_core::name::is_layout_control;
 use serde_json::{Map, Value};
 
 /// Maximum length of a user's ID at a provider, in bytes (OpenID Connect Core §2).
@@ -67,11 +68,11 @@ impl Claims {
         }
     }
 
-    /// Removes control characters from display names, because the names of users can't contain them.
+    /// Removes control and direction characters from display names, because the names of users can't contain them.
     fn clean_names(&mut self) {
         for claim in ["name", "preferred_username"] {
             if let Some(Value::String(name)) = self.0.get_mut(claim) {
-                name.retain(|c| !c.is_control());
+                name.retain(|c| !is_layout_control(c));
             }
         }
     }

@@ -13,7 +13,10 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use form_urlencoded::Serializer;
 use http::{Request, Response, StatusCode};
-use pangolin_core::{ClusterState, ResourceId, Slug, Timestamp, access::account::roles_in, record::User};
+use pangolin_core::{
+    ClusterState, ResourceId, Slug, Timestamp, access::account::roles_in, name::without_layout_controls,
+    record::User,
+};
 use pangolin_edge::{PersonalToken, SessionState, SignedInUser, UserVisit, Visit, Visitor};
 
 use super::{
@@ -67,7 +70,7 @@ fn open(state: &ClusterState, user: &User, org: &Slug, (factors, until): (u8, Ti
     SessionState::Open(Box::new(SignedInUser {
         id: Some(user.id),
         email: user.email.clone(),
-        name: user.name.clone(),
+        name: without_layout_controls(&user.name),
         roles: roles_in(state, user, org),
         role_names: names.map(|role| role.name.clone()).collect(),
         factors,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pangolin_core::{
     Slug,
     access::principal::digest,
-    name::{SLUG_MAX, TITLE_MAX},
+    name::{SLUG_MAX, TITLE_MAX, is_layout_control},
 };
 
 use super::report::{Report, Section};
@@ -60,7 +60,7 @@ impl ShortNames {
 /// Returns a valid display name.
 pub(super) fn title(text: Option<&str>, default: &str) -> String {
     let clean = |text: &str| {
-        let text: String = text.chars().filter(|c| !c.is_control()).take(TITLE_MAX).collect();
+        let text: String = text.chars().filter(|c| !is_layout_control(*c)).take(TITLE_MAX).collect();
         text.trim().to_owned()
     };
     text.map(clean).filter(|text| !text.is_empty()).unwrap_or_else(|| clean(default))
