@@ -23,8 +23,8 @@ const VISITS_MAX: usize = 4;
 /// Header field with an access token, `ID.SECRET`.
 const TOKEN: HeaderName = HeaderName::from_static("pangolin-access-token");
 /// The same with the names that Pangolin uses. There, the ID can have its own field.
-const PANGOLIN_TOKEN: HeaderName = HeaderName::from_static("p-access-token");
-const PANGOLIN_TOKEN_ID: HeaderName = HeaderName::from_static("p-access-token-id");
+pub(super) const PANGOLIN_TOKEN: HeaderName = HeaderName::from_static("p-access-token");
+pub(super) const PANGOLIN_TOKEN_ID: HeaderName = HeaderName::from_static("p-access-token-id");
 /// Start of the query parameter with which Pangolin accepts a token.
 const TOKEN_PARAMETER: &str = "p_token=";
 

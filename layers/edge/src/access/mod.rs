@@ -100,6 +100,7 @@ pub(crate) async fn admit(
         // The request stays open if the resource becomes protected, and the token gives access.
         claims.token_in_basic = basic.is_some() && in_authorization.is_some();
         claims.personal_token = in_authorization.or(in_field);
+        personal_token::remove_unused(&mut head);
         return AccessOutcome::Forward(Request::from_parts(head, body), claims, None);
     };
     let Ok(host) = info.host.name.parse::<HostName>() else {
@@ -218,7 +219,8 @@ async fn read_claims(
     let mut claims = Claims::of(head, info);
     let in_authorization = PersonalToken::take(&mut head.headers, basic.as_ref());
     claims.token_in_basic = in_basic.is_some() || (basic.is_some() && in_authorization.is_some());
-    basic.take_if(|_| in_authorization.is_some());
+    let had_unused = personal_token::remove_unused(head);
+    basic.take_if(|_| in_authorization.is_some() || had_unused);
     let personal = in_authorization.or_else(|| PersonalToken::read(field.as_ref()?));
     claims.personal_token = PersonalToken::known(personal, gate, info.resource).await;
     claims.token = in_basic.or(in_field).or(in_address);

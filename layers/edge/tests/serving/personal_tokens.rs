@@ -6,7 +6,7 @@ use pangolin_core::access::{AccessSettings, Member, account::PlannedSignIn};
 
 use crate::{
     access::{HOST, ask, basic, lab, settings},
-    lab::{Lab, Target, name},
+    lab::{Lab, Target, empty, name},
     open_requests::{Echo, access},
 };
 
@@ -74,6 +74,58 @@ async fn a_public_service_gets_its_own_credentials_but_no_personal_token() {
         let own = basic(&format!("git:{}", ANN.replace("pgtok", "other")));
         assert!(ask(&mut client, "GET", "/", &[("authorization", &own)]).await.text().contains(&own));
     }
+}
+
+#[tokio::test]
+async fn no_header_field_passes_a_token_to_a_service() {
+    let (mut lab, _target) = lab_for_ann().await;
+    let protected = access(&mut lab).clone();
+    let (id, secret) = ANN.split_once('.').expect("two halves");
+    let [as_user, in_password] = [format!("{ANN}:"), format!("git:x{ANN}")].map(|text| basic(&text));
+    let unpadded = basic(&format!("{ANN}:")).replace('=', "").replace("Basic ", "basic   ");
+    let [bearer, other_scheme] = ["Bearer", "token"].map(|scheme| format!("{scheme} {ANN}"));
+    let referer = format!("https://{HOST}/?key={}", ANN.replace('.', "%2E"));
+    for settings in [Some(protected), None] {
+        lab.plan.routes.get_mut(&name(HOST)).expect("a route").access = settings;
+        lab.apply();
+        for mut client in [lab.http1(HOST).await, lab.http2(HOST).await] {
+            let mut forwarded = async |fields: &[(&'static str, &str)]| {
+                let mut request = client.request("GET", "/", empty());
+                for (field, value) in [("cookie", "__Host-pangolin_visit=user.1")].iter().chain(fields) {
+                    request.headers_mut().append(*field, value.parse().expect("a value"));
+                }
+                let response = client.ask(request).await;
+                assert_eq!(response.status, 200, "{fields:?}");
+                response.text().to_owned()
+            };
+            for field in [
+                ("authorization", &*as_user),
+                ("authorization", &in_password),
+                ("authorization", &unpadded),
+                ("authorization", &other_scheme),
+                ("private-token", ANN),
+                ("referer", &referer),
+            ] {
+                let text = forwarded(&[field]).await;
+                assert!(!text.contains(field.0), "{text}");
+            }
+            for fields in [
+                &[("authorization", "Bearer of-the-service"), ("authorization", &bearer)][..],
+                &[
+                    ("authorization", "Bearer of-the-service"),
+                    (FIELD, "other"),
+                    (FIELD, ANN),
+                    ("p-access-token-id", id),
+                    ("p-access-token", secret),
+                ],
+            ] {
+                let text = forwarded(fields).await;
+                assert!(text.contains("Bearer of-the-service") && !text.contains(secret), "{text}");
+            }
+            assert!(forwarded(&[("x-note", id)]).await.contains(id), "an ID is no secret");
+        }
+    }
+    assert!(lab.get(HOST, &format!("/.pangolin/t/{ANN}/a")).await.text().contains("GET /a\n"));
 }
 
 #[tokio::test]
