@@ -178,10 +178,18 @@ impl ClientConnection {
                 return Err(page::MISDIRECTED.into());
             }
             let connection = (self.origin, &*self.name);
-            if let Err(page) =
-                traefik::check_request((&self.context, &snapshot), connection, &host.name, request.headers())
-            {
-                // The connection might be older than the middlewares. A new one leads to Traefik.
+            let checked = match snapshot.tls(&host.name) {
+                // Only a connection with this server name reaches the port, which checks the client's network.
+                Some(_) => Err(page::MISDIRECTED),
+                None => traefik::check_request(
+                    (&self.context, &snapshot),
+                    connection,
+                    &host.name,
+                    request.headers(),
+                ),
+            };
+            if let Err(page) = checked {
+                // The connection might be older than the port or the middlewares. A new one takes the right way.
                 if is_direct && host.name == *self.name {
                     self.activity.retire();
                 }

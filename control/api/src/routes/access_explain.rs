@@ -1,6 +1,6 @@
 //! Explains what happens to a request for a resource.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use pangolin_core::{
     ClusterState, ResourceId, Timestamp,
@@ -11,7 +11,7 @@ use pangolin_core::{
         check_access,
         device::{ClientCertificate, ClientDevice},
     },
-    model::traffic::PortKind,
+    model::traffic::{PortKind, PortRules},
     record::{Resource, User},
 };
 use pangolin_wire::{
@@ -101,8 +101,12 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         failures: 0,
         isolated: Duration::ZERO,
     };
-    let mut explanation = explanation(&policy, &request);
-    if let Some(user) = user {
+    let port = call.state.port_spec(resource.id, PortKind::Tls).map(|port| port.rules(PortKind::Tls));
+    let mut explanation = match &port {
+        Some(rules) => tls_explanation(rules, client_address),
+        None => explanation(&policy, &request),
+    };
+    if let Some(user) = user.filter(|_| port.is_none()) {
         name_user(&call.state, resource, user, &mut explanation);
     }
     let response =
@@ -110,6 +114,22 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     Ok(response.with_warnings(super::access_warnings::unprotected_ports(&call.state, resource, |kind| {
         kind == PortKind::Tls
     })))
+}
+
+/// Explains a connection to the port `tls`, where only the address of the client counts.
+fn tls_explanation(rules: &PortRules, client: IpAddr) -> AccessExplanation {
+    let (result, words, reason) = match rules.admits(client) {
+        true => {
+            (AccessDecision::Allow, "has access", "the port tls allows this address, and checks nothing else")
+        }
+        false => (AccessDecision::Deny, "has no access", "the networks of the port tls exclude this address"),
+    };
+    AccessExplanation {
+        result,
+        reason: reason.to_owned(),
+        rule: None,
+        text: format!("{client} {words}: {reason}"),
+    }
 }
 
 /// Adds the user to an explanation, and what the account lacks.

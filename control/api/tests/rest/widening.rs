@@ -279,10 +279,15 @@ async fn explanations_include_the_organisation_and_the_port_tls() {
     let (server, resource) = start().await;
     send(&server, ("POST", &format!("{resource}/access")), json!({ "pin": "123456" }), &[]).await;
     send(&server, ("POST", "/org/lab/sign-in"), json!({ "secondFactor": true }), &["the PIN"]).await;
-    send(&server, ("PUT", &format!("{resource}/port")), json!({ "port": "tls" }), &["not protected"]).await;
-    let explain = format!("{resource}/access/explain?from=192.0.2.1&pin=true");
-    let found = send(&server, ("GET", &explain), Value::Null, &["not protected"]).await;
+    let explain = |from: &str| format!("{resource}/access/explain?from={from}&pin=true");
+    let found = send(&server, ("GET", &explain("192.0.2.1")), Value::Null, &[]).await;
     assert_eq!((&found["result"], &found["reason"]), (&json!("deny"), &json!("second factor required")));
+    let port = json!({ "port": "tls", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.8/32"] });
+    send(&server, ("PUT", &format!("{resource}/port")), port, &["not protected"]).await;
+    for (from, result) in [("192.0.2.1", "allow"), ("192.0.2.8", "deny"), ("203.0.113.7", "deny")] {
+        let found = send(&server, ("GET", &explain(from)), Value::Null, &["not protected"]).await;
+        assert!(found["result"] == result && found["reason"].to_string().contains("port tls"), "{found}");
+    }
 }
 
 #[tokio::test]

@@ -177,6 +177,9 @@ impl Round<'_> {
     fn has_access(&self, claims: &Claims, last: &mut Option<LastCheck>) -> Result<(), Reason> {
         let route = self.snapshot.route(&claims.host.name).filter(|route| route.resource == claims.resource);
         let route = route.ok_or(Reason::Because("the resource is no longer published"))?;
+        if self.snapshot.tls(&claims.host.name).is_some() {
+            return Err(Reason::Because("the name has the port tls"));
+        }
         let Some(control) = &route.access else { return Ok(()) };
         let policy = control.policy.as_ref().ok_or(Reason::Because("invalid rule"))?;
         let is_beyond_grace = policy.isolated_grace.is_some_and(|grace| self.isolated > grace);

@@ -95,7 +95,6 @@ pub(crate) fn check_request(
         Origin::Direct | Origin::Passthrough => return Ok(()),
         Origin::Traefik if !headers.contains_key(FORWARDED_FOR) => NO_CLIENT,
         Origin::Traefik if snapshot.is_control_host(host) => return Ok(()),
-        Origin::Traefik if snapshot.tls(host).is_some() => MISDIRECTED,
         Origin::Traefik if middlewares.is_some_and(|value| !is_applied(value)) => OTHER_MIDDLEWARES,
         Origin::Traefik if snapshot.route(host).is_some_and(|route| route.devices().is_some()) => NO_DEVICES,
         Origin::Traefik if connection_auth::has_credentials(headers) => NO_CONNECTION_AUTH,

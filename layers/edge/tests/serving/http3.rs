@@ -17,8 +17,8 @@ use pangolin_edge::{Limits, Via};
 use crate::{
     access::{HOST, settings},
     http3_client::{Fields, Http3Client, Stream, dial, next_data, receive, reset_code},
-    lab::{CONTROL, Lab, Target, TargetProtocol, client_config, in_time, wait_until},
-    open_requests::access,
+    lab::{CONTROL, Lab, Target, TargetProtocol, client_config, in_time, name, wait_until},
+    open_requests::{Echo, access},
     ports,
 };
 
@@ -190,6 +190,36 @@ async fn a_shutdown_waits_for_open_requests_and_accepts_no_others() {
     target.go.notify_one();
     assert_eq!(receive(&mut waiting).await.expect("a response").text(), "t1");
     in_time(&mut lab.task).await.expect("no panic").expect("no error");
+}
+
+#[tokio::test]
+async fn a_name_with_the_port_tls_has_no_http_route() {
+    let (mut lab, target, mut http3) = lab(Limits::default()).await;
+    lab.publish_local(ports::HOST, Method::Http, 2, &target);
+    let (mut http1, mut http2) = (lab.http1(HOST).await, lab.http2(HOST).await);
+    for host in [&mut http1.host, &mut http2.host, &mut http3.host] {
+        *host = ports::HOST.into();
+    }
+    let mut of_neighbour =
+        async || [http1.get("/").await, http2.get("/").await, http3.get("/").await].map(|page| page.status);
+    assert_eq!(of_neighbour().await, [200; 3]);
+    let (mut older, mut streaming) = (lab.http1(ports::HOST).await, lab.http2(ports::HOST).await);
+    let stream = Echo::open(&mut streaming, ("accept", "*/*")).await;
+
+    let allow = vec!["192.0.2.0/24".parse().expect("a network")];
+    let rules = PortRules { allow, ..PortRules::usual(PortKind::Tls) };
+    ports::plan(&mut lab, 9, PortKind::Tls, rules, &[target.address]);
+    lab.apply();
+    let hits = target.hits();
+    assert_eq!(of_neighbour().await, [421; 3]);
+    assert_eq!(older.get("/").await.status, 421);
+    stream.wait_for_failure("the port tls was opened").await;
+    assert_eq!(target.hits(), hits);
+
+    // A wildcard with the port does not affect names with their own route.
+    lab.plan.ports[0].host = name("*.test.example");
+    lab.apply();
+    assert_eq!(of_neighbour().await, [200; 3]);
 }
 
 #[tokio::test]
