@@ -24,6 +24,7 @@ use tokio::{
 };
 
 use crate::{
+    cases::tenants::org_client,
     hosts::{TIMEOUT, free_port, pangolinctl, stable_leader_options, wait_for},
     traffic::tls_backend,
 };
@@ -209,6 +210,75 @@ async fn traefik_applies_middlewares_in_both_arrangements() {
     for at in &public[1..] {
         expect(&https, *at, (host, &credentials), &["http/1.1 421", "traefik does not pass on"]).await;
     }
+}
+
+/// Returns a request that imports a self-signed certificate, and the certificate.
+fn self_signed(common_name: &str, names: &[&str]) -> (Value, Vec<u8>) {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+    let mut params = rcgen::CertificateParams::new(names).expect("names");
+    params.distinguished_name.push(rcgen::DnType::CommonName, common_name);
+    let certificate = params.self_signed(&key).expect("a certificate");
+    (json!({ "chain": certificate.pem(), "key": key.serialize_pem() }), certificate.der().to_vec())
+}
+
+#[tokio::test]
+#[expect(clippy::print_stdout, reason = "a skipped test says so")]
+async fn an_imported_certificate_cannot_take_the_name_of_another_organisation() {
+    let Some(program) = find_traefik() else {
+        println!("skipped: traefik is not installed (set TRAEFIK_BIN, or add it to PATH)");
+        return;
+    };
+    let mut cluster = Cluster::prepare(stable_leader_options(1)).expect("configuration files");
+    let _traefik = start_traefik(&program, &cluster, 0);
+    cluster.init().await.expect("a cluster");
+    Site::create_org(&cluster).await.expect("an organisation and a domain");
+    let (wiki, own, plain) = ("wiki.demo.test", "own.other.test", "plain.other.test");
+    for line in [
+        "org create other",
+        "--org other domain create other.test",
+        "--org other resource create own.other.test",
+        "--org other resource create plain.other.test",
+        "--org demo resource create wiki.demo.test",
+    ] {
+        pangolinctl(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).ok(line).expect("created");
+    }
+    let (https, at) = (cluster.https_client().await.expect("the authority"), cluster.nodes[0].https());
+    for host in [wiki, own, "control.demo.test"] {
+        wait_for(host, || certificate(&https, at, host)).await;
+    }
+
+    let other = org_client(&cluster, "other").await;
+    for (common_name, names) in [
+        (wiki, &[own][..]),
+        ("My server,WIKI.demo.test.", &[own]),
+        ("*.demo.test", &[own]),
+        (own, &[own, "127.0.0.1"]),
+    ] {
+        let refused = other.put::<_, Value>("/certificate", &self_signed(common_name, names).0).await;
+        let error = refused.expect_err(common_name).to_string();
+        assert!(error.contains("not in your domains"), "{error}");
+    }
+
+    // An administrator can store such a certificate, as organisations could with version 0.3.0.
+    let operator = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let stored: Value = operator.put("/certificate", &self_signed(wiki, &[own]).0).await.expect("imported");
+    assert!(stored["warnings"].to_string().contains("Traefik does not get"), "{stored}");
+    let (request, der) = self_signed("Other, Inc.", &[plain]);
+    other.put::<_, Value>("/certificate", &request).await.expect("imported");
+    let pem = request["chain"].as_str().expect("PEM");
+    let trusting = Https::trusting(pem).expect("the certificate");
+    assert_eq!(
+        wait_for("Traefik has read the later import", || certificate(&trusting, at, plain)).await,
+        der
+    );
+    for host in [wiki, own] {
+        assert!(certificate(&https, at, host).await.is_some(), "{host} has lost the cluster's certificate");
+    }
+    let remarks = cluster.status().await.expect("a status").remarks;
+    let about_traefik: Vec<_> =
+        remarks.iter().filter(|remark| remark.starts_with("Traefik does not get")).collect();
+    assert!(about_traefik.len() == 1 && about_traefik[0].contains(own), "{remarks:?}");
 }
 
 /// Checks the address of the visitor, Traefik's own route, and the control host. One certificate contains all these names.

@@ -138,6 +138,9 @@ impl ApiBackend {
         let (seen, now) = (&situation.seen, situation.now);
         notes.extend(rules_to_review(&state));
         notes.extend(blocked_methods(&state));
+        if situation.reports().any(|(_, report)| report.traefik.is_some()) {
+            notes.extend(crate::traefik::withheld_certificates(&state));
+        }
         notes.extend(dropped::warnings(&state, seen, now).into_values());
         notes.extend(location_remarks(&state, seen, now));
         // Without a delegation, a database of places would have no effect.

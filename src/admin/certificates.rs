@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use pangolin_acme::AccountKey;
-use pangolin_api::{ApiFailure, CertificatePort, NewDevice};
+use pangolin_api::{ApiFailure, CertificatePort, CheckedCertificate, NewDevice};
 use pangolin_core::{
     access::device::ClientCertificate,
     certificates::{ExternalAccount, Issuer, Rates, pem},
@@ -18,7 +18,7 @@ use pangolin_wire::{ImportCertificate, IssuerRates, SetIssuer};
 use zeroize::Zeroizing;
 
 use super::{backend::ApiBackend, keyring::require_keys};
-use crate::{clock, seal};
+use crate::{clock, seal, traefik::withheld_because};
 
 impl ApiBackend {
     fn seal_key(&self, content: &[u8], aad: &str) -> Result<Sealed, ApiFailure> {
@@ -28,12 +28,9 @@ impl ApiBackend {
 }
 
 impl CertificatePort for ApiBackend {
-    fn import(
-        &self,
-        certificate: &ImportCertificate,
-    ) -> Result<(CertificateIssued, Vec<String>), ApiFailure> {
+    fn import(&self, certificate: &ImportCertificate) -> Result<CheckedCertificate, ApiFailure> {
         let invalid = |error: IdentityError| ApiFailure::invalid(error.to_string());
-        let Bundle { chain, key, warnings } =
+        let Bundle { chain, key, mut warnings } =
             read_bundle(&certificate.chain, &certificate.key).map_err(invalid)?;
         let read = check_chain(&chain, &key, clock::now()).map_err(invalid)?;
         if read.must_staple {
@@ -45,7 +42,11 @@ impl CertificatePort for ApiBackend {
         }
         let key = self.seal_key(&key, &seal::certificate(&read.names))?;
         let (not_before, not_after) = (read.not_before, read.not_after);
-        Ok((CertificateIssued { names: read.names, chain, key, not_before, not_after }, warnings))
+        warnings.extend(
+            withheld_because(&chain).map(|reason| format!("Traefik does not get this certificate: {reason}")),
+        );
+        let certificate = CertificateIssued { names: read.names, chain, key, not_before, not_after };
+        Ok(CheckedCertificate { certificate, other_names: read.other_names, warnings })
     }
 
     fn issue_device(&self, name: &str, cluster: &str, lifetime: Duration) -> Result<NewDevice, ApiFailure> {

@@ -17,7 +17,7 @@ use pangolin_edge::{
 use pangolin_peer::keys::IssuedCertificate;
 use serde_json::{Value, json};
 
-use super::TraefikConfig;
+use super::{TraefikConfig, withheld_because};
 
 /// Name of the services and transports, and the start of all other names.
 const OWN: &str = "pangolin-cluster";
@@ -138,7 +138,11 @@ fn pattern(host: &HostName) -> String {
 
 /// Returns the certificates that the edge would select for the names of resources. Traefik does not get other keys.
 fn served_certificates(plan: &EdgePlan) -> impl Iterator<Item = &PlannedCertificate> {
-    let mut ranked: Vec<&PlannedCertificate> = plan.certificates.iter().collect();
+    let mut ranked: Vec<&PlannedCertificate> = plan
+        .certificates
+        .iter()
+        .filter(|certificate| certificate.is_internal || withheld_because(&certificate.chain).is_none())
+        .collect();
     ranked.sort_by_key(|certificate| (!certificate.is_internal, certificate.id));
     let mut by_name = BTreeMap::new();
     for certificate in ranked {

@@ -4,6 +4,7 @@
 
 mod document;
 mod file;
+mod withheld;
 
 use std::{
     convert::Infallible,
@@ -24,7 +25,10 @@ use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-pub use self::file::TraefikFile;
+pub use self::{
+    file::TraefikFile,
+    withheld::{withheld_because, withheld_certificates},
+};
 use crate::{keys::Keys, membership::check::reaches, pace::rest_after, reports::findings::Findings, seal};
 
 /// Time between two checks of the file and of Traefik's port, if no change of the plan affects the file.

@@ -27,7 +27,7 @@ mod reverts;
 mod rights;
 mod routing;
 mod status;
-mod tenants;
+pub(crate) mod tenants;
 mod used_ports;
 mod widening;
 mod withdrawals;

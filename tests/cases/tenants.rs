@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::hosts::{create_org, pangolinctl, shared, wait_for};
 
 /// Returns a client with an API key of an organisation.
-pub(super) async fn org_client(cluster: &Cluster, org: &str) -> Client {
+pub(crate) async fn org_client(cluster: &Cluster, org: &str) -> Client {
     let operator = cluster.nodes[0].client();
     let request = json!({ "name": org, "scope": { "org": org } });
     let created: CreatedApiKey = operator.put("/api-key", &request).await.expect("a key");

@@ -19,15 +19,23 @@ pub struct NewDevice {
     pub password: String,
 }
 
+/// A certificate from an operator that can be served.
+pub struct CheckedCertificate {
+    /// The certificate, with its encrypted key.
+    pub certificate: CertificateIssued,
+    /// Names and addresses by which only other programs select it, such as its common name.
+    pub other_names: Vec<String>,
+    /// Doubts about it.
+    pub warnings: Vec<String>,
+}
+
 /// Keys and certificates from operators, and of devices.
 pub trait CertificatePort: Send + Sync {
-    /// Checks an imported certificate, and encrypts its key. Also returns warnings for a certificate that can be
-    /// served.
+    /// Checks an imported certificate, and encrypts its key.
     ///
     /// # Errors
     /// Why the certificate can't be served.
-    fn import(&self, certificate: &ImportCertificate)
-    -> Result<(CertificateIssued, Vec<String>), ApiFailure>;
+    fn import(&self, certificate: &ImportCertificate) -> Result<CheckedCertificate, ApiFailure>;
 
     /// Creates an issuer, and encrypts the key of its external account. `known` is the previous version: its key is
     /// kept if there is no new one.

@@ -45,7 +45,7 @@ mod zones;
 
 pub use backups::{BackupPort, PreparedReversal};
 pub use caller::{Caller, Credentials};
-pub use certificates::{CertificatePort, NewDevice};
+pub use certificates::{CertificatePort, CheckedCertificate, NewDevice};
 pub use failure::ApiFailure;
 pub use identity::{IdentityPort, ProviderTest};
 pub use keyring::KeyringPort;

@@ -10,6 +10,7 @@ use pangolin_core::{
     },
     cluster::delegation::{DelegationState, Delegations, Validation},
     model::{IssuerSpec, Key},
+    name::HOST_NAME_MAX,
 };
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, Code, ImportedCertificate, IssuerList, Moment,
@@ -24,6 +25,7 @@ use pangolin_wire::{
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
+    certificates::CheckedCertificate,
     failure::ApiFailure,
     pagination::page_by_key,
     response::ApiResponse,
@@ -137,9 +139,14 @@ fn body(change: CertificatesChange) -> Body {
 }
 
 async fn import(call: CallTo<PutCertificate>) -> Reply<PutCertificate> {
-    let (certificate, warnings) = call.app.node.certificates().import(&call.body()?)?;
-    if !can_access(&call, &certificate.names) {
-        let names: Vec<&str> = certificate.names.iter().map(HostName::as_str).collect();
+    let CheckedCertificate { certificate, other_names, warnings } =
+        call.app.node.certificates().import(&call.body()?)?;
+    let is_own = |name: &String| name.parse().is_ok_and(|name| can_access(&call, &[name]));
+    let owns_other_names = call.principal.can_read_cluster() || other_names.iter().all(is_own);
+    if !can_access(&call, &certificate.names) || !owns_other_names {
+        let others =
+            other_names.iter().map(|name| format!("{name:.HOST_NAME_MAX$}").escape_debug().to_string());
+        let names: Vec<String> = certificate.names.iter().map(HostName::to_string).chain(others).collect();
         return Err(ApiFailure::new(
             Code::Forbidden,
             format!(

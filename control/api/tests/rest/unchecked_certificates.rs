@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use pangolin_api::{ApiFailure, CertificatePort, NewDevice};
+use pangolin_api::{ApiFailure, CertificatePort, CheckedCertificate, NewDevice};
 use pangolin_core::{
     Timestamp,
     access::device::ClientCertificate,
@@ -18,10 +18,7 @@ pub(crate) struct UncheckedCertificates;
 
 impl CertificatePort for UncheckedCertificates {
     /// Uses the text of the chain as the only name in the certificate.
-    fn import(
-        &self,
-        certificate: &ImportCertificate,
-    ) -> Result<(CertificateIssued, Vec<String>), ApiFailure> {
+    fn import(&self, certificate: &ImportCertificate) -> Result<CheckedCertificate, ApiFailure> {
         let name = certificate.chain.parse().map_err(|error| ApiFailure::invalid(format!("{error}")))?;
         let issued = CertificateIssued {
             names: vec![name],
@@ -30,7 +27,7 @@ impl CertificatePort for UncheckedCertificates {
             not_before: Timestamp(0),
             not_after: Timestamp(u64::MAX / 2),
         };
-        Ok((issued, vec![]))
+        Ok(CheckedCertificate { certificate: issued, other_names: vec![], warnings: vec![] })
     }
 
     fn issue_device(&self, name: &str, cluster: &str, lifetime: Duration) -> Result<NewDevice, ApiFailure> {

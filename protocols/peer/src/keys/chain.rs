@@ -1,6 +1,6 @@
 //! Certificates from other issuers: creates requests, and checks the results.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use pangolin_core::{name::HostName, record::Digest, time::Timestamp};
 use rcgen::{CertificateParams, DistinguishedName};
@@ -41,6 +41,8 @@ impl std::fmt::Debug for CertificateRequest {
 pub struct Inspected {
     /// Its host names, sorted.
     pub names: Vec<HostName>,
+    /// Names and addresses that `names` do not cover, but by which other programs, such as Traefik, select the certificate.
+    pub other_names: Vec<String>,
     /// SHA-256 of its public key.
     pub spki: Digest,
     /// Start of validity.
@@ -93,8 +95,10 @@ pub fn inspect_certificate(der: &[u8]) -> Result<Inspected, IdentityError> {
             _ => None,
         });
     let must_staple = certificate.extensions().iter().any(|e| e.oid.to_id_string() == TLS_FEATURE);
+    let names = names_of(&certificate)?;
     Ok(Inspected {
-        names: names_of(&certificate)?,
+        other_names: other_names_of(&certificate, &names),
+        names,
         spki: sha256(certificate.tbs_certificate.subject_pki.raw),
         not_before: at(certificate.validity().not_before)?,
         not_after: at(certificate.validity().not_after)?,
@@ -121,6 +125,31 @@ fn names_of(certificate: &X509Certificate<'_>) -> Result<Vec<HostName>, Identity
     names.sort_unstable();
     names.dedup();
     if names.is_empty() { Err(bad("it contains no host name".to_owned())) } else { Ok(names) }
+}
+
+/// Returns the common names that can be host names, and the IP addresses. Traefik reads a comma as the start of another name.
+fn other_names_of(certificate: &X509Certificate<'_>, names: &[HostName]) -> Vec<String> {
+    let is_covered = |other: &str| {
+        let wildcard = other.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        names.iter().any(|name| name.as_str() == other || Some(name.as_str()) == wildcard.as_deref())
+    };
+    let mut others = Vec::new();
+    for common_name in certificate.subject().iter_common_name() {
+        // Some types of strings have zero bytes between their ASCII characters.
+        let text = String::from_utf8_lossy(common_name.as_slice()).replace('\0', "").to_lowercase();
+        let parts = text.split(',').map(|part| part.trim().trim_end_matches('.'));
+        let hosts = parts.filter(|part| part.contains('.') && !part.contains(' ') && !is_covered(part));
+        others.extend(hosts.map(str::to_owned));
+    }
+    let extension = certificate.subject_alternative_name().ok().flatten();
+    for name in extension.iter().flat_map(|extension| &extension.value.general_names) {
+        if let GeneralName::IPAddress(bytes) = *name {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            others.extend(address.ok().map(|address| address.to_string()));
+        }
+    }
+    others
 }
 
 /// Checks a chain and its key: the certificate of the key is first, each one is signed by the next one, and all are
@@ -159,7 +188,7 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     use proptest::prelude::*;
-    use rcgen::{CustomExtension, KeyPair};
+    use rcgen::{CustomExtension, DnType, DnValue, KeyPair};
 
     use super::*;
     use crate::keys::AuthorityKey;
@@ -214,6 +243,29 @@ mod tests {
         params.custom_extensions.push(feature);
         let certificate = params.self_signed(&key).unwrap();
         assert!(inspect_certificate(certificate.der()).unwrap().must_staple);
+    }
+
+    #[test]
+    fn names_that_only_other_programs_use_are_found() {
+        let key = KeyPair::generate().unwrap();
+        let text = |text: &str| DnValue::Utf8String(text.to_owned());
+        for (common_name, expected) in [
+            (text("A.test."), &[][..]),
+            (text("wiki.a.test"), &[]),
+            (text("Acme, Inc."), &[]),
+            (text("J. Doe's server"), &[]),
+            (text("wiki.b.test"), &["wiki.b.test"]),
+            (text("deep.wiki.a.test"), &["deep.wiki.a.test"]),
+            (text("*.*.test"), &["*.*.test"]),
+            (text("My server,WI\u{212a}I.b.test.,x.a.test"), &["wiki.b.test"]),
+            (DnValue::BmpString("wiki.b.test".try_into().unwrap()), &["wiki.b.test"]),
+        ] {
+            let names = ["a.test", "*.a.test", "192.0.2.1", "2001:db8::1"].map(str::to_owned);
+            let mut params = CertificateParams::new(names).unwrap();
+            params.distinguished_name.push(DnType::CommonName, common_name);
+            let read = inspect_certificate(params.self_signed(&key).unwrap().der()).unwrap();
+            assert_eq!(read.other_names, [expected, &["192.0.2.1", "2001:db8::1"]].concat());
+        }
     }
 
     proptest! {
