@@ -62,7 +62,7 @@ wanted() {
     [[ $only == all || ",$only," == *",$1,"* ]]
 }
 
-# Tests are marked `#[ignore]` if they wait for minutes, or need the last release or the next version. They start programs that were
+# Tests are marked `#[ignore]` if they wait for minutes, or need release 0.3.0 or the next version. They start programs that were
 # built with the same profile. The property tests of the libraries get random cases; the printed seed repeats them.
 long_tests() {
     PANGOLIN_RELEASE="$(./scripts/ci/build-old-version.sh)" || return

@@ -1,35 +1,81 @@
-//! A cluster with nodes of version 0.2.0 and of this version keeps equal states while rules are set.
+//! A cluster with nodes of version 0.3.0 and of this version keeps equal states, whichever version accepts a change.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, process::Command};
 
-use pangolin_chaos::{cluster::Cluster, site::Site};
-use pangolin_core::cluster::agreement::CHECKPOINT_PERIOD;
-use pangolin_wire::{Resource, ResourceAccess};
-use serde_json::json;
-use tokio::time::sleep;
+use pangolin_chaos::{
+    cluster::{COMMAND_TIMEOUT, Cluster},
+    process::run,
+    site::Site,
+};
+use pangolin_core::feature;
+use pangolin_wire::{Client, Health};
+use serde_json::{Value, json};
 
-use crate::hosts::{TIMEOUT, create_org, pangolinctl, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, pangolinctl, stable_leader_options, wait_for};
 
-/// Rules, with whether version 0.2.0 accepts them, and whether this version does before the upgrade is finished.
-const RULES: [(&str, bool, bool); 7] = [
-    ("deny country not DE and path /admin/*", true, true),
-    ("deny net not 192.0.2.0/24", true, false),
-    ("deny path /a/*,/b/*", true, false),
-    ("deny country UK", true, false),
-    ("deny time daily 00:00-24:00 UTC", false, false),
-    ("deny path not /a/*", false, false),
-    ("deny net 10.0.0.0/33", false, false),
-];
+/// Commands that both versions accept. `NAME` is replaced with a new name.
+const CHANGES: &str = "site create NAME
+    site invite NAME
+    site secret NAME --yes
+    site blueprints NAME --allow demo.test --without-login
+    resource create NAME.demo.test
+    target create --resource NAME --site NAME --ip 10.0.0.5 --port 80
+    user create NAME@demo.test --administrator
+    user token create NAME@demo.test --name laptop
+    device add NAME@demo.test --name phone --file NAME.p12
+    access set NAME --user NAME@demo.test --rule 10\tdeny\tpath\t/a
+    access set NAME --no-rule 10 --rule 20\tdeny\tpath\t/a
+    port open tls --resource NAME --allow 192.0.2.0/24
+    resource update NAME --enabled false
+    user update NAME@demo.test --administrator false
+    key create NAME
+    why NAME.demo.test
+    export
+    status";
+
+/// Creates a rule with the priority 7, moves it to 8, and returns its ID.
+async fn move_rule(client: &Client, name: &str) -> Value {
+    let resource = json!({ "fullDomain": format!("rules-{name}.demo.test") });
+    let resource: Value = client.put("/org/demo/resource", &resource).await.expect("a resource");
+    let path = format!("/resource/{}/rule", resource["resourceId"]);
+    let rule = json!({ "action": "DROP", "match": "PATH", "value": "/a", "priority": 7 });
+    client.put::<_, Value>(&path, &rule).await.expect("a rule");
+    let moved = client.post::<_, Value>(&format!("{path}/7"), &json!({ "priority": 8 })).await;
+    moved.expect("moved")["ruleId"].take()
+}
+
+/// Waits until all nodes report the same hash for a checkpoint after the latest change.
+async fn compare_states(clients: &[Client]) {
+    let health = async |client: &Client| client.get::<Health>("/health").await.expect("the node runs");
+    let write = async || {
+        let name = json!({ "name": uuid::Uuid::new_v4().to_string() });
+        clients[0].post::<_, Value>("/org/demo", &name).await.expect("renamed");
+    };
+    write().await;
+    let latest = health(&clients[0]).await.revision;
+    let checkpoints = wait_for("a common checkpoint", || async {
+        // Only entries of the log can be checkpoints.
+        write().await;
+        let mut found = Vec::new();
+        for client in clients {
+            found.push(health(client).await.checkpoint.filter(|checkpoint| checkpoint.revision >= latest)?);
+        }
+        found.iter().all(|checkpoint| checkpoint.revision == found[0].revision).then_some(found)
+    })
+    .await;
+    assert!(checkpoints.iter().all(|checkpoint| *checkpoint == checkpoints[0]), "{checkpoints:?}");
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of version 0.2.0, which scripts/night.sh builds"]
-async fn rules_are_set_at_nodes_of_both_versions() {
+#[ignore = "needs the programs of version 0.3.0, which scripts/night.sh builds"]
+async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
     let release =
         std::env::var_os("PANGOLIN_RELEASE").expect("PANGOLIN_RELEASE names the folder of the programs");
+    let release = PathBuf::from(release);
     let mut cluster = Cluster::prepare(stable_leader_options(3)).expect("configuration files");
-    let current = cluster.programs.pangolind.clone();
+    let current = cluster.programs.clone();
     for node in &mut cluster.nodes {
-        node.set_program(&PathBuf::from(&release).join("pangolind"));
+        node.set_program(&release.join("pangolind"));
     }
     cluster.init().await.expect("the first node");
     for node in 1..3 {
@@ -37,45 +83,40 @@ async fn rules_are_set_at_nodes_of_both_versions() {
     }
     cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
-    let [first, _, last] = [0, 1, 2].map(|node| cluster.nodes[node].client().with_deadline(TIMEOUT));
-    let resource = json!({ "fullDomain": "wiki.demo.test" });
-    let resource: Resource = first.put("/org/demo/resource", &resource).await.expect("a resource");
-    let path = format!("/resource/{}/access", resource.resource_id);
-    let set = async |client: &pangolin_wire::Client, number: usize, rule: &str| {
-        client.post::<_, ResourceAccess>(&path, &json!({ "rules": { number.to_string(): rule } })).await
-    };
+    let clients = [0, 1, 2].map(|node| cluster.nodes[node].client().with_deadline(TIMEOUT));
     for upgraded in 0..3 {
         cluster.nodes[upgraded].terminate(TIMEOUT).expect("a clean shutdown");
-        cluster.nodes[upgraded].set_program(&current);
+        cluster.nodes[upgraded].set_program(&current.pangolind);
         cluster.nodes[upgraded].start_ready().await.expect("it starts");
         cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
         if upgraded == 2 {
             break;
         }
-        for (number, (rule, by_release, by_current)) in RULES.into_iter().enumerate() {
-            assert_eq!(set(&last, number, rule).await.is_ok(), by_release, "{rule}");
-            assert_eq!(set(&first, number + 10, rule).await.is_ok(), by_current, "{rule}");
+        // First an old node leads, then a new one. Each node gets requests from the client of the other version.
+        let leader = &cluster.nodes[if upgraded == 0 { 2 } else { 0 }].name;
+        pangolinctl(&cluster, 0, &["leader", "transfer", "--to", leader])
+            .ok("a transfer")
+            .expect("transferred");
+        for (node, program) in [(0, &release.join("pangolinctl")), (2, &current.pangolinctl)] {
+            let name = format!("x{upgraded}{node}");
+            for line in CHANGES.replace("NAME", &name).lines() {
+                let mut command = Command::new(program);
+                command.current_dir(cluster.dir()).arg("--socket").arg(cluster.nodes[node].socket());
+                command.args(["--org", "demo", "--timeout", "60s"]);
+                command.args(line.trim().split(' ').map(|word| word.replace('\t', " ")));
+                run(command, "", COMMAND_TIMEOUT).expect("it runs").ok(line).expect("accepted");
+            }
+            assert_eq!(move_rule(&clients[node], &name).await, 8);
         }
-        // The nodes compare their states at checkpoints, and one with a different state stops.
-        for second in 0..CHECKPOINT_PERIOD.as_secs() + 5 {
-            create_org(&first, &format!("later-{upgraded}-{second}")).await;
-            sleep(Duration::from_secs(1)).await;
-        }
-        cluster.wait_until_healthy(TIMEOUT).await.expect("no node has stopped");
+        compare_states(&clients).await;
+        pangolinctl(&cluster, 0, &["upgrade", "finish"]);
+        assert_eq!(cluster.status().await.expect("a status").feature_level, feature::THIRD);
     }
-    let early =
-        set(&first, 20, RULES[4].0).await.expect_err("not before the upgrade is finished").to_string();
-    assert!(early.contains("upgrade finish"), "{early}");
     wait_for("the upgrade is finished", || async {
-        pangolinctl(&cluster, 0, &["upgrade", "finish"]).success.then_some(())
+        pangolinctl(&cluster, 0, &["upgrade", "finish"]);
+        (cluster.status().await.ok()?.feature_level == feature::FOURTH).then_some(())
     })
     .await;
-    let named = async || {
-        let status: pangolin_wire::ClusterStatus = first.get("/cluster/status").await.expect("a status");
-        status.remarks.iter().filter(|remark| remark.starts_with("rule ")).count()
-    };
-    assert_eq!(named().await, 3);
-    set(&first, 20, RULES[4].0).await.expect("a new form");
-    set(&first, 1, RULES[1].0).await.expect("confirmed");
-    assert_eq!(named().await, 2);
+    assert_eq!(move_rule(&clients[0], "new").await, 7);
+    compare_states(&clients).await;
 }

@@ -1,10 +1,12 @@
-//! This version can read state directories, backups and Postgres tables of earlier releases completely.
-//! `scripts/ci/release-data.sh` has created them.
+//! This version can read state directories, backups and Postgres tables of earlier releases completely, and keeps their
+//! routes and options. `scripts/ci/release-data.sh` has recorded them.
 
 #![expect(clippy::print_stdout, reason = "says why it is skipped")]
 
+mod api;
 mod backups;
 mod credentials;
+mod options;
 
 use std::{
     path::{Path, PathBuf},
@@ -28,14 +30,33 @@ use crate::{
     services::Postgres,
 };
 
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
 /// Returns the directories of all releases.
 fn releases() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
+    let folder = root().join("tests/releases");
     let entries = std::fs::read_dir(folder).expect("listed").map(|entry| entry.expect("an entry").path());
     let mut found: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
     found.sort();
     assert!(!found.is_empty(), "no data of earlier releases");
     found
+}
+
+/// Returns the directory of one release.
+fn release(version: &str) -> PathBuf {
+    root().join("tests/releases").join(version)
+}
+
+/// Returns the text of a compressed file for each release from 0.3.0 on.
+fn unpacked_files(name: &str) -> Vec<(PathBuf, String)> {
+    let read = |release: PathBuf| {
+        let output = Command::new("xz").arg("-dc").arg(release.join(name)).output().expect("xz");
+        assert!(output.status.success(), "{output:?}");
+        (release, String::from_utf8(output.stdout).expect("text"))
+    };
+    releases().into_iter().filter(|of| *of >= release("0.3.0")).map(read).collect()
 }
 
 /// Unpacks an archive of the release into a new directory.
@@ -53,29 +74,36 @@ fn hosts() -> Cluster {
 
 /// Returns the responses of the release by path.
 fn objects(release: &Path) -> Map<String, Value> {
-    serde_json::from_str(&std::fs::read_to_string(release.join("objects.json")).expect("read")).expect("JSON")
+    let text = std::fs::read_to_string(release.join("objects.json")).expect("read");
+    // Names of people no longer contain this character.
+    serde_json::from_str(&text.replace(r"\u202e", "")).expect("JSON")
 }
 
 /// Asserts that every object has all fields that the earlier release returned.
 async fn check_objects(client: &Client, release: &Path) {
     let status: pangolin_wire::ClusterStatus = client.get("/cluster/status").await.expect("a status");
+    let mut found = Vec::new();
     for (path, old) in &objects(release) {
         let new: Value = client.get(path).await.unwrap_or_else(|error| panic!("{path}: {error}"));
         let mut differences = differences(old, &new);
         // From this level on, accounts at identity providers count as objects.
-        if status.feature_level >= pangolin_core::feature::THIRD {
+        if status.feature_level >= pangolin_core::feature::THIRD && *release < *self::release("0.3.0") {
             differences.retain(|difference| !difference.starts_with(".used.objects"));
         }
-        assert!(differences.is_empty(), "{path}: {differences:#?}\n{new:#}");
+        found.extend(differences.into_iter().map(|difference| format!("{path} {difference}")));
     }
+    assert!(found.is_empty(), "{}: {found:#?}", release.display());
 }
 
 /// Fields that depend on the time, on the ports of the node or on what it does after its start, and advice for people.
 const CHANGING: &[&str] = &[
+    "delegation",
     "epoch",
+    "error",
     "generation",
     "home",
     "logoutUrl",
+    "missingRecords",
     "notAfter",
     "notBefore",
     "reason",
@@ -83,6 +111,7 @@ const CHANGING: &[&str] = &[
     "renewAt",
     "serial",
     "state",
+    "waiting",
     "warning",
     "warnings",
 ];
@@ -194,20 +223,56 @@ async fn backups_of_an_earlier_release_are_restored_completely() {
     }
 }
 
+/// Starts a Postgres with the tables of a release.
+fn load_dump(release: &Path) -> Option<Postgres> {
+    let Some(postgres) = Postgres::start() else {
+        println!("skipped: Postgres is not installed (Debian package postgresql)");
+        return None;
+    };
+    let dump = Command::new("gzip").arg("-dc").arg(release.join("postgres.sql.gz")).output().expect("gzip");
+    let file = postgres.file("dump.sql");
+    std::fs::write(&file, dump.stdout).expect("written");
+    postgres
+        .run_client("psql", &["-qX", "-v", "ON_ERROR_STOP=1", "-f", file.to_str().expect("text")])
+        .expect("loaded");
+    Some(postgres)
+}
+
+#[tokio::test]
+async fn a_cluster_is_rebuilt_from_the_durable_data_of_an_earlier_release() {
+    for release in releases().into_iter().filter(|of| *of >= release("0.3.0")) {
+        let Some(postgres) = load_dump(&release) else { return };
+        let mut cluster = hosts();
+        let files = [release.join("recovery.key"), postgres.file("password"), postgres.file("ca.pem")];
+        let [key, password, ca] = files.each_ref().map(|file| file.to_str().expect("text"));
+        let url = postgres.url();
+        let options =
+            ["--recovery-key-file", key, "--postgres-password-file", password, "--postgres-ca-file", ca];
+        let rebuilt = pangolind(&cluster, 1, "init", &[&["--restore", &url][..], &options].concat(), "");
+        assert!(rebuilt.success, "{rebuilt:?}");
+        cluster.nodes[1].start_ready().await.expect("it starts");
+        crate::hosts::wait_for_leader(&cluster, 1).await;
+        let client = cluster.nodes[1].client().with_deadline(TIMEOUT);
+        check_objects(&client, &release).await;
+        credentials::check(&cluster.nodes[1], &release).await;
+        // The state has the former address of the database.
+        let connect =
+            ["--timeout", "60s", "postgres", "connect", &url, "--password-file", password, "--roots", ca];
+        crate::hosts::pangolinctl(&cluster, 1, &connect).ok("postgres connect").expect("connected");
+        let resource = json!({ "fullDomain": "after.demo.test" });
+        client.put::<_, Value>("/org/demo/resource", &resource).await.expect("a resource");
+        crate::hosts::wait_for("the new resource is in the old table", || async {
+            let sql = "SELECT count(*) FROM pangolin.resource WHERE full_domain = 'after.demo.test'";
+            (postgres.query(sql) == ["1"]).then_some(())
+        })
+        .await;
+    }
+}
+
 #[tokio::test]
 async fn postgres_tables_of_an_earlier_release_are_read_and_written() {
     for release in releases() {
-        let Some(postgres) = Postgres::start() else {
-            println!("skipped: Postgres is not installed (Debian package postgresql)");
-            return;
-        };
-        let dump =
-            Command::new("gzip").arg("-dc").arg(release.join("postgres.sql.gz")).output().expect("gzip");
-        let file = postgres.file("dump.sql");
-        std::fs::write(&file, dump.stdout).expect("written");
-        postgres
-            .run_client("psql", &["-qX", "-v", "ON_ERROR_STOP=1", "-f", file.to_str().expect("text")])
-            .expect("loaded");
+        let Some(postgres) = load_dump(&release) else { return };
         let rows = |postgres: &Postgres| -> usize {
             postgres.query("SELECT count(*) FROM pangolin_journal")[0].parse().expect("a number")
         };
@@ -258,7 +323,7 @@ fn leave_texts_in_the_state(cluster: &Cluster, node: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of an earlier release, which scripts/night.sh builds"]
+#[ignore = "needs the programs of version 0.3.0, which scripts/night.sh builds"]
 async fn a_running_cluster_is_upgraded_from_an_earlier_release() {
     let release =
         std::env::var_os("PANGOLIN_RELEASE").expect("PANGOLIN_RELEASE names the folder of the programs");
@@ -273,6 +338,7 @@ async fn a_running_cluster_is_upgraded_from_an_earlier_release() {
         cluster.join(node).await.expect("it joins");
     }
     cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
+    assert_eq!(cluster.status().await.expect("a status").feature_level, pangolin_core::feature::THIRD);
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut site = Site::publish(&cluster, "lab", "hello", None).await.expect("a site");
     site.wait_for_tunnels(&cluster, TIMEOUT).await.expect("tunnels");

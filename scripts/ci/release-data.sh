@@ -1,20 +1,28 @@
 #!/usr/bin/env bash
-# Writes the data of a release for tests/releases.rs: the state directory, backups and Postgres tables of a small cluster, and
-# its objects as that release shows them. Run it once for each release.
+# Writes the data of a release for tests/releases.rs: the state directory, backups and Postgres tables of a small cluster,
+# its objects as that release shows them, its OpenAPI document and the options of its programs. Run it once for each release.
 #
-#     release-data.sh VERSION [COMMIT]     for example: release-data.sh 0.2.0 ddec4e3
+#     release-data.sh VERSION COMMIT     for example: release-data.sh 0.3.0 a3e98aa9
 #
 # If PANGOLIN_RELEASE names a folder with the programs of the release, they are not built. Before you run it for a new release, add
-# the objects and settings that are new. Needs Postgres and Pebble.
+# the objects and settings that are new. Needs Postgres, Valkey or Redis, NSD and Pebble.
 #
 # All keys and secrets in these files belong to a cluster that no longer exists.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-version="$1"
-programs="$(realpath "${PANGOLIN_RELEASE:-$(./scripts/ci/build-old-version.sh "${2:-}")}")"
+version="$1" commit="$2"
+programs="$(realpath "${PANGOLIN_RELEASE:-$(./scripts/ci/build-old-version.sh "$commit")}")"
 people="$PWD/scripts/ci/release-data/people.py"
 out="$PWD/tests/releases/$version"
+mkdir -p "$out"
+git show "$commit:docs/openapi.json" | jq -c . | xz -9e > "$out/openapi.json.xz"
+# The help does not show these options. Those of Newt are among the quoted words of their file.
+{
+    printf '%s\n' 'pangolind leave --socket' 'pangolin-connector '{--tls-client-ca,--skip-tls-verify}
+    git show "$commit:clients/connector/src/options/newt.rs" | grep -o '"[a-z][a-zA-Z-]*"' | sed 's/"\(.*\)"/pangolin-connector --\1/'
+} | ./scripts/ci/release-data/options.py "$programs" | xz -9e > "$out/options.txt.xz"
+
 work="$(mktemp -d)"
 pids=()
 trap '[[ $? -eq 0 ]] || tail -n 20 "$work/node.log" >&2 || true; kill "${pids[@]}" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
@@ -23,6 +31,9 @@ chmod 755 .
 
 free_port() { python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
 
+# The state names the servers at this address. No test listens there, so the nodes of tests can't reach the servers of others.
+services=127.255.0.1
+
 # Postgres refuses to run as root.
 postgres="$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -n 1)"
 as_postgres=()
@@ -30,9 +41,10 @@ if [[ $EUID -eq 0 ]]; then as_postgres=(setpriv --reuid postgres --regid postgre
 mkdir data && { [[ $EUID -ne 0 ]] || chown postgres data; }
 database=$(free_port)
 "${as_postgres[@]}" "$postgres/initdb" -U pangolin -E UTF8 --locale=C.UTF-8 -A trust --no-sync -D data > /dev/null
-"${as_postgres[@]}" "$postgres/postgres" -D data -p "$database" -c listen_addresses=127.0.0.1 -c unix_socket_directories= > postgres.log 2>&1 &
+echo "host all all 127.0.0.0/8 trust" >> data/pg_hba.conf
+"${as_postgres[@]}" "$postgres/postgres" -D data -p "$database" -c listen_addresses="$services" -c unix_socket_directories= > postgres.log 2>&1 &
 pids+=($!)
-url="postgres://pangolin@127.0.0.1:$database/postgres?sslmode=disable"
+url="postgres://pangolin@$services:$database/postgres?sslmode=disable"
 
 https=$(free_port)
 dns=$(free_port)
@@ -70,9 +82,6 @@ archive_seconds = 1
 url = "$url"
 END
 "$programs/pangolind" init --config pangolin.toml --cluster demo --zone demo.test > init.txt
-"$programs/pangolind" run --config pangolin.toml > node.log 2>&1 &
-node=$!
-pids+=("$node")
 ctl() { "$programs/pangolinctl" --socket run/pangolin.sock "$@"; }
 demo() { ctl --org demo "$@"; }
 get() { curl -sSf --unix-socket run/pangolin.sock "http://localhost/api/v1$1" | jq -S '.data | del(.zones[]?.names)'; }
@@ -84,7 +93,17 @@ wait_until() {
     tail -n 20 waited.txt >&2
     return 1
 }
-wait_until ctl status
+start_node() {
+    "$programs/pangolind" run --config pangolin.toml >> node.log 2>&1 &
+    node=$!
+    pids+=("$node")
+    wait_until ctl status
+}
+stop_node() {
+    kill "$node"
+    wait "$node" || true
+}
+start_node
 
 # certificate NAME HOSTS: writes NAME.pem and NAME.key, signed by ca.pem.
 new_certificate=(openssl req -x509 -newkey rsa:2048 -nodes -days 36500)
@@ -115,12 +134,19 @@ create_tenants() {
     ctl org create other
     ctl org sign-in other --second-factor true --session-limit 12h
     demo role create editors
-    ctl user create ann@demo.test --name Ann
+    # Only versions up to 0.3.0 accept the character U+202E.
+    ctl user create ann@demo.test --name $'Ann\xe2\x80\xae'
     demo user assign ann@demo.test --role editors
     ctl user create admin@demo.test --administrator
     demo user invite invited@demo.test --role editors
     demo key create ci
     ctl key create all --cluster
+    demo role create auditors --viewers
+    ctl user create viewer@demo.test
+    ctl user update viewer@demo.test --viewer true --local-credentials true
+    ctl user create suspended@demo.test
+    ctl user suspend suspended@demo.test
+    ctl key create reports --cluster --read-only --user admin@demo.test
     demo provisioning-key create devices --uses 5
 }
 
@@ -143,28 +169,61 @@ create_traffic() {
     target() { demo target create --resource wiki --site "$1" --ip "$2" --port "$3" "${@:4}"; }
     target home 10.0.0.5 8080 --weight 3 --health-path /health --health-interval 7 --health-timeout 2 --health-threshold 4
     target home 10.0.0.6 8081 --priority 1 --method h2c
-    target home api.home.arpa 8443 --method https --path /api --rewrite-path / --host-header api --tls-server-name api.test
-    target home 10.0.0.7 25565 --method tcp --health-tcp
+    target home api.home.arpa 8443 --method https --path /api --rewrite-path / --host-header api --tls-server-name api.test \
+        --restore-prefix --tls-verify --tls-roots ca.pem
+    target home 10.0.0.7 25565 --method tcp --health-tcp --public-port 25565
     target home 10.0.0.7 27015 --method udp
     target rack 10.0.1.1 80 --enabled false
     demo port open 25565/tcp --resource wiki --proxy-protocol v2 --allow 192.0.2.0/24 --deny 192.0.2.8/32 \
         --connections 50 --per-source 5 --idle 90
     demo port open 27015/udp --resource wiki
+    demo resource update wiki --request-log false --compression true
+    demo resource update apps --middleware crowdsec@file
+    demo resource maintenance wiki --start 2100-01-01T02:00:00Z --end 2100-01-01T03:00:00Z --automatic true --text "Back soon"
     demo resource create tls.demo.test
     demo port open tls --resource tls --proxy-protocol v1
     ctl proxy trust 203.0.113.0/25 --source x-forwarded-for
     ctl proxy trust 203.0.113.128/25 --source proxy-protocol
 }
 
-# The site has no targets, so that the connector sends no health checks.
+apply_manifest() {
+    cat > files.yaml << 'END'
+version: 1
+manifest: files
+org: demo
+domains:
+  files.test:
+    records: [{name: "@", type: TXT, values: [files]}]
+sites:
+  depot: {}
+  moved: {credentials: {id: importednewt001, secret: {hash: "$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHRzYWx0c2FsdA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}}}
+resources:
+  docs: {host: docs.files.test, access: public, targets: [{site: depot, url: "http://10.0.2.1:80"}]}
+END
+    ctl apply -f files.yaml
+}
+
+# The target has no health check, so the connector does not contact it.
 connect_site() {
     demo -o json site create Office > site.json
+    demo site blueprints office --allow shop.test --without-login --port 22222/tcp --role editors --grace 5m
+    cat > blueprint.yaml << 'END'
+public-resources:
+  blog:
+    name: Blog
+    mode: http
+    full-domain: blog.shop.test
+    targets: [{method: http, hostname: 127.255.0.1, port: 8080}]
+private-resources:
+  ignored: {}
+END
     ctl ca > internal.pem
     NEWT_ID=$(jq -r .newtId site.json) NEWT_SECRET=$(jq -r .secret site.json) "$programs/pangolin-connector" \
         --endpoint "https://127.0.0.1:$https" --server-name control.demo.test --ca-file internal.pem \
-        --key-file connector.key --status-file connector.status > connector.log 2>&1 &
+        --key-file connector.key --status-file connector.status --blueprint-file blueprint.yaml > connector.log 2>&1 &
     pids+=($!)
     wait_until has /cluster/status 'any(.sites[]; .tunnels != [])'
+    wait_until demo resource show blog
     kill $!
     wait_until has /cluster/status 'all(.sites[]; .tunnels == [])'
 }
@@ -185,6 +244,7 @@ Laser\0321._ipp._tcp TXT "a=1" "b=2"
 _25._tcp.mail TLSA 3 1 0 aabb
 END
     demo dns answers wiki nearest
+    ctl dns nearest on
     ctl dns region set 198.51.100.0/24 eu
     ctl dns dnssec enable shop.test
     ctl dns dnssec rollover start shop.test
@@ -200,13 +260,13 @@ create_access() {
     wait_until curl -sf --noproxy '*' --cacert ca.pem "https://127.0.0.1:$provider/"
     ctl provider set company --display-name Company --issuer "https://127.0.0.1:$provider" --client-id pangolin \
         --client-secret-file - --roots ca.pem --domain example.com --create-accounts demo --emails-verified true \
-        --second-factor true --role groups=writers:editors <<< client-secret
+        --second-factor true --role groups=writers:editors --scope groups --check-interval 1h --session-lifetime 2d --yes <<< client-secret
     link=$(demo -o json user invite ann@demo.test | jq -r .url)
     "$people" account "$link" correct-horse > totp.txt
     rm cookies
     "$people" sign-in "https://control.demo.test:$https/sign-in"
-    ctl mail set "127.0.0.1:$(free_port)" --from "Demo <mail@demo.test>" --user demo --password-file - \
-        --encryption starttls --roots ca.pem <<< mail-secret
+    ctl mail set "$services:$(free_port)" --from "Demo <mail@demo.test>" --user demo --encryption starttls --roots ca.pem \
+        --token-url "https://$services:$(free_port)/token" --client-id mail --client-secret-file - <<< mail-secret
 
     demo resource create shared.demo.test
     demo access set shared --pin-file - --origin https://app.example.com --grace 10m --rate 600 <<< 483920
@@ -219,21 +279,23 @@ create_access() {
         --rule '10 deny country not DE,AT' --rule '20 allow net 10.0.0.0/8,2001:db8::/32 and method GET,HEAD' \
         --rule '30 pass asn 64496' --rule '40 deny path /admin/* and time mon-fri 08:00-18:00 Europe/Berlin' \
         --rule '50 off method POST'
-    demo access set apps --sign-in
-    # Only 0.2.0 accepts these rules, but later versions must load and restore them.
-    if [[ $version == 0.2.0 ]]; then
-        demo resource create loose.demo.test
-        demo access set loose --public --rule '10 deny net not 192.0.2.0/24' --rule '20 deny path /a/*,/b/*' \
-            --rule '30 deny country UK' --rule '40 deny net ,' --rule '50 deny time sat-sun 00:00-00:00 UTC'
-    fi
+    demo access set apps --sign-in --device --cluster-rate 900 --rule '10 deny path not /a/*,/b/*'
+
+    demo resource create git.demo.test
+    demo access set git --user ann@demo.test
+    demo -o json user token create ann@demo.test --name laptop --resource git --for unlimited > personal.json
+    ctl device add ann@demo.test --name phone --file phone.p12
+    demo device authority set ca.pem
+    certificate lost email:ann@demo.test
+    demo device revoke --certificate lost.pem
 }
 
 create_certificates() {
     local acme
     acme=$(free_port)
     openssl rand -hex 32 > external.key
-    jq -n --arg acme "127.0.0.1:$acme" --arg key "$(< external.key)" '{pebble: {listenAddress: $acme, certificate: "local.pem",
-        privateKey: "local.key", certificateValidityPeriod: 3153600000, externalAccountBindingRequired: true,
+    jq -n --arg acme "127.0.0.1:$acme" --arg key "$(< external.key)" --argjson https "$https" '{pebble: {listenAddress: $acme, tlsPort: $https,
+        certificate: "local.pem", privateKey: "local.key", certificateValidityPeriod: 3153600000, externalAccountBindingRequired: true,
         externalAccountMACKeys: {demo: $key}}}' > pebble.json
     PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver "127.0.0.1:$dns" > pebble.log 2>&1 &
     pids+=($!)
@@ -245,35 +307,122 @@ create_certificates() {
     wait_until has /certificates 'all(.certificates[]; .state == "valid" and .issuer != "internal")'
 }
 
+# A provider's name server leads the names of direct.test to the node, so that one gets its own certificate.
+create_direct_name() {
+    local port
+    port=$(free_port)
+    printf '%s\n' '$ORIGIN test.' '@ SOA ns ops 1 60 60 60 60' '@ NS ns' 'ns A 127.0.0.1' '*.direct A 127.0.0.1' > test.zone
+    cat > nsd.conf << END
+server:
+  ip-address: 127.0.0.1@$port
+  username: ""
+  zonesdir: "$work"
+  database: ""
+  pidfile: ""
+  xfrdfile: ""
+  zonelistfile: ""
+remote-control:
+  control-enable: no
+zone:
+  name: test
+  zonefile: test.zone
+END
+    nsd -d -c nsd.conf > nsd.log 2>&1 &
+    pids+=($!)
+    stop_node
+    sed -i "s/^\[dns\]$/&\nresolvers = [\"127.0.0.1:$port\"]/" pangolin.toml
+    start_node
+    ctl --org other domain create direct.test
+    ctl --org other resource create app.direct.test
+    wait_until has /certificates 'any(.certificates[]; .names == ["app.direct.test"] and .state == "valid")'
+}
+
+# start_valkey FOLDER ADDRESS PORT: starts Valkey and its agent beside the node whose configuration is in this folder.
+start_valkey() {
+    local dir="$1/valkey" action
+    mkdir -p "$dir"/{state,run}
+    touch "$dir/agent.conf"
+    printf '%s\n' "bind 127.0.0.1 $services" "port $3" "dir $dir" "requirepass valkey-secret" "include $dir/agent.conf" > "$dir/valkey.conf"
+    cat > "$dir/agent.toml" << END
+node_runtime_dir = "$1/run"
+state_dir = "$dir/state"
+runtime_dir = "$dir/run"
+peer_listen = "$2:$(free_port)"
+primary_port = $(free_port)
+standby_port = $(free_port)
+valkey = { config_file = "$dir/valkey.conf", include_file = "$dir/agent.conf", port = $3, replication_port = $(free_port) }
+END
+    "$(command -v valkey-server || command -v redis-server)" "$dir/valkey.conf" > "$dir/server.log" 2>&1 &
+    pids+=($!)
+    for action in guard run; do
+        "$programs/pangolin-agent" "$action" valkey --config "$dir/agent.toml" > "$dir/$action.log" 2>&1 &
+        pids+=($!)
+    done
+}
+
+# The adoption needs a second node. It leaves afterwards, so that the first one has a quorum in the tests.
+supervise_valkey() {
+    local port
+    port=$(free_port)
+    mkdir n2
+    sed "s/\"n1\"/\"n2\"/; s#$work#&/n2#; s/127\.0\.0\.1/127.0.0.2/; /^resolvers/d; /^\[postgres\]/,\$d" pangolin.toml > n2/pangolin.toml
+    "$programs/pangolind" join --config n2/pangolin.toml "$(ctl -o json token create | jq -r .token)"
+    "$programs/pangolind" run --config n2/pangolin.toml > n2/node.log 2>&1 &
+    pids+=($!)
+    start_valkey "$work" 127.0.0.1 "$port"
+    start_valkey "$work/n2" 127.0.0.2 "$(free_port)"
+    wait_until ctl valkey adopt --primary n1 --no-connect --yes
+    ctl valkey connect "valkey://$services:$port" --password-file - <<< valkey-secret
+    ctl valkey release n2 --yes
+    ctl leave --node n2 --yes
+}
+
+connect_services() {
+    ctl postgres connect "$url"
+    ctl requests retention --days 3 --rows 100000
+    ctl alert add ops --mail ops@demo.test --severity critical
+    echo "https://$services:$(free_port)/hook" > hook.url
+    ctl alert add hook --webhook json --url-file hook.url --token-file - --roots ca.pem <<< hook-secret
+}
+
 change_cluster() {
+    echo '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 1 1"/>' > logo.svg
+    ctl branding set --name "Demo & Co" --logo logo.svg
+    ctl control-alias add pangolin.shop.test
     ctl token create
     ctl token create --role witness --ttl 1d
+    # The state records the person who has created this join token.
+    curl -sSfk --noproxy '*' --connect-to ::127.0.0.1: -X PUT "https://control.demo.test:$https/api/v1/cluster/token" --json '{}' \
+        -H "Authorization: Bearer $(ctl -o json key create joiner --cluster --user admin@demo.test | jq -r .key)"
     ctl autopilot set --stable 5s --exchange-after 2m --remove-after 1d
     ctl node capacity n1 --weight 3 --sites 200
     ctl keyring rotate
 }
 
-for step in create_tenants create_traffic connect_site create_dns create_access create_certificates change_cluster; do
+for step in create_tenants create_traffic apply_manifest connect_site create_dns create_access create_certificates \
+    create_direct_name supervise_valkey connect_services change_cluster; do
     "$step" >> created.txt
 done
+wait_until has /problems 'any(.problems[]; .kind == "alert")'
 
-mkdir -p "$out"
-jq -n --arg token "$(jq -r .key token.json)" --arg totp "$(< totp.txt)" '{pin: "483920", sharedPassword: "shared-secret",
-    basic: "robot:robot-secret", token: $token, email: "ann@demo.test", password: "correct-horse", totp: $totp}' \
+jq -n --arg token "$(jq -r .key token.json)" --arg totp "$(< totp.txt)" --arg personal "$(jq -r .token personal.json)" '{
+    pin: "483920", sharedPassword: "shared-secret", basic: "robot:robot-secret", token: $token, personalToken: $personal,
+    email: "ann@demo.test", password: "correct-horse", totp: $totp}' \
     > "$out/credentials.json"
-# Join tokens, provisioning keys, sessions and links are left out, because they expire.
-of_resources() { get /org/demo/resources | jq -r '.resources[] | "/resource/\(.resourceId)/\("targets", "access")"'; }
-for path in /orgs /users /api-keys /cluster/{settings,autopilot,proxies} /org/other/sign-in $(of_resources) \
+# Join tokens, provisioning keys, sessions, links and devices are left out, because they expire.
+of_resources() { get /org/demo/resources | jq -r '.resources[] | "/resource/\(.resourceId)/\("targets", "access", "settings")"'; }
+of_sites() { get /org/demo/sites | jq -r '.sites[] | "/site/\(.siteId)/settings"'; }
+for path in /orgs /users /api-keys /cluster/{settings,autopilot,proxies} /org/other/sign-in $(of_resources) $(of_sites) \
+    /org/demo/{manifest/files,device-authorities} /alert-channels /branding /control-aliases /requests/retention /dns/nearest \
     /org/demo/{domains,sites,resources,roles,users,ports,limits} /identity-providers /mail-server \
-    /dns/{zones,regions,transfer-keys} /dns/zone/{demo,shop}.test/records /certificates /certificate-issuers; do
+    /dns/{zones,regions,transfer-keys} /dns/zone/{demo,shop}.test/records '/certificates?search='{demo,shop}.test /certificate-issuers; do
     data=$(get "$path")
     jq -n --arg path "$path" --argjson data "$data" '{($path): $data}'
-done | jq -S -s add > "$out/objects.json"
+done | jq -S -a -s add > "$out/objects.json"
 ctl backup create > /dev/null
 sleep 3
 "$postgres/pg_dump" --no-owner --inserts -d "$url" | gzip -9n > "$out/postgres.sql.gz"
 grep -o 'pgr1\.[^ ]*' init.txt | head -n 1 > "$out/recovery.key"
-kill "$node"
-wait "$node" || true
+stop_node
 tar --sort=name --owner=0 --group=0 --numeric-owner -C state -c . | xz -9e > "$out/state.tar.xz"
 du -sh "$out" && ls -l "$out"

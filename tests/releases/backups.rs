@@ -1,14 +1,19 @@
 //! Reads the backups of earlier releases without a node. This also covers objects that the API no longer shows, because
 //! they have expired.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
-use pangolin_core::{ClusterState, Revision, codec::SectionsReader};
+use pangolin_core::{
+    ClusterState, Revision,
+    codec::SectionsReader,
+    feature,
+    model::{Form, Kind},
+};
 use pangolin_node::backup::{files_in, state_at};
 use pangolin_peer::keys::RecoveryKey;
 use pangolin_storage::backup::{BackupFolder, Header, Key, Point};
 
-use super::{releases, unpack};
+use super::{release, releases, unpack};
 
 /// Returns the revision of the newest backup in a state directory.
 pub(super) fn last_revision(state_dir: &Path) -> Revision {
@@ -41,16 +46,14 @@ fn the_log_of_an_earlier_release_results_in_the_same_state() {
     }
 }
 
-#[test]
-fn the_data_of_the_second_release_contains_every_kind_of_object() {
+/// Asserts that a state has every section and every kind of object of format 2, and the `later` sections.
+fn assert_complete(state: &ClusterState, later: &[u8]) {
     /// Sections of the state that exist only during an operation, such as a restore, or after an upgrade from 0.1.0.
     const TEMPORARY: [u8; 4] = [23, 26, 43, 63];
-    let release = releases().into_iter().find(|release| release.ends_with("0.2.0")).expect("the release");
-    let [state, _] = stored_and_replayed(&release);
     let bytes = state.encode().expect("encoded");
     let mut sections = SectionsReader::new(&bytes).expect("sections");
     let tags: Vec<u8> = std::iter::from_fn(|| Some(sections.next_section().expect("a section")?.0)).collect();
-    let all = (1..=31).chain([33, 34, 36, 41, 42, 43, 50, 51]).chain(60..=64);
+    let all = (1..=31).chain([33, 34, 36, 41, 42, 43, 50, 51]).chain(60..=64).chain(later.iter().copied());
     assert_eq!(tags, all.filter(|tag| !TEMPORARY.contains(tag)).collect::<Vec<u8>>());
     let (accounts, identity) = (state.accounts(), state.identity());
     for (what, count) in [
@@ -64,5 +67,44 @@ fn the_data_of_the_second_release_contains_every_kind_of_object() {
         ("accounts at issuers", state.issuance().accounts.len()),
     ] {
         assert!(count > 0, "no {what}");
+    }
+}
+
+#[test]
+fn the_data_of_the_second_release_contains_every_kind_of_object() {
+    assert_complete(&stored_and_replayed(&release("0.2.0"))[0], &[]);
+}
+
+#[test]
+fn the_data_of_the_third_release_contains_every_kind_of_object() {
+    let [state, _] = stored_and_replayed(&release("0.3.0"));
+    assert_complete(&state, &[65, 66, 67, 68, 69, 70, 71]);
+    // Kinds of later versions have their level.
+    let is_released = |kind: &Kind| kind.shape().level <= Some(feature::THIRD);
+    let released: BTreeSet<Kind> = Kind::ALL.iter().copied().filter(is_released).collect();
+    assert_eq!(released.len(), 18);
+    assert_eq!(state.specs().keys().map(|key| key.kind()).collect::<BTreeSet<_>>(), released);
+    assert!(state.users().values().any(|user| user.name == "Ann\u{202e}"));
+    let (people, devices) = (state.people(), state.devices());
+    for (what, count) in [
+        ("personal tokens", people.tokens.len()),
+        ("refresh tokens", people.refresh_tokens.len()),
+        ("origins of grants", people.origins.len()),
+        ("links to providers", people.accounts.values().map(|account| account.links.len()).sum()),
+        ("devices", devices.issued.len()),
+        ("revoked certificates", devices.revoked.len()),
+        ("problems", state.problems().open.len()),
+    ] {
+        assert!(count > 0, "no {what}");
+    }
+    // The fields of format 3 are stored by name.
+    let settings: Vec<_> =
+        state.specs().iter().map(|(key, spec)| (key.kind(), spec.without_defaults())).collect();
+    for kind in released {
+        let Form::Object(fields) = &kind.shape().form else { continue };
+        for (name, _) in fields.iter().filter(|(_, field)| field.level == Some(feature::THIRD)) {
+            let is_set = settings.iter().any(|(own, set)| *own == kind && set.get(name).is_some());
+            assert!(is_set, "no {} has {name}", kind.as_str());
+        }
     }
 }

@@ -7,8 +7,13 @@ use pangolin_chaos::{
     process::run,
 };
 use serde_json::Value;
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    net::TcpListener,
+};
 
-use crate::hosts::{browser::Page, wait_for};
+use super::{hosts, release, unpack};
+use crate::hosts::{browser::Page, pangolinctl, wait_for};
 
 /// A browser that accepts any certificate, because the authority of the release's certificates no longer exists.
 struct Curl<'a> {
@@ -49,13 +54,55 @@ impl<'a> Curl<'a> {
     }
 }
 
+fn check_personal_token(node: &Node, token: &str) {
+    let status = |options: &[&str]| Curl::new(node).open("git", "/", options).status;
+    // The resource has no targets.
+    assert_eq!(status(&["-H", &format!("Authorization: Bearer {token}")]), 503);
+    assert_ne!(status(&[]), 503);
+}
+
+/// Version 0.3.0 has stored a name with the character U+202E.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn applications_get_a_stored_name_without_direction_characters() {
+    let (release, mut cluster) = (release("0.3.0"), hosts());
+    unpack(&release.join("state.tar.xz"), &cluster.nodes[0].state_dir());
+    cluster.nodes[0].start_ready().await.expect("it starts");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    // The application responds with the header fields that it has received.
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
+            let _ = stream
+                .write_all(format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{head}").as_bytes())
+                .await;
+        }
+    });
+    let line = format!(
+        "--org demo --timeout 60s target create --resource git --site rack --ip 127.0.0.1 --port {port}"
+    );
+    pangolinctl(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).ok(&line).expect("a target");
+    let field =
+        format!("Pangolin-Access-Token: {}", read(&release)["personalToken"].as_str().expect("a token"));
+    let page = wait_for("the application", || async {
+        Some(Curl::new(&cluster.nodes[0]).open("git", "/", &["-H", &field])).filter(|page| page.status == 200)
+    })
+    .await;
+    assert!(page.text.to_lowercase().contains("remote-name: ann\r\n"), "{page:?}");
+}
+
+fn read(release: &Path) -> Value {
+    serde_json::from_str(&std::fs::read_to_string(release.join("credentials.json")).expect("read"))
+        .expect("JSON")
+}
+
 pub(super) async fn check(node: &Node, release: &Path) {
     // Version 0.1.0 has no access control.
     if release.ends_with("0.1.0") {
         return;
     }
-    let text = std::fs::read_to_string(release.join("credentials.json")).expect("read");
-    let credentials: Value = serde_json::from_str(&text).expect("JSON");
+    let credentials = read(release);
     let secret = |name: &str| credentials[name].as_str().expect("a secret");
     // The resource has no targets.
     let assert_admitted = |page: Page| assert_eq!(page.status, 503, "{page:?}");
@@ -68,6 +115,10 @@ pub(super) async fn check(node: &Node, release: &Path) {
     }
     for options in [["-u", secret("basic")], ["-H", &format!("Pangolin-Access-Token: {}", secret("token"))]] {
         assert_admitted(Curl::new(node).open("shared", "/", &options));
+    }
+
+    if let Some(token) = credentials["personalToken"].as_str() {
+        check_personal_token(node, token);
     }
 
     let browser = Curl::new(node);

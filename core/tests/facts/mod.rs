@@ -790,7 +790,7 @@ pub(crate) mod any {
             }),
             vec(name(), 0..3).prop_map(certificate),
             any_settings().prop_map(|settings| Body::SettingsChanged(Box::new(settings))),
-            (0..4u32).prop_map(|level| Body::FeatureLevelRaised(FeatureLevel(level))),
+            (0..=feature::NEWEST.0).prop_map(|level| Body::FeatureLevelRaised(FeatureLevel(level))),
             upgrade().prop_map(Body::Upgrade),
             restore_command(),
             node().prop_map(Body::NodePromoted),

@@ -2,7 +2,7 @@
 """Acts as people with a browser, to create the objects that pangolinctl can't: passwords, sessions, TOTP secrets and passkeys.
 
     people.py provider PORT                 runs an OpenID provider that signs in eve@example.com without asking
-    people.py account LINK PASSWORD         sets the password, adds a passkey and a TOTP secret, and prints this secret
+    people.py account LINK PASSWORD         sets the password, adds a TOTP secret and a passkey, and prints the secret
     people.py sign-in ADDRESS               signs in with the provider that this page offers
 
 Run it in the working directory of release-data.sh, which contains the certificate local.pem and its key local.key.
@@ -88,20 +88,24 @@ class Provider(http.server.BaseHTTPRequestHandler):
             self.reply({"keys": [{"kty": "RSA", "alg": "RS256", "e": "AQAB", "n": encode(bytes.fromhex(modulus))}]})
         else:
             endpoints = {"authorization_endpoint": "authorize", "token_endpoint": "token", "jwks_uri": "keys"}
-            self.reply({"issuer": issuer} | {name: f"{issuer}/{end}" for name, end in endpoints.items()})
+            self.reply({"issuer": issuer, "grant_types_supported": ["authorization_code", "refresh_token"]} | {name: f"{issuer}/{end}" for name, end in endpoints.items()})
 
     def do_POST(self) -> None:
         form = dict(urllib.parse.parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        # The cluster tests its credentials with a refresh token that does not exist.
+        if "code" not in form:
+            self.reply({"error": "invalid_grant"}, 400)
+            return
         now = int(time.time())
         claims = {"iss": f"https://{self.headers['Host']}", "aud": "pangolin", "iat": now, "exp": now + 60}
         claims |= {"nonce": form["code"], "sub": "1", "sid": "2", "email": "eve@example.com", "groups": ["writers"]}
         text = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "RS256"}, claims))
         signature = run("openssl", "dgst", "-sha256", "-sign", "local.key", given=text.encode())
-        self.reply({"access_token": "3", "token_type": "Bearer", "id_token": f"{text}.{encode(signature)}"})
+        self.reply({"access_token": "3", "refresh_token": "4", "token_type": "Bearer", "id_token": f"{text}.{encode(signature)}"})
 
-    def reply(self, content: object) -> None:
+    def reply(self, content: object, status: int = 200) -> None:
         body = json.dumps(content).encode()
-        self.send_response(200)
+        self.send_response(status)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -118,8 +122,8 @@ def main() -> None:
             server.serve_forever()
         case ["account", link, password]:
             find("Sessions", browse(link, {"password": password}))
-            add_passkey(origin(link))
             print(add_totp(origin(link)))
+            add_passkey(origin(link))
         case ["sign-in", address]:
             button = find(r'/sign-in/with/[^"]*', browse(address))
             find("eve@example.com", browse(origin(address) + button))
