@@ -70,7 +70,7 @@ pub struct ResourceSpec {
     /// The `ruleId` of each access rule by its number, if the two differ. The cluster maintains it: an empty map changes nothing,
     /// and entries without a rule or with a repeated ID are dropped.
     #[serde(default)]
-    #[schemars(extend("x-level" = 4))]
+    #[schemars(extend("x-level" = 4, "x-restore" = "earlier"))]
     pub rule_ids: BTreeMap<u32, u32>,
     /// Open ports other than HTTPS, such as `25565/tcp`, `53/udp` or `tls`.
     #[serde(default)]

@@ -252,6 +252,24 @@ async fn a_rule_keeps_its_id() {
         assert_eq!(found.join(", "), expected, "after {line}");
     }
 
+    // An undo of a deletion brings the ID back, and a restore does so, too.
+    let server = &script.server;
+    for (route, field, position) in [("undo", "revision", 1), ("restore", "at", 2)] {
+        server.backups.record();
+        script.send(200, &format!("DELETE {resource}/rule/8"), Value::Null).await;
+        server.backups.record();
+        server
+            .ok(
+                &format!("POST /cluster/{route}"),
+                json!({ field: server.backups.revisions()[position] .to_string() }),
+            )
+            .await;
+        assert_has(
+            &script.get(&format!("{resource}/rules")).await["rules"][1],
+            &json!({ "ruleId": 8, "priority": 20 }),
+        );
+    }
+
     // Files neither contain nor reset IDs.
     let mut document = script.server.ok("GET /org/lab/export", Value::Null).await;
     assert!(
