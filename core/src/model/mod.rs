@@ -28,6 +28,7 @@ mod resource;
 mod restore;
 mod restriction;
 pub mod routing;
+mod rule_ids;
 mod schemas;
 mod secret;
 mod services;

@@ -126,6 +126,7 @@ impl Restriction {
             compression: _,
             origin: _,
             manifest: _,
+            rule_ids: _,
         } = new;
         let by_site =
             |spec: &ResourceSpec| spec.origin.as_ref().is_some_and(|origin| origin.disabled_by_site);
