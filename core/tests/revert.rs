@@ -178,7 +178,8 @@ fn every_field_has_a_decision_for_restores() {
 #[test]
 fn an_object_that_reuses_an_id_is_another_object() {
     let (full, org) = (full_cluster(), Key::Org(slug("full")));
-    let empty = without_objects(&full, None);
+    // After a restore, users could return with their memberships.
+    let (empty, _) = restored(&full, &small_cluster());
     let mut now = empty.clone();
     let mut batch = Batch::default();
     put(&mut batch, &now, &org, &json!({ "name": "Another customer" }));
@@ -193,6 +194,7 @@ fn an_object_that_reuses_an_id_is_another_object() {
     assert_eq!(of_org(&state), of_org(&now));
     let expected = "create resource wiki.full.example: org full was deleted, and another one has its ID now";
     assert!(withheld.iter().any(|text| text == expected), "{withheld:?}");
+    assert!(state.users().values().all(|user| !user.memberships.contains_key(&slug("full"))));
     assert!(matches!(undo(&now, &full, &empty, &|_| None), Err(RevertError::Conflict(_))));
 }
 

@@ -15,9 +15,12 @@ use crate::{caller::Caller, failure::ApiFailure};
 pub(crate) struct BodyLimits {
     pub(crate) bytes: usize,
     pub(crate) time: Duration,
+    /// Whether an administrator of the cluster sends a body that can be large.
+    pub(crate) is_privileged: bool,
 }
 
-const DEFAULT_LIMITS: BodyLimits = BodyLimits { bytes: REQUEST_BODY_MAX, time: Duration::from_secs(10) };
+const DEFAULT_LIMITS: BodyLimits =
+    BodyLimits { bytes: REQUEST_BODY_MAX, time: Duration::from_secs(10), is_privileged: false };
 /// Time to receive the body for an endpoint that declares a larger limit.
 const LARGE_BODY_TIME: Duration = Duration::from_secs(60);
 
@@ -27,8 +30,12 @@ pub(crate) fn limits(bytes: usize, state: &ClusterState, headers: &HeaderMap, ca
         return BodyLimits { bytes, ..DEFAULT_LIMITS };
     }
     let principal = caller.credentials.verify(headers.get(header::AUTHORIZATION), state);
-    let known = principal.is_ok_and(|principal| !principal.rights.for_changes().is_empty());
-    if known { BodyLimits { bytes, time: LARGE_BODY_TIME } } else { DEFAULT_LIMITS }
+    match principal.map(|principal| principal.rights.for_changes()) {
+        Ok(rights) if !rights.is_empty() => {
+            BodyLimits { bytes, time: LARGE_BODY_TIME, is_privileged: rights.cluster.is_some() }
+        }
+        _ => DEFAULT_LIMITS,
+    }
 }
 
 /// Removes a byte-order mark.
@@ -90,7 +97,7 @@ mod tests {
     #[test]
     fn only_known_callers_can_send_a_large_body() {
         let operator = || Credentials::LocalOperator("root".to_owned());
-        let large = BodyLimits { bytes: 2 * REQUEST_BODY_MAX, time: LARGE_BODY_TIME };
+        let large = BodyLimits { bytes: 2 * REQUEST_BODY_MAX, time: LARGE_BODY_TIME, is_privileged: true };
         let headers =
             HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_static("Bearer unknown.key"))]);
         for (bytes, credentials, expected) in [

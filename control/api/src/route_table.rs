@@ -98,7 +98,8 @@ impl Routes {
         F: Future<Output = Reply<E>> + 'static,
     {
         let slots = self.slow_handlers.clone();
-        let run = move |call, slots: Slots| async move {
+        let run = move |call: Call, slots: Slots| async move {
+            let findings = call.findings.clone();
             let slot = slots.acquire().await?;
             // If the client leaves, the handler ends at its next `await`. Until then, it keeps its slot.
             let (_waiting, left) = oneshot::channel::<()>();
@@ -108,7 +109,7 @@ impl Routes {
                     tokio::select! {
                         biased;
                         _ = left => Err(ApiFailure::outcome_unknown("the client has left")),
-                        reply = handler(CallTo::new(call)?) => reply?.encode(E::DECLARATION.status),
+                        reply = handler(CallTo::new(call)?) => reply?.with_findings(&findings).encode(E::DECLARATION.status),
                     }
                 })
             };

@@ -38,7 +38,8 @@ pub type ResponseBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 pub struct Api {
     route_table: Arc<RouteTable>,
     cluster: Cluster,
-    large_bodies: Slots,
+    /// For organisations, and for administrators of the cluster, whom a slow upload of an organisation must not block.
+    large_bodies: [Slots; 2],
 }
 
 impl std::fmt::Debug for Api {
@@ -51,7 +52,7 @@ impl Api {
     /// Creates the API of a node.
     pub fn new(cluster: Cluster, node: Arc<dyn NodePort>) -> Self {
         let route_table = Arc::new(routes::create_table(cluster.clone(), node));
-        Self { route_table, cluster, large_bodies: Slots::new(LARGE_BODIES_MAX) }
+        Self { route_table, cluster, large_bodies: [LARGE_BODIES_MAX; 2].map(Slots::new) }
     }
 
     /// The declarations of all routes.
@@ -94,7 +95,8 @@ impl Api {
             let options =
                 matched.as_ref().map_or(Options::DEFAULT, |matched| matched.route.declaration.options);
             let limits = body::limits(options.body_max, &self.cluster.state(), &head.headers, &caller);
-            let body = receive_body(body, limits, &self.large_bodies).await?;
+            let body =
+                receive_body(body, limits, &self.large_bodies[usize::from(limits.is_privileged)]).await?;
             let Some(matched) = matched else {
                 return Err(self.route_table.no_route(&head.uri, is_pangolin).await);
             };

@@ -162,9 +162,12 @@ impl<'a> Planner<'a> {
             self.existing.values().filter(|(_, spec)| !spec.enabled && state.origin_of(spec).is_none());
         let restricted = state.restrictions_of(&self.site.org_id);
         let mut closed = disabled.map(|(_, spec)| &spec.full_domain).chain(restricted.keys());
-        let is_served =
-            |name: &HostName| serving_resource(after, name).is_some_and(|one| one.id == wildcard.id);
-        let name = closed.find(|name| *name != host && is_served(name))?;
+        let serves = |state: &ClusterState, name: &HostName| {
+            serving_resource(state, name).is_some_and(|one| one.id == wildcard.id)
+        };
+        // A name that it already serves shares its settings, except that it must not become public.
+        let is_new = |name: &HostName| opening.kind == OpeningKind::Public || !serves(state, name);
+        let name = closed.find(|name| *name != host && serves(after, name) && is_new(name))?;
         let reason = format!(
             "{host} would serve {name}, which an operator has closed: use other names, or ask for a protected resource with this name"
         );

@@ -38,7 +38,7 @@ fn printed(rule: &str) -> String {
 
 impl Restriction {
     /// Returns the settings to serve for those that a site has declared, and the declared fields that have no full effect.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &self,
         state: &ClusterState,
         declared: &ResourceSpec,
@@ -90,7 +90,11 @@ impl Restriction {
         }
         let narrowed = narrow(&declared.clone().into(), &limit.clone().into(), state);
         let narrowed = ResourceSpec::of(&narrowed).map(|spec| spec.access.clone()).unwrap_or_default();
-        let (mut access, is_own) = (allowed.clone(), |field: &str| self.own_methods.contains(field));
+        // Methods from before a hand-over stay only while the site declares none.
+        let is_own = |field: &str| {
+            self.own_methods.contains(field) || (wanted.public && self.handed_methods.contains(field))
+        };
+        let mut access = allowed.clone();
         // The site can replace and remove its own secrets.
         if !is_own("pin") {
             access.pin = access.pin.and(wanted.pin.clone());
@@ -140,9 +144,17 @@ impl Restriction {
         let is_among =
             |rules: &[&String], rule: &str| rules.iter().any(|known| printed(known) == printed(rule));
         let known: Vec<&String> = limit.rules.iter().collect();
+        let stored: Vec<String> = limit.rules.iter().map(|rule| printed(rule)).collect();
+        let mut served: Vec<String> = first.iter().map(|rule| printed(rule)).collect();
         for rule in declared.rules.iter().filter(|rule| !is_among(&first, rule)) {
+            // An `allow` that the operator has seen counts only behind the rules that have limited it.
+            let text = printed(rule);
+            let mut limiting = stored.iter().take_while(|known| **known != text);
+            let is_limited = limiting.all(|known| known.starts_with("allow") || served.contains(known));
+            served.push(text);
             rules.push(match rule_action(rule) {
-                "allow" | "pass" if is_among(&known, rule) => rule_text(rule).to_owned(),
+                "allow" if is_limited && is_among(&known, rule) => rule_text(rule).to_owned(),
+                "pass" if is_among(&known, rule) => rule_text(rule).to_owned(),
                 "allow" | "pass" if self.has_removed_rule => continue,
                 "allow" if !limit.public || limit.device => as_pass(rule),
                 _ => rule_text(rule).to_owned(),
@@ -156,7 +168,7 @@ impl Restriction {
     pub fn describe(&self) -> Vec<String> {
         let mut texts = Vec::from_iter(self.is_disabled.then(|| "disabled".to_owned()));
         if let Some(ResourceSpec { access, ports, middlewares, maintenance, .. }) = self.limit() {
-            let own = self.own_methods.iter().map(|field| match field.as_str() {
+            let own = self.own_methods.union(&self.handed_methods).map(|field| match field.as_str() {
                 "pin" => "PIN".to_owned(),
                 "signIn" => "sign-in".to_owned(),
                 other => other.replacen("basic.", "Basic user ", 1),

@@ -19,6 +19,8 @@ pub struct Restriction {
     settings: String,
     /// The methods of the limit that an operator has set, by their fields. The site has set the others.
     pub(crate) own_methods: BTreeSet<String>,
+    /// The methods that the resource had when an operator handed it to its site.
+    pub(crate) handed_methods: BTreeSet<String>,
     /// The conditions of the rules that an operator has set. Their numbers and actions can differ when they are served.
     own_rules: BTreeSet<String>,
     /// Whether an operator has removed a rule with which the site gave access.
@@ -99,7 +101,8 @@ impl Restriction {
 
     /// Returns about how many bytes the state needs for it.
     pub(crate) fn size(&self) -> usize {
-        let texts: usize = self.own_methods.iter().chain(&self.own_rules).map(String::len).sum();
+        let texts: usize =
+            self.own_methods.union(&self.handed_methods).chain(&self.own_rules).map(String::len).sum();
         256 + self.settings.len() + texts + 16 * self.closed_ports.len()
     }
 
@@ -184,6 +187,7 @@ impl Restriction {
                 |method: &&(String, String)| !was.contains(method) || self.own_methods.contains(&method.0);
             let own = is.iter().filter(|_| !public).filter(is_own);
             self.own_methods = own.map(|(name, _)| name.clone()).collect();
+            self.handed_methods.retain(|field| !public && is.iter().any(|(name, _)| name == field));
         }
         follow(&mut limit.device, &old.device, device);
         follow(&mut limit.isolated_grace_seconds, &old.isolated_grace_seconds, grace);

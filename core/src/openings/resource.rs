@@ -44,6 +44,10 @@ impl Judge<'_> {
             return;
         };
         let mut earlier = Arc::clone(earlier);
+        if let (Some(_), Spec::Resource(later)) = (&earlier.origin, later) {
+            // A site had the resource before. What it can do with it follows from the restrictions.
+            Arc::make_mut(&mut earlier).origin.clone_from(&later.origin);
+        }
         if was.public {
             // Everyone had access, so no credential gives more.
             let access = &mut Arc::make_mut(&mut earlier).access;

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     Body, Cause, ClusterState, Command, Fence, Revision, UserId, feature,
     legacy::Catalog,
-    model::{Key, Spec},
+    model::{Key, ResourceSpec, Spec},
     openings::Opening,
     state::STAGED_PART_MAX,
 };
@@ -59,9 +59,16 @@ pub fn restore(
             }
             _ => spec.clone(),
         };
-        wanted.insert(key.clone(), spec);
+        wanted.insert(key.clone(), spec.map(|spec| restricted(now, key, spec)));
     }
     let mut allowed = Filter { now, wanted: &wanted, is_restore: true, reseal }.allowed();
+    for spec in
+        allowed.iter_mut().filter(|(key, _)| now.spec(key).is_none()).filter_map(|(_, spec)| spec.as_mut())
+    {
+        if let Spec::User(user) = spec {
+            Arc::make_mut(user).memberships.retain(|org, _| !is_replaced(then, now, &Key::Org(org.clone())));
+        }
+    }
     let mut prepared = prepare(now, then, &allowed, Some(then.revision()))?;
     // If a name can't stay, for example because its domain is deleted, the opening remains, and callers warn about it.
     while keep_names(&mut allowed, now, &prepared.2, is_undone)
@@ -79,6 +86,20 @@ pub fn restore(
     };
     let (changes, withheld) = (report::changes(now, &after), report::withheld(&earlier, then, now, &after));
     Ok(Reversal { bodies, after, changes, withheld, openings })
+}
+
+/// Applies the restrictions of a host name to a site's resource that returns to it.
+fn restricted(now: &ClusterState, key: &Key, spec: Spec) -> Spec {
+    let Spec::Resource(earlier) = &spec else { return spec };
+    let returns =
+        now.get::<ResourceSpec>(key).is_none_or(|current| current.full_domain != earlier.full_domain);
+    let found = now.origin_of(earlier).and_then(|_| now.restriction(&earlier.org_id, &earlier.full_domain));
+    let Some(restriction) = found.filter(|_| returns) else { return spec };
+    let mut served = Spec::from(restriction.apply(now, earlier).0);
+    match served.prepare(key, Some(&spec)) {
+        Ok(()) => served,
+        Err(_) => ResourceSpec { enabled: false, ..ResourceSpec::clone(earlier) }.into(),
+    }
 }
 
 /// Keeps the current host names of resources whose earlier ones would remove restrictions from a name. Returns whether there

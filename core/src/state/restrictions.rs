@@ -115,7 +115,14 @@ impl ClusterState {
             let restriction = match (own, own.and_then(known).or_else(|| known(&new))) {
                 (Some(old), found) if found.is_some() || batch.restores.is_none() => {
                     let mut restriction = found.unwrap_or_default();
+                    let was_disabled = restriction.is_disabled;
                     restriction.record(old, &new);
+                    // The earlier state can be one in which the site had disabled the resource.
+                    if batch.restores.is_some()
+                        && new.origin.as_ref().is_some_and(|origin| origin.disabled_by_site)
+                    {
+                        restriction.is_disabled = was_disabled;
+                    }
                     restriction
                 }
                 (None, _) if old.is_some() => handed_over(&new),
@@ -189,5 +196,6 @@ fn handed_over(spec: &ResourceSpec) -> Restriction {
     // An imported maintenance page can come from the site, which must be able to end it.
     open.maintenance.clone_from(&spec.maintenance);
     restriction.record(&open, spec);
+    restriction.handed_methods = std::mem::take(&mut restriction.own_methods);
     restriction
 }

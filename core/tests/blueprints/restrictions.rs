@@ -85,6 +85,14 @@ fn the_stricter_settings_are_served_under_every_key_and_after_a_deletion() {
         (String::new(), users.clone(), String::new(), "users", "auth"),
         (String::new(), users.clone(), PIN.to_owned(), "users", "auth"),
         (String::new(), users.clone(), rules("allow:/a deny:/*"), "users pass:/a deny:/*", "auth, rules"),
+        (rules("pass:/a/b allow:/a/*"), users.clone(), rules("allow:/a/*"), "users pass:/a/*", "auth, rules"),
+        (
+            rules("pass:/a/b allow:/a/*"),
+            users.clone(),
+            rules("pass:/a/b allow:/a/*"),
+            "users pass:/a/b allow:/a/*",
+            "auth",
+        ),
         (String::new(), json!({ "public": false, "pin": own_pin }), PIN.to_owned(), "999999", "auth"),
         (PIN.to_owned(), deny(&["1 allow path /x", "2 deny"]), PIN.to_owned(), "012345 pass:/x deny", ""),
         (String::new(), json!({ "device": true }), PIN.to_owned(), "device 012345", ""),
@@ -185,11 +193,61 @@ fn a_method_that_a_restore_removes_does_not_return() {
     labels(&mut state, "a", &[("wiki", PIN)], &[]);
     let backup = state.clone();
     edit(&mut state, Kind::Resource, "wiki", &json!({ "access": { "signIn": { "members": true } } }));
-    for body in restore(&state, &backup, None, &|_| None).expect("prepared").bodies {
-        state = state.after(body, Actor::Operator("root".to_owned())).expect("restored");
-    }
+    restore_to(&mut state, &backup);
     labels(&mut state, "a", &[("wiki", PIN)], &[]);
     assert_eq!(served(&state, "wiki"), "012345");
+}
+
+fn restore_to(state: &mut ClusterState, backup: &ClusterState) {
+    for body in restore(state, backup, None, &|_| None).expect("prepared").bodies {
+        *state = state.after(body, Actor::Operator("root".to_owned())).expect("restored");
+    }
+}
+
+#[test]
+fn a_restore_neither_avoids_nor_invents_restrictions() {
+    let mut state = permissive(cluster());
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    let (public, mut stopped) = (state.clone(), state.clone());
+    labels(&mut stopped, "a", &[], &["wiki"]);
+    edit(&mut state, Kind::Resource, "wiki", &json!({ "access": { "public": false, "signIn": {} } }));
+
+    restore_to(&mut state, &stopped);
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    assert_eq!(served(&state, "wiki"), "users");
+
+    labels(&mut state, "a", &[], &["wiki"]);
+    withdraw(&mut state, WEEK);
+    assert_eq!(enabled(&state, "wiki"), None);
+    restore_to(&mut state, &public);
+    assert_eq!(served(&state, "wiki"), "users");
+}
+
+#[test]
+fn a_site_can_change_its_wildcard_that_already_serves_a_disabled_name() {
+    let (mut state, all) = (permissive(cluster()), "full-domain=*.apps.acme.example");
+    add_resources(
+        &mut state,
+        "old",
+        &json!({ "old": { "host": "old.apps.acme.example", "access": "public" } }),
+    );
+    labels(&mut state, "a", &[("all", &format!("{all} {PIN}"))], &[]);
+    edit(&mut state, Kind::Resource, "old", &json!({ "enabled": false }));
+    labels(&mut state, "a", &[("all", &format!("{all} auth.pincode=654321"))], &[]);
+    assert_eq!(served(&state, "other"), "654321");
+    labels(&mut state, "a", &[("all", all)], &[]);
+    assert_eq!(served(&state, "old"), "nothing");
+}
+
+#[test]
+fn disabling_what_a_site_has_disabled_opens_nothing() {
+    let mut before = cluster();
+    labels(&mut before, "a", &[("wiki", PIN)], &[]);
+    labels(&mut before, "a", &[], &["wiki"]);
+    let mut after = before.clone();
+    edit(&mut after, Kind::Resource, "wiki", &json!({ "enabled": false }));
+    assert_ne!(before.specs(), after.specs());
+    assert_eq!(pangolin_core::openings::judge(&before, &after).openings, []);
 }
 
 #[test]
@@ -381,6 +439,9 @@ fn imported_resources_are_handed_to_their_site_without_opening_them() {
     assert_eq!(labels(&mut state, "a", &containers, &[]).errors, [""; 0]);
     assert_eq!([served(&state, "wiki"), served(&state, "shop")], ["users", "999999"]);
     assert_eq!(ids(&state, ["docs", "shop", "git"]), keys);
+    // Labels with `auth` control the methods that were handed over.
+    labels(&mut state, "a", &[("shop", PIN)], &[]);
+    assert_eq!(served(&state, "shop"), "012345");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod access;
 #[path = "../../../../control/api/tests/rest/backups.rs"]
+#[allow(dead_code, reason = "the tests of the API use the rest")]
 mod backups;
 #[path = "../../../../control/api/tests/rest/no_dns.rs"]
 mod no_dns;

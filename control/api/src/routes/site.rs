@@ -120,8 +120,11 @@ async fn change_secret(call: CallTo<PostSiteSecret>) -> Reply<PostSiteSecret> {
     let change = |site: &mut SiteSpec| site.connector_secret = Some(model::Secret(secret.digest()));
     let changed = call.set(Key::Site(id), change).await?;
     let site = with_secret(&call, &changed, id, secret)?;
-    let message = format!("site {id} has a new secret");
-    Ok(ApiResponse::new(changed.revision, credentials::message(&message, site.secret.as_ref()), site))
+    let message = credentials::message(&format!("site {id} has a new secret"), site.secret.as_ref());
+    let warning = changed.state.invitations().contains_key(&id).then(|| {
+        "unused invitations of the site still work: run `pangolinctl upgrade finish`, and replace the secret again".to_owned()
+    });
+    Ok(ApiResponse::new(changed.revision, message, site).with_warnings(warning))
 }
 
 fn with_secret(

@@ -286,9 +286,9 @@ async fn whatever_a_change_opens_is_named_or_has_a_warning() {
         let unused: BTreeSet<_> =
             REQUESTS.iter().map(|(route, ..)| route).filter(|route| !succeeded.contains(*route)).collect();
         assert!(unused.is_empty(), "these requests never succeed: {unused:?}");
-    }
-    for writer in ["site", "PutManifest", "PostUndo", "PostRestore"] {
-        assert!(opened.contains(writer), "{writer} never opens anything");
+        for writer in ["site", "PutManifest", "PostUndo", "PostRestore"] {
+            assert!(opened.contains(writer), "{writer} never opens anything");
+        }
     }
 }
 
