@@ -342,7 +342,10 @@ fn people() -> Vec<PeopleChange> {
 /// Batches. Their bytes contain the names and defaults of all settings.
 fn batches() -> Vec<Body> {
     let (empty, mut all, mut one) = (ClusterState::default(), Batch::default(), Batch::default());
-    for (key, json) in facts::full::objects(&mut all) {
+    for (key, mut json) in facts::full::objects(&mut all) {
+        // Version 0.3 has recorded this batch.
+        let level = |name: &str| key.kind().shape().field(name).and_then(|field| field.level);
+        json.as_object_mut().expect("settings").retain(|name, _| level(name) <= Some(FeatureLevel(3)));
         facts::full::put(&mut all, &empty, &key, &json);
     }
     facts::full::put(&mut one, &empty, &Key::Org(slug("batch")), &serde_json::json!({ "name": "Batch" }));

@@ -311,7 +311,7 @@ create_certificates() {
 create_direct_name() {
     local port
     port=$(free_port)
-    printf '%s\n' '$ORIGIN test.' '@ SOA ns ops 1 60 60 60 60' '@ NS ns' 'ns A 127.0.0.1' '*.direct A 127.0.0.1' > test.zone
+    printf '%s\n' '@ SOA ns ops 1 60 60 60 60' '@ NS ns' 'ns A 127.0.0.1' '*.direct A 127.0.0.1' > test.zone
     cat > nsd.conf << END
 server:
   ip-address: 127.0.0.1@$port
