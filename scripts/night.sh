@@ -71,7 +71,7 @@ long_tests() {
     ./scripts/ci/next.sh || return
     local seed=$RANDOM
     echo "PROPTEST_RNG_SEED=$seed"
-    PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test restore --test log --test placement || return
+    PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test restore --test log --test placement --test revert --test rest || return
     cargo test --locked --workspace --test black_box -- --ignored --test-threads 8
 }
 

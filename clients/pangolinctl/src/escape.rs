@@ -63,7 +63,7 @@ mod tests {
         let all: String = ('\0'..='\u{ffff}').flat_map(|c| ['\\', c]).collect();
         let value = json!({ "text": all });
         let escaped = except(&format!("{value:#}"), &["\n"]);
-        assert!(!escaped.contains(|c| is_control(c) && c != '\n'));
+        assert!(!escaped.contains(|c| is_layout_control(c) && c != '\n'));
         assert_eq!(serde_json::from_str::<Value>(&escaped).expect("JSON"), value);
     }
 }
