@@ -2,6 +2,7 @@
 
 use super::tenancy::OwnNames;
 use crate::{
+    feature,
     model::{Fault, Key, OrgSpec, Problem, Spec, traffic::PortKind},
     name::{HostName, Slug},
     record::RecordKind,
@@ -52,8 +53,14 @@ fn check_change(
         Some(needed) => Err((field, Fault::ClusterName(name.to_string(), needed.clone()))),
         None => Ok(()),
     };
-    // A resource could also lose its middlewares if another one replaced it under the same host name.
-    if middlewares(before) != middlewares(after) {
+    // A resource could also lose its middlewares if another one replaced it under the same host name. A new one
+    // can have those that an administrator has set for its name.
+    let is_restored = |(host, list): (&HostName, &[String])| {
+        let found = state.restriction(org, host).filter(|_| state.feature_level() >= feature::FOURTH);
+        before.is_none()
+            && found.and_then(|found| found.limit()).is_some_and(|limit| limit.middlewares == list)
+    };
+    if middlewares(before) != middlewares(after) && !middlewares(after).is_some_and(is_restored) {
         return Err(("middlewares", Fault::Forbidden));
     }
     match (key, after) {

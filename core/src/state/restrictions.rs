@@ -104,13 +104,21 @@ impl ClusterState {
             let (Key::Resource(id), Some(new)) = (key, self.get::<ResourceSpec>(key).cloned()) else {
                 continue;
             };
-            if self.origin_of(&new).is_none() {
-                continue;
-            }
             let known = |spec: &ResourceSpec| {
                 before.restriction(&spec.org_id, &spec.full_domain).map(Cow::into_owned)
             };
             let old = before.resource_spec(*id);
+            if self.origin_of(&new).is_none() {
+                // A site can get the name again, and must not get it with a password that was replaced in the meantime.
+                if let Some(mut restriction) = known(&new) {
+                    match old.filter(|old| old.full_domain == new.full_domain) {
+                        Some(old) => restriction.record(old, &new),
+                        None => restriction = handed_over(&new),
+                    }
+                    self.store_restriction(&new, restriction);
+                }
+                continue;
+            }
             let own = old.filter(|old| before.origin_of(old).is_some());
             let restriction = match (own, own.and_then(known).or_else(|| known(&new))) {
                 (Some(old), found) if found.is_some() || batch.restores.is_none() => {
@@ -127,7 +135,14 @@ impl ClusterState {
                 }
                 (None, _) if old.is_some() => handed_over(&new),
                 // The settings that a restore brings back can be those of the site.
-                (_, found) => found.unwrap_or_else(|| before.infer_restriction(*id, &new)),
+                (old, found) => found.unwrap_or_else(|| {
+                    let (mut restriction, mut without) = (before.infer_restriction(*id, &new), new.clone());
+                    // In doubt, a `deny` rule that returns is an operator's.
+                    let returns = |rule: &String| old.is_some_and(|old| !old.access.rules.contains(rule));
+                    without.access.rules.retain(|rule| rule_action(rule) != "deny" || !returns(rule));
+                    restriction.record(&without, &new);
+                    restriction
+                }),
             };
             self.store_restriction(&new, restriction);
         }

@@ -224,6 +224,44 @@ fn a_restore_neither_avoids_nor_invents_restrictions() {
 }
 
 #[test]
+fn a_deny_rule_that_a_restore_brings_back_stays() {
+    let mut state = permissive(cluster());
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    edit(&mut state, Kind::Resource, "wiki", &json!({ "access": { "rules": ["10 deny path /x"] } }));
+    let backup = state.clone();
+    lift(&mut state, "wiki");
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    assert_eq!(served(&state, "wiki"), "public");
+    restore_to(&mut state, &backup);
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    assert_eq!(served(&state, "wiki"), "public deny:/x");
+}
+
+#[test]
+fn a_name_returns_to_its_site_with_the_latest_protection() {
+    let mut state = permissive(cluster());
+    let change = |state: &mut ClusterState, fields: Value| {
+        let (key, mut batch) = (find(state, Kind::Resource, "wiki"), Batch::default());
+        let mut json = state.spec(&key).expect("there").to_json();
+        fields.as_object().expect("fields").iter().for_each(|(name, value)| json[name] = value.clone());
+        put(&mut batch, state, &key, &json);
+        commit(state, batch).expect("accepted");
+    };
+    labels(&mut state, "a", &[("wiki", "")], &[]);
+    change(&mut state, json!({ "access": { "pin": "$argon2id$1$111111" }, "middlewares": ["lock@file"] }));
+    change(&mut state, json!({ "manifest": "own" }));
+    change(&mut state, json!({ "access": { "pin": "$argon2id$1$222222", "rules": ["10 deny path /x"] } }));
+    let mut batch = Batch::default();
+    batch.delete(&state, find(&state, Kind::Resource, "wiki"));
+    commit(&mut state, batch).expect("deleted");
+
+    assert_eq!(labels(&mut state, "a", &[("wiki", ""), ("shop", PIN)], &[]).errors, [""; 0]);
+    assert_eq!([served(&state, "wiki"), served(&state, "shop")], ["222222 deny:/x", "012345"]);
+    let wiki = state.get::<ResourceSpec>(&find(&state, Kind::Resource, "wiki")).expect("there");
+    assert_eq!(wiki.middlewares, ["lock@file"]);
+}
+
+#[test]
 fn a_site_can_change_its_wildcard_that_already_serves_a_disabled_name() {
     let (mut state, all) = (permissive(cluster()), "full-domain=*.apps.acme.example");
     add_resources(

@@ -7,6 +7,7 @@ use pangolin_core::{
     cluster::tunnels::TunnelsChange,
     feature,
     model::{Batch, BlueprintSource, Key, ResourceSpec},
+    openings::listed,
 };
 use pangolin_raft::ProposeError;
 use pangolin_wire::{
@@ -44,14 +45,30 @@ async fn list(call: CallTo<GetRestrictions>) -> Reply<GetRestrictions> {
         },
     )?;
     let message = format!("restrictions of org {org}");
-    Ok(ApiResponse::new(call.state.revision(), message, RestrictionList { hosts, pagination }))
+    let warning = (call.state.feature_level() < feature::FOURTH)
+        .then(|| "restrictions are listed only after `pangolinctl upgrade finish`".to_owned());
+    Ok(ApiResponse::new(call.state.revision(), message, RestrictionList { hosts, pagination })
+        .with_warnings(warning))
+}
+
+/// Below feature level 4, no restrictions are stored.
+fn need_restrictions(state: &ClusterState, what: &'static str) -> Result<(), ApiFailure> {
+    let (needed, committed) = (feature::FOURTH, state.feature_level());
+    if committed < needed { Err(ProposeError::Level { what, needed, committed }.into()) } else { Ok(()) }
 }
 
 async fn lift(call: CallTo<DeleteRestrictions>) -> Reply<DeleteRestrictions> {
     let DeleteRestrictions(org, host) = call.path();
-    let missing = || ApiFailure::new(Code::NotFound, format!("{host} has no restrictions in org {org}"));
+    need_restrictions(&call.state, "lifting a restriction")?;
+    let missing = || {
+        ApiFailure::new(Code::NotFound, format!("{host} has no restrictions in org {org}"))
+            .hint("Use a host name from `pangolinctl access restriction list`.")
+    };
     call.check_removal(|view| view.state.restriction(&org, &host).map(drop).ok_or_else(missing))?;
-    let message = format!("the restrictions of {host} are lifted: its site can publish it as it declares it");
+    let lifted = call.state.restriction(&org, &host).and_then(|found| listed(found.describe()));
+    let lifted = lifted.map(|texts| format!(" ({texts})")).unwrap_or_default();
+    let message =
+        format!("the restrictions of {host} are lifted{lifted}: its site can publish it as it declares it");
     let changed =
         call.propose(Body::Tunnels(Box::new(TunnelsChange::RestrictionLifted { org, host }))).await?;
     Ok(ApiResponse::without_data(changed.revision, message))
@@ -60,11 +77,7 @@ async fn lift(call: CallTo<DeleteRestrictions>) -> Reply<DeleteRestrictions> {
 async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
     let PostSiteHandOver(site) = call.path();
     let (HandOver { resource_ids, manifest }, state) = (call.body()?, &call.state);
-    // Below this level, nothing would record the protection of the resources.
-    let (needed, committed) = (feature::FOURTH, state.feature_level());
-    if committed < needed {
-        return Err(ProposeError::Level { what: "a hand-over", needed, committed }.into());
-    }
+    need_restrictions(state, "a hand-over")?;
     let named: BTreeSet<ResourceId> = resource_ids.into_iter().collect();
     let in_manifest = |id: &ResourceId| {
         manifest.is_some() && state.resource_spec(*id).is_some_and(|spec| spec.manifest == manifest)
