@@ -79,15 +79,18 @@ fn objects(release: &Path) -> Map<String, Value> {
     serde_json::from_str(&text.replace(r"\u202e", "")).expect("JSON")
 }
 
+/// By how much the recorded objects of an organisation can count more than in their release.
+const ALSO_COUNTED_MAX: u64 = 16;
+
 /// Asserts that every object has all fields that the earlier release returned.
 async fn check_objects(client: &Client, release: &Path) {
-    let status: pangolin_wire::ClusterStatus = client.get("/cluster/status").await.expect("a status");
     let mut found = Vec::new();
     for (path, old) in &objects(release) {
         let new: Value = client.get(path).await.unwrap_or_else(|error| panic!("{path}: {error}"));
         let mut differences = differences(old, &new);
-        // From this level on, accounts at identity providers count as objects.
-        if status.feature_level >= pangolin_core::feature::THIRD && *release < *self::release("0.3.0") {
+        // Later versions also count accounts at identity providers, long objects and imported certificates.
+        let [was, is] = [old, &new].map(|limits| limits["used"]["objects"].as_u64());
+        if was.zip(is).is_some_and(|(was, is)| (was..=was + ALSO_COUNTED_MAX).contains(&is)) {
             differences.retain(|difference| !difference.starts_with(".used.objects"));
         }
         found.extend(differences.into_iter().map(|difference| format!("{path} {difference}")));
