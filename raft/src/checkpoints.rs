@@ -45,7 +45,9 @@ pub(crate) async fn hash_checkpoints(
             None => return,
         }
         // The last changes before a pause have no checkpoint, but they can fill the state, or free it.
-        if timeout(CHECKPOINT_PERIOD, checkpoints.changed()).await.is_ok() {
+        if let Ok(changed) = timeout(CHECKPOINT_PERIOD, checkpoints.changed()).await {
+            // A closed channel that is marked as changed would never end the loop.
+            let Ok(()) = changed else { return };
             checkpoints.mark_changed();
         } else if let Some(state) = inner.upgrade().map(|inner| inner.state.borrow().clone())
             && state.revision() != revision
