@@ -15,7 +15,9 @@ async function assertApplied(file, read) {
   const [before, target] = [await read(), path.join(cluster.directory, 'access.yaml')];
   fs.writeFileSync(target, file);
   await ctl('apply', '-f', target, '--adopt');
-  assert.deepEqual(await read(), before);
+  const after = await read();
+  assert.match(after.managedBy, /^manifest /);
+  assert.deepEqual(after, { ...before, managedBy: after.managedBy });
 }
 
 test('every method can be added and removed', async () => {
