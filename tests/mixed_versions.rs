@@ -1,17 +1,16 @@
-//! A cluster with nodes of version 0.3.0 and of this version keeps equal states, whichever version accepts a change.
+//! A cluster with nodes of a release and of this version keeps equal states, whichever version accepts a change.
 
-use std::{path::PathBuf, process::Command};
+use std::process::Command;
 
-use pangolin_chaos::{
-    cluster::{COMMAND_TIMEOUT, Cluster},
-    process::run,
-    site::Site,
-};
+use pangolin_chaos::{cluster::COMMAND_TIMEOUT, process::run};
 use pangolin_core::feature;
 use pangolin_wire::{Client, Health};
 use serde_json::{Value, json};
 
-use crate::hosts::{TIMEOUT, pangolinctl, stable_leader_options, wait_for};
+use crate::{
+    hosts::{TIMEOUT, pangolinctl, stable_leader_options, wait_for},
+    releases::{finish_upgrade, start_release},
+};
 
 /// Commands that both versions accept. `NAME` is replaced with a new name.
 const CHANGES: &str = "site create NAME
@@ -67,22 +66,10 @@ async fn compare_states(clients: &[Client]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of version 0.3.0, which scripts/night.sh builds"]
+#[ignore = "needs the programs of a release, which scripts/night.sh builds"]
 async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
-    let release =
-        std::env::var_os("PANGOLIN_RELEASE").expect("PANGOLIN_RELEASE names the folder of the programs");
-    let release = PathBuf::from(release);
-    let mut cluster = Cluster::prepare(stable_leader_options(3)).expect("configuration files");
+    let (mut cluster, release, level) = start_release(stable_leader_options(3)).await;
     let current = cluster.programs.clone();
-    for node in &mut cluster.nodes {
-        node.set_program(&release.join("pangolind"));
-    }
-    cluster.init().await.expect("the first node");
-    for node in 1..3 {
-        cluster.join(node).await.expect("it joins");
-    }
-    cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
-    Site::create_org(&cluster).await.expect("an organisation and a domain");
     let clients = [0, 1, 2].map(|node| cluster.nodes[node].client().with_deadline(TIMEOUT));
     for upgraded in 0..3 {
         cluster.nodes[upgraded].terminate(TIMEOUT).expect("a clean shutdown");
@@ -106,17 +93,13 @@ async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
                 command.args(line.trim().split(' ').map(|word| word.replace('\t', " ")));
                 run(command, "", COMMAND_TIMEOUT).expect("it runs").ok(line).expect("accepted");
             }
-            assert_eq!(move_rule(&clients[node], &name).await, 8);
+            assert_eq!(move_rule(&clients[node], &name).await, if level < feature::FOURTH { 8 } else { 7 });
         }
         compare_states(&clients).await;
         pangolinctl(&cluster, 0, &["upgrade", "finish"]);
-        assert_eq!(cluster.status().await.expect("a status").feature_level, feature::THIRD);
+        assert_eq!(cluster.status().await.expect("a status").feature_level, level);
     }
-    wait_for("the upgrade is finished", || async {
-        pangolinctl(&cluster, 0, &["upgrade", "finish"]);
-        (cluster.status().await.ok()?.feature_level == feature::FOURTH).then_some(())
-    })
-    .await;
+    finish_upgrade(&cluster).await;
     assert_eq!(move_rule(&clients[0], "new").await, 7);
     compare_states(&clients).await;
 }

@@ -7,6 +7,7 @@ mod api;
 mod backups;
 mod credentials;
 mod options;
+mod restrictions;
 
 use std::{
     path::{Path, PathBuf},
@@ -20,7 +21,7 @@ use pangolin_chaos::{
     process::run,
     site::Site,
 };
-use pangolin_core::cluster::agreement::CHECKPOINT_PERIOD;
+use pangolin_core::{FeatureLevel, cluster::agreement::CHECKPOINT_PERIOD, feature};
 use pangolin_wire::Client;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
@@ -70,6 +71,35 @@ fn unpack(archive: &Path, into: &Path) {
 /// Two configured hosts on which nothing runs.
 fn hosts() -> Cluster {
     Cluster::prepare(Options::with_nodes(2).expect("addresses and ports")).expect("configuration files")
+}
+
+/// Raises the feature level to the newest one, as soon as all nodes have reported it.
+pub(crate) async fn finish_upgrade(cluster: &Cluster) {
+    crate::hosts::wait_for("the newest feature level", || async {
+        crate::hosts::pangolinctl(cluster, 0, &["upgrade", "finish"]);
+        (cluster.status().await.ok()?.feature_level == feature::NEWEST).then_some(())
+    })
+    .await;
+}
+
+/// Starts three nodes with the programs in `PANGOLIN_RELEASE`. Also returns this folder, and the feature level of the release.
+pub(crate) async fn start_release(options: Options) -> (Cluster, PathBuf, FeatureLevel) {
+    let release =
+        std::env::var_os("PANGOLIN_RELEASE").expect("PANGOLIN_RELEASE names the folder of the programs");
+    let release = PathBuf::from(release);
+    let mut cluster = Cluster::prepare(options).expect("configuration files");
+    for node in &mut cluster.nodes {
+        node.set_program(&release.join("pangolind"));
+    }
+    cluster.init().await.expect("the first node");
+    for node in 1..3 {
+        cluster.join(node).await.expect("it joins");
+    }
+    cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
+    let level = cluster.status().await.expect("a status").feature_level;
+    assert!((feature::THIRD..feature::NEWEST).contains(&level), "{} has level {level}", release.display());
+    Site::create_org(&cluster).await.expect("an organisation and a domain");
+    (cluster, release, level)
 }
 
 /// Returns the responses of the release by path.
@@ -190,11 +220,7 @@ async fn rules_of_an_earlier_release_are_restored_after_the_upgrade() {
         unpack(&release.join("state.tar.xz"), &cluster.nodes[0].state_dir());
         let backup = backups::last_revision(&cluster.nodes[0].state_dir()).to_string();
         cluster.nodes[0].start_ready().await.expect("it starts");
-        crate::hosts::wait_for("the newest feature level", || async {
-            crate::hosts::pangolinctl(&cluster, 0, &["upgrade", "finish"]);
-            (cluster.status().await.ok()?.feature_level == pangolin_core::feature::NEWEST).then_some(())
-        })
-        .await;
+        finish_upgrade(&cluster).await;
         let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
         for (path, access) in &objects {
             // A restore does not bring back rules that can give access.
@@ -326,23 +352,10 @@ fn leave_texts_in_the_state(cluster: &Cluster, node: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of version 0.3.0, which scripts/night.sh builds"]
+#[ignore = "needs the programs of a release, which scripts/night.sh builds"]
 async fn a_running_cluster_is_upgraded_from_an_earlier_release() {
-    let release =
-        std::env::var_os("PANGOLIN_RELEASE").expect("PANGOLIN_RELEASE names the folder of the programs");
-    let release = PathBuf::from(release);
-    let mut cluster = Cluster::prepare(Options::for_test().expect("options")).expect("configuration files");
+    let (mut cluster, ..) = start_release(Options::for_test().expect("options")).await;
     let current = cluster.programs.pangolind.clone();
-    for node in &mut cluster.nodes {
-        node.set_program(&release.join("pangolind"));
-    }
-    cluster.init().await.expect("the first node");
-    for node in 1..3 {
-        cluster.join(node).await.expect("it joins");
-    }
-    cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
-    assert_eq!(cluster.status().await.expect("a status").feature_level, pangolin_core::feature::THIRD);
-    Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut site = Site::publish(&cluster, "lab", "hello", None).await.expect("a site");
     site.wait_for_tunnels(&cluster, TIMEOUT).await.expect("tunnels");
     let https = cluster.https_client().await.expect("the authority");
@@ -378,5 +391,5 @@ async fn a_running_cluster_is_upgraded_from_an_earlier_release() {
     let finished = crate::hosts::pangolinctl(&cluster, 0, &["upgrade", "finish"]);
     assert!(finished.success, "{finished:?}");
     let status = cluster.status().await.expect("a status");
-    assert_eq!(status.feature_level, pangolin_core::feature::NEWEST);
+    assert_eq!(status.feature_level, feature::NEWEST);
 }

@@ -2,7 +2,7 @@
 # Writes the data of a release for tests/releases.rs: the state directory, backups and Postgres tables of a small cluster,
 # its objects as that release shows them, its OpenAPI document and the options of its programs. Run it once for each release.
 #
-#     release-data.sh VERSION COMMIT     for example: release-data.sh 0.3.0 a3e98aa9
+#     release-data.sh VERSION COMMIT     for example: release-data.sh 0.4.0 1c580657
 #
 # If PANGOLIN_RELEASE names a folder with the programs of the release, they are not built. Before you run it for a new release, add
 # the objects and settings that are new. Needs Postgres, Valkey or Redis, NSD and Pebble.
@@ -87,6 +87,8 @@ demo() { ctl --org demo "$@"; }
 get() { curl -sSf --unix-socket run/pangolin.sock "http://localhost/api/v1$1" | jq -S '.data | del(.zones[]?.names)'; }
 # has PATH FILTER: whether the response of the API meets a condition.
 has() { get "$1" | jq -e "$2"; }
+resource_id() { has /org/demo/resources ".resources[] | select(.fullDomain | startswith(\"$1.\")) | .resourceId"; }
+first_rule() { get "/resource/$(resource_id "$1")/access" | jq -r '.rules | keys[0]'; }
 wait_until() {
     for _ in $(seq 300); do "$@" > waited.txt 2>&1 && return; sleep 0.2; done
     echo "timed out: $*" >&2
@@ -127,6 +129,7 @@ create_tenants() {
     revision=$(ctl -o json backup create | jq -r .revision)
     demo key create removed
     demo site create Removed
+    wait_until has /cluster/status 'any(.sites[]; .home != null)'
     ctl user create removed@demo.test
     ctl backup restore --at "$revision" --yes
 
@@ -134,8 +137,7 @@ create_tenants() {
     ctl org create other
     ctl org sign-in other --second-factor true --session-limit 12h
     demo role create editors
-    # Only versions up to 0.3.0 accept the character U+202E.
-    ctl user create ann@demo.test --name $'Ann\xe2\x80\xae'
+    ctl user create ann@demo.test --name Ann
     demo user assign ann@demo.test --role editors
     ctl user create admin@demo.test --administrator
     demo user invite invited@demo.test --role editors
@@ -156,6 +158,7 @@ create_traffic() {
     demo site create Home
     demo site region home eu
     demo site create Shed --enabled false
+    demo site secret shed --yes
     demo site create Invited
     demo site invite invited
     demo site create Rack
@@ -203,27 +206,51 @@ END
     ctl apply -f files.yaml
 }
 
-# The target has no health check, so the connector does not contact it.
+# declare_resource KEY [FIELDS]: adds a resource to the blueprint. Its target has no health check, so the connector does not contact it.
+declare_resource() {
+    local target='{method: http, hostname: 127.255.0.1, port: 8080}'
+    echo "  $1: {name: $1, mode: http, full-domain: $1.shop.test, targets: [$target]${2:+, $2}}" >> blueprint.yaml
+}
+
+# Stores each kind of restriction. tests/releases/restrictions.rs checks their effect.
+restrict_site() {
+    wait_until demo resource show gone
+    demo access set blog --pin-file - --rate 300 --rule '5 deny path /drafts/*' <<< 483920
+    demo access set notes --user admin@demo.test --user ann@demo.test --no-rule "$(first_rule notes)"
+    demo resource update draft --enabled false
+    demo port close 22222/tcp --resource git-ssh
+    demo access set lifted --sign-in
+    demo access restriction lift lifted.shop.test
+    demo access set gone --sign-in
+    sed -i '/^  gone:/d' blueprint.yaml
+    wait_until has /org/demo/resources 'all(.resources[]; .niceId != "gone")'
+
+    demo resource create handed.shop.test
+    demo target create --resource handed --site office --ip 127.255.0.1 --port 8081
+    demo access set handed --password-file - --rule '10 deny path /admin/*' <<< shared-secret
+    demo site hand-over office handed
+    declare_resource handed
+    wait_until has "/resource/$(resource_id handed)/targets" 'any(.targets[]; .port == 8080)'
+}
+
 connect_site() {
     demo -o json site create Office > site.json
     demo site blueprints office --allow shop.test --without-login --port 22222/tcp --role editors --grace 5m
     cat > blueprint.yaml << 'END'
-public-resources:
-  blog:
-    name: Blog
-    mode: http
-    full-domain: blog.shop.test
-    targets: [{method: http, hostname: 127.255.0.1, port: 8080}]
 private-resources:
   ignored: {}
+public-resources:
+  git-ssh: {mode: tcp, proxy-port: 22222, targets: [{hostname: 127.255.0.1, port: 22}]}
 END
+    declare_resource notes 'auth: {sso-enabled: true, sso-users: [ann@demo.test]}, rules: [{action: allow, match: path, value: /feed}]'
+    for key in blog draft lifted gone; do declare_resource "$key"; done
     ctl ca > internal.pem
     NEWT_ID=$(jq -r .newtId site.json) NEWT_SECRET=$(jq -r .secret site.json) "$programs/pangolin-connector" \
         --endpoint "https://127.0.0.1:$https" --server-name control.demo.test --ca-file internal.pem \
         --key-file connector.key --status-file connector.status --blueprint-file blueprint.yaml > connector.log 2>&1 &
     pids+=($!)
     wait_until has /cluster/status 'any(.sites[]; .tunnels != [])'
-    wait_until demo resource show blog
+    restrict_site
     kill $!
     wait_until has /cluster/status 'all(.sites[]; .tunnels == [])'
 }
@@ -279,6 +306,8 @@ create_access() {
         --rule '10 deny country not DE,AT' --rule '20 allow net 10.0.0.0/8,2001:db8::/32 and method GET,HEAD' \
         --rule '30 pass asn 64496' --rule '40 deny path /admin/* and time mon-fri 08:00-18:00 Europe/Berlin' \
         --rule '50 off method POST'
+    # The rule keeps its ID.
+    curl -sSf --unix-socket run/pangolin.sock "http://localhost/api/v1/resource/$(resource_id wiki)/rule/50" --json '{"priority": 60}'
     demo access set apps --sign-in --device --cluster-rate 900 --rule '10 deny path not /a/*,/b/*'
 
     demo resource create git.demo.test
@@ -405,16 +434,17 @@ for step in create_tenants create_traffic apply_manifest connect_site create_dns
 done
 wait_until has /problems 'any(.problems[]; .kind == "alert")'
 
-jq -n --arg token "$(jq -r .key token.json)" --arg totp "$(< totp.txt)" --arg personal "$(jq -r .token personal.json)" '{
+jq -n --arg token "$(jq -r .key token.json)" --arg totp "$(< totp.txt)" --arg personal "$(jq -r .token personal.json)" \
+    --slurpfile site site.json '{
     pin: "483920", sharedPassword: "shared-secret", basic: "robot:robot-secret", token: $token, personalToken: $personal,
-    email: "ann@demo.test", password: "correct-horse", totp: $totp}' \
+    email: "ann@demo.test", password: "correct-horse", totp: $totp, newtId: $site[0].newtId, newtSecret: $site[0].secret}' \
     > "$out/credentials.json"
 # Join tokens, provisioning keys, sessions, links and devices are left out, because they expire.
 of_resources() { get /org/demo/resources | jq -r '.resources[] | "/resource/\(.resourceId)/\("targets", "access", "settings")"'; }
 of_sites() { get /org/demo/sites | jq -r '.sites[] | "/site/\(.siteId)/settings"'; }
 for path in /orgs /users /api-keys /cluster/{settings,autopilot,proxies} /org/other/sign-in $(of_resources) $(of_sites) \
     /org/demo/{manifest/files,device-authorities} /alert-channels /branding /control-aliases /requests/retention /dns/nearest \
-    /org/demo/{domains,sites,resources,roles,users,ports,limits} /identity-providers /mail-server \
+    /org/demo/{domains,sites,resources,roles,users,ports,limits,restrictions} /identity-providers /mail-server \
     /dns/{zones,regions,transfer-keys} /dns/zone/{demo,shop}.test/records '/certificates?search='{demo,shop}.test /certificate-issuers; do
     data=$(get "$path")
     jq -n --arg path "$path" --argjson data "$data" '{($path): $data}'

@@ -75,16 +75,14 @@ fn the_data_of_the_second_release_contains_every_kind_of_object() {
     assert_complete(&stored_and_replayed(&release("0.2.0"))[0], &[]);
 }
 
-#[test]
-fn the_data_of_the_third_release_contains_every_kind_of_object() {
-    let [state, _] = stored_and_replayed(&release("0.3.0"));
-    assert_complete(&state, &[65, 66, 67, 68, 69, 70, 71]);
+/// Asserts that a state has every kind of object and every named field of its level, which is 3 or higher.
+fn assert_has_all_settings(state: &ClusterState) {
+    let level = Some(state.feature_level());
     // Kinds of later versions have their level.
-    let is_released = |kind: &Kind| kind.shape().level <= Some(feature::THIRD);
+    let is_released = |kind: &Kind| kind.shape().level <= level;
     let released: BTreeSet<Kind> = Kind::ALL.iter().copied().filter(is_released).collect();
     assert_eq!(released.len(), 18);
     assert_eq!(state.specs().keys().map(|key| key.kind()).collect::<BTreeSet<_>>(), released);
-    assert!(state.users().values().any(|user| user.name == "Ann\u{202e}"));
     let (people, devices) = (state.people(), state.devices());
     for (what, count) in [
         ("personal tokens", people.tokens.len()),
@@ -97,14 +95,33 @@ fn the_data_of_the_third_release_contains_every_kind_of_object() {
     ] {
         assert!(count > 0, "no {what}");
     }
-    // The fields of format 3 are stored by name.
+    // From format 3 on, new fields are stored by name.
     let settings: Vec<_> =
         state.specs().iter().map(|(key, spec)| (key.kind(), spec.without_defaults())).collect();
     for kind in released {
         let Form::Object(fields) = &kind.shape().form else { continue };
-        for (name, _) in fields.iter().filter(|(_, field)| field.level == Some(feature::THIRD)) {
+        for (name, _) in
+            fields.iter().filter(|(_, field)| (Some(feature::THIRD)..=level).contains(&field.level))
+        {
             let is_set = settings.iter().any(|(own, set)| *own == kind && set.get(name).is_some());
             assert!(is_set, "no {} has {name}", kind.as_str());
         }
     }
+}
+
+#[test]
+fn the_data_of_the_third_release_contains_every_kind_of_object() {
+    let [state, _] = stored_and_replayed(&release("0.3.0"));
+    assert_eq!(state.feature_level(), feature::THIRD);
+    assert_complete(&state, &[65, 66, 67, 68, 69, 70, 71]);
+    assert_has_all_settings(&state);
+    assert!(state.users().values().any(|user| user.name == "Ann\u{202e}"));
+}
+
+#[test]
+fn the_data_of_the_fourth_release_contains_every_kind_of_object() {
+    let [state, _] = stored_and_replayed(&release("0.4.0"));
+    assert_eq!(state.feature_level(), feature::FOURTH);
+    assert_complete(&state, &[65, 66, 67, 68, 69, 70, 71, 80, 81]);
+    assert_has_all_settings(&state);
 }

@@ -92,7 +92,7 @@ async fn applications_get_a_stored_name_without_direction_characters() {
     assert!(page.text.to_lowercase().contains("remote-name: ann\r\n"), "{page:?}");
 }
 
-fn read(release: &Path) -> Value {
+pub(super) fn read(release: &Path) -> Value {
     serde_json::from_str(&std::fs::read_to_string(release.join("credentials.json")).expect("read"))
         .expect("JSON")
 }
