@@ -3,7 +3,7 @@
 //! A release with new commands, or with a new effect of existing ones, has a higher level than the previous release.
 //! The cluster has a committed level, and only commands of that level are proposed. It is raised when every node runs a
 //! version that supports the higher level, and is never lowered: from then on, older versions can't join. See
-//! docs/decisions/0009-feature-levels.md.
+//! docs/development/decisions/0009-feature-levels.md.
 
 use std::fmt;
 
@@ -35,8 +35,11 @@ pub const THIRD: FeatureLevel = FeatureLevel(3);
 /// The level of version 0.4.
 pub const FOURTH: FeatureLevel = FeatureLevel(4);
 
+/// The level of version 0.5.
+pub const FIFTH: FeatureLevel = FeatureLevel(5);
+
 /// The highest level that this version supports.
-pub const NEWEST: FeatureLevel = FOURTH;
+pub const NEWEST: FeatureLevel = FIFTH;
 
 /// The feature level is higher than this version supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
