@@ -18,9 +18,8 @@ folder="$PROFILE"
 [[ $PROFILE == dev ]] && folder=debug
 
 echo "building (profile $PROFILE); the first build takes several minutes, and cargo shows its progress"
-[[ $PROFILE != dev ]] || export RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/ci/quick-rustc.sh"
 # With --workspace, the tests can use the dependencies that are compiled here.
-cargo build --locked --profile "$PROFILE" --workspace \
+cargo build --locked --profile "$PROFILE" --config .cargo/quick.toml --workspace \
     --bin pangolind --bin pangolinctl --bin pangolin-connector --bin pangolin-chaos
 
 exec "${CARGO_TARGET_DIR:-target}/$folder/pangolin-chaos" demo "$@"

@@ -62,17 +62,18 @@ wanted() {
     [[ $only == all || ",$only," == *",$1,"* ]]
 }
 
-# Tests are marked `#[ignore]` if they wait for minutes, or need release 0.3.0 or the next version. They start programs that were
+# Tests are marked `#[ignore]` if they wait for minutes, or need a release or the next version. They start programs that were
 # built with the same profile. The property tests of the libraries get random cases; the printed seed repeats them.
 long_tests() {
-    PANGOLIN_RELEASE="$(./scripts/ci/build-old-version.sh)" || return
-    export PANGOLIN_RELEASE
+    local seed=$RANDOM third fourth
+    third="$(./scripts/ci/build-old-version.sh a3e98aa9)" || return
+    fourth="$(./scripts/ci/build-old-version.sh 1c580657)" || return
     cargo build --locked --workspace --bins --tests
     ./scripts/ci/next.sh || return
-    local seed=$RANDOM
     echo "PROPTEST_RNG_SEED=$seed"
-    PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test restore --test log --test placement --test revert --test rest || return
-    cargo test --locked --workspace --test black_box -- --ignored --test-threads 8
+    PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test logic --test rest || return
+    PANGOLIN_RELEASE="$fourth" cargo test --locked --workspace --test black_box -- --ignored --test-threads 8 || return
+    PANGOLIN_RELEASE="$third" cargo test --locked --workspace --test black_box -- --ignored mixed_versions:: releases::
 }
 
 if wanted simulator; then part simulator "$chaos" sim --json --seeds "$seeds"; fi

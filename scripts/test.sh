@@ -12,20 +12,33 @@ fi
 PATH="$PATH:$(./scripts/ci/conda-tools.sh "${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}")"
 
 echo "--- building"
-export RUSTC_WORKSPACE_WRAPPER="${RUSTC_WORKSPACE_WRAPPER:-$PWD/scripts/ci/rustc.sh}"
 # The black-box tests start the programs. They are built together with the tests, because dependencies of the tests enable
 # features of other crates, which would otherwise be compiled twice.
 cargo build --workspace --bins --tests --locked
 
 echo "--- testing"
-log="$(mktemp)"
-trap 'rm -f "$log"' EXIT
-status=0
+logs="$(mktemp -d)"
+# After an interruption, the output shows which test hangs.
+trap 'find "$logs" -name "*.running" -exec tail -v -n 30 {} +; rm -rf "$logs"' EXIT
 # Most tests wait for real processes, so each processor can run several.
 export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$((2 * $(nproc)))}"
+
+# run_tests [TARGET...]: runs those of these programs that no other call has started.
 # --no-fail-fast: also run the other crates after a failure. --show-output: a test that can't run here prints a line
 # `skipped: REASON`, which is counted below.
-cargo test --workspace --locked --no-fail-fast -- --show-output 2>&1 | tee "$log" || status=$?
+run_tests() {
+    cargo test --workspace --locked --quiet --no-fail-fast "$@" \
+        --config "target.'cfg(unix)'.runner = ['scripts/ci/run-once.sh', '$logs']" -- --show-output
+}
+
+# The black-box tests take longest and mostly wait, so the others run beside them.
+status=0
+run_tests --test black_box &
+black_box=$!
+run_tests --tests || status=$?
+wait "$black_box" || status=$?
+log="$logs/all"
+cat "$logs"/*.log > "$log"
 
 read -r passed failed ignored < <(awk '
     /^test result:/ {

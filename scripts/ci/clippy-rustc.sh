@@ -1,23 +1,10 @@
 #!/usr/bin/env bash
-# The compiler for the crates of this workspace in .ci/run: clippy checks each crate while rustc compiles it. So
-# dependencies are compiled only once, while `cargo clippy` would check all of them again. Warnings are errors.
-arguments=() previous='' output=''
-for argument in "$@"; do
-    case "$previous $argument" in
-        *\ --emit=*) argument=--emit=metadata ;;
-        # Cargo would use reported artifacts as those of rustc.
-        *\ --json=*) argument="${argument/,artifacts/}" ;;
-        --out-dir\ *) argument="$(mktemp -d)" output="$argument" ;;
-    esac
-    arguments+=("$argument")
-    previous="$argument"
-done
-# Some calls have no output, for example those for the version.
-[[ -n $output ]] || exec "$@"
-clippy-driver "${arguments[@]}" -D warnings &
-clippy=$!
-"$(dirname "$0")/rustc.sh" "$@"
-status=$?
-wait "$clippy" || status=$?
-rm -rf "$output"
-exit "$status"
+# The compiler for the crates of this workspace in .ci/run. Warnings are errors.
+#
+# Clippy compiles the test programs. These contain every file, so it checks each file once, and no file is analysed only for
+# clippy. They are not optimised, which would take minutes and save seconds.
+# After a change of this file, delete the build directory, because cargo does not detect the change.
+if [[ " $* " == *" --test "* ]]; then
+    exec clippy-driver "$@" -D warnings -C opt-level=0
+fi
+exec "$@" -D warnings

@@ -10,9 +10,9 @@ mkdir -p "$target/next"
 target="$(cd "$target" && pwd)"
 ./scripts/ci/patched.sh scripts/ci/next.patch "$target/next/source"
 # This small test has the effect that dependencies have the same features as in scripts/test.sh, so that they are not compiled
-# again.
-(cd "$target/next/source" && RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/ci/quick-rustc.sh" \
-    cargo build --workspace --locked --bin pangolind --test clean --target-dir "$target")
+# again. Without debug data, Cargo keeps the patched crates apart from those of the demo.
+(cd "$target/next/source" && cargo build --workspace --locked --config .cargo/quick.toml --config profile.dev.debug=false \
+    --bin pangolind --test client --target-dir "$target")
 # Only this program has the same path in both versions.
 cp "$target/debug/pangolind" "$target/next/pangolind.new"
 mv "$target/next/pangolind.new" "$target/next/pangolind"
