@@ -188,6 +188,31 @@ fn every_crate_uses_the_lints_of_the_workspace() {
     }
 }
 
+/// Each further program is compiled and linked separately. Cargo ignores a file that the one program does not name.
+#[test]
+fn one_program_contains_all_integration_tests_of_a_crate() {
+    let mut wrong = Vec::new();
+    for package in workspace().1.values() {
+        let folder = package.manifest_path.with_file_name("tests");
+        let programs: Vec<_> = package.targets.iter().filter(|target| target.is_test()).collect();
+        if programs.len() > 1 {
+            wrong.push(format!("{folder} has {} programs", programs.len()));
+        }
+        let Ok(main) = std::fs::read_to_string(folder.join("main.rs")) else { continue };
+        for entry in folder.read_dir_utf8().expect("a folder") {
+            let path = entry.expect("an entry").into_path();
+            let name = path.file_stem().expect("a name");
+            let is_module = path.extension() == Some("rs")
+                || ["mod.rs", "main.rs"].iter().any(|file| path.join(file).exists());
+            // Each program includes `manual.rs` in its unit tests.
+            if is_module && !["main", "manual"].contains(&name) && !main.contains(&format!("\nmod {name};")) {
+                wrong.push(format!("{path} is not in main.rs"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "declare tests as modules of one `tests/main.rs`:\n{}", wrong.join("\n"));
+}
+
 /// The commands that changed settings before batches existed. They can't be private, because the log contains them.
 const EARLIER_COMMANDS: &str = "legacy::commands legacy::object legacy::tables legacy_tables Body::Catalog( Body::Object \
     Body::Traffic Body::Routing Body::LimitsSet AutopilotChanged RecordAdded RecordRemoved RecordsImported PolicySet RegionSet \

@@ -1,8 +1,7 @@
 //! Tests with real node processes, from the view of operators, visitors and connectors.
 //!
-//! Build the programs first: `cargo build --workspace --bins` (`scripts/test.sh` does this). All tests are in one program,
-//! because each test program links the whole node, and Cargo runs only one at a time. `RUST_TEST_THREADS` limits how many
-//! tests of this program run at the same time.
+//! Build the programs first: `cargo build --workspace --bins` (`scripts/test.sh` does this). `RUST_TEST_THREADS` limits how
+//! many tests run at the same time.
 
 mod alerts;
 mod architecture;
@@ -38,6 +37,7 @@ mod units;
 mod upgrade;
 
 #[path = "../layers/dns/tests/engine/mod.rs"]
+#[allow(dead_code, reason = "the tests of the DNS server use the rest")]
 mod engine;
 #[path = "../layers/dns/tests/mmdb/mod.rs"]
 mod mmdb;

@@ -1,9 +1,5 @@
 //! Access settings, share links and access tokens in the state.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-use facts::{applied, beginning, command, host};
 use pangolin_core::{
     Body, ClusterState, NodeId, Outcome, ResourceId, Timestamp,
     access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
@@ -13,6 +9,8 @@ use pangolin_core::{
     record::Digest,
     state::{ACCESS_RULES_MAX, RESOURCE_KEYS_MAX},
 };
+
+use crate::facts::{self, applied, beginning, command, host};
 
 const RESOURCE: ResourceId = ResourceId(4);
 const NOW: u64 = 1_000_000;

@@ -1,11 +1,7 @@
 //! Accounts in the state: one-time links, passwords, second factors, sessions, and the resources that users can access.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::collections::BTreeSet;
 
-use facts::{applied, beginning, command, sealed};
 use pangolin_core::{
     Body, ClusterState, Outcome, ResourceId, Revision, Slug, Timestamp, UserId,
     access::{
@@ -23,6 +19,8 @@ use pangolin_core::{
     record::Digest,
     state::USER_SESSIONS_MAX,
 };
+
+use crate::facts::{self, applied, beginning, command, sealed};
 
 const RESOURCE: ResourceId = ResourceId(4);
 const NOW: u64 = 1_000_000;

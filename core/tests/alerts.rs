@@ -1,13 +1,5 @@
 //! Which alerts a channel gets, and when a node reports a missing leader.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-use facts::{
-    command,
-    full::{commit, put, small_cluster},
-    sealed, slug,
-};
 use pangolin_core::{
     Body, ClusterState, NodeId, Timestamp,
     alerts::{Alert, AlertsChange, Due, OutageWatch},
@@ -17,6 +9,12 @@ use pangolin_core::{
     why::decision::Subject,
 };
 use serde_json::json;
+
+use crate::facts::{
+    command,
+    full::{commit, put, small_cluster},
+    sealed, slug,
+};
 
 /// Returns the problem for a text such as `site:a`. With `!` at the end, it is critical.
 fn problem(text: &str) -> ClusterProblem {

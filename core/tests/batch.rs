@@ -1,15 +1,7 @@
 //! Settings by kind, and the command that changes them.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::collections::BTreeSet;
 
-use facts::{
-    any, command,
-    full::{commit, find, full_cluster, put, small_cluster},
-    host, slug,
-};
 use pangolin_core::{
     Body, ClusterState, NodeId, Refusal, ResourceId, Revision, SiteId, TargetId,
     certificates::certificates_wanted,
@@ -18,6 +10,12 @@ use pangolin_core::{
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
+
+use crate::facts::{
+    self, any, command,
+    full::{commit, find, full_cluster, put, small_cluster},
+    host, slug,
+};
 
 /// Returns a batch that merges changes into existing objects, and deletes those whose changes are null.
 fn edit(state: &ClusterState, changes: &[(&Key, Value)]) -> Batch {

@@ -1,16 +1,9 @@
 //! What a site can publish with blueprints and labels, and when it is unpublished.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-#[path = "blueprints/restrictions.rs"]
 mod restrictions;
 
 use std::collections::BTreeSet;
 
-use facts::{
-    full::{commit, find, put},
-    slug,
-};
 use pangolin_core::{
     Actor, Cause, ClusterState, Command, FeatureLevel, HostName, SiteId, Timestamp,
     access::principal::Principal,
@@ -21,6 +14,12 @@ use pangolin_core::{
     record::{RecordData, RecordKind},
 };
 use serde_json::{Value, json};
+
+use crate::facts::{
+    self,
+    full::{commit, find, put},
+    slug,
+};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const PIN: &str = "auth.pincode=012345";

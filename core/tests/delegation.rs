@@ -1,13 +1,9 @@
 //! What follows from the answers of parent zones: problems, records to change, and the times of certificate orders.
 
-#[path = "delegation/direct.rs"]
 mod direct;
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
 
 use std::time::Duration;
 
-use facts::{DIRECTORY, applied, beginning, command, host, issuer, order_steps, sealed, slug};
 use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Observations, Outcome, Report, ResourceId, SiteId, Timestamp,
     certificates::{
@@ -25,6 +21,8 @@ use pangolin_core::{
     problems::{self, ClusterProblem, Severity, Situation, recorded::ProblemsChange},
     record::{Method, NodeHealth},
 };
+
+use crate::facts::{self, DIRECTORY, applied, beginning, command, host, issuer, order_steps, sealed, slug};
 
 const START: Timestamp = Timestamp(1_800_000_100_000);
 const HOUR: Duration = Duration::from_secs(3600);

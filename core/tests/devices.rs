@@ -1,13 +1,5 @@
 //! Which devices count, and that revoked ones never return.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-use facts::{
-    command,
-    full::{commit, put, small_cluster},
-    slug,
-};
 use pangolin_core::{
     Actor, Body, ClusterState, Refusal, ResourceId, Timestamp, UserId,
     access::device::{
@@ -19,6 +11,12 @@ use pangolin_core::{
     revert::restore,
 };
 use serde_json::{Value, json};
+
+use crate::facts::{
+    command,
+    full::{commit, put, small_cluster},
+    slug,
+};
 
 const ADA: UserId = UserId(100);
 const UNTIL: Timestamp = Timestamp(u64::MAX);

@@ -3,15 +3,11 @@
 //! Nodes of two versions read the same log, so existing lines of `tests/golden/commands.txt` must never change. New
 //! variants need new lines at its end, which the failure message contains.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
 };
 
-use facts::{admitted, beginning, certificate, command, host, settings, slug, spec, token};
 use pangolin_core::{
     Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Epoch, FeatureLevel, Fence, NodeId,
     Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId, UserId,
@@ -54,6 +50,8 @@ use pangolin_core::{
     },
     why::decision::Subject,
 };
+
+use crate::facts::{self, admitted, beginning, certificate, command, host, settings, slug, spec, token};
 
 const GOLDEN: &str = include_str!("golden/commands.txt");
 

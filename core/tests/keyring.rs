@@ -1,9 +1,5 @@
 //! Tests the rotation of key-encryption keys.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-use facts::{admitted, beginning, command, sealed, spec, token};
 use pangolin_core::{
     Body, ClusterState, NodeId, Outcome, Timestamp,
     cluster::{
@@ -12,6 +8,8 @@ use pangolin_core::{
     },
     record::{Authority, Digest, NodeHealth, NodeRole, Sealed},
 };
+
+use crate::facts::{self, admitted, beginning, command, sealed, spec, token};
 
 /// IDs of the nodes in [`beginning`]. The fourth command adds the second one.
 const FIRST: NodeId = NodeId(1);

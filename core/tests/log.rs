@@ -1,11 +1,7 @@
 //! Properties that must be true for every possible log.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::collections::BTreeSet;
 
-use facts::any;
 use pangolin_core::{
     Body, CertificateId, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
     access::Accesses,
@@ -22,6 +18,8 @@ use pangolin_core::{
     why::{About, why},
 };
 use proptest::{collection::vec, prelude::*};
+
+use crate::facts::{self, any};
 
 type Log = Vec<Option<Command>>;
 

@@ -1,14 +1,7 @@
 //! Manifests: plans, errors and export.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::cell::Cell;
 
-use facts::{
-    full::{commit, find, put, small_cluster},
-    slug,
-};
 use pangolin_core::{
     ClusterState, HostName, NodeId,
     access::principal::Principal,
@@ -21,6 +14,12 @@ use pangolin_core::{
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
+
+use crate::facts::{
+    self,
+    full::{commit, find, put, small_cluster},
+    slug,
+};
 
 /// Hashes and IDs without randomness. As with a salt, each hash is different.
 #[derive(Default)]

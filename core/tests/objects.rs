@@ -1,9 +1,5 @@
 //! Changes of single objects: other settings do not change, and refused commands change nothing.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-use facts::{applied, beginning, command};
 use pangolin_core::{
     Body, ClusterState, Object, Outcome, Refusal, ResourceId, SiteId, TargetId,
     feature::{FIRST, SECOND},
@@ -14,6 +10,8 @@ use pangolin_core::{
     model::traffic::{PortKind, PortRules, Share},
     record::{HealthCheck, Method},
 };
+
+use crate::facts::{self, applied, beginning, command};
 
 const TARGET: TargetId = TargetId(5);
 

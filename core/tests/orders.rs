@@ -1,13 +1,7 @@
 //! Certificate orders at public issuers: next steps of the leader, delayed commands, and DNS records.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::time::Duration;
 
-use facts::{
-    DIRECTORY, beginning, certificate, command, failed_step, host, issuer, order_steps, sealed, slug,
-};
 use pangolin_core::{
     Body, CertificateId, ClusterState, Fence, HostName, NodeId, Outcome, Refusal, Revision, Timestamp,
     certificates::{
@@ -21,6 +15,10 @@ use pangolin_core::{
     plan,
     record::{RecordData, RecordKind, RecordSet},
     why::{About, why},
+};
+
+use crate::facts::{
+    self, DIRECTORY, beginning, certificate, command, failed_step, host, issuer, order_steps, sealed, slug,
 };
 
 /// Time of the sample orders.

@@ -1,13 +1,5 @@
 //! The life cycle of accounts at feature level 3: what a credential, a link to a provider or a grant ends with.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-use facts::{
-    command,
-    full::{commit, put, small_cluster},
-    sealed, slug,
-};
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Command, Fence, Refusal, ResourceId, RoleId, SiteId, Timestamp, UserId,
     access::{
@@ -25,6 +17,12 @@ use pangolin_core::{
     revert::{restore, undo},
 };
 use serde_json::{Value, json};
+
+use crate::facts::{
+    self, command,
+    full::{commit, put, small_cluster},
+    sealed, slug,
+};
 
 const NOW: u64 = 1_000_000;
 const DAY: u64 = 86_400_000;

@@ -1,12 +1,8 @@
 //! Properties of placements in any cluster: homes and standbys are in service, each move has a new epoch and a cause,
 //! the leader stops after some decisions, and only few single-homed sites move at a time.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::collections::BTreeSet;
 
-use facts::{admitted, command, created, slug, spec, token};
 use pangolin_core::{
     Body, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
     cluster::{
@@ -19,6 +15,8 @@ use pangolin_core::{
     record::{AdminState, Digest, JoinToken, NodeHealth, NodeSpec, TunnelKey},
 };
 use proptest::prelude::*;
+
+use crate::facts::{admitted, command, created, slug, spec, token};
 
 /// Maximum number of single-homed sites that move within a second.
 const MOVES_MAX: usize = 50;

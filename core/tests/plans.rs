@@ -1,13 +1,9 @@
 //! Plans of nodes in a small cluster: DNS, edge and tunnels.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-#[path = "plans/updates.rs"]
 mod updates;
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use facts::{admitted, beginning, certificate, command, host, slug, spec, token};
 use pangolin_core::{
     Body, ClusterState, DomainId, NodeId, Object, Outcome, Plan, ResourceId, SiteId, Slug, TargetId,
     Timestamp,
@@ -31,6 +27,8 @@ use pangolin_core::{
         TunnelKey,
     },
 };
+
+use crate::facts::{self, admitted, beginning, certificate, command, host, slug, spec, token};
 
 const SITE: SiteId = SiteId(2);
 

@@ -1,14 +1,9 @@
 //! Problems of a small cluster: which ones the reports show, and when the leader records them.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-#[path = "problems/databases.rs"]
 mod databases;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use facts::{admitted, applied, beginning, command, spec, token};
 use pangolin_core::{
     Body, ClusterState, NodeId, Observations, Outcome, Report, ResourceId, SiteId, TargetId, Timestamp,
     cluster::delegation::{DelegationSeen, ParentAnswer},
@@ -28,6 +23,8 @@ use pangolin_core::{
     record::{HealthCheck, Method, TunnelKey},
 };
 use serde_json::json;
+
+use crate::facts::{self, admitted, applied, beginning, command, spec, token};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const SITE: SiteId = SiteId(2);

@@ -1,11 +1,7 @@
 //! Checks that a restore never brings back revoked or used credentials, and never reuses a number.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::collections::BTreeMap;
 
-use facts::{any, beginning, command, spec};
 use pangolin_core::{
     Body, ClusterState, Command, Epoch, NodeId, Object, Outcome, Refusal, ResourceId, Revision, SiteId,
     TargetId,
@@ -29,6 +25,8 @@ use pangolin_core::{
     state::begin_index,
 };
 use proptest::prelude::*;
+
+use crate::facts::{self, any, beginning, command, spec};
 
 type Log = Vec<Option<Command>>;
 

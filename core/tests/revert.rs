@@ -1,13 +1,5 @@
 //! Restore and undo: what returns, and what stays withdrawn.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-use facts::{
-    applied, beginning, command,
-    full::{commit, find, full_cluster, put, small_cluster},
-    host, sealed, slug, upgrade,
-};
 use pangolin_core::{
     Body, ClusterState, NodeId, ResourceId, Timestamp,
     access::{Access, Basic, Location, RequestFacts, RequestKind, Session, account::roles_in, check_access},
@@ -20,6 +12,12 @@ use pangolin_core::{
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
+
+use crate::facts::{
+    self, applied, beginning, command,
+    full::{commit, find, full_cluster, put, small_cluster},
+    host, sealed, slug, upgrade,
+};
 
 fn run(state: &ClusterState, bodies: impl IntoIterator<Item = Body>) -> ClusterState {
     let mut state = state.clone();

@@ -1,11 +1,7 @@
 //! Rollovers of zone keys, which depend on the parent zone, and of account keys, which depend on the issuer.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::time::Duration;
 
-use facts::{DIRECTORY, beginning, command, host, issuer, sealed, slug};
 use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Outcome, Timestamp,
     certificates::{
@@ -16,6 +12,8 @@ use pangolin_core::{
     plan,
     record::Sealed,
 };
+
+use crate::facts::{self, DIRECTORY, beginning, command, host, issuer, sealed, slug};
 
 const ZONE: &str = "demo.test";
 const HOUR: Duration = Duration::from_secs(3600);

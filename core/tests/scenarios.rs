@@ -50,12 +50,8 @@
 //!     NAME ... caught up for SECONDS s  these members have been up to date with the log for this time
 //! ```
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use facts::{admitted, command, created, slug, spec, token};
 use pangolin_core::{
     Body, ClusterState, Command, FeatureLevel, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
     access::principal::Principal,
@@ -70,6 +66,8 @@ use pangolin_core::{
     record::{AdminState, Autopilot, Digest, NodeHealth, NodeRole, NodeSpec, TunnelKey},
     why::{About, why},
 };
+
+use crate::facts::{self, admitted, command, created, slug, spec, token};
 
 /// Maximum number of rounds until the leader has no more decisions: first the states of nodes, then the results.
 const ROUNDS: usize = 4;

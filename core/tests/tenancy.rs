@@ -1,13 +1,8 @@
 //! Permissions and limits of organisations.
 
-#[path = "tenancy/actors.rs"]
 mod actors;
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-#[path = "tenancy/sizes.rs"]
 mod sizes;
 
-use facts::{applied, beginning, command, created, host, sealed, slug, spec};
 use pangolin_core::{
     Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Outcome, Refusal, ResourceId, SiteId,
     access::tenancy::{Limits, usage},
@@ -24,6 +19,8 @@ use pangolin_core::{
     },
     record::{Digest, KeyScope, Method, NodeSpec, RecordData, RecordKind, RecordSet},
 };
+
+use crate::facts::{self, applied, beginning, command, created, host, sealed, slug, spec};
 
 const KEY: &str = "KEYOFACMEABCDEF";
 

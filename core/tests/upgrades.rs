@@ -1,15 +1,13 @@
 //! Feature levels and rolling upgrades.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
-use facts::{admitted, beginning, command, spec, token};
 use pangolin_core::{
     Body, ClusterState, CodecError, FeatureLevel, NodeId, Outcome, Timestamp,
     command::UpgradeChange,
     feature,
     record::{AdminState, NodeSpec, UpgradeStep},
 };
+
+use crate::facts::{admitted, beginning, command, spec, token};
 
 /// A cluster with the nodes 1 and 4.
 struct TestCluster {

@@ -1,11 +1,7 @@
 //! What goes down after a loss, and the failure tolerance, in small clusters.
 
-#[allow(dead_code, reason = "each test file uses only a part of the sample data")]
-mod facts;
-
 use std::net::{IpAddr, SocketAddr};
 
-use facts::{admitted, beginning, command, host, sealed, slug, spec, token};
 use pangolin_core::{
     Body, ClusterState, DomainId, NodeId, Object, Observations, Outcome, Report, ResourceId, SiteId,
     TargetId, Timestamp,
@@ -29,6 +25,8 @@ use pangolin_core::{
     },
     record::{AdminState, Digest, Method, NodeHealth, NodeRole, NodeSpec, RecordData, TunnelKey},
 };
+
+use crate::facts::{self, admitted, beginning, command, host, sealed, slug, spec, token};
 
 const NOW: Timestamp = Timestamp(100_000);
 const ALIVE: Reachability = Reachability { alive: true, since: Timestamp(0) };

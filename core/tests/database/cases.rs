@@ -15,7 +15,7 @@ use pangolin_core::{
     record::Digest,
 };
 
-use crate::leader::hosts;
+use super::leader::hosts;
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);

@@ -5,7 +5,7 @@ use pangolin_core::{
     record::AdminState,
 };
 
-use crate::{
+use super::{
     host::Outages,
     world::{Violation, World},
 };

@@ -9,7 +9,7 @@ use pangolin_core::{
     },
 };
 
-use crate::{
+use super::{
     random::Random,
     server::{Entry, Model, Process, Setting},
     world::{Bug, TICK},

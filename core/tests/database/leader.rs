@@ -10,7 +10,7 @@ use pangolin_core::{
     record::{AdminState, Digest},
 };
 
-use crate::{
+use super::{
     random::Random,
     world::{Bug, TICK},
 };

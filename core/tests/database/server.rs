@@ -10,7 +10,7 @@ use pangolin_core::{
     },
 };
 
-use crate::random::Random;
+use super::random::Random;
 
 /// Length of each entry in bytes.
 const ENTRY_LENGTH: u64 = 100;

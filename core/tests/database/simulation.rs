@@ -2,7 +2,7 @@
 
 use pangolin_core::database::Kind;
 
-use crate::world::{Bug, Violation, World};
+use super::world::{Bug, Violation, World};
 
 const SEEDS: u64 = 200;
 

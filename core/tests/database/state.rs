@@ -10,10 +10,8 @@ use pangolin_core::{
     feature,
 };
 
-use crate::{
-    cases::record,
-    facts::{applied, beginning, command, upgrade},
-};
+use super::cases::record;
+use crate::facts::{applied, beginning, command, upgrade};
 
 fn adoption() -> Body {
     Body::Database(Box::new(DatabaseChange { kind: Kind::Postgres, before: None, after: Some(record()) }))

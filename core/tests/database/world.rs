@@ -7,7 +7,7 @@ use pangolin_core::{
     database::{Agent, Database, Kind, Pause, Phase, Reply, Report, operation::Operation},
 };
 
-use crate::{
+use super::{
     host::Host,
     leader::Leader,
     random::Random,

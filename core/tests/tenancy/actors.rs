@@ -11,7 +11,7 @@ use pangolin_core::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     certificate,
     facts::{
         full::{add_key, commit, put, small_cluster},

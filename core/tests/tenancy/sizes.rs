@@ -9,7 +9,7 @@ use pangolin_core::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     apply, certificate,
     facts::{
         applied, beginning, command,

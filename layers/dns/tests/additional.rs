@@ -1,20 +1,20 @@
 //! Additional section of signed zones: addresses and their signatures (RFC 4035 §3.1.1).
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
-mod engine;
-mod zone;
-
 use std::collections::BTreeMap;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use domain::base::{Message, Name, Rtype, iana::Rcode, name::ToName as _, rdata::UnknownRecordData};
-use engine::{OurServer, ask, ask_once, query};
 use pangolin_core::{
     model::dns::ZoneKey,
     plan::{DnsPlan, ZonePlan},
     record::RecordData,
 };
-use zone::{a, aaaa, cname, host, new_key, ns};
+
+use crate::{
+    engine::{self, OurServer, ask, ask_once, query},
+    zone::{self, a, aaaa, cname, host, new_key, ns},
+};
 
 /// Length of an RRSIG before the signer's name (RFC 4034 §3.1), and of an ECDSA P-256 signature (RFC 6605 §4).
 const RRSIG_FIXED: usize = 18;

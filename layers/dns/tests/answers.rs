@@ -1,7 +1,5 @@
 //! Answers to queries, with one test for each part of the RFCs.
 
-mod zone;
-
 use domain::base::{
     Message, MessageBuilder, Name, Rtype,
     iana::OptionCode,
@@ -13,8 +11,9 @@ use pangolin_core::{
     record::{RecordData, RecordKind},
 };
 use pangolin_dns::{CookieSecret, DnsError, Outcome, Policy, Signers, Store, Transport, answer};
-use zone::{
-    CLIENT, NOW, a, aaaa, ask, at, cname, context, host, ns, plan, policy, query, reply_to, show, store,
+
+use crate::zone::{
+    self, CLIENT, NOW, a, aaaa, ask, at, cname, context, host, ns, plan, policy, query, reply_to, show, store,
 };
 
 const SOA: &str = "SOA n1.z.test. hostmaster.z.test. 7 14400 3600 1209600 30";

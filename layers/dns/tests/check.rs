@@ -1,15 +1,11 @@
 //! `dns check` and the watch of delegations: the parent zone, name servers in another zone, and aliases.
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
-mod engine;
-mod zone;
-
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
 };
 
-use engine::OurServer;
 use pangolin_core::{
     HostName,
     cluster::delegation::ParentAnswer,
@@ -17,7 +13,11 @@ use pangolin_core::{
 };
 use pangolin_dns::{Alias, Checked, Resolvers, check_zone, query_parent};
 use tokio::runtime::Runtime;
-use zone::{a, cname, host, ns};
+
+use crate::{
+    engine::OurServer,
+    zone::{self, a, cname, host, ns},
+};
 
 /// Two zones of the cluster. The second one has a name server in the first one.
 fn zones() -> Vec<ZonePlan> {

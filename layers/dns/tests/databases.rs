@@ -1,7 +1,5 @@
 //! Databases with countries and AS numbers: their layouts, packed and damaged files, and changes of the files.
 
-mod mmdb;
-
 use std::{
     fs,
     net::SocketAddr,
@@ -9,9 +7,10 @@ use std::{
     process::Command,
 };
 
-use mmdb::database;
 use pangolin_dns::{DnsConfig, DnsServer, GeoDatabase, GeoFiles};
 use serde_json::{Value, json};
+
+use crate::mmdb::database;
 
 const NETWORK: &str = "203.0.113.0/24";
 const CLIENT: &str = "203.0.113.7";

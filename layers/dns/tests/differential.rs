@@ -2,15 +2,16 @@
 //! except for those in [`Difference`].
 #![allow(clippy::print_stdout, reason = "reports skipped tests and statistics")]
 
-mod engine;
-mod zone;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use domain::base::{Message, Rtype, ToName as _, iana::Rcode};
-use engine::{DnsProcess, OurServer, ask, by_tcp, free_port, is_installed, query};
 use pangolin_core::{plan::DnsPlan, record::RecordData};
 use pangolin_dns::{print_zone, read_zone};
+
+use crate::{
+    engine::{DnsProcess, OurServer, ask, by_tcp, free_port, is_installed, query},
+    zone,
+};
 
 /// Number of queries.
 const QUESTIONS: usize = 12_000;

@@ -1,12 +1,8 @@
 //! Checks signed zones with DNSViz, which queries them like a validating resolver, starting at the parent zone.
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
-mod engine;
-mod zone;
-
 use std::{path::Path, process::Command};
 
-use engine::{OurServer, is_installed};
 use pangolin_core::{
     model::dns::ZoneKey,
     plan::{DnsPlan, ZonePlan},
@@ -14,7 +10,11 @@ use pangolin_core::{
 };
 use pangolin_dns::{delegation_signer, read_value};
 use serde_json::Value;
-use zone::{a, aaaa, cname, new_key, ns, txt};
+
+use crate::{
+    engine::{OurServer, is_installed},
+    zone::{self, a, aaaa, cname, new_key, ns, txt},
+};
 
 /// Queries with the result that DNSViz must report, by type: `answer` or `nodata`.
 const NAMES: &[(&str, &[(&str, &str)])] = &[

@@ -1,16 +1,16 @@
 //! Name servers of a zone outside of the cluster.
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
-mod engine;
-mod zone;
-
 use std::net::IpAddr;
 
-use engine::OurServer;
 use pangolin_core::plan::DnsPlan;
 use pangolin_dns::{ask_external_txt, external_servers};
 use tokio::runtime::Runtime;
-use zone::{a, host, ns, txt};
+
+use crate::{
+    engine::OurServer,
+    zone::{self, a, host, ns, txt},
+};
 
 #[test]
 fn external_servers_are_secondaries_and_servers_in_ns_records() {

@@ -1,19 +1,19 @@
 //! Malformed and random messages: no panic, no amplification, valid replies.
 
-mod engine;
-mod zone;
-
 use std::{cell::RefCell, collections::BTreeMap, net::UdpSocket, time::Instant};
 
 use domain::base::{
     Message, Rtype,
     iana::{Opcode, Rcode},
 };
-use engine::{OurServer, TIMEOUT};
 use pangolin_core::record::Sealed;
 use pangolin_dns::{Outcome, Store, Transport, answer};
 use proptest::{collection::vec, prelude::*};
-use zone::{context, policy, query, store};
+
+use crate::{
+    engine::{OurServer, TIMEOUT},
+    zone::{self, context, policy, query, store},
+};
 
 /// Maximum length of a UDP reply.
 const UDP_MAX: usize = 1232;
@@ -144,8 +144,8 @@ fn no_message_causes_a_panic_or_amplification() {
     check_random_messages(3000);
 }
 
-/// The same with more messages: `cargo test --release -p pangolin-dns --test hostile -- --ignored`. Set their number in
-/// `DNS_HOSTILE_CASES`.
+/// The same with more messages: `cargo test --release -p pangolin-dns --test dns hostile:: -- --ignored`. Set their
+/// number in `DNS_HOSTILE_CASES`.
 #[test]
 #[ignore = "runs for minutes"]
 fn millions_of_messages_cause_no_panic_or_amplification() {

@@ -1,11 +1,11 @@
-//! CPU usage of an idle server. The only test in this program, because it measures the whole process.
+//! CPU usage of an idle server.
 
-mod zone;
-
-use std::{thread, time::Duration};
+use std::{env, process::Command, thread, time::Duration};
 
 use pangolin_dns::{DnsConfig, DnsServer};
 use tokio_util::sync::CancellationToken;
+
+use crate::zone;
 
 /// CPU time of this process in ticks of 10 ms: fields 14 and 15 of /proc/self/stat.
 fn ticks() -> u64 {
@@ -16,6 +16,15 @@ fn ticks() -> u64 {
 
 #[test]
 fn an_idle_server_uses_no_cpu() {
+    // The test measures the whole process, so it needs one of its own.
+    const ALONE: &str = "PANGOLIN_TEST_RUNS_ALONE";
+    if env::var_os(ALONE).is_none() {
+        let mut alone = Command::new(env::current_exe().expect("this program"));
+        alone.args(["--exact", "idle::an_idle_server_uses_no_cpu"]).env(ALONE, "1");
+        let output = alone.output().expect("it runs");
+        assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+        return;
+    }
     let config = DnsConfig {
         listen: zone::loopback(&["127.0.0.1", "127.0.0.1"]),
         udp_threads: 8,

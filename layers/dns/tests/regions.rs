@@ -1,8 +1,5 @@
 //! Answers by region of the client, from rules, a database and the client subnet option.
 
-mod mmdb;
-mod zone;
-
 use std::{collections::BTreeMap, sync::Arc};
 
 use domain::base::{
@@ -10,14 +7,17 @@ use domain::base::{
     iana::{Class, OptRcode, OptionCode},
     opt::UnknownOptData,
 };
-use mmdb::database;
 use pangolin_core::{
     plan::{DnsPlan, PlannedSet},
     record::RecordData,
 };
 use pangolin_dns::{Context, GeoDatabase, Outcome, Policy, Signers, Store, Transport, answer};
 use serde_json::{Value, json};
-use zone::{a, at, host};
+
+use crate::{
+    mmdb::database,
+    zone::{self, a, at, host},
+};
 
 /// `app.z.test` has different addresses in `eu`, `de` and `us`. `control.z.test` has the same one everywhere.
 fn plan(rules: &[(&str, &str)]) -> DnsPlan {

@@ -1,18 +1,18 @@
 //! Resolving our zones with unbound: query name minimisation, random case and validation.
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
-mod engine;
-mod zone;
-
 use domain::base::{Message, Rtype, iana::Rcode};
-use engine::{DnsProcess, OurServer, ask, is_installed, query};
 use pangolin_core::{
     model::dns::ZoneKey,
     plan::{DnsPlan, ZonePlan},
     record::{RecordData, RecordKind},
 };
 use pangolin_dns::{ask_parent, delegation_signer, read_value};
-use zone::{new_key, signed};
+
+use crate::{
+    engine::{self, DnsProcess, OurServer, ask, is_installed, query},
+    zone::{self, new_key, signed},
+};
 
 /// Queries with the expected response code and number of records.
 const CASES: &[(&str, Rtype, Rcode, usize)] = &[

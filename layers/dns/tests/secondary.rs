@@ -1,9 +1,6 @@
 //! Zone transfers and notifications with NSD as secondary.
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
-mod engine;
-mod zone;
-
 use std::{
     collections::BTreeMap,
     io::{Read as _, Write as _},
@@ -22,10 +19,14 @@ use domain::{
     rdata::{A, Aaaa, tsig::Time48},
     tsig::{Algorithm, ClientSequence, ClientTransaction, Key},
 };
-use engine::{DnsProcess, OurServer, TIMEOUT, ask, by_tcp, free_port, is_installed, query};
 use pangolin_core::{
     plan::{DnsPlan, PlannedSet},
     record::{RecordData, RecordKind, Sealed},
+};
+
+use crate::{
+    engine::{self, DnsProcess, OurServer, TIMEOUT, ask, by_tcp, free_port, is_installed, query},
+    zone,
 };
 
 /// A key of 32 bytes, and the same in base64.

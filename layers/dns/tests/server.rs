@@ -1,8 +1,6 @@
 //! The DNS server on loopback sockets.
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
-mod zone;
-
 use std::{
     io::{ErrorKind, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
@@ -15,7 +13,8 @@ use domain::base::Rtype;
 use pangolin_dns::{DnsConfig, DnsError, DnsServer, Protocol, RateLimit};
 use tokio::{runtime::Runtime, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
-use zone::{a, at, loopback, no_keys, plan, query, show, zone};
+
+use crate::zone::{self, a, at, loopback, no_keys, plan, query, show, zone};
 
 /// Timeout for everything that must happen.
 const TIMEOUT: Duration = Duration::from_secs(10);

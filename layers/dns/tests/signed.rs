@@ -1,11 +1,11 @@
 //! Signed zones: keys and negative answers.
 
-mod engine;
-mod zone;
-
 use domain::base::{Rtype, iana::Rcode};
-use engine::{OurServer, ask, query, unsealed};
-use zone::{at, no_keys, plan, signed};
+
+use crate::{
+    engine::{OurServer, ask, query, unsealed},
+    zone::{at, no_keys, plan, signed},
+};
 
 #[test]
 fn a_zone_is_signed_as_soon_as_its_key_can_be_opened() {

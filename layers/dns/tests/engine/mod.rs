@@ -1,5 +1,4 @@
 //! Runs our server and other DNS servers, and sends queries to them.
-#![allow(dead_code, reason = "each test uses only a part")]
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
 use std::{

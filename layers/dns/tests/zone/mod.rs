@@ -1,6 +1,4 @@
 //! Test zones with all kinds of records, and helpers for messages.
-#![allow(dead_code, reason = "each test uses only a part")]
-
 use std::{fmt::Write, net::SocketAddr};
 
 use domain::{

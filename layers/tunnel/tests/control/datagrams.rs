@@ -2,7 +2,7 @@
 
 use tokio_tungstenite::{connect_async, tungstenite::Error};
 
-use crate::{
+use super::{
     newt::get_token,
     node::{FakeNode, HOME_LAB, serve},
 };

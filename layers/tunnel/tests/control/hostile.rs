@@ -5,7 +5,7 @@ use pangolin_core::{TargetId, Timestamp};
 use serde_json::json;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::{
+use super::{
     newt::{Newt, get_token, post},
     node::{FakeNode, HOME_LAB, OFFICE, now, serve, serve_at, until},
 };

@@ -14,7 +14,7 @@ use tokio_tungstenite::{
     tungstenite::{Error, Message, protocol::CloseFrame},
 };
 
-use crate::node::{Server, TIMEOUT};
+use super::node::{Server, TIMEOUT};
 
 /// A key of 32 bytes with the value 1, in base64.
 pub(crate) const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::{
+use super::{
     newt::{Newt, post},
     node::{FakeNode, HOME_LAB, PROVISIONING_KEY, serve},
 };

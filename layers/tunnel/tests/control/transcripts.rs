@@ -9,7 +9,7 @@ use pangolin_core::{Epoch, NodeId, record::TunnelKey};
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::{
+use super::{
     newt::Newt,
     node::{FakeNode, HOME_LAB, serve, target, until},
 };

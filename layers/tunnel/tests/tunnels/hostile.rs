@@ -24,7 +24,7 @@ use smoltcp::{
 };
 use tokio::sync::mpsc;
 
-use crate::ends::Node;
+use super::ends::Node;
 
 const HEADER: usize = 20;
 /// Timeout for an expected response.

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{
+use super::{
     ends::{ECHO, Node, SITE, SITE_ADDRESS, Site, TIMEOUT, plan, revision},
     hostile::{Hostile, datagram, syn},
 };
@@ -235,7 +235,7 @@ async fn a_port_conflict_is_reported() {
         mtu: 1280,
     };
     let error =
-        pangolin_tunnel::TunnelLayer::open(config, node.address, crate::ends::network()).await.err().unwrap();
+        pangolin_tunnel::TunnelLayer::open(config, node.address, super::ends::network()).await.err().unwrap();
     assert!(error.to_string().contains("another program uses this port"), "{error}");
     node.stop().await;
 }

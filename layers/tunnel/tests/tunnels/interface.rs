@@ -11,7 +11,7 @@ use std::{
 
 use pangolin_tunnel::{Backend, BackendChoice, SecretKey, TunnelConfig, TunnelError, TunnelLayer};
 
-use crate::{
+use super::{
     ends::{ECHO, Node, SITE, SITE_ADDRESS, Site, network, plan, revision},
     hostile::{Hostile, datagram, fragments, syn},
 };
@@ -41,7 +41,7 @@ fn inside_namespace(test: &str) -> bool {
     let output = Command::new("unshare")
         .arg("--net")
         .arg(program)
-        .args(["--exact", &format!("interface::{test}"), "--nocapture"])
+        .args(["--exact", &format!("tunnels::interface::{test}"), "--nocapture"])
         .env(INSIDE, "1")
         .output()
         .unwrap();
@@ -49,7 +49,8 @@ fn inside_namespace(test: &str) -> bool {
     for line in printed.lines().filter(|line| line.starts_with("skipped")) {
         println!("{line}");
     }
-    assert!(output.status.success(), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    let has_passed = output.status.success() && printed.contains(" 1 passed");
+    assert!(has_passed, "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
     false
 }
 

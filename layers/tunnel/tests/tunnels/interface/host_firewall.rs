@@ -5,7 +5,7 @@ use std::{process::Command, time::Duration};
 use pangolin_tunnel::BackendChoice;
 
 use super::run;
-use crate::ends::{Node, SITE, Site};
+use crate::tunnels::ends::{Node, SITE, Site};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 const FIREWALL: &str = "table inet host { chain input { type filter hook input priority 0; policy drop; \

@@ -38,7 +38,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::node::{
+use self::node::{
     ID, Node, PROVISIONING_KEY, SECRET, SITE, SharedState, TIMEOUT, cluster, target, write_certificate,
 };
 

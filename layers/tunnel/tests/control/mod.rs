@@ -14,7 +14,7 @@ use std::sync::Arc;
 use pangolin_core::{Epoch, NodeId, TargetId, cluster::observation::TargetHealth, record::TunnelKey};
 use serde_json::json;
 
-use crate::{
+use self::{
     newt::{KEY, Newt, get_token, post},
     node::{FakeNode, HOME_LAB, OFFICE, serve, target, until},
 };

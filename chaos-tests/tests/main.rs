@@ -1,0 +1,5 @@
+//! Tests of the test bed and of the simulator.
+
+mod clean;
+mod network;
+mod simulator;

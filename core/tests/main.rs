@@ -1,0 +1,31 @@
+//! Tests of the state, the decisions and the plans. `facts` contains their sample data.
+
+mod access;
+mod access_settings;
+mod accounts;
+mod alerts;
+mod batch;
+mod blueprints;
+mod database;
+mod delegation;
+mod devices;
+mod facts;
+mod golden;
+mod keyring;
+mod log;
+mod manifest;
+mod objects;
+mod orders;
+mod people;
+mod placement;
+mod plans;
+mod problems;
+mod restore;
+mod revert;
+mod rollover;
+mod rules;
+mod scenarios;
+mod tenancy;
+mod texts;
+mod upgrades;
+mod what_if;

@@ -1,0 +1,19 @@
+//! Tests of the DNS server with real sockets, and with other servers and resolvers.
+
+mod additional;
+mod answers;
+mod check;
+mod databases;
+mod differential;
+mod dnsviz;
+mod engine;
+mod external;
+mod hostile;
+mod idle;
+mod mmdb;
+mod regions;
+mod resolver;
+mod secondary;
+mod server;
+mod signed;
+mod zone;

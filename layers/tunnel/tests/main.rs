@@ -1,0 +1,4 @@
+//! Tests of the control channel and of the tunnels, with real sockets.
+
+mod control;
+mod tunnels;
