@@ -152,3 +152,35 @@ async fn without_the_database_a_change_takes_effect_but_is_not_acknowledged() {
     ctl(&cluster, "postgres disconnect --yes");
     create_org(&client, "disconnected").await;
 }
+
+#[tokio::test]
+async fn without_the_database_a_revocation_takes_effect_but_is_not_acknowledged() {
+    let Some(mut postgres) = start_postgres() else { return };
+    let (cluster, _) = start_first_node(1).await;
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    apply(&client, "acme", json!({})).await;
+    for command in ["user create ann@example.com", "dns record add a.acme.example.com TXT text"] {
+        ctl(&cluster, command);
+    }
+    connect(&cluster, &postgres, "--synchronous");
+    postgres.kill();
+    for (command, event) in [
+        ("user suspend ann@example.com", "suspended"),
+        // It prints the new secret with one request, and activates it with the next.
+        ("--org acme site secret home --yes", "connectorSecret"),
+    ] {
+        assert!(!ctl(&cluster, "events").contains(event), "{event}");
+        let output = hosts::pangolinctl(&cluster, 0, &command.split(' ').collect::<Vec<_>>());
+        assert!(!output.success && output.stderr.contains("Postgres has not confirmed it"), "{output:?}");
+        assert!(!output.stderr.contains("might not be active"), "{output:?}");
+        let events = ctl(&cluster, "events");
+        assert!(events.contains(event), "{command}: {events}");
+    }
+    let domains: Value = client.get("/org/acme/domains").await.expect("the domains");
+    let path = format!("/domain/{}", domains["domains"][0]["domainId"]);
+    // This client does not repeat the request.
+    let client = cluster.nodes[0].client();
+    let failure =
+        client.send_within(Method::DELETE, &path, None, Uuid::new_v4(), TIMEOUT).await.expect_err("504");
+    assert!(failure.to_string().contains("Warning: deleted record sets: 1"), "{failure}");
+}

@@ -200,10 +200,11 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 &session.request(PostSiteSecret(id), &inactive, &request, None).await?,
                 None,
             )?;
-            session.send(PostSiteSecret(id), &request).await.map(drop).inspect_err(|_| {
-                print::remark(
-                    "The secret above might not be active: if it is rejected, use the previous one.",
-                );
+            session.send(PostSiteSecret(id), &request).await.map(drop).inspect_err(|failure| {
+                print::remark(match failure.is("postgres_unconfirmed") {
+                    true => "The secret above is active.",
+                    false => "The secret above might not be active: if it is rejected, use the previous one.",
+                });
             })
         }
         Verb::Delete { site, confirmation } => {

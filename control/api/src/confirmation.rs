@@ -22,7 +22,7 @@ pub(crate) async fn wait_for_postgres(app: &App) -> Result<(), ApiFailure> {
     let seconds = CONFIRMATION_TIMEOUT.as_secs();
     let message = format!("the change is in effect, but Postgres has not confirmed it within {seconds} s");
     let failure = ApiFailure::new(Code::NotVisibleYet, message).hint(
-        "The cluster stores it when the database is available again. If it created a secret, create another one. To find the cause, run `pangolinctl postgres status`.",
+        "The cluster stores it when the database is available again. If a new secret was not shown, create another one. To find the cause, run `pangolinctl postgres status`.",
     );
     Err(ApiFailure { reason: Some("postgres_unconfirmed"), ..failure })
 }

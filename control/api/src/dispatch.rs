@@ -75,13 +75,16 @@ async fn call_handler(
     let shown =
         call.object.as_ref().filter(|object| request.method.is_safe() && call.view().can_change(object));
     let tag = shown.and_then(|object| call.state.tag(object));
-    let is_dry_run = call.query_pairs().iter().any(|(name, value)| name == "dryRun" && value == "true");
+    let is_preview = call
+        .query_pairs()
+        .iter()
+        .any(|(name, value)| Some(&**name) == route.preview_parameter && value == "true");
     let mut response = handler(call).await?;
     if request.is_pangolin {
         response.change_data(|data| pangolin::add_fields(app, declaration.name, data));
     }
-    if !request.method.is_safe() && declaration.options.waits_for_postgres && !is_dry_run {
-        wait_for_postgres(app).await?;
+    if !request.method.is_safe() && declaration.options.waits_for_postgres && !is_preview {
+        wait_for_postgres(app).await.map_err(|failure| response.add_warnings_to(failure))?;
     }
     Ok(response.with_tag(tag))
 }

@@ -101,6 +101,15 @@ impl EncodedResponse {
         self.body = envelope.to_string().into();
     }
 
+    /// Adds the warnings to a failure that replaces this response, although the change is in effect.
+    pub(crate) fn add_warnings_to(&self, mut failure: ApiFailure) -> ApiFailure {
+        let envelope = serde_json::from_slice::<Value>(&self.body).unwrap_or_default();
+        for warning in envelope["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            failure.message += &format!(". Warning: {warning}");
+        }
+        failure
+    }
+
     /// Sets the `ETag`.
     pub(crate) fn with_tag(self, tag: Option<Digest>) -> Self {
         Self { tag: tag.or(self.tag), ..self }

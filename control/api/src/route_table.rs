@@ -15,7 +15,7 @@ use http::{HeaderValue, Method, Request, Uri};
 use http_body_util::Empty;
 use pangolin_wire::{
     BASE_PATH, Code, REQUEST_BODY_MAX,
-    endpoints::{Declaration, Endpoint, GetOpenApi},
+    endpoints::{Declaration, Endpoint, GetOpenApi, Query as _},
     limits::Slots,
 };
 use tokio::{runtime::Handle, sync::oneshot};
@@ -52,6 +52,8 @@ pub(crate) enum Handler {
 pub(crate) struct Route {
     pub(crate) declaration: Declaration,
     pub(crate) handler: Handler,
+    /// Its query parameter with which a request changes nothing.
+    pub(crate) preview_parameter: Option<&'static str>,
     shape: Shape,
 }
 
@@ -126,7 +128,10 @@ impl Routes {
     }
 
     fn push<E: Endpoint>(&mut self, handler: Handler) {
-        self.all.push(Arc::new(Route { declaration: E::DECLARATION, handler, shape: Shape::of::<E>() }));
+        let mut parameters = E::Query::describe().into_iter().map(|parameter| parameter.name);
+        let preview_parameter = parameters.find(|name| ["dryRun", "inactive"].contains(name));
+        let (declaration, shape) = (E::DECLARATION, Shape::of::<E>());
+        self.all.push(Arc::new(Route { declaration, handler, preview_parameter, shape }));
     }
 }
 

@@ -35,7 +35,7 @@ endpoints! {
         { permission: Administrator, query: PageQuery, response: 200 DeviceList }
     /// Revoke a device.
     DeleteDevice(device: String) = DELETE "/device/{deviceId}"
-        { permission: Administrator, response: 200 (), waits_for_postgres: false }
+        { permission: Administrator, response: 200 () }
     /// List the authorities of devices that an organisation trusts, and their revoked certificates.
     GetDeviceAuthorities(org: Slug) = GET "/org/{orgId}/device-authorities"
         { permission: Owner, response: 200 DeviceAuthorities }
@@ -44,8 +44,8 @@ endpoints! {
         { permission: Owner, body: SetDeviceAuthorities, response: 200 DeviceAuthorities, recent_sign_in: true }
     /// Stop trusting all authorities of devices.
     DeleteDeviceAuthorities(org: Slug) = DELETE "/org/{orgId}/device-authorities"
-        { permission: Owner, response: 200 DeviceAuthorities, waits_for_postgres: false }
+        { permission: Owner, response: 200 DeviceAuthorities }
     /// Revoke a certificate from one of these authorities, and all others with the same key.
     PutRevokedDevice(org: Slug) = PUT "/org/{orgId}/revoked-device"
-        { permission: Owner, body: RevokeDeviceCertificate, response: 200 DeviceCertificate, waits_for_postgres: false }
+        { permission: Owner, body: RevokeDeviceCertificate, response: 200 DeviceCertificate }
 }

@@ -10,14 +10,14 @@ endpoints! {
     /// All sessions, open connections, personal tokens and API keys of the user end, and so do the links and keys that the
     /// user has created. No credential works until the user is resumed.
     PostUserSuspend(user: UserId) = POST "/user/{userId}/suspend"
-        { permission: Administrator, response: 200 User, waits_for_postgres: false }
+        { permission: Administrator, response: 200 User }
     /// Let a suspended user sign in again.
     PostUserResume(user: UserId) = POST "/user/{userId}/resume"
         { permission: Administrator, response: 200 User, recent_sign_in: true }
     /// Remove a credential of a user.
     /// If people can sign in with it, all sessions of the user end.
     DeleteUserCredential(user: UserId, credential: String) = DELETE "/user/{userId}/credential/{credentialId}"
-        { permission: Administrator, response: 200 (), waits_for_postgres: false, recent_sign_in: true }
+        { permission: Administrator, response: 200 (), recent_sign_in: true }
     /// Create a personal token, with which programs act as the user at applications.
     PutUserToken(user: UserId) = PUT "/user/{userId}/token" {
         permission: Administrator, body: CreatePersonalToken, response: 201 CreatedPersonalToken,
