@@ -6,12 +6,12 @@ mod archive;
 mod events;
 mod writer;
 
-use std::{convert::Infallible, future::pending};
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
-use pangolin_core::Revision;
+use pangolin_core::{ClusterState, Revision};
 use pangolin_raft::Cluster;
 use pangolin_storage::postgres::Postgres;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 pub use archive::read_past;
@@ -19,13 +19,17 @@ use writer::Writer;
 
 use crate::{export::ServiceStatus, keys::Keys};
 
+/// How long a node that is no longer the leader remembers what it has written. A new writer stores a copy of the whole state, and
+/// on a busy host, a leader often misses the responses of a majority for a moment.
+const WRITER_KEPT: Duration = Duration::from_secs(30);
+
 /// The durable data of the cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct DurableData {
     cluster: Cluster,
     postgres: watch::Receiver<Option<Postgres>>,
     status: ServiceStatus,
-    /// The revision that the database has confirmed to this node in its current term.
+    /// The revision that the database has confirmed to this node as the leader.
     stored: watch::Sender<Option<Revision>>,
 }
 
@@ -55,25 +59,47 @@ impl DurableData {
     /// # Errors
     /// None. Failures are tried again.
     pub async fn run(self, keys: Keys, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let (mut terms, mut clients) = (self.cluster.leadership(), self.postgres.clone());
+        let mut clients = self.postgres.clone();
         loop {
-            let (term, postgres) = (*terms.borrow_and_update(), clients.borrow_and_update().clone());
+            let postgres = clients.borrow_and_update().clone();
             let write = async {
-                let Some((term, postgres)) = term.zip(postgres) else { return pending().await };
-                // From then on, the state contains all entries of earlier terms.
-                let mut states = self.cluster.watch();
-                drop(
-                    states.wait_for(|state| state.leadership().is_some_and(|leads| leads.term >= term)).await,
-                );
-                Writer::new(&self, &keys, postgres).run().await
+                let Some(postgres) = postgres else { return pending().await };
+                self.wait_until_leading().await;
+                tokio::select! {
+                    never = Writer::new(&self, &keys, postgres).run() => match never {},
+                    () = self.wait_until_replaced() => {}
+                }
             };
             tokio::select! {
-                never = Box::pin(write) => match never {},
-                Ok(_) = terms.wait_for(|now| *now != term) => {}
+                () = Box::pin(write) => {}
                 Ok(()) = clients.changed() => {}
                 () = shutdown.cancelled() => return Ok(()),
             }
             self.stored.send_replace(None);
         }
+    }
+
+    /// Waits until this node is the leader, and its state contains all entries of earlier terms.
+    async fn wait_until_leading(&self) {
+        let (mut terms, mut states) = (self.cluster.leadership(), self.cluster.watch());
+        loop {
+            let term = *terms.borrow_and_update();
+            let has_begun = |state: &Arc<ClusterState>| {
+                term.zip(state.leadership()).is_some_and(|(term, leads)| leads.term >= term)
+            };
+            tokio::select! {
+                true = async { states.wait_for(has_begun).await.is_ok() } => return,
+                Ok(()) = terms.changed() => {}
+                else => pending().await,
+            }
+        }
+    }
+
+    /// Waits until this node has not been the leader for [`WRITER_KEPT`].
+    async fn wait_until_replaced(&self) {
+        let mut terms = self.cluster.leadership();
+        while terms.wait_for(Option::is_none).await.is_ok()
+            && timeout(WRITER_KEPT, self.wait_until_leading()).await.is_ok()
+        {}
     }
 }

@@ -54,13 +54,13 @@ struct Stored {
     head: Option<Head>,
     /// The state at the head.
     state: Option<Arc<ClusterState>>,
-    /// None: another term has written the data, so the rows must be compared.
+    /// None: another node has written the data, so the rows must be compared.
     backup: Option<LastBackup>,
     /// Whether the table of events is new, so that it needs those before the head too.
     lacks_events: bool,
 }
 
-/// Writes to one database in one term.
+/// Writes to one database. It pauses while this node is not the leader.
 pub(super) struct Writer<'a> {
     data: &'a DurableData,
     keys: &'a Keys,
@@ -89,9 +89,11 @@ impl<'a> Writer<'a> {
 
     /// Writes each new state, until the database contains something else than this node has written.
     async fn follow(&mut self) -> anyhow::Result<()> {
+        self.data.wait_until_leading().await;
         self.resume().await?;
         let (mut states, mut resumed) = (self.data.cluster.watch(), Instant::now());
         loop {
+            self.data.wait_until_leading().await;
             if resumed.elapsed() > MIGRATE_EVERY {
                 self.resume().await?;
                 resumed = Instant::now();

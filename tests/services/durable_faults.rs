@@ -13,6 +13,7 @@ use std::{
 use http::Method;
 use pangolin_chaos::{
     cluster::{Cluster, Options},
+    process::Process,
     rng::SeededRng,
 };
 use pangolin_wire::{Client, ClientError, ClientResponse};
@@ -25,7 +26,7 @@ use super::{
     durable::{apply, connect, start_postgres, wait_for_tables},
     wait_for,
 };
-use crate::hosts::{TIMEOUT, wait_for_leader};
+use crate::hosts::{TIMEOUT, create_org, wait_for_leader};
 
 /// Number of clients that make changes at the same time.
 const CLIENTS: usize = 4;
@@ -249,4 +250,40 @@ async fn tables_and_events_are_complete_after_faults() {
 #[ignore = "takes minutes"]
 async fn tables_and_events_are_complete_after_many_faults() {
     Box::pin(check(5000, 25)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_loss_of_the_leadership_stores_no_new_copy() {
+    let Some(postgres) = start_postgres() else { return };
+    let mut cluster = Cluster::start(Options::for_test().expect("options")).await.expect("a cluster");
+    connect(&cluster, &postgres, "");
+    let mut rounds_with_one_leader = 0;
+    for round in 0..10 {
+        let status = wait_for_leader(&cluster, 0).await;
+        let before = status.leader.clone().expect("a leader");
+        let leader = cluster.position(&status, before.node_id).expect("a node");
+        let client = cluster.nodes[leader].client().with_deadline(TIMEOUT);
+        let count_copies = async |org: String| {
+            create_org(&client, &org).await;
+            wait_for_tables(&client, &postgres).await;
+            postgres.query("SELECT count(*) FROM pangolin_private.backup WHERE is_state")
+        };
+        let copies = count_copies(format!("before-{round}")).await;
+        for signal in [Process::freeze, Process::thaw] {
+            for follower in (0..3).filter(|node| *node != leader) {
+                signal(cluster.nodes[follower].process().expect("it runs"));
+            }
+            sleep(Duration::from_millis(800)).await;
+        }
+        let later = count_copies(format!("after-{round}")).await;
+        // Another leader stores a copy.
+        if wait_for_leader(&cluster, leader).await.leader.is_some_and(|after| after.term == before.term) {
+            assert_eq!(later, copies);
+            rounds_with_one_leader += 1;
+        }
+        if rounds_with_one_leader == 2 {
+            return;
+        }
+    }
+    println!("skipped: this host is so busy that each pause has caused an election");
 }
