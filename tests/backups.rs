@@ -5,12 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pangolin_chaos::https::Https;
 use pangolin_wire::{BackupList, Event, EventPage};
 use tokio::time::sleep;
 
 use crate::hosts::{
     TIMEOUT, back_up, copy, create_org, has_org, pangolinctl, prepare_cluster, restore_on_second_host,
-    start_first_node, wait_for_archive, wait_for_leader, wait_for_org,
+    start_first_node, wait_for, wait_for_archive, wait_for_leader, wait_for_org,
 };
 
 #[tokio::test]
@@ -143,4 +144,40 @@ async fn a_cluster_is_restored_with_a_key_that_is_newer_than_its_last_full_backu
     let backups = cluster.nodes[0].state_dir().join("backups");
     let (is_restored, output) = restore_on_second_host(&mut cluster, &backups, &key).await;
     assert!(is_restored, "{output}");
+}
+
+#[tokio::test]
+async fn an_imported_certificate_returns_with_its_domain() {
+    let (cluster, _) = start_first_node(1).await;
+    let ctl = |line: &str| {
+        let output =
+            pangolinctl(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).ok(line).expect("it succeeds");
+        output.stdout + &output.stderr
+    };
+    let identity = rcgen::generate_simple_self_signed(["shop.acme.test".to_owned()]).expect("a certificate");
+    let [chain, key] = ["chain.pem", "key.pem"].map(|name| cluster.dir().join(name));
+    std::fs::write(&chain, identity.cert.pem()).expect("written");
+    std::fs::write(&key, identity.signing_key.serialize_pem()).expect("written");
+    ctl("org create acme");
+    ctl("domain create acme.test");
+    ctl(&format!("cert import --chain {} --key {}", chain.display(), key.display()));
+    let backup = back_up(&cluster.nodes[0].client().with_deadline(TIMEOUT)).await.revision;
+    let https = Https::trusting(&identity.cert.pem()).expect("a client");
+    for is_undo in [true, false] {
+        let deleted = ctl("domain delete acme.test --yes");
+        let (_, rest) =
+            deleted.split_once("imported certificates: 1. To get them back: pangolinctl ").expect(&deleted);
+        wait_for("its deletion", async || (!ctl("cert list").contains("shop.acme.test")).then_some(())).await;
+        let command = if is_undo {
+            rest.lines().next().expect("a command")
+        } else {
+            &format!("backup restore --at {backup}")
+        };
+        let output = ctl(&format!("{command} --yes"));
+        assert!(output.contains("create the imported certificate for shop.acme.test"), "{output}");
+        wait_for("visitors get it", async || {
+            https.connect(cluster.nodes[0].https(), "shop.acme.test").await.ok()
+        })
+        .await;
+    }
 }

@@ -108,7 +108,7 @@ impl Backups {
         }
     }
 
-    /// Proposes the parts of a change and then the command that applies them. Waits until this node has applied it.
+    /// Proposes the commands of a reversal. Waits until this node has applied them.
     pub(super) async fn propose_all(
         &self,
         bodies: Vec<Body>,
@@ -118,13 +118,15 @@ impl Backups {
         let mut revision = Revision::default();
         for body in bodies {
             let named = match &body {
-                Body::CatalogStaged { catalog, part, .. } => RequestId {
+                Body::CatalogStaged { catalog, part, .. } => Some(RequestId {
                     client: ClientId(part_client(request, *catalog)),
                     serial: u64::from(*part) + 1,
-                },
-                _ => request,
+                }),
+                // A second import of a certificate replaces the first one.
+                Body::Certificates(_) => None,
+                _ => Some(request),
             };
-            let proposal = Proposal { request: Some(named), cause: cause.clone(), fence: Fence::None, body };
+            let proposal = Proposal { request: named, cause: cause.clone(), fence: Fence::None, body };
             revision = self.step(proposal).await?.revision;
         }
         let shown = self.inner.cluster.wait_applied(revision, SHOWN).await;

@@ -38,7 +38,8 @@ pub use next::{Step, Task, account_keys_due, next_wake, renew_at, tasks};
 pub use rate::{Bucket, Rate, Rates};
 pub(crate) use rate::{give_back, take};
 pub use renewal::{
-    certificate_cause, certificates_due, certificates_unneeded, certificates_wanted, is_due, order_cause,
+    certificate_cause, certificates_due, certificates_unneeded, certificates_wanted, imported_without_domain,
+    is_due, order_cause,
 };
 pub use retry::{ASKED_MAX, RETRY_PLAN, retry_at, select};
 pub use status::{CertificateStatus, ExplainedStatus, certificate_status, untrusted};

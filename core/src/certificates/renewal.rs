@@ -73,6 +73,16 @@ pub fn certificates_unneeded(state: &ClusterState, now: Timestamp) -> Vec<Certif
     certificates.chain(renewals.map(|renewal| renewal.id)).collect()
 }
 
+/// Returns the imported certificates of `state` that have none of their names in a domain of `later`.
+pub fn imported_without_domain<'a>(
+    state: &'a ClusterState,
+    later: &'a ClusterState,
+) -> impl Iterator<Item = &'a Certificate> {
+    let imported = state.issuance().sources.iter().filter(|(_, source)| **source == Source::Imported);
+    let imported = imported.filter_map(|(id, _)| state.certificates().get(id));
+    imported.filter(|certificate| certificate.names.iter().all(|name| served_below(later, name).is_none()))
+}
+
 /// Returns the reason why the leader creates a certificate for these names.
 #[must_use]
 pub fn certificate_cause(state: &ClusterState, names: &[HostName], leader: NodeId) -> Cause {

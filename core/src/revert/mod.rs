@@ -2,6 +2,7 @@
 //!
 //! Both work on whole settings. Each field says what a restore does with it, see [`Restore`](crate::model::Restore).
 
+mod certificates;
 mod credentials;
 pub(crate) mod narrow;
 mod offer;
@@ -30,9 +31,9 @@ pub type Reseal<'a> = &'a dyn Fn(&Sealed) -> Option<Sealed>;
 /// A prepared restore or undo.
 #[derive(Clone, Debug)]
 pub struct Reversal {
-    /// The commands to propose, in this order. The last one makes all changes.
+    /// The commands to propose, in this order. One changes all settings, and those after it import certificates again.
     pub bodies: Vec<Body>,
-    /// The state after them.
+    /// The state with these settings.
     pub after: ClusterState,
     /// What changes, one text for each object.
     pub changes: Vec<String>,

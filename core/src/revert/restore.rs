@@ -85,7 +85,7 @@ pub fn restore(
         bodies
     };
     let (changes, withheld) = (report::changes(now, &after), report::withheld(&earlier, then, now, &after));
-    Ok(Reversal { bodies, after, changes, withheld, openings })
+    Ok(Reversal { bodies, after, changes, withheld, openings }.with_certificates(now, then, reseal))
 }
 
 /// Applies the restrictions of a host name to a site's resource that returns to it.
@@ -151,7 +151,7 @@ fn replace_catalog(catalog: &Catalog, from: Revision) -> Result<Vec<Body>, Rever
     Ok(bodies)
 }
 
-fn applied(now: &ClusterState, bodies: &[Body]) -> Result<ClusterState, RevertError> {
+pub(super) fn applied(now: &ClusterState, bodies: &[Body]) -> Result<ClusterState, RevertError> {
     let mut state = now.clone();
     for body in bodies {
         let (cause, body) = (Cause::new(UNLIMITED, ""), body.clone());

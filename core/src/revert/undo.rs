@@ -106,7 +106,8 @@ pub fn undo(
     }
     let (changes, withheld) =
         (report::changes(now, &result), report::withheld(&earlier, before, after, &result));
-    Ok(Reversal { bodies: batch.into_bodies()?, after: result, changes, withheld, openings })
+    let reversal = Reversal { bodies: batch.into_bodies()?, after: result, changes, withheld, openings };
+    Ok(reversal.with_certificates(now, before, reseal))
 }
 
 /// Returns the current settings without the change from `old` to `new`. The error is a field that has a third value now.

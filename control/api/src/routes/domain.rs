@@ -2,6 +2,7 @@
 
 use pangolin_core::{
     ClusterState, DomainId, Object,
+    certificates::imported_without_domain,
     model::{DomainSpec, Key},
     plan::served_below,
     record,
@@ -65,7 +66,7 @@ async fn show(call: CallTo<GetDomain>) -> Reply<GetDomain> {
 async fn remove(call: CallTo<DeleteDomain>) -> Reply<DeleteDomain> {
     let DeleteDomain(id) = call.path();
     let changed = call.delete(Key::Domain(id)).await?;
-    let warning = deleted_record_sets(&call.state, &changed);
+    let warning = deleted_with_it(&call.state, &changed);
     Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")).with_warnings(warning))
 }
 
@@ -78,12 +79,16 @@ fn render(domain: &record::Domain) -> Domain {
     }
 }
 
-/// Warns about record sets that a request has deleted without naming them.
-pub(super) fn deleted_record_sets(before: &ClusterState, changed: &AppliedChange) -> Option<String> {
+/// Warns about record sets and imported certificates that a request has deleted without naming them.
+pub(super) fn deleted_with_it(before: &ClusterState, changed: &AppliedChange) -> Vec<String> {
     let changes = before.spec_changes(&changed.state);
-    let count =
+    let record_sets =
         changes.filter(|change| matches!(change.key, Key::RecordSet(..)) && change.after.is_none()).count();
-    let revision = changed.revision;
-    (count > 0)
-        .then(|| format!("deleted record sets: {count}. To get them back: pangolinctl undo {revision}"))
+    let unused = |state| imported_without_domain(before, state).count();
+    let certificates = unused(&changed.state).saturating_sub(unused(before));
+    let deleted = [("record sets", record_sets), ("imported certificates", certificates)];
+    let warning = |(what, count)| {
+        format!("deleted {what}: {count}. To get them back: pangolinctl undo {}", changed.revision)
+    };
+    deleted.into_iter().filter(|(_, count)| *count > 0).map(warning).collect()
 }

@@ -16,7 +16,7 @@ use crate::{
     call_to::{CallTo, Reply},
     failure::{ApiFailure, CHANGED},
     response::ApiResponse,
-    routes::domain::deleted_record_sets,
+    routes::domain::deleted_with_it,
     settings::without_blocking,
     zones::ZoneRecords,
 };
@@ -57,8 +57,8 @@ pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport
         _ => format!("{record_sets} record sets imported into {zone}"),
     };
     let imported = ImportedRecords { record_sets, skipped, warnings };
-    let warning = deleted_record_sets(&call.state, &changed);
-    Ok(ApiResponse::new(changed.revision, message, imported).with_warnings(warning.filter(|_| replace)))
+    let deleted = if replace { deleted_with_it(&call.state, &changed) } else { Vec::new() };
+    Ok(ApiResponse::new(changed.revision, message, imported).with_warnings(deleted))
 }
 
 /// Keeps the form of existing values, so that an import does not add them again.

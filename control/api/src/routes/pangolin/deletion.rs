@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pangolin_core::{ClusterState, model::Key};
 use pangolin_wire::endpoints::Parameter;
 
-use crate::{call::Call, failure::ApiFailure, response::ApiResponse, routes::domain::deleted_record_sets};
+use crate::{call::Call, failure::ApiFailure, response::ApiResponse, routes::domain::deleted_with_it};
 
 /// Deletes an organisation or a site.
 pub(crate) async fn delete(call: &Call, key: Key) -> Result<ApiResponse<()>, ApiFailure> {
@@ -24,7 +24,7 @@ pub(crate) async fn delete(call: &Call, key: Key) -> Result<ApiResponse<()>, Api
         with_resources = <bool as Parameter>::parse(&name, &text)?;
     }
     let changed = call.delete_with(&key, |state| dependents(state, &key, with_resources)).await?;
-    let warnings = deleted_record_sets(&call.state, &changed);
+    let warnings = deleted_with_it(&call.state, &changed);
     Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warnings))
 }
 
