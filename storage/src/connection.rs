@@ -1,6 +1,9 @@
 //! What the connections to Postgres and Valkey have in common: passwords, trusted authorities, and results of tests.
 
-use std::{os::unix::fs::MetadataExt as _, path::PathBuf};
+use std::{
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+};
 
 use pangolin_core::{
     certificates::pem,
@@ -54,6 +57,19 @@ impl Credentials {
                 let system = bundle.and_then(|bundle| pem::certificates(&bundle).ok()).unwrap_or_default();
                 Ok(roots.iter().map(|root| root.0.clone()).chain(system).collect())
             }
+        }
+    }
+
+    /// Returns those of them that the operator has provided.
+    pub(crate) fn own_authorities(&self) -> Result<Vec<Vec<u8>>, String> {
+        match self {
+            Self::Files { authorities, .. }
+                if SYSTEM_CA_FILES.iter().any(|file| authorities == Path::new(file)) =>
+            {
+                Ok(Vec::new())
+            }
+            Self::Files { .. } => self.authorities(),
+            Self::Stored { roots, .. } => Ok(roots.iter().map(|root| root.0.clone()).collect()),
         }
     }
 

@@ -164,20 +164,8 @@ impl Valkey {
         if reason.contains("NOAUTH") {
             return Err(TestFailure::without_password());
         }
-        if reason.contains("timed out") {
-            let remedy = "Check the address and the firewall. A server without TLS needs valkey:// instead of valkeys://.";
-            return Err(TestFailure::new(reason).remedy(remedy));
-        }
-        if !["uthentication failed", "WRONGPASS", "permissions", "a subscriber"]
-            .iter()
-            .any(|part| reason.contains(part))
-        {
-            return Err(TestFailure::new(reason));
-        }
-        Err(TestFailure::new(reason).remedy(
-            "Check the user and the password. To create a user, run in Valkey: ACL SETUSER USER on >PASSWORD ~pangolin:* \
-             &pangolin:* +@connection +@pubsub +get +setex +del",
-        ))
+        let remedy = remedy_for(&reason, self.config.has_tls());
+        Err(remedy.into_iter().fold(TestFailure::new(reason), TestFailure::remedy))
     }
 
     async fn say(&mut self, what: &redis::Pipeline) -> Result<(), StorageError> {
@@ -222,6 +210,30 @@ impl Valkey {
             .await
             .map_err(|error| self.wrong(error))
     }
+}
+
+/// Returns what an operator can do about the failure of a test.
+fn remedy_for(reason: &str, has_tls: bool) -> Option<&'static str> {
+    let has = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
+    Some(if has(&["timed out"]) {
+        "Check the address and the firewall. A server without TLS needs valkey:// instead of valkeys://."
+    } else if has(&["uthentication failed", "WRONGPASS", "permissions", "a subscriber"]) {
+        "Check the user and the password. To create a user, run in Valkey: ACL SETUSER USER on >PASSWORD ~pangolin:* \
+         &pangolin:* +@connection +@pubsub +get +setex +del"
+    } else if has(&["CaUsedAsEndEntity"]) {
+        "The server's certificate is marked as an authority. Create one with basicConstraints=CA:FALSE."
+    } else if has(&["unknown command"]) {
+        "This might be the port of Sentinel, which is not supported. Use the address of the primary server."
+    } else if has_tls && has(&["CertificateRequired", "HandshakeFailure"]) {
+        "Nodes have no client certificate. Set tls-auth-clients to no or optional, and use a password."
+    } else if has(&["reset", "closed", "end of file", "roken pipe"]) {
+        match has_tls {
+            true => "If the server needs client certificates, set tls-auth-clients to no or optional.",
+            false => "If this port uses TLS, use valkeys:// instead of valkey://.",
+        }
+    } else {
+        return None;
+    })
 }
 
 /// The messages of a channel.

@@ -23,11 +23,11 @@ const PASSWORD: &str = "not a secret at all";
 /// User of the Postgres process if the test runs as root, which Postgres does not allow.
 const POSTGRES_USER: &str = "postgres";
 
-fn free_port() -> SocketAddr {
+pub(super) fn free_port() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port")
 }
 
-fn wait_until_listening(at: SocketAddr, process: &mut Process) {
+pub(super) fn wait_until_listening(at: SocketAddr, process: &mut Process) {
     let end = Instant::now() + TIMEOUT;
     while TcpStream::connect(at).is_err() {
         assert!(process.exit_status().is_none() && Instant::now() < end, "{}", process.tail());
@@ -107,6 +107,14 @@ impl Postgres {
     /// Kills the server with `kill -9`, which breaks its connections and closes its port.
     pub(crate) fn kill(&mut self) {
         self.process.take().expect("it runs").kill();
+    }
+
+    /// Restarts the server with another certificate.
+    pub(crate) fn use_certificate(&mut self, certificate: &rcgen::Certificate, key: &rcgen::KeyPair) {
+        self.process.take().expect("it runs").terminate(TIMEOUT).expect("a clean shutdown");
+        std::fs::write(self.file("ca.pem"), certificate.pem()).expect("written");
+        std::fs::write(self.file("key.pem"), key.serialize_pem()).expect("written");
+        self.run();
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
@@ -190,7 +198,7 @@ impl Pooler {
 /// A Valkey server, or Redis if Valkey is not installed.
 pub(crate) struct Valkey {
     pub(crate) address: SocketAddr,
-    in_cluster_mode: bool,
+    options: Vec<String>,
     dir: TempDir,
     process: Option<Process>,
 }
@@ -198,15 +206,16 @@ pub(crate) struct Valkey {
 impl Valkey {
     /// Returns `None` if the program is not installed.
     pub(crate) fn start() -> Option<Self> {
-        Self::start_in(false)
+        Self::start_with(&[])
     }
 
     /// Starts a server in cluster mode. No node of its cluster serves any key yet.
     pub(crate) fn start_in_cluster_mode() -> Option<Self> {
-        Self::start_in(true)
+        Self::start_with(&["--cluster-enabled", "yes", "--cluster-port", &free_port().port().to_string()])
     }
 
-    fn start_in(in_cluster_mode: bool) -> Option<Self> {
+    /// Starts a server with more options.
+    pub(crate) fn start_with(options: &[&str]) -> Option<Self> {
         program(&["valkey-server", "redis-server"])?;
         let dir = tempfile::tempdir().expect("a directory");
         let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
@@ -214,7 +223,8 @@ impl Valkey {
         file("password", PASSWORD);
         file("ca.pem", &identity.cert.pem());
         file("key.pem", &identity.signing_key.serialize_pem());
-        let mut server = Self { address: free_port(), in_cluster_mode, dir, process: None };
+        let options = options.iter().map(|option| (*option).to_owned()).collect();
+        let mut server = Self { address: free_port(), options, dir, process: None };
         server.run();
         Some(server)
     }
@@ -227,9 +237,7 @@ impl Valkey {
         command.args(["--bind", &ip, "--port", "0", "--save", "", "--requirepass", PASSWORD]);
         command.args(["--tls-port", &port, "--tls-auth-clients", "no", "--tls-ca-cert-file", "ca.pem"]);
         command.args(["--tls-cert-file", "ca.pem", "--tls-key-file", "key.pem"]);
-        if self.in_cluster_mode {
-            command.args(["--cluster-enabled", "yes", "--cluster-port", &free_port().port().to_string()]);
-        }
+        command.args(&self.options);
         let mut process = Process::spawn("valkey", command, &self.dir.path().join("log")).expect("it starts");
         wait_until_listening(self.address, &mut process);
         self.process = Some(process);

@@ -10,6 +10,7 @@ mod durable_restore;
 mod lab;
 mod live;
 mod requests;
+mod tls;
 
 use std::{
     net::SocketAddr,

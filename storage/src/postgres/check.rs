@@ -2,7 +2,7 @@
 
 use deadpool_postgres::PoolError;
 use pangolin_core::error_text::error_text;
-use tokio_postgres::error::SqlState;
+use tokio_postgres::{config::SslNegotiation, error::SqlState};
 
 use super::Postgres;
 use crate::{StorageError, TestFailure};
@@ -80,6 +80,19 @@ impl Postgres {
             None if text.contains("does not support TLS") => failure.remedy(
                 "Enable ssl in postgresql.conf. In a trusted network, add ?sslmode=disable to the URL.",
             ),
+            None if text.contains("UnsupportedCertVersion") => failure.remedy(
+                "The server's certificate has the obsolete version 1. Issue it again with a subjectAltName.",
+            ),
+            None if text.contains("not valid for name") => failure.remedy(
+                "Use a host name of the server's certificate. Or provide the certificate of its authority, and add \
+                 ?sslmode=verify-ca to the URL.",
+            ),
+            None if text.contains("CaUsedAsEndEntity") || text.contains("UnknownIssuer") => failure.remedy(
+                "Provide the certificate of its authority, or the server's own certificate if it is self-signed.",
+            ),
+            None if self.config.server.get_ssl_negotiation() == SslNegotiation::Direct && text.contains("TLS") => {
+                failure.remedy("Direct TLS needs Postgres 17 or later. Remove sslnegotiation from the URL.")
+            }
             Some(_) if text.contains("pg_hba.conf") => {
                 failure.remedy("Allow the address of each node in pg_hba.conf, and reload Postgres.")
             }

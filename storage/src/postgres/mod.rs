@@ -17,16 +17,15 @@ mod requests;
 mod rows;
 mod settings;
 mod table;
+mod tls;
 mod usage;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use deadpool_postgres::{Manager, Object, Pool, PoolError};
 use pangolin_core::{error_text::error_text, model::PostgresSpec};
-use pangolin_http::tls::config_with_roots;
-use rustls::{RootCertStore, pki_types::CertificateDer};
 use tokio::{runtime::Handle, sync::Mutex, time::timeout};
-use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, SslNegotiation, TargetSessionAttrs};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 pub use copies::PostgresCopies;
@@ -37,6 +36,7 @@ pub use requests::request_row;
 pub use rows::RowChanges;
 pub use usage::{HoursInMemory, usage_row};
 
+use self::tls::TlsOptions;
 use crate::{StorageError, connection::Credentials};
 
 /// One connection each for the tables, the journal, copies of backups, requests and their cleanup, and three for queries.
@@ -65,12 +65,13 @@ pub struct PostgresConfig {
     server: tokio_postgres::Config,
     url: String,
     credentials: Credentials,
+    tls: TlsOptions,
 }
 
 impl PostgresConfig {
     /// Parses a connection string of libpq (`postgres://USER@HOST/DATABASE`). Connections over a network use TLS unless
-    /// it contains `sslmode=disable`. They always verify the server's certificate and host name with the CA
-    /// certificates in `authorities` (PEM).
+    /// it contains `sslmode=disable`. They always verify the server's certificate with the certificates in
+    /// `authorities` (PEM).
     ///
     /// # Errors
     /// The connection string can't be used. The message says why.
@@ -103,10 +104,7 @@ impl PostgresConfig {
     }
 
     fn parse(typed: &str, credentials: Credentials) -> Result<Self, String> {
-        // Certificates are always verified, so these modes are the same.
-        let url = typed
-            .replace("sslmode=verify-full", "sslmode=require")
-            .replace("sslmode=verify-ca", "sslmode=require");
+        let (tls, url) = TlsOptions::take(typed)?;
         let mut server: tokio_postgres::Config = url.parse().map_err(|error| error_text(&error))?;
         if server.get_password().is_some() {
             return Err(credentials.password_in_url("postgres"));
@@ -114,11 +112,15 @@ impl PostgresConfig {
         if server.get_hosts().is_empty() && server.get_hostaddrs().is_empty() {
             return Err("it has no host".to_owned());
         }
+        let needs_tls = tls.is_required || server.get_ssl_negotiation() == SslNegotiation::Direct;
+        if needs_tls && server.get_ssl_mode() == SslMode::Disable {
+            return Err("it has sslmode=disable, and an option that needs TLS: remove one of them".to_owned());
+        }
         // The default `prefer` would accept connections without TLS.
         if server.get_ssl_mode() == SslMode::Prefer {
             let local = server.get_hosts().iter().all(is_local)
                 && server.get_hostaddrs().iter().all(std::net::IpAddr::is_loopback);
-            server.ssl_mode(if local { SslMode::Disable } else { SslMode::Require });
+            server.ssl_mode(if local && !needs_tls { SslMode::Disable } else { SslMode::Require });
         }
         if !url.contains("keepalives_idle") {
             server.keepalives_idle(KEEPALIVE);
@@ -130,7 +132,7 @@ impl PostgresConfig {
             .application_name("pangolind")
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_user_timeout(UNCONFIRMED_MAX);
-        Ok(Self { server, url: typed.to_owned(), credentials })
+        Ok(Self { server, url: typed.to_owned(), credentials, tls })
     }
 }
 
@@ -241,12 +243,7 @@ impl Postgres {
         if let Some(password) = credentials.password()? {
             server.password(password);
         }
-        let mut roots = RootCertStore::empty();
-        if server.get_ssl_mode() != SslMode::Disable {
-            let found = credentials.authorities().map_err(|error| self.wrong(error))?;
-            roots.add_parsable_certificates(found.into_iter().map(CertificateDer::from));
-        }
-        let tls = config_with_roots(roots).map_err(|error| self.wrong(error.to_string()))?;
+        let tls = tls::client_config(&self.config).map_err(|error| self.wrong(error))?;
         Pool::builder(Manager::new(server, MakeRustlsConnect::new(tls)))
             .max_size(CONNECTIONS)
             .build()
@@ -299,6 +296,9 @@ mod tests {
             ("postgres://pangolin@192.0.2.1,127.0.0.1/pangolin", SslMode::Require),
             ("postgres://pangolin@db.example.com/pangolin?sslmode=disable", SslMode::Disable),
             ("postgres://pangolin@db.example.com/pangolin?sslmode=verify-full", SslMode::Require),
+            ("postgres://pangolin@127.0.0.1/pangolin?sslmode=verify-ca", SslMode::Require),
+            ("postgres://pangolin@127.0.0.1/pangolin?sslrootcert=system", SslMode::Require),
+            ("postgres://pangolin@127.0.0.1/pangolin?sslnegotiation=direct", SslMode::Require),
             ("host=127.0.0.1 sslmode = require", SslMode::Require),
             ("host=localhost hostaddr=192.0.2.1", SslMode::Require),
             ("postgres://pangolin@127.0.0.1/pangolin", SslMode::Disable),
@@ -314,6 +314,8 @@ mod tests {
             ("postgres://pangolin:secret@db/pangolin", "password_file"),
             ("postgres:///pangolin", "no host"),
             ("postgres://db/pangolin?colour=red", "colour"),
+            ("postgres://db/pangolin?sslrootcert=/ca.pem", "--roots"),
+            ("postgres://db/pangolin?sslrootcert=system&sslmode=disable", "needs TLS"),
         ] {
             let error = config(url).expect_err("refused");
             assert!(error.contains(reason) && !error.contains("secret"), "{url}: {error}");

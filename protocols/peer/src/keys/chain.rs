@@ -109,6 +109,16 @@ pub fn inspect_certificate(der: &[u8]) -> Result<Inspected, IdentityError> {
     })
 }
 
+/// Returns whether a certificate has this common name, and no alternative names. libpq accepts it for this host.
+#[must_use]
+pub fn has_only_common_name(der: &[u8], host: &str) -> bool {
+    x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
+        let common_name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+        matches!(certificate.subject_alternative_name(), Ok(None))
+            && common_name.is_some_and(|name| name.eq_ignore_ascii_case(host))
+    })
+}
+
 fn names_of(certificate: &X509Certificate<'_>) -> Result<Vec<HostName>, IdentityError> {
     let bad = |reason: String| IdentityError::Certificate(reason);
     let extension = certificate.subject_alternative_name();
