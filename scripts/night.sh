@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests that take too long for each change, one after the other, and continues after a failure: 2,000 seeds of the
 # simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night",
-# "problems" and "data" (root), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, the dashboard in every
+# "problems" and "data" (root; with Postgres 15 and 18), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, the dashboard in every
 # view, WireGuard in Debian's kernel under QEMU, and the installation of the release packages, archives and containers (root).
 # It also runs the benchmarks (root). This takes several hours on two cores.
 #
@@ -76,6 +76,22 @@ long_tests() {
     PANGOLIN_RELEASE="$third" cargo test --locked --workspace --test black_box -- --ignored mixed_versions:: releases::
 }
 
+# with_postgres VERSION COMMAND...: runs it with Debian's package of this version, or else with that of conda-forge.
+with_postgres() {
+    # The user postgres must be able to read it.
+    local prefix="/var/tmp/pangolin-postgres-$1"
+    if [[ -x /usr/lib/postgresql/$1/bin/postgres ]]; then
+        prefix="/usr/lib/postgresql/$1"
+    elif ! command -v micromamba > /dev/null; then
+        echo "skipped: Postgres $1 needs micromamba"
+        return
+    elif [[ ! -O $prefix || ! -x $prefix/bin/postgres ]]; then
+        rm -rf "$prefix"
+        micromamba create -q -y -p "$prefix" -c conda-forge "postgresql=$1" || return
+    fi
+    PATH="$prefix/bin:$PATH" "${@:2}"
+}
+
 if wanted simulator; then part simulator "$chaos" sim --json --seeds "$seeds"; fi
 if wanted tests; then part tests long_tests; fi
 if wanted planted-bugs; then part planted-bugs ./scripts/ci/planted-bugs.sh --seeds "$planted"; fi
@@ -96,7 +112,10 @@ if wanted problems; then
 fi
 if wanted data; then
     if [[ $EUID -eq 0 ]]; then
-        part data "$chaos" run --profile data --failovers "$failovers" --out "$out/data"
+        for version in 15 18; do
+            part "data-$version" with_postgres "$version" \
+                "$chaos" run --profile data --failovers "$((failovers / 2))" --out "$out/data-$version"
+        done
         part data-witness "$chaos" run --profile data --witness --failovers "$((failovers / 4))" --out "$out/data-witness"
     else
         skip data "the chaos profile data needs root"

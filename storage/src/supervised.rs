@@ -9,6 +9,21 @@ use tokio_postgres::{NoTls, SimpleQueryMessage};
 /// The values of a row as text. `NULL` is empty.
 pub type Row = Vec<String>;
 
+/// Classes of errors that say nothing about a database: a login trigger that writes on a standby, the rights of the user, a deleted
+/// database, a conflict with the replay, too many connections, and a server that starts or stops.
+const OTHER_CAUSES: [&str; 6] = ["25", "28", "3D", "40", "53", "57"];
+
+/// Why a connection to a database has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The server runs, but can't open this database, for example without its locale.
+    #[error("{0}")]
+    Closed(String),
+    /// Any other reason.
+    #[error("{0}")]
+    Other(String),
+}
+
 /// A connection to Postgres through its Unix socket. It ends when this is dropped.
 pub struct LocalPostgres(tokio_postgres::Client, tokio::task::AbortHandle);
 
@@ -18,12 +33,20 @@ impl LocalPostgres {
     /// # Errors
     /// The message of the server or the system.
     pub async fn connect(socket_dir: &Path, port: u16, user: &str) -> Result<Self, String> {
+        Self::open(socket_dir, port, user, "postgres").await.map_err(|error| error.to_string())
+    }
+
+    /// Like [`Self::connect`], for any database.
+    ///
+    /// # Errors
+    /// The database does not open, or the server does not answer this question.
+    pub async fn open(socket_dir: &Path, port: u16, user: &str, database: &str) -> Result<Self, OpenError> {
         let mut config = tokio_postgres::Config::new();
         config
             .host_path(socket_dir)
             .port(port)
             .user(user)
-            .dbname("postgres")
+            .dbname(database)
             .application_name("pangolin-agent");
         // Settings of the operator or of the database's owner must not affect a superuser's statements.
         config.options(
@@ -31,7 +54,17 @@ impl LocalPostgres {
              -c default_transaction_isolation=read\\ committed -c statement_timeout=0 -c idle_session_timeout=0 \
              -c standard_conforming_strings=on -c log_statement=none -c log_min_duration_statement=-1",
         );
-        let (client, connection) = config.connect(NoTls).await.map_err(|error| error_text(&error))?;
+        let (client, connection) =
+            config.connect(NoTls).await.map_err(|error| match error.as_db_error() {
+                Some(refusal)
+                    if !OTHER_CAUSES.iter().any(|class| refusal.code().code().starts_with(class)) =>
+                {
+                    let detail =
+                        refusal.detail().map(|detail| format!(" ({})", detail.trim_end_matches('.')));
+                    OpenError::Closed(refusal.message().to_owned() + &detail.unwrap_or_default())
+                }
+                _ => OpenError::Other(error_text(&error)),
+            })?;
         Ok(Self(client, tokio::spawn(connection).abort_handle()))
     }
 

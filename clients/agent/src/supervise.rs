@@ -29,6 +29,10 @@ pub(crate) trait Driver: Send {
     /// Returns the state of the server, and why it does not work. `record` is the stored one, if the host is supervised.
     fn observe(&mut self, record: Option<&Database>)
     -> impl Future<Output = (Server, Option<String>)> + Send;
+    /// Returns the newest timeline of the data. Valkey has none, and detects other data itself.
+    fn timeline(&self) -> Option<u32> {
+        None
+    }
     /// Returns when the server accepts no writes.
     fn fence(&mut self) -> impl Future<Output = anyhow::Result<()>> + Send;
     fn promote(&mut self) -> impl Future<Output = anyhow::Result<()>> + Send;
@@ -59,7 +63,18 @@ pub(crate) async fn run(host: Arc<Host>, mut driver: impl Driver) {
         let mut fault = None;
         if let Some((server, reason)) = unless_fenced(&host, driver.observe(stored.as_ref())).await {
             fault = reason;
-            host.update(|state| state.agent.observe(server, files::now()));
+            let timeline = driver.timeline();
+            let is_foreign = host.update(|state| {
+                state.agent.observe(server, files::now());
+                state.report.timeline = timeline;
+                timeline.is_some_and(|timeline| state.agent.observe_timeline(timeline))
+            });
+            if is_foreign {
+                warn!(
+                    timeline,
+                    "the cluster has not promoted this server; its data will be moved aside, and it gets a new copy"
+                );
+            }
         }
         let (step, record) = host.read(|state| (state.agent.step(files::now()), state.agent.record.clone()));
         match step {
@@ -198,11 +213,15 @@ async fn transfer(
     let done = match is_rewind {
         true => driver.rewind(record).await.and_then(|is_rewound| {
             host.save(|saved| {
-                (saved.data, saved.rewound_in) = (if is_rewound { Some(epoch) } else { data }, Some(epoch))
+                (saved.data, saved.rewound_in) = (if is_rewound { Some(epoch) } else { data }, Some(epoch));
+                saved.timeline = driver.timeline();
             })
         }),
         false => driver.copy(record).await.and_then(|()| {
-            host.save(|saved| (saved.data, saved.copies, saved.rewound_in) = (Some(epoch), copies, None))
+            host.save(|saved| {
+                (saved.data, saved.copies, saved.rewound_in) = (Some(epoch), copies, None);
+                saved.timeline = driver.timeline();
+            })
         }),
     };
     host.update(|state| {

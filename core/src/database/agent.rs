@@ -3,6 +3,7 @@
 //! Times are those of a clock of the host that also runs while it is suspended.
 
 mod step;
+mod timeline;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,8 @@ pub struct Saved {
     pub copies: u32,
     /// The data was rewound in this epoch, and the server has not received anything since then.
     pub rewound_in: Option<u64>,
+    /// The newest timeline that the data has from a primary of the cluster.
+    pub timeline: Option<u32>,
 }
 
 impl Saved {
@@ -90,6 +93,7 @@ pub struct Agent {
     /// The last report of the primary.
     pub replication: Option<Replication>,
     writable: Writable,
+    timeline: timeline::Evidence,
     resigned: Option<(u64, Resignation)>,
     /// When the server was last able to commit, or became the primary.
     committed_at: Timestamp,
@@ -108,6 +112,7 @@ impl Agent {
             server: Server::Silent,
             replication: None,
             writable: if lease.is_some() { Writable::Possibly } else { Writable::Unknown },
+            timeline: timeline::Evidence::default(),
             resigned: None,
             committed_at: now,
         }
@@ -175,10 +180,12 @@ impl Agent {
     /// Notes that the server is not writable, and starts as a standby.
     pub fn stopped(&mut self) {
         (self.lease, self.writable, self.server) = (None, Writable::No, Server::Silent);
+        self.timeline.accepted = None;
     }
 
     /// Notes that the replication stream is closed. Earlier observations don't show the final position.
     pub fn detached(&mut self) {
+        self.timeline.was_attached |= self.attached.is_some();
         (self.attached, self.server) = (None, Server::Silent);
     }
 
@@ -242,7 +249,7 @@ impl Agent {
         Claims {
             adopted,
             stored: stored.version,
-            data: self.saved.data,
+            data: self.data(),
             copies: self.saved.copies,
             writable: (is_writable && self.saved.data == Some(epoch)).then_some(epoch),
             resigned: self.resigned.filter(|(resigned, _)| *resigned == epoch).or(hangs),

@@ -3,7 +3,9 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use super::{
-    Database, Kind, Reports, position_text,
+    Database, Kind, Reports,
+    fitness::unfit,
+    position_text,
     report::{VALKEY_EMPTY, VALKEY_UNKNOWN},
 };
 use crate::NodeId;
@@ -46,8 +48,15 @@ pub(super) fn has_lost_data(record: &Database, position: Option<u64>) -> bool {
         && position.is_some_and(|now| now <= VALKEY_UNKNOWN && now < chosen)
 }
 
-/// Returns the nodes that can be promoted without an operator, the best one first. For Postgres, each has every
-/// acknowledged commit.
+/// Returns the nodes that can be promoted without an operator, the best one first.
+#[must_use]
+pub fn promotable(kind: Kind, record: &Database, reports: &Reports) -> Vec<Detached> {
+    let mut nodes = eligible(kind, record, &detached(record, reports));
+    nodes.retain(|it| unfit(record, reports, it.node).is_none());
+    nodes
+}
+
+/// Returns the nodes with the newest data, the best one first. For Postgres, each has every acknowledged commit.
 #[must_use]
 pub fn eligible(kind: Kind, record: &Database, detached: &[Detached]) -> Vec<Detached> {
     let Some(start) = record.start() else { return Vec::new() };
@@ -109,9 +118,13 @@ pub fn eligible(kind: Kind, record: &Database, detached: &[Detached]) -> Vec<Det
 pub fn obstacle(kind: Kind, record: &Database, reports: &Reports) -> Option<String> {
     let (detached, primary) = (detached(record, reports), record.name(record.primary));
     if !matches!(record.phase, super::Phase::Detaching { .. })
-        || !eligible(kind, record, &detached).is_empty()
+        || !promotable(kind, record, reports).is_empty()
     {
         return None;
+    }
+    if let Some(newest) = eligible(kind, record, &detached).first() {
+        let reason = unfit(record, reports, newest.node)?;
+        return Some(format!("{} has the newest data, but {reason}", record.name(newest.node)));
     }
     let missing = missing_candidates(record, &detached);
     Some(match record.start() {
@@ -151,6 +164,9 @@ pub fn possible_loss(kind: Kind, record: &Database, reports: &Reports, to: NodeI
     }
     if !unknown.is_empty() {
         text += &format!(" There might be newer data on {}.", record.names(&unknown));
+    }
+    if let Some(reason) = unfit(record, reports, to) {
+        text += &format!(" {name} might not be able to serve, because {reason}.");
     }
     text += " The other nodes move their data aside, and get a new copy.";
     if record.pause != super::Pause::No {

@@ -3,7 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Database, Durability, Kind, Pause};
+use super::{
+    Database, Durability, Kind, Pause, Reports,
+    fitness::{Unfit, unfit},
+};
 use crate::NodeId;
 
 /// The effect of a loss on a database.
@@ -29,16 +32,21 @@ pub struct DatabaseForecast {
     pub summary: String,
 }
 
-/// Returns what happens if only the nodes for which `runs` is true are left.
+/// Returns what happens if only the nodes for which `runs` is true are left. Without `reports`, all candidates count as fit.
 #[must_use]
 pub fn forecast(
     kind: Kind,
     record: &Database,
+    reports: Option<&Reports>,
     runs: impl Fn(NodeId) -> bool,
     has_quorum: bool,
 ) -> DatabaseForecast {
     let (primary, is_paused) = (record.name(record.primary), record.pause != Pause::No);
-    let (left, lost): (Vec<NodeId>, Vec<NodeId>) = record.candidates.iter().partition(|node| runs(**node));
+    // A replay only delays the failover.
+    let is_fit =
+        |node| matches!(reports.and_then(|all| unfit(record, all, node)), None | Some(Unfit::Replaying(_)));
+    let (left, lost): (Vec<NodeId>, Vec<NodeId>) =
+        record.candidates.iter().partition(|node| runs(**node) && is_fit(**node));
     let read_only = |reason: &str| (DatabaseEffect::ReadOnly, format!("{kind} becomes read-only: {reason}"));
     let (effect, summary) = if !has_quorum && !is_paused {
         read_only("no majority of the voters can renew the lease of a primary")

@@ -8,6 +8,7 @@ use super::{
     Contact, Database, Durability, EpochStart, Hosts, Kind, Member, Pause, Phase, Reports,
     check::{check, compare},
     choice,
+    fitness::{Unfit, unfit},
     report::Server,
 };
 use crate::{NodeId, Timestamp, record::AdminState};
@@ -213,7 +214,8 @@ pub fn ready_standbys(record: &Database, reports: &Reports) -> Result<Vec<NodeId
     if let Some(node) = record.candidates.iter().find(|node| !is_ready(node)) {
         return Err(format!("{} does not follow the primary at the moment", record.name(*node)));
     }
-    let mut ready: Vec<NodeId> = record.standbys().filter(is_ready).collect();
+    let mut ready: Vec<NodeId> =
+        record.standbys().filter(|node| is_ready(node) && unfit(record, reports, *node).is_none()).collect();
     ready.sort_by_key(|node| (!record.candidates.contains(node), std::cmp::Reverse(streams.get(node))));
     Ok(ready)
 }
@@ -229,12 +231,16 @@ fn switchover_target(record: &Database, to: Option<NodeId>, context: &Context<'_
         |node: &NodeId| context.hosts.get(node).is_some_and(|host| host.admin == AdminState::Active);
     match to {
         Some(to) if !ready.contains(&to) => {
-            Err(refusal(format!("{} is not a standby that follows", name(to, context))))
+            Err(refusal(match unfit(record, context.reports, to).filter(|_| record.has_server(to)) {
+                Some(reason) => format!("{} can't be promoted, because {reason}", name(to, context)),
+                None => format!("{} is not a standby that follows", name(to, context)),
+            }))
         }
         Some(to) if !is_active(&to) => {
             Err(format!("{} is drained: return it to service first", name(to, context)))
         }
         Some(to) => Ok(to),
+        None if ready.is_empty() => Err(refusal("no standby can be promoted".to_owned())),
         None => {
             ready.into_iter().find(is_active).ok_or_else(|| "all standbys are on drained nodes".to_owned())
         }
@@ -277,12 +283,16 @@ pub fn is_failover_safe(kind: Kind, record: &Database, reports: &Reports, to: No
     let has_end = record.pause == Pause::No || reports.contains_key(&record.primary);
     has_end
         && match record.phase {
-            Phase::Detaching { .. } => choice::eligible(kind, record, &choice::detached(record, reports))
-                .iter()
-                .any(|it| it.node == to),
+            Phase::Detaching { .. } => {
+                choice::promotable(kind, record, reports).iter().any(|it| it.node == to)
+            }
             // Its replicas might lack the last writes.
             _ if kind == Kind::Valkey => false,
-            _ => !record.candidates.is_empty() && record.candidates.iter().all(is_running),
+            _ => {
+                !record.candidates.is_empty()
+                    && record.candidates.iter().all(is_running)
+                    && !unfit(record, reports, to).is_some_and(Unfit::is_lasting)
+            }
         }
 }
 

@@ -95,12 +95,16 @@ pub struct DatabaseMember {
     pub streaming: bool,
     /// How far it is behind the primary; none = it is not streaming.
     pub lag_bytes: Option<u64>,
+    /// How much of the received data it has not replayed yet; none = this is unknown.
+    pub replay_lag_bytes: Option<u64>,
     /// The WAL that the primary keeps for its slot; none = it has no working slot.
     pub slot_bytes: Option<u64>,
     /// Whether its slot no longer keeps the WAL.
     pub slot_is_lost: bool,
     /// Whether an automatic failover can choose it.
     pub can_be_promoted: bool,
+    /// Why this standby could not serve as the primary now.
+    pub unfit: Option<String>,
     /// Whether a switchover to it can start now.
     pub can_take_over: bool,
     /// Whether it still needs a copy of the primary's data.
@@ -225,6 +229,14 @@ impl DatabaseStatus {
 }
 
 impl DatabaseMember {
+    /// Describes how far it is behind. `None` if it is not streaming.
+    #[must_use]
+    pub fn lag_text(&self) -> Option<String> {
+        let replay = self.replay_lag_bytes.filter(|bytes| *bytes > 0);
+        let replay = replay.map(|bytes| format!(", {} to replay", size_text(bytes))).unwrap_or_default();
+        Some(size_text(self.lag_bytes?) + &replay)
+    }
+
     /// Describes its replication slot. `None` if it has none.
     #[must_use]
     pub fn slot_text(&self) -> Option<String> {

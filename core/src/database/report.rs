@@ -78,6 +78,12 @@ pub struct Report {
     pub kept: Vec<String>,
     /// Time of the last commit that a standby has replayed, as Postgres shows it.
     pub last_commit: Option<String>,
+    /// The newest timeline that Postgres knows. Agents before version 0.5 report neither this nor the next two fields.
+    pub timeline: Option<u32>,
+    /// The position up to which a standby has replayed its data.
+    pub replayed: Option<u64>,
+    /// The databases that refuse connections, with the reasons. `None`: the agent has not tried them.
+    pub closed: Option<BTreeMap<String, String>>,
 }
 
 /// The statements of an agent on which failovers depend. Each epoch in them is one of the record `adopted`.
@@ -175,6 +181,8 @@ pub struct Replication {
     pub epoch: u64,
     /// The end of the primary's data.
     pub position: u64,
+    /// Its [`Report::timeline`].
+    pub timeline: Option<u32>,
     /// The oldest position that it can still send.
     pub oldest: u64,
     /// The position on the disk of each standby that is streaming.
@@ -207,6 +215,12 @@ impl Report {
     /// Returns all findings about the agent and its server.
     pub fn all_findings(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().chain(self.facts.iter().flat_map(|facts| &facts.findings))
+    }
+
+    /// Returns how many bytes a standby has received, but not replayed.
+    #[must_use]
+    pub fn replay_lag(&self) -> Option<u64> {
+        Some(self.position()?.saturating_sub(self.replayed?))
     }
 
     /// Returns the end of the data of a standby.

@@ -6,7 +6,10 @@ use std::{
 };
 
 use super::{
-    Contact, Database, Durability, Hosts, Kind, Member, Reports, check::compare, report::Replication,
+    Contact, Database, Durability, Hosts, Kind, Member, Reports,
+    check::compare,
+    fitness::{Unfit, unfit},
+    report::Replication,
 };
 use crate::{NodeId, Timestamp, record::AdminState};
 
@@ -69,6 +72,7 @@ impl Progress {
                 && reports
                     .get(node)
                     .is_none_or(|it| is_copied(it) && it.all_findings().all(|it| !it.is_blocking))
+                && !unfit(record, reports, *node).is_some_and(Unfit::is_lasting)
                 && self.0.get(node).is_some_and(|stream| at.since(stream.moved) < record.lease_share(50))
         };
         let has_caught_up = |node: &NodeId| {

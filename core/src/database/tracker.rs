@@ -204,6 +204,11 @@ impl Tracker {
                 {
                     format!("{kind} on {primary} has restarted, and lost its data")
                 }
+                None if record.phase == Phase::Promoting
+                    && claims.is_some_and(|it| it.stored >= record.version && it.data.is_none()) =>
+                {
+                    format!("the data on {primary} has changed since its answer")
+                }
                 None if record.phase != Phase::Serving && waited >= STEP_MAX => {
                     format!("{kind} on {primary} has not changed its role within {} s", STEP_MAX.as_secs())
                 }
@@ -227,7 +232,7 @@ impl Tracker {
             return None;
         }
         let detached = choice::detached(record, reports);
-        let eligible = choice::eligible(self.kind, record, &detached);
+        let eligible = choice::promotable(self.kind, record, reports);
         let preferred = |among: &[Detached]| among.iter().copied().find(|it| Some(it.node) == to);
         let is_pending = |node: &NodeId| detached.iter().all(|it| it.node != *node);
         let is_awaited = match self.kind {

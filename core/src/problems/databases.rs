@@ -6,7 +6,9 @@ use super::{ClusterProblem, ProblemKind, Situation, Texts, tracker::START_DELAY}
 use crate::{
     Timestamp,
     database::{
-        Database, Kind, hosts,
+        Database, Kind,
+        fitness::{Unfit, unfit},
+        hosts,
         overview::{DatabaseMember, DatabaseRole, DatabaseStatus},
         size_text,
     },
@@ -61,7 +63,11 @@ fn of_database(situation: &Situation, kind: Kind, record: &Database) -> Vec<Clus
     }
     // A node that is down has its own problem.
     for member in status.members.iter().filter(|it| reports.is_some() && situation.responds(it.node_id)) {
-        let texts = of_member(kind, member, status.can_rebuild());
+        let unfit = reports
+            .filter(|_| member.role == DatabaseRole::Standby)
+            .and_then(|all| unfit(record, all, member.node_id));
+        let texts = unfit.and_then(|unfit| of_unfit(kind, member, unfit));
+        let texts = texts.or_else(|| of_member(kind, member, status.can_rebuild()));
         found.extend(texts.map(|texts| problem(&member.node_id.to_string(), texts)));
         if let Some(first) = member.findings.iter().min_by_key(|finding| !finding.blocking) {
             let summary = format!("the setup of {kind} on {} needs a change", member.node);
@@ -111,6 +117,19 @@ fn without_primary(kind: Kind, record: &Database, status: &DatabaseStatus) -> Te
             format!("Run `pangolinctl {command} status`, and read the logs of the agents."),
         ),
     }
+}
+
+/// Returns the problem of a standby that can follow the primary, but could not replace it.
+fn of_unfit(kind: Kind, member: &DatabaseMember, unfit: Unfit<'_>) -> Option<Texts> {
+    let name = &member.node;
+    let remedy = match unfit {
+        Unfit::Closed { .. } => {
+            format!("Install the locales and libraries of the primary on {name}, and restart {kind} there.")
+        }
+        Unfit::Replaying(_) => format!("End long queries on {name}, and check its disk."),
+        Unfit::OtherData | Unfit::OtherTimeline | Unfit::NotRunning => return None,
+    };
+    Some((format!("the standby of {kind} on {name} can't be promoted"), unfit.to_string(), remedy))
 }
 
 /// Returns the main problem of a node.

@@ -6,9 +6,12 @@ use pangolin_core::{
         Contact, Database, Durability, EpochStart, Kind, Pause, Phase, Report, Reports,
         agent::last_common_position,
         check::check,
-        choice::{Detached, eligible},
+        choice::{Detached, eligible, obstacle, promotable},
         describe,
+        fitness::unfit,
+        forecast::forecast,
         operation::{Context, Operation, operate},
+        overview::DatabaseStatus,
         report::{Claims, Facts, Replication, Server},
         size_text,
     },
@@ -213,6 +216,72 @@ fn only_nodes_with_the_newest_data_are_eligible() {
             .collect();
         let nodes: Vec<u64> = eligible(kind, record, &detached).iter().map(|it| it.node.0).collect();
         assert_eq!(nodes, expected, "{kind}: {answers:?}");
+    }
+}
+
+#[test]
+fn the_choice_the_status_and_the_forecast_agree_about_an_unfit_standby() {
+    fn report(reports: &mut Reports, node: NodeId) -> &mut Report {
+        reports.get_mut(&node).expect("a report")
+    }
+    /// The database `shop` is closed on these nodes, and open on the others.
+    fn close(reports: &mut Reports, nodes: &[NodeId]) {
+        for (node, report) in reports {
+            let closed = nodes.contains(node).then(|| ("shop".to_owned(), "no locale".to_owned()));
+            report.closed = Some(closed.into_iter().collect());
+        }
+    }
+    const CLOSED: &str = "the database shop does not open there: no locale";
+    let cases: [(Change<Reports>, &str); 10] = [
+        (|_| {}, ""),
+        (|it| report(it, N2).claims.data = None, "it has no copy of the primary's data"),
+        (|it| report(it, N2).timeline = Some(2), ""),
+        (|it| report(it, N2).timeline = Some(3), "its data has another timeline than that of the primary"),
+        (|it| close(it, &[N2]), CLOSED),
+        (|it| close(it, &[N1, N2]), ""),
+        (
+            |it| {
+                close(it, &[N2]);
+                it.remove(&N1);
+            },
+            CLOSED,
+        ),
+        // The other agents have an earlier version.
+        (|it| report(it, N2).closed = Some([("shop".to_owned(), String::new())].into()), ""),
+        (|it| report(it, N2).replayed = Some(900_000_000), ""),
+        (|it| report(it, N2).replayed = Some(0), "it still has to replay 1.0 GB"),
+    ];
+    for (change, expected) in cases {
+        let (mut reports, position) = (following(), 1_000_000_000);
+        let primary = report(&mut reports, N1).replication.as_mut().expect("a primary");
+        (primary.epoch, primary.timeline) = (1, Some(2));
+        for node in [N2, N3] {
+            let report = report(&mut reports, node);
+            report.server = Some(Server::Standby { position: Some(position), is_streaming: true });
+            report.claims.detached = Some((1, position));
+        }
+        change(&mut reports);
+        let (serving, is_fit) = (record(), expected.is_empty());
+        assert_eq!(unfit(&serving, &reports, N2).map(|it| it.to_string()).unwrap_or_default(), expected);
+        let status = DatabaseStatus::new(Kind::Postgres, &serving, &hosts(3), Ok(&reports));
+        assert_eq!(status.members[1].can_be_promoted, is_fit, "{expected}");
+        let switchover = run(Some(&serving), &Operation::Switchover { to: Some(N2), epoch: None }, &reports);
+        assert_eq!(switchover.is_ok(), is_fit && reports.contains_key(&N1), "{expected}");
+        let ending = changed(|it| it.phase = DETACHING);
+        assert_eq!(
+            promotable(Kind::Postgres, &ending, &reports).iter().any(|it| it.node == N2),
+            is_fit,
+            "{expected}"
+        );
+        let forecast = forecast(Kind::Postgres, &serving, Some(&reports), |node| node != N1, true).summary;
+        assert_eq!(
+            forecast.contains("fails over to n2"),
+            is_fit || expected.contains("replay"),
+            "{forecast}"
+        );
+        report(&mut reports, N3).claims.detached = Some((1, position - 1));
+        let obstacle = obstacle(Kind::Postgres, &ending, &reports);
+        assert!(obstacle.is_none() == is_fit, "{expected}: {obstacle:?}");
     }
 }
 

@@ -7,7 +7,8 @@ use pangolin_core::{
 
 use super::{
     host::Outages,
-    world::{Violation, World},
+    server::Process,
+    world::{TICK, Violation, World},
 };
 
 /// How long faults occur.
@@ -33,9 +34,10 @@ enum Fault {
     LeaderChanges,
     QuorumIsLost,
     NetworkIsLossy,
+    PromotionByHand,
 }
 
-const FAULTS: [Fault; 14] = {
+const FAULTS: [Fault; 15] = {
     use Fault::*;
     [
         ServerCrashes,
@@ -52,6 +54,7 @@ const FAULTS: [Fault; 14] = {
         LeaderChanges,
         QuorumIsLost,
         NetworkIsLossy,
+        PromotionByHand,
     ]
 };
 
@@ -128,6 +131,17 @@ impl World {
         self.settle(HEALING_MAX)
     }
 
+    /// Adopts the database, promotes a standby by hand, and then loses the primary.
+    pub(crate) fn run_with_promotion_by_hand(&mut self) -> Result<(), Violation> {
+        self.settle(HEALING_MAX)?;
+        self.inject(Fault::PromotionByHand, self.hosts.len() - 1, 8000);
+        for _ in 0..self.random.between(0, 150) {
+            self.tick()?;
+        }
+        self.inject(Fault::PowerFails, self.primary(), FAILOVER_MAX);
+        self.settle(FAILOVER_MAX + HEALING_MAX)
+    }
+
     /// Tests the second barrier, which random faults rarely need: a standby forgets that it has detached, and the paused
     /// primary continues with the rest of its lease.
     fn tempt_detached_standby(&mut self) {
@@ -153,6 +167,7 @@ impl World {
 
     fn inject(&mut self, fault: Fault, index: usize, duration: u64) {
         self.note(&format!("{fault:?} on n{} for {duration} ms", index + 1));
+        let is_standby = self.record().is_serving() && index != self.primary();
         let (until, host) = (self.time + duration, &mut self.hosts[index]);
         match fault {
             Fault::ServerCrashes => host.server.kill(host.clock + duration.min(5000)),
@@ -178,6 +193,19 @@ impl World {
             Fault::LeaderChanges => self.leader.depose(self.time + duration / 5),
             Fault::QuorumIsLost => self.leader.no_quorum_until = until,
             Fault::NetworkIsLossy => self.lossy_until = until,
+            Fault::PromotionByHand => {
+                let can_be_promoted =
+                    matches!(host.server.process, Process::Standby { .. }) && !host.server.needs_stream;
+                if self.kind == Kind::Postgres && is_standby && can_be_promoted && host.runs(self.time) {
+                    host.kill_agent(until);
+                    host.outages.guard = 0;
+                    host.server.promote_by_hand(self.time + TICK / 2 + index as u64);
+                    // After a restart, only the timeline shows what has happened. The agent can start before the server.
+                    if self.random.chance(50) {
+                        host.server.kill(host.clock + self.random.between(0, 2 * duration));
+                    }
+                }
+            }
         }
     }
 

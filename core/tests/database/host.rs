@@ -157,6 +157,9 @@ impl Host {
             None if random.chance(20) => {}
             None => {
                 agent.observe(self.server.observe(agent.saved.supervised().is_some(), now.0), now);
+                if let Some(timeline) = self.server.known_timeline().filter(|_| bug != Bug::IgnoresTimeline) {
+                    agent.observe_timeline(timeline);
+                }
                 self.start_step(&mut agent, (can_save, source), random);
             }
         }
@@ -202,6 +205,7 @@ impl Host {
                 }
             }
             Step::Serve => {
+                self.server.is_promoted_by_hand = false;
                 let record = agent.record.as_ref().expect("a primary has a record");
                 let waits = !record.synchronous.is_empty() || record.durability == Durability::Require;
                 let standbys = waits.then(|| record.synchronous.clone());
@@ -231,7 +235,8 @@ impl Host {
             agent.record.as_ref().and_then(|it| it.members.get(&self.node)).filter(|_| !is_rewind);
         let copies = requested.map_or(agent.saved.copies, |member| member.copies);
         let rewound_in = is_rewind.then_some(epoch);
-        self.save(agent, Saved { data: Some(epoch), copies, rewound_in, ..agent.saved.clone() });
+        let timeline = self.server.known_timeline();
+        self.save(agent, Saved { data: Some(epoch), copies, rewound_in, timeline, ..agent.saved.clone() });
     }
 
     fn save(&mut self, agent: &mut Agent, saved: Saved) {

@@ -15,12 +15,15 @@ use super::random::Random;
 /// Length of each entry in bytes.
 const ENTRY_LENGTH: u64 = 100;
 /// The data that exists before `adopt`.
-const FIRST: Entry = Entry { timeline: 0, written: 0 };
+const FIRST: Entry = Entry { timeline: 0, timeline_number: 1, written: 0 };
+/// After a promotion by hand, a server has more entries than the primary writes in a run.
+const WRITTEN_BY_HAND: usize = 2000;
 
 /// An entry of the log. Logs with the same entry at the same index are equal up to there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     timeline: u64,
+    timeline_number: u32,
     written: u64,
 }
 
@@ -65,6 +68,10 @@ pub(crate) struct Model {
     pub(crate) oldest: usize,
     /// The flush positions of the standbys that are streaming.
     pub(crate) streams: BTreeMap<NodeId, usize>,
+    /// The number of its newest timeline. Unlike `timeline`, two servers can choose the same one.
+    pub(crate) timeline_number: u32,
+    /// It is writable because an operator has promoted it.
+    pub(crate) is_promoted_by_hand: bool,
     timeline: u64,
     setting: Setting,
     /// The length of the log when `setting` took effect.
@@ -87,6 +94,8 @@ impl Model {
             stuck_until: 0,
             oldest: 0,
             streams: BTreeMap::new(),
+            timeline_number: 1,
+            is_promoted_by_hand: false,
             timeline: 0,
             setting: Setting::default(),
             set_at: 0,
@@ -96,7 +105,26 @@ impl Model {
     }
 
     pub(crate) fn is_writable(&self) -> bool {
-        self.process == Process::Primary && !self.is_foreign
+        self.process == Process::Primary && !self.is_foreign && !self.is_promoted_by_hand
+    }
+
+    /// Returns the timeline that an agent can read.
+    pub(crate) fn known_timeline(&self) -> Option<u32> {
+        (self.kind == Kind::Postgres).then_some(self.timeline_number)
+    }
+
+    /// Makes it writable on a new timeline. `unique` is different in each call.
+    fn promote(&mut self, unique: u64, entries: usize) {
+        (self.process, self.timeline, self.is_streaming) = (Process::Primary, unique, false);
+        self.timeline_number += 1;
+        let entry = Entry { timeline: unique, timeline_number: self.timeline_number, written: unique };
+        self.log.extend(std::iter::repeat_n(entry, entries));
+        self.flushed = self.log.len();
+    }
+
+    pub(crate) fn promote_by_hand(&mut self, unique: u64) {
+        self.promote(unique, WRITTEN_BY_HAND);
+        self.is_promoted_by_hand = true;
     }
 
     pub(crate) fn is_prefix_of(&self, other: &Self) -> bool {
@@ -122,6 +150,7 @@ impl Model {
         Replication {
             epoch,
             position: bytes(self.flushed),
+            timeline: self.known_timeline(),
             oldest: bytes(self.oldest),
             streams: self.streams.iter().map(|(node, flushed)| (*node, bytes(*flushed))).collect(),
             confirmed: (self.on_standbys() >= self.set_at).then_some(self.setting.since),
@@ -161,6 +190,7 @@ impl Model {
 
     fn end_writes(&mut self, process: Process) {
         (self.process, self.is_streaming, self.stuck_until) = (process, false, 0);
+        self.is_promoted_by_hand = false;
         self.streams.clear();
         self.waiting.clear();
         if let Some((_, at)) = &mut self.reload {
@@ -169,6 +199,7 @@ impl Model {
     }
 
     pub(crate) fn replace_log(&mut self, log: Vec<Entry>) {
+        self.timeline_number = log.last().map_or(1, |last| last.timeline_number);
         (self.oldest, self.flushed, self.log) = (0, log.len(), log);
     }
 
@@ -194,15 +225,15 @@ impl Model {
                     false => Process::Primary,
                 };
             }
-            Process::Promoting { until } if now >= until => {
-                (self.process, self.timeline) = (Process::Primary, unique);
-                self.log.push(Entry { timeline: unique, written: unique });
-                self.flushed = self.log.len();
-            }
+            Process::Promoting { until } if now >= until => self.promote(unique, 1),
             Process::Draining { until } if now >= until || is_sent => self.fence(now + random.delay(1000)),
-            Process::Primary if !self.is_foreign && now >= self.stuck_until && random.chance(60) => {
+            Process::Primary if self.is_writable() && now >= self.stuck_until && random.chance(60) => {
                 self.waiting.push(self.log.len());
-                self.log.push(Entry { timeline: self.timeline, written: unique });
+                self.log.push(Entry {
+                    timeline: self.timeline,
+                    timeline_number: self.timeline_number,
+                    written: unique,
+                });
             }
             _ => {}
         }

@@ -37,11 +37,17 @@ fn a_failover_during_a_pause_stops_the_primary_first() {
 }
 
 #[test]
+fn a_standby_that_was_promoted_by_hand_gets_a_copy_instead_of_the_next_epoch() {
+    assert_no_violation(World::run_with_promotion_by_hand, Kind::Postgres);
+}
+
+#[test]
 fn the_simulator_finds_planted_bugs() {
     for (bug, violation) in [
         (Bug::PromoteEarly, Violation::TwoWritableServers),
         (Bug::DetachWithoutStoring, Violation::LostCommit),
         (Bug::CandidatesFirst, Violation::LostCommit),
+        (Bug::IgnoresTimeline, Violation::LostCommit),
     ] {
         let finds = |seed| World::new(Kind::Postgres, seed, bug).run_with_faults() == Err(violation);
         assert!((0..SEEDS * 5).any(finds), "{bug:?} was not found");

@@ -26,6 +26,8 @@ pub(crate) enum Bug {
     PromoteEarly,
     DetachWithoutStoring,
     CandidatesFirst,
+    /// The agent trusts its own record, as those before version 0.5 do.
+    IgnoresTimeline,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -247,7 +249,11 @@ impl World {
             matches!(host.server.process, Process::Standby { replayed_at } if host.clock >= replayed_at);
         let attached = host.agent.as_ref().and_then(|agent| agent.attached).filter(|_| can_receive);
         let (node, source) = (host.node, attached.and_then(|epoch| self.source(index, epoch)));
-        let source = source.filter(|source| self.hosts[*source].server.oldest <= host.server.log.len());
+        let source = source.filter(|source| {
+            let primary = &self.hosts[*source].server;
+            primary.oldest <= host.server.log.len()
+                && primary.known_timeline() >= host.server.known_timeline()
+        });
         self.hosts[index].server.is_streaming = source.is_some();
         for (_, other) in self.hosts.iter_mut().enumerate().filter(|(other, _)| Some(*other) != source) {
             other.server.streams.remove(&node);
@@ -262,6 +268,7 @@ impl World {
                 Kind::Valkey => standby.replace_log(Vec::new()),
             }
         }
+        standby.timeline_number = primary.timeline_number;
         primary.streams.insert(node, standby.flushed);
         if self.random.chance(60) {
             standby.log.extend(primary.log.get(standby.log.len()..primary.flushed).unwrap_or_default());

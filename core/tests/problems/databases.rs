@@ -100,8 +100,15 @@ fn each_fault_of_a_database_is_a_problem() {
     fn replication<'a>(record: &Database, reports: &'a mut Reports) -> &'a mut Replication {
         reports.get_mut(&record.primary).and_then(|it| it.replication.as_mut()).expect("a primary")
     }
-    let cases: [(Change, &[&str]); 13] = [
+    let cases: [(Change, &[&str]); 14] = [
         (|_, _, _| {}, &[]),
+        (
+            |record, reports, n2| {
+                reports.entry(record.primary).or_default().closed = Some([].into());
+                reports.entry(n2).or_default().closed = Some([("shop".into(), "no locale".into())].into());
+            },
+            &["the standby of Postgres on n2 can't be promoted"],
+        ),
         (|record, _, _| record.pause = Pause::Yes, &["failovers of Postgres are paused"]),
         (|record, _, _| record.candidates.clear(), &["no standby of Postgres can be promoted"]),
         (|_, reports, n2| drop(reports.remove(&n2)), &["the agent for Postgres on n2 does not report"]),
@@ -185,6 +192,6 @@ fn a_loss_causes_a_failover_only_if_it_is_safe() {
         (Kind::Postgres, &[1, 2][..], false, DatabaseEffect::ReadOnly),
     ] {
         let runs = |node: NodeId| lost.iter().all(|index: &usize| lab.nodes[*index] != node);
-        assert_eq!(forecast(kind, &record, runs, has_quorum).effect, expected, "{kind} {lost:?}");
+        assert_eq!(forecast(kind, &record, None, runs, has_quorum).effect, expected, "{kind} {lost:?}");
     }
 }

@@ -1,6 +1,8 @@
 //! The faults of the profile `data`. Faults of processes hit the primary of each database. Faults of hosts hit the host
 //! of the Postgres primary.
 
+mod standby;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -52,6 +54,12 @@ pub(super) enum Fault {
     PartitionPrimary,
     /// the disk of the primary is full
     DiskFull,
+    /// a standby is promoted without the cluster, and gets more data than the primary; then the primary fails
+    PromoteByHand,
+    /// a standby lacks the locale of a new database; then the primary fails
+    MissingLocale,
+    /// a query blocks the replay on each standby; then the primary fails
+    LongQuery,
     /// the primary's host is lost; after its return, its agent is killed during the rewind
     InterruptRewind,
     /// the agent of a standby is killed during a copy
@@ -78,18 +86,22 @@ impl Fault {
         self <= Self::InterruptRewind
     }
 
-    /// Returns whether the former primary can accept writes that no standby acknowledges.
+    /// Returns whether a second server can accept writes that no standby acknowledges.
     pub(super) fn allows_two_primaries(self) -> bool {
-        matches!(self, Self::PauseHost | Self::PauseAgentAndGuard)
+        matches!(self, Self::PauseHost | Self::PauseAgentAndGuard | Self::PromoteByHand)
     }
 
     /// Returns the longest allowed time without an acknowledged commit.
     pub(super) fn interruption_max(self) -> Option<Duration> {
         match self {
             Self::Switchover => Some(Duration::from_secs(3)),
-            Self::KillHost | Self::PauseHost | Self::PartitionPrimary | Self::InterruptRewind => {
-                Some(Duration::from_secs(20))
-            }
+            Self::KillHost
+            | Self::PauseHost
+            | Self::PartitionPrimary
+            | Self::InterruptRewind
+            | Self::PromoteByHand
+            | Self::MissingLocale
+            | Self::LongQuery => Some(Duration::from_secs(20)),
             _ => None,
         }
     }
@@ -148,6 +160,9 @@ impl<'a> Injector<'a> {
             Fault::DiskFull => {
                 failing = vec![Kind::Postgres];
                 self.fill_disk(victim).await?;
+            }
+            Fault::PromoteByHand | Fault::MissingLocale | Fault::LongQuery => {
+                return self.fail_with_unfit_standby(fault, rng).await.map(|()| self.damage);
             }
             Fault::InterruptCopy => {
                 let _rebuild =

@@ -3,7 +3,7 @@
 use std::{
     fs,
     net::IpAddr,
-    os::unix::fs::{PermissionsExt as _, chown},
+    os::unix::fs::{PermissionsExt as _, chown, symlink},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -104,7 +104,7 @@ impl DatabaseHost {
         let host = Self { position, name, network, installation, dir, logs: logs.to_owned() };
         fs::create_dir_all(host.dir.join("disk"))?;
         bed.mount(host.dir.join("disk"), DISK_BYTES)?;
-        for dir in ["", "disk", "disk/postgres", "disk/valkey", "etc", "etc/conf.d"] {
+        for dir in ["", "disk", "disk/postgres", "disk/valkey", "etc", "etc/conf.d", "locales"] {
             host.create_dir(dir)?;
         }
         host.clear_runtime_dirs()?;
@@ -151,7 +151,8 @@ impl DatabaseHost {
             "data_directory = '{dir}/disk/postgres/main'\nhba_file = '{dir}/etc/pg_hba.conf'\n\
              ident_file = '{dir}/etc/pg_ident.conf'\nlisten_addresses = '127.0.0.1'\nport = {POSTGRES_PORT}\n\
              unix_socket_directories = '{dir}/run/sockets'\nshared_buffers = 16MB\nmin_wal_size = 4MB\n\
-             max_wal_size = 16MB\ndynamic_shared_memory_type = mmap\njit = off\ninclude_dir = 'conf.d'\n"
+             max_wal_size = 16MB\ndynamic_shared_memory_type = mmap\njit = off\n\
+             max_standby_streaming_delay = -1\ninclude_dir = 'conf.d'\n"
         );
         let valkey = format!(
             "bind 127.0.0.1\nport {VALKEY_PORT}\ndir {dir}/disk/valkey\nrequirepass {password}\n\
@@ -191,6 +192,7 @@ impl DatabaseHost {
     fn root_command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         command.current_dir(&self.dir).env_clear().env("PATH", "/usr/bin:/bin").env("HOME", &self.dir);
+        command.env("LOCPATH", self.dir.join("locales"));
         command.envs(std::env::var_os("PANGOLIN_LOG").map(|filter| ("PANGOLIN_LOG", filter)));
         self.network.enter(&mut command);
         command
@@ -261,7 +263,7 @@ impl DatabaseHost {
         let statements = format!(
             "CREATE ROLE root LOGIN SUPERUSER; CREATE ROLE writer LOGIN PASSWORD '{}';\n\
              CREATE TABLE numbers AS SELECT generate_series(1, {rows})::bigint AS n;\n\
-             GRANT INSERT ON numbers TO writer; CREATE TABLE probe ();\n",
+             GRANT INSERT ON numbers TO writer; CREATE TABLE probe (); CREATE TABLE report ();\n",
             self.installation.password
         );
         process::run(psql, &statements, COMMAND_TIMEOUT)?.ok("psql").map(drop)
@@ -270,6 +272,25 @@ impl DatabaseHost {
     /// Connects to the socket of its Postgres. Commits of this connection don't wait for standbys.
     pub(super) async fn postgres(&self) -> Result<LocalPostgres, String> {
         LocalPostgres::connect(&self.dir.join("run/sockets"), POSTGRES_PORT, "root").await
+    }
+
+    /// Installs a locale on this host only.
+    pub(super) fn add_locale(&self, name: &str) -> Result<()> {
+        let source = ["/usr/lib/locale/C.utf8", "/usr/lib/locale/C.UTF-8"]
+            .into_iter()
+            .find(|dir| Path::new(dir).exists());
+        Ok(symlink(
+            source.context("the files of the locale C.UTF-8 are missing")?,
+            self.dir.join("locales").join(name),
+        )?)
+    }
+
+    pub(super) fn remove_locale(&self, name: &str) -> Result<()> {
+        let link = self.dir.join("locales").join(name);
+        if link.is_symlink() {
+            fs::remove_file(link)?;
+        }
+        Ok(())
     }
 
     /// Returns the path of a file that fills the disk.

@@ -8,7 +8,7 @@ use pangolin_core::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{connect, data, settings, value};
+use super::{connect, data, databases::Databases, settings, value};
 use crate::{config::PostgresConfig, files, host::Host};
 
 /// Time between checks before `adopt` or after a failure, and otherwise.
@@ -109,7 +109,7 @@ const CHECKS: [(&str, bool, &str, &str); 10] = [
 
 /// Keeps the facts in the report up to date.
 pub(crate) async fn follow(host: Arc<Host>, config: PostgresConfig) {
-    let (mut size, mut measured) = (0, None);
+    let (mut size, mut measured, mut databases) = (0, None, Databases::default());
     loop {
         let was_open = host.read(|state| state.report.facts.is_some() && !state.needs_password);
         let read = timeout(TIMEOUT, read(&config, size, was_open)).await;
@@ -124,6 +124,9 @@ pub(crate) async fn follow(host: Arc<Host>, config: PostgresConfig) {
             is_settled
         });
         // Separately, because clients wait for the other facts.
+        // The supervision reports why Postgres does not respond.
+        let _ = timeout(TIMEOUT, databases.try_next(&config)).await;
+        host.update(|state| state.report.closed = databases.closed());
         if is_due {
             let measuring = async {
                 let sum = connect(&config)

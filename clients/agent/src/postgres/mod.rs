@@ -1,6 +1,7 @@
 //! The steps of an agent for Postgres.
 
 mod data;
+mod databases;
 pub(crate) mod facts;
 mod on_disk;
 mod replication;
@@ -12,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context as _, anyhow};
 use pangolin_core::{
     NodeId, Timestamp,
-    database::{Database, report::Server},
+    database::{Database, Phase, report::Server},
 };
 use pangolin_storage::supervised::{LocalPostgres, Row};
 use rustix::process::Signal;
@@ -46,7 +47,14 @@ const STATE: &str = "
     SELECT pg_is_in_recovery(), EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming');
     SELECT pg_last_wal_receive_lsn() - '0/0', pg_last_wal_replay_lsn() - '0/0',
         to_char(pg_last_xact_replay_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS\"Z\"'),
-        now() - pg_last_xact_replay_timestamp() < '10 s'";
+        now() - pg_last_xact_replay_timestamp() < '10 s', CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END";
+
+/// Ends the sessions of clients if the replay waits for one of them. It can wait for `max_standby_streaming_delay`, or forever.
+const END_SESSIONS: &str = "
+    SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+    WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND EXISTS (
+        SELECT FROM pg_stat_activity WHERE backend_type = 'startup'
+            AND (wait_event_type ~ '^(Lock|Buffer)' OR wait_event LIKE 'RecoveryConflict%'))";
 
 /// The Postgres of this host.
 pub(crate) struct Postgres {
@@ -127,6 +135,9 @@ impl Postgres {
             let rows = self.query("SELECT system_identifier FROM pg_control_system()").await?;
             self.connection.iter_mut().for_each(|(_, identity)| *identity = value(&rows, 0, 0).to_owned());
         }
+        if record.is_some_and(|record| record.phase != Phase::Serving) && !self.was_primary {
+            self.query(END_SESSIONS).await?;
+        }
         let rows = self.query(STATE).await?;
         if record
             .zip(self.connection.as_ref())
@@ -151,6 +162,8 @@ impl Postgres {
         self.note_standby();
         self.host.update(|state| {
             state.is_current = is_streaming && (replayed >= received || value(&rows, 1, 3) == "t");
+            // A failover must not wait for a paused replay. The promotion ends the pause.
+            state.report.replayed = replayed.filter(|_| value(&rows, 1, 4) != "t");
             state.report.last_commit = Some(value(&rows, 1, 2).to_owned()).filter(|time| !time.is_empty());
         });
         Ok((Server::Standby { position: received.and(received.max(replayed)), is_streaming }, None))
@@ -213,7 +226,7 @@ impl Driver for Postgres {
         if !error.is::<tokio::time::error::Elapsed>() {
             self.connection = None;
         }
-        self.host.update(|state| state.is_current = false);
+        self.host.update(|state| (state.is_current, state.report.replayed) = (false, None));
         let data_dir = &self.config.data_dir;
         let has_restarted = self.was_primary && data_dir.join("standby.signal").exists();
         if data_dir.join("PG_VERSION").try_exists().is_ok_and(|exists| !exists) {
@@ -229,6 +242,10 @@ impl Driver for Postgres {
                 _ => (Server::Silent, Some(format!("{error:#}"))),
             }
         }
+    }
+
+    fn timeline(&self) -> Option<u32> {
+        on_disk::timeline(&self.config)
     }
 
     async fn fence(&mut self) -> anyhow::Result<()> {

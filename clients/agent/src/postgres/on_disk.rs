@@ -46,6 +46,17 @@ pub(super) fn position(text: &str) -> Option<u64> {
     )
 }
 
+/// Returns the newest timeline, as Postgres finds it: each one except the first has a history file.
+pub(super) fn timeline(config: &PostgresConfig) -> Option<u32> {
+    let mut newest = 1;
+    for entry in fs::read_dir(config.data_dir.join("pg_wal")).ok()? {
+        let name = entry.ok()?.file_name();
+        let number = name.to_str().and_then(|name| name.strip_suffix(".history"));
+        newest = newest.max(number.and_then(|number| u32::from_str_radix(number, 16).ok()).unwrap_or(1));
+    }
+    Some(newest)
+}
+
 impl Control {
     pub(super) fn read(config: &PostgresConfig) -> anyhow::Result<Self> {
         output(config, "pg_controldata", &["-D".as_ref(), config.data_dir.as_os_str()]).map(Self)

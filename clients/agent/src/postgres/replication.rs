@@ -66,7 +66,8 @@ impl Postgres {
         if old.is_none() {
             self.slots_updated = Default::default();
         }
-        let mut report = Replication { epoch: record.epoch, ..old.unwrap_or_default() };
+        let timeline = self.host.read(|state| state.report.timeline);
+        let mut report = Replication { epoch: record.epoch, timeline, ..old.unwrap_or_default() };
         if self.are_slots_due(record) {
             let slots = self.update_slots(&record.standbys().collect()).await?;
             let log = self.query(LOG).await?;

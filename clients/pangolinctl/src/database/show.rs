@@ -1,6 +1,6 @@
 //! Prints the primary and the standbys of a database.
 
-use pangolin_core::database::{Kind, size_text};
+use pangolin_core::database::Kind;
 use pangolin_wire::{
     ClientResponse, DatabaseFinding, DatabaseMember, DatabaseStatus, ServiceList, endpoints::GetDatabase,
 };
@@ -41,7 +41,7 @@ pub(crate) fn section(status: &DatabaseStatus) -> String {
             cell(&member.node),
             cell(print::word(member.role)),
             state(&member.state, member.works()),
-            cell(or_dash(member.lag_bytes.map(size_text))),
+            cell(or_dash(member.lag_text())),
             cell(or_dash(member.slot_text())),
             cell(print::yes(member.can_be_promoted)),
         ]
@@ -57,6 +57,8 @@ fn details(status: &DatabaseStatus) -> String {
     for member in &status.members {
         let (name, command) = (&member.node, status.kind.command());
         lines.extend(member.fault.iter().map(|fault| format!("{name}: fault: {fault}")));
+        let unfit = member.unfit.iter().filter(|_| member.works());
+        lines.extend(unfit.map(|reason| format!("{name}: can't be promoted, because {reason}")));
         lines.extend(member.findings.iter().map(|found| format!("{name}: {}", finding(found))));
         lines.extend(member.own_data.iter().map(|contents| match status.can_rebuild() {
             true => {

@@ -52,7 +52,10 @@ async fn forecast(call: CallTo<GetWhatIf>) -> Reply<GetWhatIf> {
             return Err(ApiFailure::invalid("missing name: a kind needs one").field("name"));
         }
     };
-    let situation = call.app.node.situation();
+    let mut situation = call.app.node.situation();
+    for kind in call.state.databases().keys().filter(|_| situation.has_leader) {
+        situation.agents.extend(call.app.node.database_reports(*kind).await.map(|reports| (*kind, reports)));
+    }
     let state = &situation.state;
     let running = state.nodes().keys().copied().filter(|node| situation.responds(*node)).collect();
     let lifetime = if state.is_large() { LIFETIME } else { Duration::ZERO };
@@ -210,7 +213,10 @@ fn databases(situation: &Situation, loss: &Loss) -> Vec<DatabaseForecast> {
     let voters = || situation.voters.iter().filter(|node| !is_removed(node));
     let affected = situation.state.databases().iter().filter(|_| !lost.is_empty());
     let has_quorum = || voters().filter(|node| runs(**node)).count() > voters().count() / 2;
-    affected.map(|(kind, record)| database_forecast(*kind, record, runs, has_quorum())).collect()
+    let reports = |kind| situation.agents.get(kind);
+    affected
+        .map(|(kind, record)| database_forecast(*kind, record, reports(kind), runs, has_quorum()))
+        .collect()
 }
 
 fn render_risk(what_if::Risk { reason, remedy }: what_if::Risk) -> Risk {

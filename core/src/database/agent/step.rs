@@ -39,7 +39,8 @@ pub enum Step {
     /// Keep the changes that the primary does not have in a file, and remove them from the data. [`Saved::data`] is `None`
     /// meanwhile. Then it is the current epoch, or the earlier one if there were no such changes.
     Rewind,
-    /// Copy the data of the primary, and move the old data aside. [`Saved::data`] is `None` during the exchange.
+    /// Copy the data of the primary, and move the old data aside. [`Saved::data`] is `None` during the exchange. After
+    /// this step and the previous one, [`Saved::timeline`] is that of the new data.
     Copy,
 }
 
@@ -48,13 +49,15 @@ impl Agent {
     #[must_use]
     pub fn step(&self, now: Timestamp) -> Step {
         let current = self.record.as_ref().filter(|record| record.has_server(self.node));
-        let saved = Saved { node: self.node, record: self.record.clone(), ..self.saved.clone() };
+        let (data, timeline) = (self.data(), self.timeline.accepted.or(self.saved.timeline));
+        let saved =
+            Saved { node: self.node, record: self.record.clone(), data, timeline, ..self.saved.clone() };
         let save = |saved| Step::Save(Box::new(saved));
         let is_new =
             |record: &Database| self.saved.supervised().is_none_or(|it| it.adopted != record.adopted);
         let can_follow = |epoch| {
             current.is_some_and(|it| it.epoch == epoch && it.is_serving() && !is_new(it))
-                && self.saved.data == Some(epoch)
+                && data == Some(epoch)
         };
         if self.attached.is_some_and(|epoch| !can_follow(epoch)) {
             return Step::Detach;
@@ -62,7 +65,13 @@ impl Agent {
         if let Some(record) = current.filter(|record| is_new(record)) {
             let is_first = record.epoch == 1 && record.primary == self.node;
             let copies = record.members.get(&self.node).map_or(0, |member| member.copies);
-            return save(Saved { data: is_first.then_some(1), copies, rewound_in: None, ..saved });
+            return save(Saved {
+                data: is_first.then_some(1),
+                copies,
+                rewound_in: None,
+                timeline: None,
+                ..saved
+            });
         }
         if let Some(reason) = self.reason_to_fence(now) {
             return Step::Fence { reason, must_stop: self.writable != Writable::No };

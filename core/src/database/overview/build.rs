@@ -7,7 +7,8 @@ use super::{
 use crate::{
     NodeId,
     database::{
-        Database, Durability, Hosts, Kind, Pause, Phase, Reports, choice,
+        Database, Durability, Hosts, Kind, Pause, Phase, Report, Reports, choice,
+        fitness::unfit,
         operation::ready_standbys,
         position_text,
         report::{Activity, Server},
@@ -148,7 +149,7 @@ fn member(kind: Kind, record: &Database, reports: Option<&Reports>, node: NodeId
         }
         .to_owned(),
     };
-    let runs = report.is_some_and(|it| matches!(it.server, Some(Server::Standby { .. })));
+    let unfit = reports.filter(|_| is_standby).and_then(|all| unfit(record, all, node));
     let own = report.filter(|it| role == DatabaseRole::Ports && it.server.is_some());
     DatabaseMember {
         node_id: node,
@@ -158,11 +159,13 @@ fn member(kind: Kind, record: &Database, reports: Option<&Reports>, node: NodeId
         reports: report.is_some(),
         streaming: lag_bytes.is_some(),
         lag_bytes,
+        replay_lag_bytes: report.filter(|_| is_standby).and_then(Report::replay_lag),
         slot_bytes: slots
             .filter(|_| !slot_is_lost)
             .and_then(|it| Some(it.position.saturating_sub(*it.slots.get(&node)?))),
         slot_is_lost,
-        can_be_promoted: record.candidates.contains(&node) && (reports.is_none() || runs),
+        can_be_promoted: record.candidates.contains(&node) && unfit.is_none(),
+        unfit: unfit.map(|reason| reason.to_string()),
         can_take_over: false,
         needs_copy,
         copied_bytes: match activity {

@@ -1,7 +1,7 @@
 //! The primary and the standbys of a supervised database.
 
 use maud::{Markup, html};
-use pangolin_core::database::{Kind, size_text};
+use pangolin_core::database::Kind;
 use pangolin_wire::{
     DatabaseMember, DatabaseRole, DatabaseStatus,
     endpoints::{GetDatabase, PostDatabaseSwitchover},
@@ -31,9 +31,11 @@ pub(super) fn members(ctx: &PageContext, status: &DatabaseStatus) -> Markup {
         };
         [
             node(ctx, &member.node, false),
-            html! { (role) },
+            html! { (role) @if let Some(reason) = member.unfit.as_ref().filter(|_| member.works()) {
+                " " span.small { "It can't be promoted, because " (reason) "." }
+            } },
             html! { (state(tone, &member.state, None)) @if let Some(fault) = &member.fault { " " span.small { (fault) } } },
-            html! { (member.lag_bytes.map(size_text).unwrap_or_default()) },
+            html! { (member.lag_text().unwrap_or_default()) },
             html! { (member.slot_text().unwrap_or_default()) },
             html! {
                 @if member.can_take_over && ctx.can_change(None) {
