@@ -166,7 +166,6 @@ impl Valkey {
             Some(info.get("valkey_version")).filter(|it| !it.is_empty()).unwrap_or(info.get("redis_version"));
         Facts {
             version: version.to_owned(),
-            identity: String::new(),
             password_check: self
                 .password
                 .iter()
@@ -181,6 +180,7 @@ impl Valkey {
             size: info.number("used_memory_dataset"),
             free: files::space(&self.host.config.state_dir).0,
             findings: findings.into_iter().filter(|(is_found, ..)| *is_found).map(finding).collect(),
+            ..Facts::default()
         }
     }
 

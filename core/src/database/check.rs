@@ -5,7 +5,7 @@ use super::{
     report::{Facts, Finding, Server},
     size_text,
 };
-use crate::NodeId;
+use crate::{NodeId, problems::list_in_words};
 
 /// The result of the checks before `adopt`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub fn check(kind: Kind, hosts: &Hosts, reports: &Reports, primary: Option<NodeI
         (None, [only]) => Some(*only),
         (None, several) => {
             let names: Vec<String> = several.iter().map(|(node, ..)| name(node)).collect();
-            let text = format!("{} each have data", crate::problems::list_in_words(&names));
+            let text = format!("{} each have data", list_in_words(&names));
             checked.add(true, text, "Name the node whose data you want to keep with --primary.");
             return checked;
         }
@@ -98,6 +98,17 @@ pub fn check(kind: Kind, hosts: &Hosts, reports: &Reports, primary: Option<NodeI
         return checked;
     };
     checked.primary = Some(*node);
+    for slot in &first.other_slots {
+        let text = format!(
+            "{}: the slot {slot} of another program is lost in a failover, and if it needs more WAL than max_slot_wal_keep_size",
+            name(node)
+        );
+        checked.add(
+            false,
+            text,
+            "If a tenth of the disk is too little, set max_slot_wal_keep_size yourself on all hosts.",
+        );
+    }
     for (standby, _, facts) in servers.iter().filter(|(other, ..)| other != node) {
         checked.standbys.push(*standby);
         checked.replaced.extend(facts.contents.clone().map(|contents| (*standby, contents)));
@@ -114,6 +125,11 @@ pub fn compare(
     (name, facts): (&str, &Facts),
 ) -> Option<Finding> {
     let major = |facts: &Facts| facts.version.split('.').next().map(str::to_owned);
+    // The primary might have a locale under a name that no list contains.
+    let lacks =
+        |facts: &Facts, item: &String| facts.offers.as_ref().is_some_and(|offers| !offers.contains(item));
+    let missing: Vec<String> =
+        first.needs.iter().filter(|item| lacks(facts, item) && !lacks(first, item)).cloned().collect();
     let (text, remedy) = if major(first) != major(facts) {
         (
             format!("{name} has {kind} {}, but {primary} has {}", facts.version, first.version),
@@ -123,6 +139,11 @@ pub fn compare(
         (
             format!("{kind} on {name} has another password than on {primary}"),
             "Use the same requirepass on all hosts.",
+        )
+    } else if !missing.is_empty() {
+        (
+            format!("{name} lacks {}, which the databases of {primary} use", list_in_words(&missing)),
+            "Install the same locales and extensions on all hosts, and restart Postgres there.",
         )
     } else if facts.free < first.size {
         (

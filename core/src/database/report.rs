@@ -158,6 +158,12 @@ pub struct Facts {
     pub size: u64,
     /// Free bytes on the file system of its data.
     pub free: u64,
+    /// The locales and extensions that its databases use, such as `the extension postgis`.
+    pub needs: BTreeSet<String>,
+    /// Those that the host has. `None`: they are unknown.
+    pub offers: Option<BTreeSet<String>>,
+    /// The replication slots of other programs.
+    pub other_slots: Vec<String>,
     /// What is wrong with its configuration.
     pub findings: Vec<Finding>,
 }

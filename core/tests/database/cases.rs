@@ -34,6 +34,7 @@ fn installed() -> Reports {
     let report = |node| {
         let facts = Facts { version: "15.1".to_owned(), size: 2000, free: 9000, ..Facts::default() };
         let facts = Facts { contents: (node == N1).then(|| "a shop".to_owned()), ..facts };
+        let facts = Facts { needs: ["the locale de_DE.utf8".to_owned()].into(), ..facts };
         Report { server: Some(Server::Primary { can_commit: true }), facts: Some(facts), ..Report::default() }
     };
     [N1, N2, N3].map(|node| (node, report(node))).into()
@@ -105,8 +106,19 @@ fn check_names_what_prevents_adoption() {
     fn facts(reports: &mut Reports) -> &mut Facts {
         n2(reports).facts.as_mut().expect("facts")
     }
-    let cases: [(Change<Reports>, Option<NodeId>, &str); 10] = [
+    let cases: [(Change<Reports>, Option<NodeId>, &str); 13] = [
         (|_| {}, None, ""),
+        (
+            |it| facts(it).offers = Some([].into()),
+            None,
+            "n2 lacks the locale de_DE.utf8, which the databases of n1 use",
+        ),
+        (|it| facts(it).offers = Some(["the locale de_DE.utf8".to_owned()].into()), None, ""),
+        (
+            |it| it.values_mut().for_each(|it| it.facts.as_mut().expect("facts").offers = Some([].into())),
+            None,
+            "",
+        ),
         (|it| it.retain(|node, _| *node != N3), None, ""),
         (
             |it| it.retain(|node, _| *node == N1),

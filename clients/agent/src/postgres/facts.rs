@@ -8,7 +8,11 @@ use pangolin_core::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{connect, data, databases::Databases, settings, value};
+use super::{
+    connect, data,
+    databases::{self, Databases},
+    settings, value,
+};
 use crate::{config::PostgresConfig, files, host::Host};
 
 /// Time between checks before `adopt` or after a failure, and otherwise.
@@ -23,6 +27,8 @@ const FACTS: &str = "
         pg_is_in_recovery(), current_setting('data_directory'),
         EXISTS (SELECT FROM pg_class WHERE oid >= 16384 AND relpersistence <> 't') OR EXISTS (SELECT FROM pg_authid WHERE oid >= 16384);
     SELECT datname FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1 LIMIT 10";
+
+const OTHER_SLOTS: &str = "SELECT slot_name FROM pg_replication_slots WHERE slot_name !~ '^pangolin_[0-9]+$' AND NOT temporary ORDER BY 1 LIMIT 10";
 
 /// Lines of `pg_hba.conf` that would let a client of any host in, because the agent connects from 127.0.0.1.
 const WITHOUT_PASSWORD: &str = "
@@ -120,13 +126,17 @@ pub(crate) async fn follow(host: Arc<Host>, config: PostgresConfig) {
             let Some((facts, needs_password)) = found else { return false };
             let is_settled =
                 state.agent.saved.data.is_some() && facts.findings.iter().all(|it| !it.is_blocking);
-            (state.report.facts, state.needs_password) = (Some(facts), needs_password);
+            (state.report.facts, state.needs_password) =
+                (Some(Facts { needs: databases.needs(), ..facts }), needs_password);
             is_settled
         });
         // Separately, because clients wait for the other facts.
         // The supervision reports why Postgres does not respond.
         let _ = timeout(TIMEOUT, databases.try_next(&config)).await;
-        host.update(|state| state.report.closed = databases.closed());
+        host.update(|state| {
+            state.report.closed = databases.closed();
+            state.report.facts.iter_mut().for_each(|facts| facts.needs = databases.needs());
+        });
         if is_due {
             let measuring = async {
                 let sum = connect(&config)
@@ -163,6 +173,9 @@ async fn read(config: &PostgresConfig, size: u64, was_open: bool) -> anyhow::Res
         contents,
         size,
         free: files::space(&config.data_dir).0,
+        needs: [].into(),
+        offers: databases::offers(&connection).await,
+        other_slots: query(OTHER_SLOTS).await?.concat(),
         findings: check_directories(config, value(&rows, 0, 3)).into_iter().collect(),
     };
     let mut add = |is_blocking, text: String, remedy: &str| {

@@ -12,7 +12,7 @@ use pangolin_core::{
     },
 };
 use pangolin_storage::supervised::Row;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, block_in_place};
 
 use super::{COMMIT_INTERVAL, Postgres, checkpoint, data::segment_start, settings, standby_name, value};
 use crate::files;
@@ -25,6 +25,8 @@ const STREAMS: &str = "
 const SLOTS: &str = "
     SELECT slot_name, restart_lsn - '0/0', wal_status = 'lost', active, xmin IS NOT NULL FROM pg_replication_slots
     WHERE slot_name ~ '^pangolin_[0-9]+$'";
+const OWN_SLOT_LIMIT: &str = "
+    SELECT name FROM pg_file_settings WHERE lower(name) = 'max_slot_wal_keep_size' AND sourcefile !~ '/zz-pangolin[^/]*$'";
 const LOG: &str = "
     SELECT redo_lsn - '0/0', pg_size_bytes(current_setting('wal_segment_size')),
         (SELECT name FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$' ORDER BY substr(name, 9) LIMIT 1)
@@ -69,6 +71,7 @@ impl Postgres {
         let timeline = self.host.read(|state| state.report.timeline);
         let mut report = Replication { epoch: record.epoch, timeline, ..old.unwrap_or_default() };
         if self.are_slots_due(record) {
+            self.limit_slots().await?;
             let slots = self.update_slots(&record.standbys().collect()).await?;
             let log = self.query(LOG).await?;
             report.slots =
@@ -137,6 +140,15 @@ impl Postgres {
         is_due
     }
 
+    /// Prevents that the slot of a lost standby fills the disk.
+    async fn limit_slots(&self) -> anyhow::Result<()> {
+        let has_own_limit = !self.query(OWN_SLOT_LIMIT).await?.is_empty();
+        if block_in_place(|| settings::limit_slots(&self.config, has_own_limit))? {
+            self.query("SELECT pg_reload_conf()").await?;
+        }
+        Ok(())
+    }
+
     /// Gives exactly these nodes a slot, and returns the slots. A lost slot is replaced when its standby is back.
     pub(super) async fn update_slots(&self, nodes: &BTreeSet<NodeId>) -> anyhow::Result<Vec<Row>> {
         let (present, mut missing) = (self.host.read(|state| state.agents.clone()), nodes.clone());
@@ -175,6 +187,7 @@ impl Postgres {
             return Ok(());
         }
         let others = record.standbys().chain([record.primary]).filter(|node| *node != own).collect();
+        self.limit_slots().await?;
         self.update_slots(&others).await?;
         let Some(Replication { slots, lost_slots, position, .. }) = primary else { return Ok(()) };
         for (node, needed) in slots.into_iter().chain(lost_slots.into_iter().map(|node| (node, position))) {

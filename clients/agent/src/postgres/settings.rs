@@ -17,6 +17,10 @@ use crate::{
 /// With this value of `synchronous_standby_names`, no commit is acknowledged.
 pub(super) const NO_STANDBY: &str = "pangolin_no_standby";
 
+const HEADER: &str = "# Written by pangolin-agent, which replaces all changes.\n";
+/// The file with the limit of the slots. The start check writes the other one, and can't ask Postgres for the operator's value.
+const SLOTS_FILE: &str = "zz-pangolin-slots.conf";
+
 /// The settings that are the same on every host.
 const FIXED: [(&str, &str); 7] = [
     ("hot_standby", "on"),
@@ -76,29 +80,45 @@ pub(super) fn write(
     node: NodeId,
     synchronous: &str,
 ) -> anyhow::Result<bool> {
-    // In whole steps, because the size of some file systems changes all the time.
-    let tenth = ((files::space(config.data_dir.parent().unwrap_or(&config.data_dir)).1 / 10) >> 20).max(64);
-    let step = 1 << tenth.ilog2().saturating_sub(2);
-    let (upstream, slot, kept) =
-        (connection(agent, REPLICATION_PORT), standby_name(node), format!("{}MB", tenth / step * step));
+    let (upstream, slot) = (connection(agent, REPLICATION_PORT), standby_name(node));
     let own = [
         ("primary_conninfo", upstream.as_str()),
         ("primary_slot_name", &slot),
         ("synchronous_standby_names", synchronous),
-        ("max_slot_wal_keep_size", &kept),
     ];
-    let mut text = "# Written by pangolin-agent, which replaces all changes.\n".to_owned();
+    let mut text = HEADER.to_owned();
     text.extend(own.iter().chain(&FIXED).map(|(name, value)| format!("{name} = {}\n", quoted(value))));
     files::replace(&path(config), &text)
 }
 
+/// Limits the WAL of slots to a tenth of the disk, unless the operator has set a limit. Returns whether the file has changed.
+pub(super) fn limit_slots(config: &PostgresConfig, has_own_limit: bool) -> anyhow::Result<bool> {
+    // In whole steps, because the size of some file systems changes all the time.
+    let tenth = ((files::space(config.data_dir.parent().unwrap_or(&config.data_dir)).1 / 10) >> 20).max(64);
+    let step = 1 << tenth.ilog2().saturating_sub(2);
+    let line = if has_own_limit {
+        String::new()
+    } else {
+        format!("max_slot_wal_keep_size = {}MB\n", tenth / step * step)
+    };
+    files::replace(&config.include_dir.join(SLOTS_FILE), &format!("{HEADER}{line}"))
+}
+
 pub(super) fn remove(config: &PostgresConfig) -> anyhow::Result<()> {
+    files::remove(&config.include_dir.join(SLOTS_FILE))?;
     files::remove(&path(config))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_manual_lists_each_setting() {
+        let manual = include_str!("../../../../docs/database-failover.md");
+        let (_, section) = manual.split_once("### Settings that the agent changes").expect("the section");
+        assert_eq!(names().find(|name| !section.contains(&format!("`{name}`"))), None);
+    }
 
     #[test]
     fn commits_wait_for_one_standby_or_as_the_durability_says() {

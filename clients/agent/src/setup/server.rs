@@ -241,7 +241,7 @@ impl Server {
                 if data_dir.exists() {
                     host::replace(&signal, b"", 0o600)?;
                 }
-                Ok(format!("delete {} and {}/zz-pangolin.conf", signal.display(), include_dir.display()))
+                Ok(format!("delete {} and {}/zz-pangolin*.conf", signal.display(), include_dir.display()))
             }
             ServerConfig::Valkey(ValkeyConfig { include_file, .. }) => {
                 // Nothing listens on port 0.
