@@ -71,10 +71,13 @@ impl NodeContext {
     /// Returns what this node knows about the supervised databases, without a request to another node.
     #[must_use]
     pub fn databases(&self, state: &ClusterState) -> Vec<DatabaseStatus> {
-        let agents = self.agent_reports(state);
+        if state.databases().is_empty() {
+            return Vec::new();
+        }
+        let situation = self.situation();
         let status = |(kind, record): (&Kind, &database::Database)| {
-            let reports = agents.get(kind).ok_or("only an established leader has them");
-            DatabaseStatus::new(*kind, record, &database::hosts(state), reports)
+            let reports = situation.agents.get(kind).ok_or("only an established leader has them");
+            DatabaseStatus::seen_in(&situation, *kind, record, reports)
         };
         state.databases().iter().map(status).collect()
     }

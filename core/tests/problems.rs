@@ -123,9 +123,13 @@ impl Lab {
     }
 
     fn problems(&self) -> Vec<ClusterProblem> {
+        problems(&self.situation())
+    }
+
+    fn situation(&self) -> Situation {
         let mut seen = Observations::default();
         self.reports.iter().for_each(|(node, report)| seen.insert(*node, NOW, report.clone()));
-        problems(&Situation {
+        Situation {
             agents: self.agents.clone(),
             state: self.state.clone(),
             seen,
@@ -136,7 +140,7 @@ impl Lab {
             has_leader: self.has_leader,
             state_size: self.state_size,
             clocks: self.nodes.iter().copied().zip(self.clocks).collect(),
-        })
+        }
     }
 }
 

@@ -83,7 +83,8 @@ impl Leader<'_> {
     pub async fn confirm(&self) -> Result<(), String> {
         let confirming = async {
             let read = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
-            let index = read.map_err(|error| error.to_string())?.0.index();
+            // The errors of openraft contain its data structures.
+            let index = read.map_err(|_| "no majority of the voters has confirmed the leader")?.0.index();
             let mut state = self.inner.state.clone();
             let is_applied = state.wait_for(|state| state.revision().index >= index).await.is_ok();
             (is_applied && self.is_current()).then_some(()).ok_or_else(|| "the leader is changing".to_owned())

@@ -143,7 +143,10 @@ async fn run(config: Config) -> anyhow::Result<()> {
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     tracing::info!(database = %host.config.kind, "ready");
     tokio::select! {
-        _ = terminate.recv() => Ok(()),
+        _ = terminate.recv() => {
+            supervise::report_stopped_primary(&host).await;
+            Ok(())
+        }
         _ = interrupt.recv() => Ok(()),
         ended = tasks.join_next() => anyhow::bail!("a task has ended unexpectedly: {ended:?}"),
     }

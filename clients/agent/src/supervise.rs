@@ -6,7 +6,7 @@ use anyhow::bail;
 use pangolin_core::{
     Timestamp,
     database::{
-        Database,
+        Agent, Database, Pause,
         agent::{Saved, Step},
         report::{Activity, Server},
     },
@@ -21,6 +21,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const SHORT_INTERVAL: Duration = Duration::from_millis(40);
 /// Longest delay before a failed copy is tried again. Each attempt is work for the primary.
 const RETRY_MAX: Duration = Duration::from_secs(60);
+/// systemd kills the agent 3 s after SIGTERM.
+const EXIT_DELAY_MAX: Duration = Duration::from_millis(2500);
 /// Most characters of an error in a report.
 const FAULT_MAX: usize = 600;
 
@@ -110,6 +112,24 @@ pub(crate) async fn run(host: Arc<Host>, mut driver: impl Driver) {
             let pause = if is_changing { SHORT_INTERVAL } else { INTERVAL };
             let _ = timeout(pause, host.has_work.notified()).await;
         }
+    }
+}
+
+/// Delays the exit of the agent while the leader replaces a primary that has stopped. During a shutdown of the host, the leader
+/// would otherwise wait for the end of the lease.
+pub(crate) async fn report_stopped_primary(host: &Host) {
+    let is_primary = |agent: &Agent| {
+        agent.record.as_ref().is_some_and(|record| record.primary == agent.node && record.pause == Pause::No)
+    };
+    let has_stopped = |agent: &Agent| is_primary(agent) && !matches!(agent.server, Server::Primary { .. });
+    if host.read(|state| is_primary(&state.agent)) {
+        let replaced = async {
+            sleep(INTERVAL + SHORT_INTERVAL).await;
+            while host.read(|state| has_stopped(&state.agent)) {
+                sleep(SHORT_INTERVAL).await;
+            }
+        };
+        let _ = timeout(EXIT_DELAY_MAX, replaced).await;
     }
 }
 

@@ -41,6 +41,8 @@ pub struct DatabaseStatus {
     pub commits_wait_for: Vec<String>,
     /// Why no node can be promoted without an operator, while there is no primary.
     pub obstacle: Option<String>,
+    /// Why nobody can write, although the database has a primary.
+    pub write_obstacle: Option<String>,
     /// Whether the role and the database for the cluster's own data exist.
     pub has_account: bool,
     /// The nodes with an agent.
@@ -185,6 +187,7 @@ impl DatabaseStatus {
             durability: None,
             commits_wait_for: Vec::new(),
             obstacle: None,
+            write_obstacle: None,
             has_account: false,
             members: Vec::new(),
             history: Vec::new(),

@@ -8,7 +8,6 @@ use crate::{
     database::{
         Database, Kind,
         fitness::{Unfit, unfit},
-        hosts,
         overview::{DatabaseMember, DatabaseRole, DatabaseStatus},
         size_text,
     },
@@ -27,7 +26,9 @@ pub(super) fn supervised(situation: &Situation) -> Vec<ClusterProblem> {
 
 fn of_database(situation: &Situation, kind: Kind, record: &Database) -> Vec<ClusterProblem> {
     let (state, command, reports) = (&situation.state, kind.command(), situation.agents.get(&kind));
-    let status = DatabaseStatus::new(kind, record, &hosts(state), reports.ok_or(""));
+    // A leader without its majority refuses all reports.
+    let reports = reports.filter(|_| situation.has_leader);
+    let status = DatabaseStatus::seen_in(situation, kind, record, reports.ok_or(""));
     let problem = |key: &str, texts: Texts| {
         ClusterProblem::warning(ProblemKind::Database, format!("{command}:{key}"), Subject::cluster(), texts)
     };
@@ -60,6 +61,17 @@ fn of_database(situation: &Situation, kind: Kind, record: &Database) -> Vec<Clus
             ),
         );
         found.push(problem("commits", texts).critical_if(true));
+    } else if let Some(cause) = status.write_obstacle.clone().filter(|_| status.paused || reports.is_none()) {
+        // In the other cases, a failover follows.
+        let remedy = match reports {
+            Some(_) => format!(
+                "Start pangolin-agent and {kind} on the primary, or run `pangolinctl {command} resume`."
+            ),
+            None => "Start or reconnect the missing nodes. Writes then continue automatically.".to_owned(),
+        };
+        found.push(
+            problem("writes", (format!("nobody can write to {kind}"), cause, remedy)).critical_if(true),
+        );
     }
     // A node that is down has its own problem.
     for member in status.members.iter().filter(|it| reports.is_some() && situation.responds(it.node_id)) {
@@ -80,7 +92,8 @@ fn of_database(situation: &Situation, kind: Kind, record: &Database) -> Vec<Clus
     // Standbys reconnect after each change of the primary.
     if !record.is_serving() || record.start().is_some_and(|start| is_recent(start.at)) {
         found.retain(|problem| {
-            state.problems().open.contains_key(&problem.id) || problem.id.ends_with("paused")
+            state.problems().open.contains_key(&problem.id)
+                || ["paused", "writes"].iter().any(|key| problem.id.ends_with(key))
         });
     }
     if !record.is_serving() {

@@ -68,6 +68,12 @@ pub struct Situation {
 }
 
 impl Situation {
+    /// Returns whether there is a leader, or enough voters respond to elect one.
+    #[must_use]
+    pub fn has_majority(&self) -> bool {
+        self.has_leader || self.voters.iter().filter(|id| self.responds(**id)).count() > self.voters.len() / 2
+    }
+
     /// Returns whether a node runs, and at least one other node reaches it.
     #[must_use]
     pub fn responds(&self, node: NodeId) -> bool {

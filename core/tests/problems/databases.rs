@@ -13,7 +13,7 @@ use pangolin_core::{
     record::Digest,
 };
 
-use super::{Body, Lab, NOW, NodeId, Timestamp, facts, feature};
+use super::{Body, Lab, NOW, NodeId, Situation, Timestamp, facts, feature, problems};
 
 /// Returns a record with the first node as the primary, and the reports of working agents.
 fn healthy(lab: &Lab) -> (Database, Reports) {
@@ -100,7 +100,18 @@ fn each_fault_of_a_database_is_a_problem() {
     fn replication<'a>(record: &Database, reports: &'a mut Reports) -> &'a mut Replication {
         reports.get_mut(&record.primary).and_then(|it| it.replication.as_mut()).expect("a primary")
     }
-    let cases: [(Change, &[&str]); 14] = [
+    let cases: [(Change, &[&str]); 15] = [
+        (
+            |record, reports, _| {
+                record.pause = Pause::Yes;
+                reports.remove(&record.primary);
+            },
+            &[
+                "failovers of Postgres are paused",
+                "nobody can write to Postgres",
+                "the agent for Postgres on n1 does not report",
+            ],
+        ),
         (|_, _, _| {}, &[]),
         (
             |record, reports, n2| {
@@ -177,6 +188,29 @@ fn each_fault_of_a_database_is_a_problem() {
         let mut summaries: Vec<String> = found.map(|problem| problem.summary).collect();
         summaries.sort();
         assert_eq!(summaries, expected);
+    }
+}
+
+#[test]
+fn without_a_majority_nobody_can_write_unless_failovers_are_paused() {
+    for (pause, expected) in
+        [(Pause::No, "nobody can write to Postgres"), (Pause::Yes, "failovers of Postgres are paused")]
+    {
+        let mut lab = Lab::new();
+        let record = Database { pause, ..healthy(&lab).0 };
+        facts::upgrade(&mut lab.state, feature::THIRD);
+        let change = DatabaseChange { kind: Kind::Postgres, before: None, after: Some(record.clone()) };
+        lab.apply(Body::Database(Box::new(change)));
+        // The former leader has no recent reports.
+        lab.agents.insert(Kind::Postgres, Reports::new());
+        let situation = Situation { has_leader: false, seen: Default::default(), ..lab.situation() };
+        let status = DatabaseStatus::seen_in(&situation, Kind::Postgres, &record, Ok(&Reports::new()));
+        assert_eq!(
+            status.summary.starts_with("Nobody can write to Postgres: this node reaches no majority"),
+            pause == Pause::No
+        );
+        let found = problems(&situation).into_iter().filter(|problem| problem.kind == ProblemKind::Database);
+        assert_eq!(found.map(|problem| problem.summary).collect::<Vec<_>>(), [expected]);
     }
 }
 

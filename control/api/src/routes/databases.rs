@@ -55,10 +55,10 @@ pub(super) async fn status(call: &Call, kind: Kind) -> DatabaseStatus {
         return DatabaseStatus::unsupervised(kind);
     }
     let reports = call.app.node.database_reports(kind).await;
-    let state = call.app.cluster.state();
-    match state.databases().get(&kind) {
+    let situation = call.app.node.situation();
+    match situation.state.databases().get(&kind) {
         Some(record) => {
-            DatabaseStatus::new(kind, record, &hosts(&state), reports.as_ref().map_err(String::as_str))
+            DatabaseStatus::seen_in(&situation, kind, record, reports.as_ref().map_err(String::as_str))
         }
         None => DatabaseStatus::unsupervised(kind),
     }
@@ -180,7 +180,16 @@ async fn failover(call: CallTo<PostDatabaseFailover>) -> Reply<PostDatabaseFailo
 
 async fn pause(call: CallTo<PostDatabasePause>) -> Reply<PostDatabasePause> {
     let kind = call.path().0;
-    operate(&call, kind, Operation::Pause, format!("failovers of {kind} are paused")).await
+    let effect = match kind {
+        Kind::Postgres => {
+            "closes the ports for clients, and blocks all commits that wait for a standby, also on the port of Postgres"
+        }
+        Kind::Valkey => "closes the ports for clients, and ends the replication",
+    };
+    let message = format!(
+        "failovers of {kind} are paused. Keep the agent of the primary running: stopping it {effect}"
+    );
+    operate(&call, kind, Operation::Pause, message).await
 }
 
 async fn resume(call: CallTo<PostDatabaseResume>) -> Reply<PostDatabaseResume> {

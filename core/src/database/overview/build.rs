@@ -7,14 +7,18 @@ use super::{
 use crate::{
     NodeId,
     database::{
-        Database, Durability, Hosts, Kind, Pause, Phase, Report, Reports, choice,
+        Database, Durability, Hosts, Kind, Pause, Phase, Report, Reports,
+        agent::STOP_PERCENT,
+        choice,
         fitness::unfit,
+        hosts,
         operation::ready_standbys,
         position_text,
         report::{Activity, Server},
         size_text,
     },
     moment::Moment,
+    problems::Situation,
 };
 
 impl DatabaseStatus {
@@ -47,10 +51,11 @@ impl DatabaseStatus {
             end: start.end.clone(),
         });
         let awaited = record.synchronous.iter().filter(|_| kind == Kind::Postgres);
-        Self {
+        let status = Self {
             kind,
             supervised: true,
             summary: summary(kind, record, obstacle.as_deref(), reports.is_ok()),
+            write_obstacle: None,
             epoch: record.epoch,
             primary: Some(record.name(record.primary)),
             phase: Some(match record.phase {
@@ -69,7 +74,47 @@ impl DatabaseStatus {
             members: record.members.keys().map(member).collect(),
             history: history.collect(),
             partial: reports.err().map(str::to_owned),
+        };
+        match status.serving().filter(|_| reports.is_ok() && record.phase == Phase::Serving) {
+            Some(primary) if !primary.reports => {
+                let name = record.name(record.primary);
+                status.without_writes(format!(
+                    "the agent on {name} does not report, and clients and standbys connect through it"
+                ))
+            }
+            Some(primary) if primary.state != ACCEPTS_WRITES => {
+                let reason = format!("the state of the server on {} is \"{}\"", primary.node, primary.state);
+                status.without_writes(reason)
+            }
+            _ => status,
         }
+    }
+
+    /// Returns the state of a supervised database as a node knows it, which might reach no majority.
+    #[must_use]
+    pub fn seen_in(
+        situation: &Situation,
+        kind: Kind,
+        record: &Database,
+        reports: Result<&Reports, &str>,
+    ) -> Self {
+        let hosts = hosts(&situation.state);
+        if situation.has_majority() {
+            return Self::new(kind, record, &hosts, reports);
+        }
+        let status = Self::new(kind, record, &hosts, Err("this node reaches no majority of the voters"));
+        if record.pause == Pause::Yes {
+            return status;
+        }
+        let seconds = record.lease_share(STOP_PERCENT).as_secs();
+        status.without_writes(format!(
+            "this node reaches no majority of the voters, and after {seconds} s without one, all servers are read-only"
+        ))
+    }
+
+    fn without_writes(self, reason: String) -> Self {
+        let summary = format!("Nobody can write to {}: {reason}. {}", self.kind, self.summary);
+        Self { summary, write_obstacle: Some(reason), ..self }
     }
 }
 
