@@ -25,7 +25,7 @@ pub(super) struct ConnectionArgs {
     /// Keep the durable data in this database: postgres://USER@HOST/DATABASE, without the password
     #[arg(long, value_name = "URL", group = "database")]
     postgres: Option<String>,
-    /// File with the password for Postgres [default: ask for it in a terminal]
+    /// File with the password for Postgres, or - for stdin [default: ask for it in a terminal]
     #[arg(long, value_name = "FILE", requires = "database")]
     postgres_password_file: Option<PathBuf>,
     /// PEM file with CA certificates to trust for Postgres, in addition to the system's
@@ -34,7 +34,7 @@ pub(super) struct ConnectionArgs {
     /// Send the live state through this server: valkey://HOST, or valkeys://HOST for TLS, without the password
     #[arg(long, value_name = "URL", conflicts_with = "restore")]
     valkey: Option<String>,
-    /// File with the password for Valkey [default: ask for it in a terminal]
+    /// File with the password for Valkey, or - for stdin [default: ask for it in a terminal]
     #[arg(long, value_name = "FILE", requires = "valkey")]
     valkey_password_file: Option<PathBuf>,
     /// PEM file with CA certificates to trust for Valkey, in addition to the system's
@@ -101,6 +101,7 @@ fn read_roots(path: &Path) -> anyhow::Result<Vec<Der>> {
 /// Reads a password from a file, or from the terminal without showing it.
 fn password(kind: ServiceKind, file: Option<&Path>) -> anyhow::Result<Option<Zeroizing<String>>> {
     let text = match file {
+        Some(file) if file == Path::new("-") => read_text(Path::new("/dev/stdin"), "password file")?,
         Some(file) => read_text(file, "password file")?,
         None if is_interactive() => ask_hidden(&format!("Password for {kind} (empty for none): "))?,
         None => return Ok(None),

@@ -339,9 +339,16 @@ fn restore(host: &Host, options: &Init, from: &Path) -> anyhow::Result<()> {
         .block_on(membership::restore(config, &wanted))
         .map_err(|error| options.config.advise(error))?;
     file.keep();
+    let loss = match done.is_synchronous {
+        true => {
+            "Changes were synchronous, so they are complete unless this database is a standby that was behind. In that \
+                 case, revocations are lost, too: check API keys and users."
+        }
+        false => "Later changes are lost, including revocations: check API keys and users.",
+    };
     say(&format!(
         "Cluster {} is restored as of revision {} ({}), {} resources, from {}.\nThis host is its only node, {} (node \
-         {}). Later changes are lost, including revocations: check API keys and users.\n",
+         {}). {loss}\n",
         done.cluster,
         done.from,
         Moment(done.time),

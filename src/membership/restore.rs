@@ -8,9 +8,12 @@ use std::{
     time::SystemTime,
 };
 
+use anyhow::Context as _;
+use nix::unistd::{Uid, User, geteuid, seteuid};
 use pangolin_core::{
     Body, Cause, ClusterId, Command, Fence, NodeId, Outcome, Revision, Timestamp,
     command::{Actor, LineageBegun},
+    model::{self, PostgresSpec},
     plan::peers_of,
     state::begin_index,
 };
@@ -70,6 +73,8 @@ pub struct Restoration {
     pub resources: usize,
     /// The files that were used.
     pub files: Vec<String>,
+    /// Whether it is the newest state in a database for which changes have waited.
+    pub is_synchronous: bool,
 }
 
 /// Creates the first node of a restored cluster.
@@ -85,14 +90,15 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     let (past, newest) = match &options.from {
         RestoreSource::Files(path) => read_files(path, options)?,
         RestoreSource::Postgres(config) => {
-            let postgres = Postgres::new(PostgresConfig::clone(config), Handle::current());
-            let past = Box::pin(read_past(&postgres, &options.key, options.at.as_deref())).await;
-            past.map_err(|error| refused(&format!("{error:#}")))?
+            read_database(config, options).await.map_err(|error| refused(&format!("{error:#}")))?
         }
     };
     let keyring = past.keyring.ok_or_else(|| refused("the backup holds no keyring"))?;
     let mut state = past.state;
     let (from, time) = (state.revision(), state.time());
+    let is_synchronous = matches!(options.from, RestoreSource::Postgres(_))
+        && from == newest
+        && state.get::<PostgresSpec>(&model::Key::Postgres).is_some_and(|postgres| postgres.synchronous);
     let cluster = state.cluster().cloned().ok_or_else(|| refused("there is no cluster in the backup"))?;
 
     let key = state_dir.node_key()?;
@@ -127,7 +133,15 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     state_dir.store(&identity, &peers, Some(&keyring), None)?;
     state_dir.clear_making(&making)?;
     state_dir.give_to_owner()?;
-    Ok(Restoration { cluster: cluster.name.to_string(), node, from, time, resources, files: past.files })
+    Ok(Restoration {
+        cluster: cluster.name.to_string(),
+        node,
+        from,
+        time,
+        resources,
+        files: past.files,
+        is_synchronous,
+    })
 }
 
 /// Applies the first entries of a new lineage to a state.
@@ -158,6 +172,27 @@ pub(super) fn remove(dir: &Path) -> Result<(), MembershipError> {
         }
         _ => Ok(()),
     }
+}
+
+/// Reads the wanted state from Postgres. Also returns the newest revision in it.
+///
+/// Nobody knows the password that `adopt` creates, and a standby can't get another one. But on the socket, Postgres accepts the
+/// user of the host that has the name of the role.
+async fn read_database(
+    config: &PostgresConfig,
+    options: &RestoreOptions,
+) -> anyhow::Result<(Past, Revision)> {
+    let postgres = Postgres::new(config.clone().for_reading(), Handle::current());
+    let read = || Box::pin(read_past(&postgres, &options.key, options.at.as_deref()));
+    let Some(name) = config.socket_user().filter(|_| geteuid().is_root()) else { return read().await };
+    let Err(refusal) = postgres.ping().await else { return read().await };
+    let user = User::from_name(name)?.with_context(|| {
+        format!("{refusal}. For peer authentication, create a user of this host: useradd --system {name}")
+    })?;
+    seteuid(user.uid)?;
+    let past = read().await;
+    seteuid(Uid::from_raw(0))?;
+    past
 }
 
 /// Reads the wanted state from files. Also returns the highest lineage and index in them.

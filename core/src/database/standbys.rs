@@ -10,8 +10,12 @@ use super::{
     check::compare,
     fitness::{Unfit, unfit},
     report::Replication,
+    tracker::Decided,
 };
-use crate::{NodeId, Timestamp, record::AdminState};
+use crate::{
+    NodeId, Timestamp,
+    record::{AdminState, Digest},
+};
 
 /// A failover needs the answers of all candidates, so there are few.
 const SYNCHRONOUS_MAX: usize = 2;
@@ -107,6 +111,34 @@ pub(super) fn with_synchronous(record: &Database, wanted: BTreeSet<NodeId>) -> D
     next
 }
 
+/// Returns the member with this key of an agent, if a recovery of the cluster has removed its node.
+pub(super) fn former_node(record: &Database, hosts: &Hosts, key: Digest) -> Option<NodeId> {
+    let mut members =
+        record.members.iter().filter(|(node, _)| record.start().is_none() && !hosts.contains_key(node));
+    members.find(|(_, member)| member.contact.key == key).map(|(node, _)| *node)
+}
+
+/// Gives a member to the new node on its host, after a recovery of the cluster. So an operator can choose it as the primary.
+pub(super) fn reassign(
+    record: &Database,
+    hosts: &Hosts,
+    contacts: &BTreeMap<NodeId, Contact>,
+) -> Option<Decided> {
+    let mut current = contacts.iter().filter(|(node, _)| hosts.contains_key(node));
+    let (node, contact, former) = current.find_map(|(node, contact)| {
+        Some((*node, contact.clone(), former_node(record, hosts, contact.key)?))
+    })?;
+    let mut next = record.next();
+    let member = next.members.remove(&former)?;
+    let reason =
+        format!("the agent of the former node {} now belongs to {}", member.contact.name, contact.name);
+    next.members.insert(node, Member { contact, ..member });
+    if next.primary == former {
+        next.primary = node;
+    }
+    Some((next, reason))
+}
+
 /// Returns the members for the current nodes and agents. A new host gets a standby only if its server fits, and has no data.
 pub(super) fn members(
     (kind, record): (Kind, &Database),
@@ -115,7 +147,8 @@ pub(super) fn members(
 ) -> BTreeMap<NodeId, Member> {
     let mut members = record.members.clone();
     let first = reports.get(&record.primary).and_then(|report| report.facts.as_ref());
-    members.retain(|node, _| hosts.contains_key(node) || *node == record.primary);
+    // After a recovery of the cluster, a host with the newest data can return with a new node.
+    members.retain(|node, _| hosts.contains_key(node) || *node == record.primary || record.start().is_none());
     for (node, report) in reports.iter().filter(|(node, _)| hosts.contains_key(node)) {
         let Some(contact) = contacts.get(node).cloned() else { continue };
         let is_empty = report.facts.as_ref().zip(first).is_some_and(|(facts, first)| {

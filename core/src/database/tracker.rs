@@ -106,6 +106,12 @@ impl Tracker {
         self.reports
             .retain(|node, _| hosts.contains_key(node) || record.is_some_and(|it| it.has_server(*node)));
         self.reports.insert(node, (report, contact, now));
+        // With this record, the agent would end its supervision.
+        if record.is_some_and(|record| {
+            standbys::former_node(record, hosts, key).is_some_and(|former| former != node)
+        }) {
+            return Err("the cluster was recovered, and is assigning this agent to its new node".to_owned());
+        }
         let mut reply = Reply {
             node,
             record: record.cloned(),
@@ -150,6 +156,7 @@ impl Tracker {
         };
         let is_steady = record.phase == Phase::Serving;
         decided
+            .or_else(|| standbys::reassign(record, hosts, &self.contacts(now)))
             .or_else(members)
             .or_else(|| is_steady.then(|| self.change_synchronous(record, hosts, &reports, now))?)
             .or_else(|| is_steady.then(|| leave_drained_host(record, hosts, &reports))?)

@@ -3,7 +3,7 @@
 use pangolin_core::{
     NodeId, Timestamp,
     database::{
-        Contact, Database, Durability, EpochStart, Kind, Pause, Phase, Report, Reports,
+        Contact, Database, Durability, EpochStart, Kind, Pause, Phase, Report, Reports, Tracker,
         agent::last_common_position,
         check::check,
         choice::{Detached, eligible, obstacle, promotable},
@@ -12,7 +12,7 @@ use pangolin_core::{
         forecast::forecast,
         operation::{Context, Operation, operate},
         overview::DatabaseStatus,
-        report::{Claims, Facts, Replication, Server},
+        report::{Claims, Facts, Replication, Request, Server},
         size_text,
     },
     record::Digest,
@@ -294,6 +294,28 @@ fn the_choice_the_status_and_the_forecast_agree_about_an_unfit_standby() {
         report(&mut reports, N3).claims.detached = Some((1, position - 1));
         let obstacle = obstacle(Kind::Postgres, &ending, &reports);
         assert!(obstacle.is_none() == is_fit, "{expected}: {obstacle:?}");
+    }
+}
+
+#[test]
+fn after_a_recovery_an_agent_keeps_its_server_with_a_new_node() {
+    for former in [N1, N3] {
+        let (new, key, now) = (NodeId(1_000_000), Digest([9; 32]), Timestamp(1));
+        let hosts = [(new, hosts(1)[&N1].clone())].into();
+        let mut record = record().after_recovery();
+        record.members.get_mut(&former).expect("a member").contact.key = key;
+        let mut tracker = Tracker::new(Kind::Postgres, now);
+        assert_eq!(tracker.decide(&record, &hosts, now, now), None, "the agent might report later");
+        let report = following().remove(&N2).expect("a report");
+        let request = Request { kind: Kind::Postgres, key, port: 7421, is_forwarded: false, report };
+        tracker
+            .exchange((Some(&record), &hosts), (new, request.clone()), now)
+            .expect_err("no record without it");
+        let (record, _) = tracker.decide(&record, &hosts, now, now).expect("a decision");
+        assert!(record.has_server(new) && !record.members.contains_key(&former));
+        assert_eq!(record.primary == new, former == N1);
+        let reply = tracker.exchange((Some(&record), &hosts), (new, request), now).expect("a reply");
+        assert!(!reply.has_lease && tracker.decide(&record, &hosts, now, now).is_none());
     }
 }
 

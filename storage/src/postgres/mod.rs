@@ -92,6 +92,19 @@ impl PostgresConfig {
         }
     }
 
+    /// Returns the settings for a client that only reads. It also accepts a standby, and creates no tables.
+    #[must_use]
+    pub fn for_reading(mut self) -> Self {
+        self.server.target_session_attrs(TargetSessionAttrs::Any);
+        self
+    }
+
+    /// Returns the name of the user, if it connects to a Unix socket.
+    #[must_use]
+    pub fn socket_user(&self) -> Option<&str> {
+        self.server.get_user().filter(|_| matches!(self.server.get_hosts(), [Host::Unix(_)]))
+    }
+
     /// Returns the connection string. It contains no password.
     #[must_use]
     pub fn url(&self) -> &str {
@@ -222,7 +235,9 @@ impl Postgres {
         }
         let made = self.pool()?;
         let client = self.connect(&made).await?;
-        self.prepare(&client).await?;
+        if self.config.server.get_target_session_attrs() == TargetSessionAttrs::ReadWrite {
+            self.prepare(&client).await?;
+        }
         *pool = Some(made);
         Ok(client)
     }

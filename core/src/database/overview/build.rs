@@ -27,7 +27,9 @@ impl DatabaseStatus {
     pub fn new(kind: Kind, record: &Database, hosts: &Hosts, reports: Result<&Reports, &str>) -> Self {
         let obstacle = reports.ok().and_then(|reports| choice::obstacle(kind, record, reports));
         let is_removed = !hosts.contains_key(&record.primary)
-            && reports.is_ok_and(|all| record.standbys().all(|node| all.contains_key(&node)));
+            && reports.is_ok_and(|all| {
+                record.standbys().all(|node| all.contains_key(&node) || !hosts.contains_key(&node))
+            });
         let obstacle = obstacle.map(|text| match is_removed {
             true => format!("{} {REMOVED}, and might have had the newest data", record.name(record.primary)),
             false => text,

@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2016,SC2034  # The hosts expand the commands, and ../story.sh uses the variables.
 # The commands of docs/database-failover.md on three hosts with Debian's Postgres and Redis: adoption, switchover, loss of the
-# primary, restarts, upgrade and removal. Sourced by ../story.sh.
+# primary, restarts, upgrade and removal. Then those of docs/backups.md after the loss of all nodes. Sourced by ../story.sh.
 
 FAILOVER_SECONDS=20
 PSQL='PGPASSWORD=secret PGCONNECT_TIMEOUT=25 timeout 30 psql -qAt -h 127.0.0.1 -U app app'
@@ -47,6 +47,8 @@ for host in n2 n3; do boot "$host" "$BASE_WITH_DATABASES"; done
 run n2 'v=$(ls /etc/postgresql) && pg_dropcluster --stop $v main && pg_createcluster --start $v main'
 run n1 "$ADMIN -c \"CREATE ROLE app LOGIN PASSWORD 'secret'\" -c 'CREATE DATABASE app OWNER app'"
 wait_on n1 "$PSQL -c 'CREATE TABLE numbers (n int PRIMARY KEY); INSERT INTO numbers VALUES ($((++ROWS)))'"
+run n1 "echo 'max_slot_wal_keep_size = 800MB' | tee --append /etc/postgresql/*/main/postgresql.conf"
+run n1 "$ADMIN -c \"SELECT pg_create_physical_replication_slot('backup')\""
 run n1 "$ADMIN -c 'ALTER SYSTEM SET max_connections = 110' && systemctl restart postgresql"
 run n1 "redis-cli set before adoption | grep OK"
 pids="$(server_pids n1)"
@@ -68,6 +70,13 @@ mapfile -t rules < <(grep -hoE 'sudo ufw allow 742./tcp' "$WORK"/output.*)
 [[ ${#rules[@]} -eq 2 ]] || fail "enable printed ${#rules[@]} rules for ufw"
 for rule in "${rules[@]}"; do run n1 "$rule"; done
 for kind in postgres valkey; do wait_on n2 "pangolinctl $kind check > check 2>&1"; done
+run n2 "pangolinctl postgres check | grep 'the slot backup'"
+# The extension is installed only on n1.
+extension='$(echo /usr/share/postgresql/*/extension)/own'
+run n1 "echo \"default_version = '1'\" > $extension.control && touch $extension--1.sql && $ADMIN -c 'CREATE EXTENSION own' app"
+wait_on n2 "pangolinctl postgres check 2>&1 | grep -q 'n2 lacks the extension own'"
+run n1 "$ADMIN -c 'DROP EXTENSION own' app"
+wait_on n2 "pangolinctl postgres check > check 2>&1"
 # Nobody can answer a question here.
 while read -r command; do run n2 "${command/adopt/adopt --yes}"; done < <(
     commands "one database host" "$MANUAL"
@@ -77,6 +86,8 @@ for kind in postgres valkey; do wait_for_standbys "$kind"; done
 write n3
 wait_on n2 "$PSQL -p 7433 -c 'SELECT pg_is_in_recovery(), count(*) FROM numbers' | grep -qx 't|$ROWS'"
 run n3 "redis-cli -p 7479 get before | grep -x adoption"
+run n1 "$PSQL -c 'SHOW max_slot_wal_keep_size' | grep -x 800MB"
+wait_on n2 "$PSQL -c 'SHOW max_slot_wal_keep_size' | grep -q B"
 
 epoch="$(state postgres n1 's["epoch"]')"
 run n1 "echo '# an edit' >> /etc/pangolin-agent/postgres.toml && pangolin-agent enable postgres && grep 'an edit' /etc/pangolin-agent/*"
@@ -155,4 +166,28 @@ run "$primary" "systemctl restart postgresql"
 wait_on "$primary" "$PSQL -c 'INSERT INTO numbers VALUES (0) ON CONFLICT DO NOTHING' -c 'SELECT count(*) FROM numbers' | grep -qx $((ROWS + 1))"
 run "$valkey_primary" "systemctl restart redis-server && redis-cli set after removal | grep OK"
 echo "After release and removal, the last primaries accept writes."
+ROWS=$((ROWS + 1))
+
+# The two remaining nodes supervise Postgres again. Then both are lost, and only the server of the standby is left.
+for host in n1 n2 n3; do
+    [[ $host == "$forced" ]] || run_all "each database host" "$host"
+    [[ $host == "$forced" || $host == "$primary" ]] || standby="$host"
+done
+wait_on "$primary" "pangolinctl postgres check --primary $primary > check 2>&1"
+run "$primary" "pangolinctl postgres adopt --primary $primary --yes"
+run "$primary" "pangolinctl postgres connect 'postgres://pangolin_cluster@127.0.0.1:7432/pangolin_cluster?sslmode=disable' --synchronous"
+run "$primary" "pangolinctl org create last"
+power_off "$primary" "${ADDRESSES[$primary]}"
+run "$standby" "systemctl stop pangolin && find /var/lib/pangolin -mindepth 1 -delete"
+grep -ohE -m 1 "pgr1[^ ]+" "$WORK"/output.* > "/proc/${SYSTEMD[$standby]}/root/root/recovery.key"
+MANUAL=docs/backups.md
+run_all "the remaining database host" "$standby"
+wait_on "$standby" "pangolinctl postgres status | grep -q '$standby.*not streaming'"
+command="$(commands "the rebuilt node" "$MANUAL")"
+run "$standby" "${command/NODE/$standby} --yes"
+wait_on "$standby" "$PSQL -p 7432 -c 'INSERT INTO numbers VALUES (-1) ON CONFLICT DO NOTHING' -c 'SELECT count(*) FROM numbers' | grep -qx $((ROWS + 1))"
+# This change is synchronous, so the stored connection works again.
+wait_on "$standby" "pangolinctl postgres status | grep -q 'up at 1 of 1'"
+run "$standby" "pangolinctl org create rebuilt && pangolinctl org list | grep last"
+echo "After the loss of all nodes, the cluster is rebuilt from a standby."
 echo "{\"failover_seconds\":$postgres_seconds,\"seconds\":$SECONDS,\"ok\":true}"
