@@ -295,9 +295,15 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         tasks.spawn_traffic("durable data", durable.clone().run(keyring, shutdown.clone()));
     }
     let postgres = connections.file_postgres();
-    let first_key = state_dir.recovery()?;
-    let backups =
-        Backups::new(config.backup.clone(), node, cluster.clone(), keyring.clone(), first_key, postgres);
+    let (first_key, proof) = state_dir.recovery()?.map_or((None, None), |(key, proof)| (Some(key), proof));
+    let backups = Backups::new(
+        config.backup.clone(),
+        node,
+        cluster.clone(),
+        keyring.clone(),
+        first_key.is_some(),
+        postgres,
+    );
     tasks.spawn("backups", backups.clone().run(ctx.findings.clone(), shutdown.clone()));
     tasks.spawn("lineage", detect_new_lineage(cluster.clone(), peers.clone(), shutdown.clone()));
     let edge = Arc::default();
@@ -374,7 +380,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     tasks.spawn("own certificate", renewal.run(shutdown.clone()));
 
     let spec = spec_of(&config, spki, tunnel_key.public());
-    let initial = InitialRecords { created: bootstrap.map(|created| *created), recovery: first_key };
+    let initial = InitialRecords { created: bootstrap.map(|created| *created), recovery: first_key, proof };
     tasks.spawn("introduction", register_node(cluster, node, initial, spec, shutdown));
     Ok(Core {
         config,

@@ -25,9 +25,12 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 pub use keys::Member;
-use pangolin_core::{NodeId, record::RecoveryPublic};
+use pangolin_core::{
+    NodeId,
+    record::{Digest, RecoveryPublic},
+};
 use pangolin_peer::keys::{
-    KeyringError, NodeKey,
+    KeyringError, NodeKey, RecoveryKey,
     private_file::{self, PrivateFileError},
 };
 use pangolin_tunnel::SecretKey;
@@ -326,24 +329,29 @@ impl StateDir {
         self.file("endpoints")
     }
 
-    /// Stores the public half of the recovery key until the cluster knows it.
+    /// Stores the public half of the recovery key and its proof, until the cluster knows them.
     ///
     /// # Errors
     /// The file can't be written.
-    pub fn store_recovery(&self, key: &RecoveryPublic) -> Result<(), StateDirError> {
-        Ok(private_file::write(&self.file("recovery.pub"), BASE64_STANDARD.encode(key.0).as_bytes())?)
+    pub fn store_recovery(&self, key: &RecoveryKey) -> Result<(), StateDirError> {
+        let bytes: Vec<u8> =
+            key.public().0.into_iter().chain(key.proof().into_iter().flat_map(|proof| proof.0)).collect();
+        Ok(private_file::write(&self.file("recovery.pub"), BASE64_STANDARD.encode(bytes).as_bytes())?)
     }
 
-    /// The public half of the recovery key, on the first node of a cluster.
+    /// The public half of the recovery key and its proof, on the first node of a cluster.
     ///
     /// # Errors
     /// The file can't be read.
-    pub fn recovery(&self) -> Result<Option<RecoveryPublic>, StateDirError> {
+    pub fn recovery(&self) -> Result<Option<(RecoveryPublic, Option<Digest>)>, StateDirError> {
         let path = self.file("recovery.pub");
         let Some(text) = read_optional(&path)? else { return Ok(None) };
         let bytes = BASE64_STANDARD.decode(text.trim_ascii()).map_err(|error| damaged(&path, error))?;
-        let bytes = bytes.try_into().map_err(|_| damaged(&path, "it has not 32 bytes"))?;
-        Ok(Some(RecoveryPublic(bytes)))
+        match bytes.as_chunks() {
+            ([key], []) => Ok(Some((RecoveryPublic(*key), None))),
+            ([key, proof], []) => Ok(Some((RecoveryPublic(*key), Some(Digest(*proof))))),
+            _ => Err(damaged(&path, "it has neither 32 nor 64 bytes")),
+        }
     }
 
     /// Renames the state of a node that has left. Never deletes it.

@@ -6,6 +6,9 @@ use std::{
 };
 
 use pangolin_chaos::https::Https;
+use pangolin_core::{Actor, Body, Cause, Command, Fence, record::Digest};
+use pangolin_peer::keys::{Keyring, RecoveryKey};
+use pangolin_storage::backup::{self, Content, Key, Kind, Opened};
 use pangolin_wire::{BackupList, Event, EventPage};
 use tokio::time::sleep;
 
@@ -180,4 +183,41 @@ async fn an_imported_certificate_returns_with_its_domain() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn a_recovery_key_refuses_files_that_the_cluster_has_not_written() {
+    let (mut cluster, text) = start_first_node(2).await;
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let name = back_up(&client).await.name;
+    create_org(&client, "late").await;
+    let segment = wait_for_archive(&client).await;
+    assert!(!pangolinctl(&cluster, 0, &["status"]).stdout.contains("backup new-key"));
+    cluster.nodes[0].kill();
+    let (backups, key) =
+        (cluster.nodes[0].state_dir().join("backups"), text.parse::<RecoveryKey>().expect("a key"));
+    // The forger knows the public half, which is in each file, and has a keyring of their own.
+    let (public, keyring) = (key.public(), Keyring::create().expect("a keyring"));
+    for name in [name, segment] {
+        let bytes = std::fs::read(backups.join(&name)).expect("read");
+        let (mut header, opened, _) = backup::open(&bytes, Key::Recovery(&key)).expect("opened");
+        let forged = match opened {
+            Opened::Log(entries) => backup::seal(&header, Content::Log(&entries), &keyring, Some(&public)),
+            Opened::State(mut state) => {
+                let body = Body::RecoveryKeyCreated { key: public, proof: Digest([0; 32]) };
+                let cause = Cause::new(Actor::Node(header.made_by), "guessed");
+                let command = Command { request: None, at: header.time, cause, fence: Fence::None, body };
+                state.apply(header.revision.index, &command).into_result().expect("applied");
+                header.kind = Kind::State { digest: state.digest().expect("a digest") };
+                backup::seal(&header, Content::State(&state), &keyring, Some(&public))
+            }
+        };
+        let saved = cluster.dir().join(format!("with-forged-{name}"));
+        copy(&backups, &saved);
+        std::fs::write(saved.join(&name), forged.expect("encrypted")).expect("written");
+        let (restored, output) = restore_on_second_host(&mut cluster, &saved, &text).await;
+        assert!(!restored && output.contains(&name) && output.contains("might be forged"), "{output}");
+    }
+    let (restored, output) = restore_on_second_host(&mut cluster, &backups, &text).await;
+    assert!(restored, "{output}");
 }

@@ -252,6 +252,23 @@ async fn backups_of_an_earlier_release_are_restored_completely() {
     }
 }
 
+#[tokio::test]
+async fn status_recommends_a_new_recovery_key_after_the_upgrade() {
+    let mut cluster = hosts();
+    unpack(&release("0.4.0").join("state.tar.xz"), &cluster.nodes[0].state_dir());
+    cluster.nodes[0].start_ready().await.expect("it starts");
+    let ctl = |cluster: &Cluster, arguments: &[&str]| crate::hosts::pangolinctl(cluster, 0, arguments).stdout;
+    let is_recommended = |cluster: &Cluster| ctl(cluster, &["status"]).contains("backup new-key");
+    finish_upgrade(&cluster).await;
+    assert!(is_recommended(&cluster));
+    let key = ctl(&cluster, &["backup", "new-key"]);
+    assert!(!is_recommended(&cluster));
+    cluster.nodes[0].kill();
+    let backups = cluster.nodes[0].state_dir().join("backups");
+    let (restored, output) = restore_on_second_host(&mut cluster, &backups, key.trim()).await;
+    assert!(restored, "{output}");
+}
+
 /// Starts a Postgres with the tables of a release.
 fn load_dump(release: &Path) -> Option<Postgres> {
     let Some(postgres) = Postgres::start() else {

@@ -311,6 +311,13 @@ pub enum Body {
     Alerts(Box<AlertsChange>),
     /// The record of a supervised database was replaced.
     Database(Box<DatabaseChange>),
+    /// A recovery key was created that accepts only copies of the state with this proof.
+    RecoveryKeyCreated {
+        /// Its public half.
+        key: RecoveryPublic,
+        /// A hash of its secret half.
+        proof: Digest,
+    },
 }
 
 impl Body {
@@ -376,6 +383,7 @@ impl Body {
             Self::Problems(_) => "Problems",
             Self::Alerts(_) => "Alerts",
             Self::Database(_) => "Database",
+            Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
             Self::Batch(_) => "Batch",
             Self::StagedBatch { .. } => "StagedBatch",
         }
@@ -399,6 +407,7 @@ impl Body {
             Self::People(_) | Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => {
                 feature::THIRD
             }
+            Self::RecoveryKeyCreated { .. } => feature::FIFTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

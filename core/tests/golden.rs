@@ -100,6 +100,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::Problems(_)
         | Body::Alerts(_)
         | Body::Database(_)
+        | Body::RecoveryKeyCreated { .. }
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -160,7 +161,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 144;
+const VARIANTS: usize = 145;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -234,6 +235,7 @@ fn all_commands() -> Vec<Command> {
     list.push(command(at, Body::Database(Box::new(database()))));
     let lifted = TunnelsChange::RestrictionLifted { org: slug("acme"), host: host("a.demo.test") };
     list.push(command(at, Body::Tunnels(Box::new(lifted))));
+    list.push(command(at, Body::RecoveryKeyCreated { key: RecoveryPublic([8; 32]), proof: Digest([9; 32]) }));
     list
 }
 

@@ -138,6 +138,7 @@ impl ApiBackend {
         let (seen, now) = (&situation.seen, situation.now);
         notes.extend(rules_to_review(&state));
         notes.extend(blocked_methods(&state));
+        notes.extend(state.recovery_key_note());
         if situation.reports().any(|(_, report)| report.traefik.is_some()) {
             notes.extend(crate::traefik::withheld_certificates(&state));
         }

@@ -26,7 +26,7 @@ pub(super) struct Archive {
     bytes: usize,
     /// When the last backup of the whole state was created.
     pub(super) base_made_at: Option<Timestamp>,
-    /// The recovery key with which this backup is encrypted. Unknown if an earlier run created it.
+    /// The recovery key with which this backup is encrypted. Unknown if its file can't be read.
     pub(super) base_key: Option<Option<RecoveryPublic>>,
 }
 
@@ -62,9 +62,13 @@ impl Backups {
         let state = self.inner.cluster.state();
         let (cluster, lineage) = (state.cluster().map(|cluster| cluster.id), state.revision().lineage);
         let files = blocking(move || files_in(&inner.place, cluster)).await?;
-        let headers: Vec<Header> =
-            files.into_iter().map(|file| file.1).filter(|h| h.revision.lineage == lineage).collect();
+        let (names, headers): (Vec<String>, Vec<Header>) =
+            files.into_iter().filter(|(_, header)| header.revision.lineage == lineage).unzip();
         if let Ok(found) = chain(&headers, Point::Latest) {
+            let (inner, name) = (self.inner.clone(), names[found.base].clone());
+            let key =
+                blocking(move || Ok(inner.place.read(&name).map(|bytes| backup::peek_recovery_key(&bytes))));
+            archive.base_key = key.await?.ok().and_then(Result::ok);
             let last = found.segments.last().copied().unwrap_or(found.base);
             archive.reached = Some(headers[last].revision);
             archive.base_made_at = Some(headers[found.base].made_at);
@@ -101,6 +105,10 @@ impl Backups {
         if goal.lineage != reached.lineage {
             *archive = Archive::default();
             return Ok(false);
+        }
+        // The entries that are already archived must remain readable with the key of their backup.
+        if archive.base_key != Some(state.recovery_key()) {
+            archive.begin_segment();
         }
         let (mut time, mut grown) = (Timestamp::default(), false);
         while reached.index < goal.index {
@@ -149,7 +157,7 @@ impl Backups {
         let (written, segment) = blocking(move || {
             let write = || -> Result<(), BackupError> {
                 let header = Header { revision, time, ..header_of(&state, Kind::Log { first }, inner.node)? };
-                let recovery = inner.recovery_key(&state);
+                let recovery = state.recovery_key();
                 let bytes =
                     backup::seal(&header, Content::Log(&segment), &*inner.keyring()?, recovery.as_ref())?;
                 inner.write(&header, &bytes)

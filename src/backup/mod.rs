@@ -17,9 +17,7 @@ mod verify;
 
 use std::{sync::Arc, time::Duration};
 
-use pangolin_core::{
-    ClusterState, NodeId, Timestamp, cluster::observation::BackupStep, record::RecoveryPublic,
-};
+use pangolin_core::{ClusterState, NodeId, Timestamp, cluster::observation::BackupStep};
 use pangolin_peer::keys::Keyring;
 use pangolin_raft::{Cluster, RaftError};
 use pangolin_storage::{
@@ -30,6 +28,7 @@ use pangolin_storage::{
     },
     postgres::Postgres,
 };
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -123,8 +122,8 @@ struct Inner {
     cluster: Cluster,
     /// None on a witness.
     keyring: Option<Keys>,
-    /// The recovery key that `init` has shown on this host, until the cluster knows it.
-    first_key: Option<RecoveryPublic>,
+    /// Whether `init` has shown a recovery key on this host.
+    has_first_key: bool,
     /// Copies are also stored there.
     postgres: Option<Postgres>,
     place: BackupFolder,
@@ -170,7 +169,7 @@ impl Backups {
         node: NodeId,
         cluster: Cluster,
         keyring: Option<Keys>,
-        first_key: Option<RecoveryPublic>,
+        has_first_key: bool,
         postgres: Option<Postgres>,
     ) -> Self {
         let place = BackupFolder::new(&config.dir);
@@ -180,7 +179,7 @@ impl Backups {
             node,
             cluster,
             keyring,
-            first_key,
+            has_first_key,
             postgres,
             place,
             copier,
@@ -255,7 +254,7 @@ impl Backups {
     async fn keep_up(&self) -> Result<(), BackupError> {
         let state = self.inner.cluster.state();
         let created_at = state.cluster().map(|cluster| cluster.created_at).unwrap_or_default();
-        if self.inner.recovery_key(&state).is_none() && clock::now().since(created_at) < KEY_AWAITED {
+        if state.recovery_key().is_none() && clock::now().since(created_at) < KEY_AWAITED {
             return Ok(());
         }
         let (newest, key) = {
@@ -267,7 +266,7 @@ impl Backups {
         };
         let whole = self.archive_now().await?;
         let due = |at: Timestamp, after: Duration| clock::now().since(at) >= after || clock::now() < at;
-        let another_key = key.is_some_and(|key| key != self.inner.recovery_key(&state));
+        let another_key = key.is_some_and(|key| key != state.recovery_key());
         let late =
             newest.is_none_or(|at| due(at, EVERY)) || (!whole && newest.is_none_or(|at| due(at, RETRY)));
         if late || another_key {
@@ -289,12 +288,17 @@ impl Backups {
 
     /// Creates a backup of the current state, and reads it again.
     async fn add(&self, archive: &mut Archive) -> Result<Header, BackupError> {
+        if self.inner.has_first_key {
+            // The node records the key and its proof right after `init`. The key accepts no earlier state.
+            let mut states = self.inner.cluster.watch();
+            drop(timeout(KEY_AWAITED, states.wait_for(|state| state.recovery_key().is_some())).await);
+        }
         if !archive.is_open() {
             self.resume(archive).await?;
         }
         let state = self.inner.cluster.state();
         let whole = self.archive_up_to(&state, archive).await?;
-        let key = self.inner.recovery_key(&state);
+        let key = state.recovery_key();
         let inner = self.inner.clone();
         let header = blocking(move || inner.write_state(&state)).await?;
         archive.base(&header, key, whole);
@@ -312,11 +316,6 @@ impl Backups {
 }
 
 impl Inner {
-    /// The recovery key for backups of this state, in addition to the keyring.
-    fn recovery_key(&self, state: &ClusterState) -> Option<RecoveryPublic> {
-        state.recovery_key().or(self.first_key)
-    }
-
     fn keyring(&self) -> Result<Arc<Keyring>, BackupError> {
         self.keyring.as_ref().map(Keys::now).ok_or(BackupError::Witness)
     }
@@ -324,7 +323,7 @@ impl Inner {
     fn write_state(&self, state: &ClusterState) -> Result<Header, BackupError> {
         let digest = state.digest().map_err(|error| BackupError::Ended(error.to_string()))?;
         let header = header_of(state, Kind::State { digest }, self.node)?;
-        let recovery = self.recovery_key(state);
+        let recovery = state.recovery_key();
         let keyring = self.keyring()?;
         // The backup contains this keyring, which must be able to decrypt all secrets in the state.
         if let Some(lacking) = state.keys().active.filter(|kek| keyring.fingerprint(kek.number).is_none()) {

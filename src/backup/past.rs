@@ -119,6 +119,13 @@ pub fn state_at(
         let (Opened::Log(segment), later) = read(place, name, key)? else {
             return Err(wrong_kind(name, "a state, not a log segment"));
         };
+        // Only the cluster can put one of its keys into a segment.
+        if let (Key::Recovery(recovery), Some(known), Some(later)) = (key, &keyring, &later)
+            && recovery.proof().is_some()
+            && known.numbers().all(|number| known.fingerprint(number) != later.fingerprint(number))
+        {
+            return Err(StorageError::Backup { name: name.clone(), found: backup::FORGED.to_owned() }.into());
+        }
         // The segment can contain a key rotation.
         keyring = keyring.zip(later).map(|(earlier, later)| earlier.merged(later));
         if replay(&mut state, segment, point)? {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, BackupPort, PreparedReversal};
-use pangolin_core::{Actor, Body, Cause, Fence, Refusal, RequestId, record::RecoveryPublic};
+use pangolin_core::{Actor, Body, Cause, Fence, Refusal, RequestId, feature, record::RecoveryPublic};
 use pangolin_peer::keys::{RecoveryKey, fingerprint};
 use pangolin_raft::Proposal;
 use pangolin_storage::backup::{Header, Kind};
@@ -133,8 +133,26 @@ impl Backups {
         Ok(Box::pin(self.restore(at.as_deref(), cause, request)).await?)
     }
 
+    /// Creates a recovery key, and stores its proof if all nodes can.
+    async fn create_key(&self, cause: Cause) -> Result<RecoveryKey, ApiFailure> {
+        let mut key = RecoveryKey::generate().map_err(|error| ApiFailure::internal(error.to_string()))?;
+        if self.inner.cluster.state().feature_level() >= feature::FIFTH {
+            key = key.with_proof();
+        }
+        if let Some(proof) = key.proof() {
+            // Without the ID of the request, because each attempt creates another key.
+            let body = Body::RecoveryKeyCreated { key: key.public(), proof };
+            let proposal = Proposal { request: None, cause, fence: Fence::None, body };
+            let committed = self.inner.cluster.propose(proposal).await?;
+            committed.outcome.into_result()?;
+            let shown = self.inner.cluster.wait_applied(committed.revision, Duration::from_secs(2)).await;
+            shown.map_err(|error| ApiFailure::new(Code::NotVisibleYet, error.to_string()))?;
+        }
+        Ok(key)
+    }
+
     async fn change_key(&self, cause: Cause, request: RequestId) -> Result<NewRecoveryKey, ApiFailure> {
-        let key = RecoveryKey::generate().map_err(|error| ApiFailure::internal(error.to_string()))?;
+        let key = self.create_key(cause.clone()).await?;
         let ActiveRecoveryKey { fingerprint, warning } = self.activate(key.public(), cause, request).await?;
         let recovery_key = key.to_text().to_string();
         Ok(NewRecoveryKey { recovery_key, fingerprint, public_key: None, warning })
@@ -246,13 +264,15 @@ impl BackupPort for Backups {
         Box::pin(to_its_end(async move { Ok(backups.propose_all(bodies, &cause, request).await.map(drop)?) }))
     }
 
-    fn inactive_recovery_key(&self) -> Result<NewRecoveryKey, ApiFailure> {
-        let key = RecoveryKey::generate().map_err(|error| ApiFailure::internal(error.to_string()))?;
-        Ok(NewRecoveryKey {
-            recovery_key: key.to_text().to_string(),
-            fingerprint: fingerprint(&key.public()),
-            public_key: Some(URL_SAFE_NO_PAD.encode(key.public().0)),
-            warning: None,
+    fn inactive_recovery_key(&self, cause: Cause) -> BoxFuture<'_, Result<NewRecoveryKey, ApiFailure>> {
+        Box::pin(async move {
+            let key = self.create_key(cause).await?;
+            Ok(NewRecoveryKey {
+                recovery_key: key.to_text().to_string(),
+                fingerprint: fingerprint(&key.public()),
+                public_key: Some(URL_SAFE_NO_PAD.encode(key.public().0)),
+                warning: None,
+            })
         })
     }
 
@@ -269,6 +289,14 @@ impl BackupPort for Backups {
                 ApiFailure::invalid("invalid value of activate: it must be the public part of a recovery key")
                     .hint("Send the publicKey that the node returned together with the recovery key.")
             })?;
+            // The key might need a proof, and would then refuse all backups.
+            let state = backups.inner.cluster.state();
+            let is_known = state.recovery_proof(key).is_some() || state.recovery_key() == Some(key);
+            if !is_known && state.feature_level() >= feature::FIFTH {
+                let failure =
+                    ApiFailure::new(Code::Conflict, "this cluster has not created this recovery key");
+                return Err(failure.hint("Create another one, and activate it at the same node."));
+            }
             backups.activate(key, cause, request).await
         }))
     }
@@ -279,7 +307,7 @@ impl BackupPort for Backups {
         request: RequestId,
     ) -> BoxFuture<'_, Result<NewRecoveryKey, ApiFailure>> {
         let backups = self.clone();
-        let former = self.inner.recovery_key(&self.inner.cluster.state());
+        let former = self.inner.cluster.state().recovery_key();
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
             let made = backups.change_key(cause, request).await;

@@ -6,14 +6,18 @@ use pangolin_api::BackupPort;
 use pangolin_core::{
     Body, Cause, Fence, RequestId, Revision, command::Actor, id::ClientId, legacy::commands::CatalogChange,
 };
-use pangolin_peer::{BoundPeers, keys::fingerprint};
+use pangolin_peer::{
+    BoundPeers,
+    keys::{RecoveryKey, fingerprint},
+};
 use pangolin_raft::{Cluster, Proposal, RaftConfig};
+use pangolin_storage::backup::{Key, Point};
 use tokio::{
     runtime::Handle,
     time::{Instant, sleep, timeout},
 };
 
-use super::{Backups, verify::verify};
+use super::{Backups, Inner, files_in, state_at, verify::verify};
 use crate::{keys::Keys, membership::a_host, state_dir::StateDir};
 
 /// Timeout of automatic operations.
@@ -36,8 +40,7 @@ async fn host() -> Host {
     let (peers, _task) = bound.start(member.identity, &Handle::current());
     let cluster = Cluster::start(RaftConfig::new(node, &config.state_dir), peers).await.expect("started");
     cluster.bootstrap().await.expect("a group of one");
-    let first_key = state_dir.recovery().expect("read");
-    let backups = Backups::new(config.backup, node, cluster.clone(), Some(keys.clone()), first_key, None);
+    let backups = Backups::new(config.backup, node, cluster.clone(), Some(keys.clone()), false, None);
     let host = Host { _dir: dir, cluster, keys, backups };
     host.change(Body::ClusterCreated(created)).await;
     host
@@ -143,4 +146,29 @@ async fn a_recovery_key_that_was_not_delivered_is_not_used() {
         });
         timeout(TIMEOUT, key).await.expect("in time").expect("the node runs");
     }
+}
+
+#[tokio::test]
+async fn a_recovery_key_of_another_cluster_is_not_activated() {
+    let (own, other) = (host().await, host().await);
+    let key =
+        other.backups.inactive_recovery_key(cause()).await.expect("a key").public_key.expect("inactive");
+    own.backups.activate_recovery_key(key.clone(), cause(), request(1)).await.expect_err("refused");
+    other.backups.activate_recovery_key(key, cause(), request(1)).await.expect("activated");
+}
+
+#[tokio::test]
+async fn a_restarted_node_creates_a_backup_for_a_new_recovery_key() {
+    let host = host().await;
+    host.change(Body::RecoveryKeyChanged(RecoveryKey::generate().expect("a key").public())).await;
+    host.backups.create().await.expect("made");
+    let Inner { config, node, .. } = &*host.backups.inner;
+    let restarted =
+        Backups::new(config.clone(), *node, host.cluster.clone(), Some(host.keys.clone()), false, None);
+    // Another node has replaced the key.
+    let key = RecoveryKey::generate().expect("a key");
+    host.change(Body::RecoveryKeyChanged(key.public())).await;
+    restarted.keep_up().await.expect("done");
+    let files = files_in(restarted.place(), None).expect("listed");
+    state_at(restarted.place(), &files, Key::Recovery(&key), Point::Latest).expect("the key restores it");
 }

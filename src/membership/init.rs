@@ -56,7 +56,7 @@ pub fn init(config: &Config, options: &InitOptions) -> Result<(ClusterId, Recove
     let now = SystemTime::now();
     let cluster = ClusterId(*uuid::Uuid::new_v4().as_bytes());
     let keyring = Keyring::create()?;
-    let recovery = RecoveryKey::generate()?;
+    let recovery = RecoveryKey::generate()?.with_proof();
     let authority = AuthorityKey::create(&node_authority_name(&options.cluster))?;
     let issuer = AuthorityKey::create(&format!("Pangolin Cluster {} internal issuer", options.cluster))?;
     let key = state_dir.node_key()?;
@@ -92,7 +92,7 @@ pub fn init(config: &Config, options: &InitOptions) -> Result<(ClusterId, Recove
         certificate,
         key,
     };
-    state_dir.store_recovery(&recovery.public())?;
+    state_dir.store_recovery(&recovery)?;
     state_dir.store(&identity, &peers, Some(&keyring), Some(&created))?;
     state_dir.give_to_owner()?;
     Ok((cluster, recovery))

@@ -125,7 +125,7 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     let (peers, resources) = (peers_of(&state), state.resources().len());
     if state.recovery_key().is_none() {
         // The state of this backup does not contain the recovery key yet, so this node records it, as after `init`.
-        state_dir.store_recovery(&options.key.public())?;
+        state_dir.store_recovery(&options.key)?;
     }
     offline::found(&making, Founding { node, term, state }).await?;
     state_dir.adopt_raft(&making)?;

@@ -16,6 +16,7 @@ const REJECTED_RETRY: Duration = Duration::from_secs(60);
 pub(super) struct InitialRecords {
     pub(super) created: Option<pangolin_core::command::ClusterCreated>,
     pub(super) recovery: Option<pangolin_core::record::RecoveryPublic>,
+    pub(super) proof: Option<pangolin_core::record::Digest>,
 }
 
 /// Proposes changes until the state contains `spec`, and on the first node also the cluster.
@@ -70,7 +71,11 @@ fn next_change(
         return Some(("`pangolind init` was run on this host", Body::ClusterCreated(Box::new(created))));
     }
     if let (None, Some(key)) = (state.recovery_key(), initial.recovery) {
-        return Some(("`pangolind init` was run on this host", Body::RecoveryKeyChanged(key)));
+        let body = match initial.proof.filter(|_| state.recovery_proof(key).is_none()) {
+            Some(proof) => Body::RecoveryKeyCreated { key, proof },
+            None => Body::RecoveryKeyChanged(key),
+        };
+        return Some(("`pangolind init` was run on this host", body));
     }
     let known = &state.nodes().get(&node)?.spec;
     // Name, role and certificate key were fixed when the node was admitted.

@@ -55,7 +55,7 @@ pub trait BackupPort: Send + Sync {
     ) -> BoxFuture<'_, Result<(), ApiFailure>>;
 
     /// Creates a recovery key that is not active yet.
-    fn inactive_recovery_key(&self) -> Result<NewRecoveryKey, ApiFailure>;
+    fn inactive_recovery_key(&self, cause: Cause) -> BoxFuture<'_, Result<NewRecoveryKey, ApiFailure>>;
 
     /// Activates the recovery key with this public half, as [`Self::inactive_recovery_key`] returns it.
     fn activate_recovery_key(

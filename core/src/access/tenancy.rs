@@ -346,6 +346,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::FeatureLevelRaised(_)
         | Body::Upgrade(_)
         | Body::RecoveryKeyChanged(_)
+        | Body::RecoveryKeyCreated { .. }
         | Body::CatalogReplaced { .. }
         | Body::LineageBegun(_)
         | Body::NodePromoted(_)

@@ -93,4 +93,5 @@ sections! {
     71 databases
     80 restrictions
     81 replaced_secrets
+    82 recovery_proofs
 }

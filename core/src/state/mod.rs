@@ -26,6 +26,7 @@ mod origins;
 mod outdated;
 mod people;
 mod provider_links;
+mod recovery_proofs;
 mod relations;
 mod requests;
 mod restrictions;
@@ -161,6 +162,7 @@ pub struct ClusterState {
     databases: OrdMap<Kind, Database>,
     restrictions: OrdMap<Slug, Restrictions>,
     replaced_secrets: site_secrets::ReplacedSecrets,
+    recovery_proofs: recovery_proofs::RecoveryProofs,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -485,6 +487,10 @@ impl ClusterState {
             Body::Upgrade(change) => self.change_upgrade(change, &command.cause),
             Body::RecoveryKeyChanged(key) => {
                 self.recovery = Some(*key);
+                Ok(None)
+            }
+            Body::RecoveryKeyCreated { key, proof } => {
+                self.add_recovery_proof(*key, *proof);
                 Ok(None)
             }
             Body::CatalogStaged { catalog, part, bytes } => self.stage_catalog(*catalog, *part, bytes),

@@ -82,6 +82,7 @@ impl ClusterState {
             databases: _,
             restrictions: _,
             replaced_secrets: _,
+            recovery_proofs: _,
         } = self;
         if *settings != after.settings
             || *feature_level != after.feature_level

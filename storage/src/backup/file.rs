@@ -34,6 +34,9 @@ const HASH_LEN: usize = 32;
 /// Prefer speed over size: most of a state is random or short.
 const LEVEL: Compression = Compression::new(3);
 
+/// The error for a file that is encrypted with the recovery key, but was not written by a node.
+pub const FORGED: &str = "the cluster of this recovery key has not written it, so it might be forged: delete it, or use other backups";
+
 /// Kind of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
@@ -244,6 +247,16 @@ pub fn peek(bytes: &[u8]) -> Result<Header, String> {
     read_header(&mut &*bytes).map(|(header, _)| header)
 }
 
+/// Returns the recovery key with which a file is encrypted, without verifying it.
+///
+/// # Errors
+/// The start of the file is invalid. The message says why.
+pub fn peek_recovery_key(mut bytes: &[u8]) -> Result<Option<RecoveryPublic>, String> {
+    read_header(&mut bytes)?;
+    let lock: Lock = codec::decode(part(&mut bytes)?, PART_MAX).map_err(|error| error.to_string())?;
+    Ok(lock.escrow.map(|escrow| escrow.public))
+}
+
 /// Number of bytes that [`peek`] needs at most.
 pub(crate) const PEEK_LEN: u64 = (MAGIC.len() + 4 + PART_MAX) as u64;
 
@@ -278,6 +291,11 @@ pub fn open(bytes: &[u8], key: Key<'_>) -> Result<(Header, Opened, Option<Keyrin
     };
     let compressed = compressed.map_err(|error| error.to_string())?;
     let opened = unpack(&header, &compressed)?;
+    if let (Opened::State(state), Key::Recovery(recovery)) = (&opened, key)
+        && recovery.proof().is_some_and(|proof| state.recovery_proof(recovery.public()) != Some(proof))
+    {
+        return Err(FORGED.to_owned());
+    }
     Ok((header, opened, keyring))
 }
 
@@ -322,7 +340,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let (keyring, recovery) = &*KEYS;
     let digest = sha2::Sha256::digest(bytes);
     for bytes in [bytes, &[bytes, &digest].concat(), &[&MAGIC, bytes].concat()] {
-        let _ = peek(bytes);
+        let _ = (peek(bytes), peek_recovery_key(bytes));
         for key in [Key::Keyring(keyring), Key::Recovery(recovery)] {
             assert!(open(bytes, key).is_err(), "an invalid file was opened");
         }

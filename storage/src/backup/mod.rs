@@ -20,6 +20,6 @@ pub use chain::{Chain, Point, chain};
 pub(crate) use file::PEEK_LEN;
 #[cfg(any(test, fuzzing))]
 pub(crate) use file::fuzz as fuzz_file;
-pub use file::{Content, Header, Key, Kind, Opened, Segment, open, peek, seal};
+pub use file::{Content, FORGED, Header, Key, Kind, Opened, Segment, open, peek, peek_recovery_key, seal};
 pub use folder::{BackupFolder, Copies, Listed};
 pub use retention::{Retention, superfluous};

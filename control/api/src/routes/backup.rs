@@ -185,7 +185,7 @@ async fn new_key(call: CallTo<PostRecoveryKey>) -> Reply<PostRecoveryKey> {
         ));
     }
     if inactive {
-        let key = backups.inactive_recovery_key()?;
+        let key = backups.inactive_recovery_key(call.cause()).await?;
         let message = format!("recovery key {} created: it is not active yet", key.fingerprint);
         return Ok(ApiResponse::new(call.state.revision(), message, ChangedRecoveryKey::Created(key)));
     }

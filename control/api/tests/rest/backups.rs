@@ -120,8 +120,8 @@ impl BackupPort for RecordedStates {
         })
     }
 
-    fn inactive_recovery_key(&self) -> Result<NewRecoveryKey, ApiFailure> {
-        Err(ApiFailure::internal("no backups here"))
+    fn inactive_recovery_key(&self, _cause: Cause) -> BoxFuture<'_, Result<NewRecoveryKey, ApiFailure>> {
+        Box::pin(async { Err(ApiFailure::internal("no backups here")) })
     }
 
     fn activate_recovery_key(

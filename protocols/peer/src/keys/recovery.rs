@@ -3,11 +3,14 @@
 //! `init` creates a key pair, and shows the private key once. The state contains the public key, and every backup is
 //! encrypted with it. HPKE (RFC 9180, base mode, X25519 with HKDF-SHA256 and AES-256-GCM) encrypts the data key of the
 //! backup together with the keyring, so that the restored state can be used.
+//!
+//! This does not show who has encrypted a backup. So from feature level 5 on, a key accepts only a state that contains its
+//! [proof](RecoveryKey::proof). The checksum of its text says whether it does.
 
 use std::{fmt, str::FromStr};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use pangolin_core::record::{RecoveryPublic, Sealed};
+use pangolin_core::record::{Digest, RecoveryPublic, Sealed};
 use rustls::crypto::{
     aws_lc_rs::hpke::DH_KEM_X25519_HKDF_SHA256_AES_256 as SUITE,
     hpke::{EncapsulatedSecret, Hpke as _, HpkePrivateKey, HpkePublicKey},
@@ -25,6 +28,8 @@ const CHECKSUM: usize = 4;
 const LENGTH_MAX: usize = 256;
 /// Purpose of the encryption (`info` of RFC 9180 §5.1).
 const INFO: &[u8] = b"pangolin-recovery-v1";
+/// Purpose of the hash that is the proof. It is also a part of the checksum of keys that need one.
+const PROOF: &str = "pangolin-recovery-proof-v1";
 /// Digits of a fingerprint.
 const FINGERPRINT_DIGITS: usize = 16;
 
@@ -33,6 +38,7 @@ const FINGERPRINT_DIGITS: usize = 16;
 pub struct RecoveryKey {
     public: RecoveryPublic,
     secret: Zeroizing<[u8; 32]>,
+    needs_proof: bool,
 }
 
 /// Why a text is not a valid recovery key.
@@ -80,7 +86,7 @@ pub fn fingerprint(key: &RecoveryPublic) -> String {
 }
 
 impl RecoveryKey {
-    /// Creates a key pair.
+    /// Creates a key pair that needs no proof.
     ///
     /// # Errors
     /// The system provides no random bytes.
@@ -93,7 +99,19 @@ impl RecoveryKey {
             return Err(IdentityError::Key);
         }
         bytes.copy_from_slice(secret.secret_bytes());
-        Ok(Self { public: RecoveryPublic(public), secret: bytes })
+        Ok(Self { public: RecoveryPublic(public), secret: bytes, needs_proof: false })
+    }
+
+    /// Returns the same key pair as a key that accepts only states with its proof.
+    #[must_use]
+    pub fn with_proof(self) -> Self {
+        Self { needs_proof: true, ..self }
+    }
+
+    /// Returns what a state must contain, if the key needs a proof. It reveals nothing about the key.
+    #[must_use]
+    pub fn proof(&self) -> Option<Digest> {
+        self.needs_proof.then(|| sha256(&Zeroizing::new([PROOF.as_bytes(), self.secret.as_slice()].concat())))
     }
 
     /// The public key.
@@ -107,7 +125,7 @@ impl RecoveryKey {
     pub fn to_text(&self) -> Zeroizing<String> {
         let secret = Zeroizing::new(URL_SAFE_NO_PAD.encode(self.secret.as_slice()));
         let body = Zeroizing::new(format!("{FORMAT}.{}.{}", URL_SAFE_NO_PAD.encode(self.public.0), *secret));
-        Zeroizing::new(format!("{}.{}", *body, checksum(&body)))
+        Zeroizing::new(format!("{}.{}", *body, checksum(&body, self.needs_proof)))
     }
 
     /// Decrypts the output of [`Keyring::lock`]. Returns the content, and the keyring at that time.
@@ -184,10 +202,9 @@ impl FromStr for RecoveryKey {
         if (public.len(), secret.len(), sum.len()) != (43, 43, 6) {
             return Err(RecoveryKeyError::Length);
         }
-        if checksum(&s[..s.len() - sum.len() - 1]) != sum {
-            return Err(RecoveryKeyError::Checksum);
-        }
-        Ok(Self { public: RecoveryPublic(*decode(public)?), secret: decode(secret)? })
+        let matches = |needs_proof: &bool| checksum(&s[..s.len() - sum.len() - 1], *needs_proof) == sum;
+        let needs_proof = [false, true].into_iter().find(matches).ok_or(RecoveryKeyError::Checksum)?;
+        Ok(Self { public: RecoveryPublic(*decode(public)?), secret: decode(secret)?, needs_proof })
     }
 }
 
@@ -202,7 +219,8 @@ fn decode(text: &str) -> Result<Zeroizing<[u8; 32]>, RecoveryKeyError> {
     Ok(bytes)
 }
 
-fn checksum(text: &str) -> String {
+fn checksum(text: &str, needs_proof: bool) -> String {
+    let text = Zeroizing::new([if needs_proof { PROOF } else { "" }, text].concat());
     URL_SAFE_NO_PAD.encode(&sha256(text.as_bytes()).0[..CHECKSUM])
 }
 
@@ -239,6 +257,8 @@ mod tests {
     #[test]
     fn every_mistyped_character_of_a_recovery_key_is_detected() {
         let key = RecoveryKey::generate().unwrap();
+        assert_eq!(key.to_text().parse::<RecoveryKey>().unwrap().proof(), None);
+        let key = key.with_proof();
         let text = key.to_text();
         assert_eq!(format!("  {}\n", *text).parse(), Ok(key.clone()));
         for position in 0..text.len() {
