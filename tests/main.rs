@@ -1,6 +1,6 @@
 //! Tests with real node processes, from the view of operators, visitors and connectors.
 //!
-//! Build the programs first: `cargo build --workspace --bins` (`scripts/test.sh` does this). `RUST_TEST_THREADS` limits how
+//! Build the programs first: `cargo build --workspace --bins --tests` (`scripts/test.sh` does this). `RUST_TEST_THREADS` limits how
 //! many tests run at the same time.
 
 mod alerts;

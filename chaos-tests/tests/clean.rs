@@ -1,6 +1,6 @@
 //! Remains of a killed run: the kernel removes processes, networks and mounts, and `clean` the rest.
 //!
-//! The programs must be built: `cargo build --workspace --bins` (scripts/test.sh does).
+//! The programs must be built: `cargo build --workspace --bins --tests` (scripts/test.sh does).
 
 use std::{
     collections::BTreeSet,

@@ -21,7 +21,7 @@ async fn the_served_document_is_the_committed_one() {
     }
     assert!(
         std::fs::read_to_string(COMMITTED).expect("docs/openapi.json") == served,
-        "docs/openapi.json is outdated: run `PANGOLIN_UPDATE_OPENAPI=1 cargo test -p pangolin-api openapi`"
+        "docs/openapi.json is outdated: run `PANGOLIN_UPDATE_OPENAPI=1 cargo test --workspace --test rest openapi`"
     );
 }
 

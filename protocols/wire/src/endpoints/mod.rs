@@ -16,7 +16,7 @@
 //!    `async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport>`. It reads the request with `call.path()`,
 //!    `call.query()` and `call.body()`.
 //! 3. Add its case to `control/api/tests/rest/permissions.rs`, and if it writes, to `openings/requests.rs` next to it.
-//! 4. Update `docs/openapi.json`: `PANGOLIN_UPDATE_OPENAPI=1 cargo test -p pangolin-api openapi`.
+//! 4. Update `docs/openapi.json`: `PANGOLIN_UPDATE_OPENAPI=1 cargo test --workspace --test rest openapi`.
 
 mod access;
 mod alerts;
