@@ -58,7 +58,8 @@ async fn a_learner_can_be_promoted_and_each_command_is_recorded_once() {
     let output = ctl_ok(&cluster, 0, &["node", "promote", "n4"]);
     assert!(output.contains(&format!("node {fourth} is a voter")), "{output}");
     wait_for_raft_part(&cluster, learner, RaftPart::Voter).await;
-    assert_eq!(voters(&cluster).await, Some(4), "a promotion can make their number even");
+    // During the change, the status counts the earlier voters.
+    wait_for("an even number of voters", async || voters(&cluster).await.filter(|count| *count == 4)).await;
     wait_for_journal_entries(&cluster, &promote, 1).await;
     assert_eq!(count_decisions(&cluster, 0, &promote).await, 1);
     // The second request changes nothing, but the node that receives it records it as well.
