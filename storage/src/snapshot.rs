@@ -7,8 +7,10 @@ use std::{
     fs::{self, File},
     io::{self, Write},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
+use parking_lot::Mutex;
 use rustix::process::setpriority_process;
 use tokio::sync::oneshot;
 
@@ -45,6 +47,9 @@ pub struct Snapshot {
 #[derive(Clone, Debug)]
 pub struct SnapshotStore {
     place: Backend,
+    /// Index of the last snapshot that this store has saved. Locked during a write, because Raft can install a received
+    /// snapshot while it still builds its own.
+    saved: Arc<Mutex<u64>>,
 }
 
 #[derive(Clone, Debug)]
@@ -69,14 +74,18 @@ impl SnapshotStore {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(StorageError::io("remove", temporary, &error))
             }
-            _ => Ok(Self { place: Backend::Dir { dir, state_dir: state_dir.to_owned() } }),
+            _ => Ok(Self::at(Backend::Dir { dir, state_dir: state_dir.to_owned() })),
         }
     }
 
     /// Opens the store on a simulated disk.
     #[must_use]
     pub fn simulated(disk: &Disk) -> Self {
-        Self { place: Backend::Simulated { disk: disk.clone(), generation: disk.generation() } }
+        Self::at(Backend::Simulated { disk: disk.clone(), generation: disk.generation() })
+    }
+
+    fn at(place: Backend) -> Self {
+        Self { place, saved: Arc::default() }
     }
 
     /// Runs `work` on a blocking thread, or directly if the disk is simulated.
@@ -129,11 +138,21 @@ impl SnapshotStore {
         }
     }
 
-    /// Replaces the current snapshot. Blocks until the new one is durable.
+    /// Replaces the current snapshot, unless this store has saved a newer one: the log before that one might be purged.
+    /// Blocks until the snapshot is durable.
     ///
     /// # Errors
     /// The file can't be written. The previous snapshot is unchanged.
     pub fn save(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
+        let mut saved = self.saved.lock();
+        if snapshot.last.index >= *saved {
+            self.write(snapshot)?;
+            *saved = snapshot.last.index;
+        }
+        Ok(())
+    }
+
+    fn write(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
         let dir = match &self.place {
             Backend::Dir { dir, .. } => dir,
             Backend::Simulated { disk, generation } => {
@@ -253,6 +272,20 @@ mod tests {
             store.save(&sample(index)).expect("saved");
             assert_eq!(open(dir.path()).load().expect("loaded"), Some(sample(index)));
         }
+    }
+
+    #[test]
+    fn an_older_snapshot_never_replaces_a_newer_one() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let store = open(dir.path());
+        std::thread::scope(|threads| {
+            for index in [5, 9, 2, 7] {
+                let store = store.clone();
+                threads.spawn(move || store.save(&sample(index)).expect("saved"));
+            }
+        });
+        store.save(&sample(8)).expect("ignored");
+        assert_eq!(open(dir.path()).load().expect("loaded"), Some(sample(9)));
     }
 
     #[test]
