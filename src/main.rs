@@ -2,7 +2,7 @@
 
 mod commands;
 
-use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
+use std::{io::IsTerminal as _, path::Path, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, builder::Resettable};
@@ -85,10 +85,21 @@ fn main() -> ExitCode {
         Err(error) => {
             remark(&format!("pangolind: {}", error_text(&*error)));
             match error.downcast_ref() {
-                Some(StateDirError::Empty(_) | StateDirError::Diverged { .. }) => ExitCode::from(NO_NODE),
+                Some(StateDirError::Empty(_) | StateDirError::Diverged { .. } | StateDirError::Forked(_)) => {
+                    ExitCode::from(NO_NODE)
+                }
                 _ => ExitCode::FAILURE,
             }
         }
+    }
+}
+
+/// Lets `pangolinctl` show why this node must not start again.
+fn leave_reason(error: &anyhow::Error, file: &Path) {
+    if let Some(error @ (StateDirError::Diverged { .. } | StateDirError::Forked(_))) = error.downcast_ref() {
+        // The log contains the reason, too.
+        let _ = file.parent().map(std::fs::create_dir_all);
+        let _ = std::fs::write(file, error.to_string());
     }
 }
 
@@ -104,13 +115,16 @@ fn run(verb: Verb) -> anyhow::Result<()> {
                 );
             }
             let (traffic, control) = (runtime()?, control_runtime()?);
+            let reason_file = pangolin_wire::client::stop_reason_file(&config.socket());
+            // There is usually none.
+            let _ = std::fs::remove_file(&reason_file);
             let node = node::run(config, traffic.handle().clone());
             // In a task, because each wake-up of the future in `block_on` also wakes the I/O driver.
             let ended = control.block_on(async { tokio::spawn(node).await });
             traffic.shutdown_background();
             // A thread that is reading a long log can't be cancelled, and its result is no longer necessary.
             control.shutdown_timeout(BLOCKING_TIMEOUT);
-            ended?
+            ended?.inspect_err(|error| leave_reason(error, &reason_file))
         }
         Verb::Init(options) => init(&options),
         Verb::Join(options) => join(&options),

@@ -28,13 +28,13 @@ use pangolin_dns::{DnsServer, GeoFiles};
 use pangolin_edge::{BoundEdge, ClientPlace, PlaceQuery};
 use pangolin_pages::gate::NodeGate;
 use pangolin_peer::{BoundPeers, Service};
-use pangolin_raft::{Cluster, RaftConfig, Timing};
+use pangolin_raft::{Cluster, RaftConfig, RaftError, Timing};
 use pangolin_tunnel::{TunnelLayer, control::ControlService};
 use pangolin_wire::JournalEvent;
 use registration::{InitialRecords, register_node};
 use removal::detect_removal;
 use settings::{certify_addresses, check_free, dns_config, edge_config, tunnel_config};
-use startup::{wait_for_reports, wait_for_state};
+use startup::{wait_for_reports, wait_for_state, wait_until_current};
 use tokio::{
     runtime::Handle,
     signal::unix::{SignalKind, signal},
@@ -134,6 +134,7 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
         return Err(StateDirError::Recovering(config.state_dir).into());
     }
     let member = state_dir.load()?;
+    state_dir.check_fork()?;
     let metrics = BoundMetrics::bind(&config.metrics).await?;
     let (socket, bound_edge) = {
         let _on = traffic.enter();
@@ -198,6 +199,10 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
     // Errors of tasks are only text, but the exit status must say whether this node can start again.
     let outcome =
         outcome.map_err(|error| state_dir.check_agreement(core.ctx.node).map_or_else(Into::into, |()| error));
+    let outcome = outcome.map_err(|error| match error.downcast_ref() {
+        Some(RaftError::Forked(fork)) => state_dir.note_fork(core.ctx.node, fork, &cluster.state()).into(),
+        _ => error,
+    });
     let reason = match &outcome {
         Err(error) => error_text(&**error),
         Ok(()) if *core.left.borrow() => "it has left the cluster".to_owned(),
@@ -249,9 +254,15 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         Some(wanted) => wanted,
         None => !clock::can_pause().await,
     };
-    let raft = RaftConfig { timing, lease_reads, ..RaftConfig::new(node, &config.state_dir) };
+    let raft = RaftConfig {
+        timing,
+        lease_reads,
+        loss: state_dir.loss()?,
+        ..RaftConfig::new(node, &config.state_dir)
+    };
     let cluster = Cluster::start(raft, peers.clone()).await?;
     state_dir.note_begun()?;
+    tasks.spawn("loss", state_dir.clone().keep_loss(cluster.rollback(), shutdown.clone()));
     let state = cluster.state();
     if state.cluster().is_some() {
         peers.set_plan(peers_of(&state));
@@ -535,7 +546,8 @@ async fn start_layers(
         stopping: core.stopping.clone(),
     };
     tasks.spawn("reports", reporter.run(shutdown.clone()));
-    if tokio::time::timeout(REPORTS_TIMEOUT, wait_for_reports(core)).await.is_err() {
+    let reports = tokio::time::timeout(REPORTS_TIMEOUT, wait_for_reports(core));
+    if tokio::join!(reports, wait_until_current(core, reached.clone())).0.is_err() {
         info!("accepting connections, although some nodes have not reported their tunnels yet");
     }
     tasks.spawn_front("edge", edge_task.run(tasks.closing()));

@@ -11,11 +11,14 @@
 //! first-settings  other settings from `init`, until the cluster has stored them
 //! begun           this node has taken part in the cluster: without raft/, it must not start
 //! diverged        the state of this node differed from that of the majority: it must not start
+//! forked          other nodes have another history: it must not start. Lists the changes that only this node has
+//! loss            it has lost entries of its log, and has not caught up yet
 //! ```
 
 mod connections;
 mod first_settings;
 mod keys;
+mod rollback;
 
 use std::{
     io,
@@ -37,7 +40,7 @@ use pangolin_tunnel::SecretKey;
 use zeroize::Zeroizing;
 
 /// Name of the directory for the state of a node that has left.
-const LEFT_BEHIND: [&str; 13] = [
+const LEFT_BEHIND: [&str; 15] = [
     "identity.json",
     "begun",
     "node.key",
@@ -51,6 +54,8 @@ const LEFT_BEHIND: [&str; 13] = [
     "endpoints",
     "connections",
     "first-settings",
+    rollback::LOSS,
+    rollback::FORKED,
 ];
 
 /// Why the state directory can't be used.
@@ -91,6 +96,9 @@ pub enum StateDirError {
         /// The difference, and when it was found.
         found: String,
     },
+    /// Other nodes have committed another history. The text says what to do.
+    #[error("{0}")]
+    Forked(String),
     /// A recovery was interrupted.
     #[error(
         "a recovery of {0} was interrupted: run `pangolinctl recover --force-new-cluster` again to finish it"
@@ -365,18 +373,23 @@ impl StateDir {
             .map_or(0, |since| since.as_secs());
         let aside = self.file(&format!("left-{seconds}"));
         std::fs::create_dir_all(&aside).map_err(|source| io("create", &aside, source))?;
-        for name in LEFT_BEHIND {
-            let from = self.file(name);
-            match std::fs::rename(&from, aside.join(name)) {
+        self.move_to(&aside, &LEFT_BEHIND)?;
+        Ok(aside)
+    }
+
+    /// Moves those of the files that exist into a directory.
+    fn move_to(&self, aside: &Path, names: &[&str]) -> Result<(), StateDirError> {
+        for name in names {
+            let path = self.file(name);
+            match std::fs::rename(&path, aside.join(name)) {
                 Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                    return Err(io("rename", &from, source));
+                    return Err(StateDirError::Io { action: "rename", path, source });
                 }
                 _ => {}
             }
         }
         // Root also does this, for a node that is not running.
-        self.give(vec![aside.clone()])?;
-        Ok(aside)
+        self.give(vec![aside.to_owned()])
     }
 }
 
@@ -396,14 +409,8 @@ impl StateDir {
         if let Some(bytes) = read_optional(&identity)? {
             private_file::write(&aside.join("identity.json"), &bytes)?;
         }
-        let raft = self.file("raft");
-        match std::fs::rename(&raft, aside.join("raft")) {
-            Err(source) if source.kind() != io::ErrorKind::NotFound => Err(io("rename", &raft, source)),
-            _ => {
-                self.give(vec![aside.to_owned()])?;
-                self.sync()
-            }
-        }
+        self.move_to(aside, &["raft", rollback::LOSS, rollback::FORKED])?;
+        self.sync()
     }
 
     /// Moves the new Raft store from `from` to its place. `from` remains. Can be repeated.

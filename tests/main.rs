@@ -28,6 +28,7 @@ mod packages;
 mod recovery;
 mod relay;
 mod releases;
+mod rollback;
 mod secrecy;
 mod services;
 mod three_nodes;

@@ -5,7 +5,8 @@ mod databases;
 use std::{collections::BTreeMap, time::Duration};
 
 use pangolin_core::{
-    Body, ClusterState, NodeId, Observations, Outcome, Report, ResourceId, SiteId, TargetId, Timestamp,
+    Body, ClusterState, NodeId, Observations, Outcome, Report, ResourceId, Revision, SiteId, TargetId,
+    Timestamp,
     cluster::delegation::{DelegationSeen, ParentAnswer},
     cluster::observation::{
         BackupStep, DiskWarning, LastRequest, LocationDatabases, Reachability, SignInService, TargetFailure,
@@ -19,6 +20,7 @@ use pangolin_core::{
         recorded::{ENDED_MAX, OPEN_MAX, ProblemsChange},
         summary::{ApplicationState, Effects, sentence},
         tracker::{Now, Tracker},
+        what_if::{Dependencies, Loss},
     },
     record::{HealthCheck, Method, TunnelKey},
 };
@@ -195,6 +197,37 @@ fn faults_of_nodes_are_found() {
             ],
             Works,
         ),
+        (
+            "a node that has lost entries",
+            |lab| lab.report(3).has_lost_entries = true,
+            &["warning: node n3 has lost changes, and neither votes nor serves"],
+            Works,
+        ),
+        (
+            "the same without a leader",
+            |lab| {
+                lab.cut(1, 2, 60);
+                lab.cut(3, 2, 60);
+                (lab.report(3).has_lost_entries, lab.has_leader) = (true, false);
+            },
+            &[
+                "critical: the cluster has no leader, and accepts no changes: only 1 of 3 voters can vote: the log of n3 is \
+                 incomplete, or has another history. Start the nodes that are down. If that is not enough, stop the node \
+                 with the newest state, and run `pangolinctl recover --force-new-cluster` there.",
+                "warning: node n2 does not respond",
+                "warning: node n3 has lost changes",
+            ],
+            Works,
+        ),
+        (
+            "another history, of which both sides accuse each other",
+            |lab| {
+                lab.report(1).forked_nodes = [lab.nodes[2]].into();
+                lab.report(3).forked_nodes = [lab.nodes[0], lab.nodes[1]].into();
+            },
+            &["warning: node n3 has another history"],
+            Works,
+        ),
         ("one node can't reach a port", |lab| lab.check_port([Some("timeout"), None]), &[], Works),
         (
             "a blocked port",
@@ -255,6 +288,37 @@ fn faults_of_nodes_are_found() {
 }
 
 /// A mail has failed at time 5, and another node has sent one at `sent`.
+#[test]
+fn a_node_that_stays_behind_is_a_problem_and_no_reserve() {
+    /// The revisions of the cluster and of n3 in each second; none: n3 is down.
+    type Progress = fn(u64) -> (u64, Option<u64>);
+    let cases: [(&str, Progress, bool); 5] = [
+        ("idle", |_| (7, Some(7)), false),
+        ("always a little behind", |second| (100 * second + 50, Some(100 * second)), false),
+        ("stuck", |second| (7 + second.min(1), Some(7)), true),
+        ("too slow", |second| (100 * second + 100, Some(second)), true),
+        ("just returned", |second| (9, (!(2..18).contains(&second)).then_some(7)), false),
+    ];
+    for (name, progress, is_behind) in cases {
+        let lab = Lab::new();
+        let mut situation = Situation { seen: Observations::default(), ..lab.situation() };
+        for second in 0..=20 {
+            let (newest, own) = progress(second);
+            for (node, index) in lab.nodes.iter().zip([Some(newest), Some(newest), own]) {
+                let Some(index) = index else { continue };
+                let report = Report { applied: Revision { lineage: 1, index }, ..lab.reports[node].clone() };
+                situation.seen.insert(*node, NOW - Duration::from_secs(20 - second), report);
+            }
+        }
+        let summaries: Vec<String> =
+            problems(&situation).into_iter().map(|problem| problem.summary).collect();
+        let expected = is_behind.then_some("node n3 responds, but has an outdated state");
+        assert_eq!(summaries, Vec::from_iter(expected), "{name}");
+        let forecast = Dependencies::of(&situation).forecast(&Loss::Node(lab.nodes[1]));
+        assert_eq!(forecast.changes_stop.is_some(), is_behind, "{name}");
+    }
+}
+
 fn mail(lab: &mut Lab, sent: u64) {
     for (n, at, error) in [(2, 5, Some("451 later".to_owned())), (3, sent, None)] {
         lab.report(n).sign_in_services.insert(SignInService::Mail, LastRequest { at: Timestamp(at), error });

@@ -37,6 +37,7 @@ use crate::{
     nearest::Nearest,
     network::Network,
     propose::IN_FLIGHT_BYTES,
+    rollback::{Evidence, compare_logs},
     serve::Endpoint,
     shared_request::SharedRequest,
     status::RaftStatus,
@@ -58,6 +59,7 @@ pub(crate) struct Inner {
     /// The voters that get messages first.
     pub(crate) nearest: Nearest,
     pub(crate) waiting_members: WaitingMembers,
+    pub(crate) evidence: Arc<Evidence>,
     /// Lease for local reads ([`RaftConfig::lease_reads`]).
     pub(crate) lease: Option<Lease>,
     /// Not known after a restart.
@@ -151,7 +153,9 @@ impl Cluster {
         machine.read(&log).await.map_err(|error| RaftError::Ended(error.to_string()))?;
         let (state, checkpoints) = (machine.watch(), machine.checkpoints());
         let (nearest, waiting_members) = (Nearest::default(), WaitingMembers::default());
+        let evidence = Arc::new(Evidence::new(log.0.clone(), config.loss));
         let network = Network {
+            evidence: evidence.clone(),
             node: config.node,
             peers: peers.clone(),
             timing: config.timing,
@@ -169,6 +173,7 @@ impl Cluster {
             peers: peers.clone(),
             nearest,
             waiting_members,
+            evidence,
             lease: config.lease_reads.then(|| Lease::new(&config.timing, config.clock.suspended())),
             started: Instant::now(),
             clock: config.clock,
@@ -195,9 +200,10 @@ impl Cluster {
         *inner.tasks.lock() = vec![
             tokio::spawn(track_leadership(this())),
             tokio::spawn(run_elections(this())),
+            tokio::spawn(compare_logs(this())),
             tokio::spawn(hash_checkpoints(this(), checkpoints, snapshots)),
         ];
-        for service in [Service::Raft, Service::Snapshot, Service::Propose] {
+        for service in [Service::Raft, Service::Snapshot, Service::Propose, Service::Comparison] {
             peers.serve(service, Endpoint { service, inner: Arc::downgrade(&inner) });
         }
         Ok(Self { inner })
@@ -394,8 +400,11 @@ impl Cluster {
     pub async fn failed(&self) -> RaftError {
         // These metrics change seldom, all others with every heartbeat. Both end with Raft.
         let mut server = self.inner.raft.server_metrics();
-        let mut store = self.inner.log.failure();
+        let (mut store, mut rollback) = (self.inner.log.failure(), self.rollback());
         loop {
+            if let Some(fork) = rollback.borrow_and_update().fork {
+                return RaftError::Forked(fork);
+            }
             if let Some(error) = store.borrow_and_update().clone() {
                 return error.into();
             }
@@ -406,6 +415,7 @@ impl Cluster {
             let gone = tokio::select! {
                 changed = server.changed() => changed.is_err(),
                 changed = store.changed() => changed.is_err(),
+                changed = rollback.changed() => changed.is_err(),
             };
             if gone {
                 let running = self.inner.raft.metrics().borrow_watched().running_state.clone();

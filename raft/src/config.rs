@@ -11,7 +11,7 @@ use openraft::SnapshotPolicy;
 use pangolin_core::{id::NodeId, time::Timestamp};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::error::RaftError;
+use crate::{error::RaftError, rollback::Loss};
 
 /// Entries between two snapshots.
 const SNAPSHOT_EVERY: u64 = 20_000;
@@ -176,6 +176,8 @@ pub struct RaftConfig {
     /// Whether the leader answers reads alone for a moment after a majority has responded. Must be off if the host can
     /// stop without noticing it, like virtual machines.
     pub lease_reads: bool,
+    /// The loss of log entries that had not ended when the node stopped.
+    pub loss: Option<Loss>,
 }
 
 impl RaftConfig {
@@ -190,6 +192,7 @@ impl RaftConfig {
             keep_in_log: KEEP_IN_LOG,
             clock: Clock::system(),
             lease_reads: false,
+            loss: None,
         }
     }
 
@@ -209,6 +212,8 @@ impl RaftConfig {
             // The commit index is stored without a sync, so it might be old after a power loss. A restarted leader
             // therefore has to win an election again.
             enable_leader_restore: Some(false),
+            // A follower that has lost entries gets them again. `rollback/` keeps it from voting until then.
+            allow_log_reversion: Some(true),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             max_in_snapshot_log_to_keep: self.keep_in_log,
             purge_batch_size: PURGE_BATCH.min(self.keep_in_log.max(1)),

@@ -6,6 +6,8 @@ use pangolin_core::{
 };
 use pangolin_storage::StorageError;
 
+use crate::rollback::Fork;
+
 /// The node can't join the group, or has left it.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RaftError {
@@ -35,6 +37,9 @@ pub enum RaftError {
     /// Raft has ended.
     #[error("Raft has stopped on this node: {0}")]
     Ended(String),
+    /// This node must not continue with its history.
+    #[error("node {} has committed another history since log entry {}", .0.other, .0.index)]
+    Forked(Fork),
     /// The leadership could not be transferred.
     #[error("the leadership was not transferred: {0}")]
     Transfer(String),

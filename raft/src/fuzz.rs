@@ -9,7 +9,7 @@ use crate::{
     messages::{
         Attempt, Forwarded, RaftRequest, RaftResponse, SnapshotHeader, SnapshotResponse, check, decode,
     },
-    snapshot_stream,
+    rollback, snapshot_stream,
     types::{decode_entry, decode_meta, encode_entry, encode_meta},
 };
 
@@ -19,6 +19,8 @@ pub fn messages(bytes: &[u8]) {
         let _ = check(&ask, NodeId(1));
     }
     let _ = decode::<RaftResponse>(bytes);
+    let _ = decode::<rollback::Request>(bytes);
+    let _ = decode::<rollback::Response>(bytes);
     let _ = decode::<Forwarded>(bytes);
     let _ = decode::<Attempt>(bytes);
     let _ = decode::<SnapshotHeader>(bytes);

@@ -24,6 +24,7 @@ use crate::{
     machine::SnapshotData,
     messages::{RaftRequest, RaftResponse, decode, encode},
     nearest::Nearest,
+    rollback::Evidence,
     snapshot_stream,
     transport::Transport,
     types::{TypeConfig, Vote},
@@ -39,6 +40,7 @@ pub(crate) struct Network {
     pub(crate) timing: Timing,
     pub(crate) nearest: Nearest,
     pub(crate) waiting_members: WaitingMembers,
+    pub(crate) evidence: Arc<Evidence>,
     /// The applied state of this node.
     pub(crate) state: watch::Receiver<Arc<ClusterState>>,
 }
@@ -54,7 +56,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             waiting_members: self.waiting_members.clone(),
             state: self.state.clone(),
         };
-        Client { node, target, peers, timing: self.timing, batching, batch: ENTRIES_PER_MESSAGE }
+        let evidence = self.evidence.clone();
+        Client { node, target, peers, evidence, timing: self.timing, batching, batch: ENTRIES_PER_MESSAGE }
     }
 }
 
@@ -63,6 +66,7 @@ pub(crate) struct Client {
     node: NodeId,
     target: NodeId,
     peers: Arc<dyn Transport>,
+    evidence: Arc<Evidence>,
     timing: Timing,
     batching: Batching,
     /// Most entries in the next message.
@@ -84,13 +88,39 @@ type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 impl Client {
     async fn ask(&self, ask: RaftRequest, action: RPCTypes, timeout: Duration) -> Rpc<RaftResponse> {
         let bytes = encode(&ask).map_err(|error| failed(&error))?;
-        match self.peers.request(self.target, Service::Raft, bytes, timeout).await {
+        // Requests to a suspect node fail immediately, and so must this wait.
+        let patience = if self.peers.is_suspect(self.target) { Duration::ZERO } else { timeout };
+        self.evidence
+            .wait_for_comparison(self.target, patience)
+            .await
+            .map_err(|error| unreachable(&error))?;
+        let answer = self.peers.request(self.target, Service::Raft, bytes, timeout).await;
+        if answer.as_ref().is_err_and(|error| !matches!(error, PeerError::Timeout { .. })) {
+            self.evidence.doubt(self.target);
+        }
+        match answer {
             Ok(answer) => decode(&answer).map_err(|error| failed(&error)),
             Err(PeerError::Timeout { .. }) => {
                 Err(RPCError::Timeout(Timeout { action, id: self.node.0, target: self.target.0, timeout }))
             }
             Err(error) if error.not_delivered() => Err(RPCError::Unreachable(Unreachable::new(&error))),
             Err(error) => Err(RPCError::Network(NetworkError::new(&error))),
+        }
+    }
+
+    /// Requests a vote or a pre-vote, unless this node must not become the leader.
+    async fn ask_for_vote(
+        &self,
+        rpc: VoteRequest<TypeConfig>,
+        kind: fn(VoteRequest<TypeConfig>) -> RaftRequest,
+        option: &RPCOption,
+    ) -> Rpc<VoteResponse<TypeConfig>> {
+        if !self.evidence.can_elect(rpc.last_log_id, rpc.leadership_transfer) {
+            return Err(unreachable("the log of this node might lack committed entries"));
+        }
+        match self.ask(kind(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
+            RaftResponse::Vote(answer) => Ok(answer),
+            _ => Err(self.mismatch()),
         }
     }
 
@@ -101,6 +131,10 @@ impl Client {
 
 fn failed(error: &str) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(&io::Error::other(error.to_owned())))
+}
+
+fn unreachable(error: &str) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::new(&io::Error::other(error.to_owned())))
 }
 
 impl CatchesUp for AppendEntriesRequest<TypeConfig> {
@@ -126,7 +160,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc.entries.truncate(self.batch);
         let (sent, last) = (rpc.entries.len(), rpc.entries.last().map(|entry| entry.log_id));
         let patience = append_patience(&self.timing, sent);
+        let (term, stored, commit) = (rpc.vote.leader_id.term, last.or(rpc.prev_log_id), rpc.leader_commit);
         let answer = self.ask(RaftRequest::Append(rpc), RPCTypes::AppendEntries, patience).await;
+        if let Ok(RaftResponse::Append(AppendEntriesResponse::Success)) = &answer {
+            self.evidence.note(self.target, term, stored, commit);
+        }
         self.batch = next_batch(self.batch, sent, answer.is_ok());
         match answer? {
             // The remaining entries follow in the next message.
@@ -156,10 +194,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        match self.ask(RaftRequest::Vote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
-            RaftResponse::Vote(answer) => Ok(answer),
-            _ => Err(self.mismatch()),
+        let answer = self.ask_for_vote(rpc, RaftRequest::Vote, &option).await?;
+        if answer.vote_granted {
+            self.evidence.note(self.target, answer.vote.leader_id.term, None, None);
         }
+        Ok(answer)
     }
 
     async fn pre_vote(
@@ -167,10 +206,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        match self.ask(RaftRequest::PreVote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
-            RaftResponse::Vote(answer) => Ok(answer),
-            _ => Err(self.mismatch()),
-        }
+        self.ask_for_vote(rpc, RaftRequest::PreVote, &option).await
     }
 
     async fn full_snapshot(

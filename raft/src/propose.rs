@@ -228,6 +228,9 @@ impl Inner {
         expected: Option<LeaderId>,
         within: Duration,
     ) -> Attempt {
+        if let Some(fork) = self.evidence.rollback.borrow().fork {
+            return Attempt::NotAppended(crate::RaftError::Forked(fork).to_string());
+        }
         // All commands are appended here. This state might lack the latest entries, but a feature level never
         // decreases.
         if let Err(error) = proposal.check_level(&self.state.borrow()) {

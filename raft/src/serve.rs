@@ -40,6 +40,10 @@ impl Endpoint {
         // openraft logs an error for each message that arrives after its shutdown.
         let is_running = |inner: &Arc<Inner>| inner.raft.metrics().borrow_watched().running_state.is_ok();
         let inner = self.inner.upgrade().filter(is_running).ok_or("Raft has stopped on this node")?;
+        if self.service == Service::Comparison {
+            return encode(&inner.answer_comparison(from, decode(&body)?).await);
+        }
+        inner.evidence.check_history(from)?;
         match self.service {
             Service::Propose => {
                 inner.waiting_members.note(from);
@@ -73,13 +77,21 @@ impl Inner {
                 return Err("no space left on device".into());
             }
             RaftRequest::Append(ask) => {
+                self.evidence.check_entries(&ask)?;
+                let (term, commit) = (ask.vote.leader_id.term, ask.leader_commit);
+                let stored = ask.entries.last().map(|entry| entry.log_id).or(ask.prev_log_id);
                 let answer = raft.append_entries(ask).await.map_err(|error| error.to_string())?;
                 if answer.is_success() {
                     self.note_leader();
+                    self.evidence.note(from, term, None, None);
+                    self.evidence.note_stored(term, stored, commit);
                 }
                 RaftResponse::Append(answer)
             }
-            RaftRequest::Vote(ask) | RaftRequest::PreVote(ask) if self.may_have_promised(&ask) => {
+            RaftRequest::Vote(ask) | RaftRequest::PreVote(ask)
+                if self.may_have_promised(&ask)
+                    || !self.evidence.can_elect(ask.last_log_id, ask.leadership_transfer) =>
+            {
                 RaftResponse::Vote(VoteResponse::new(raft.metrics().borrow_watched().vote, None, false))
             }
             RaftRequest::Vote(ask) => {
@@ -87,6 +99,9 @@ impl Inner {
             }
             RaftRequest::PreVote(ask) => {
                 RaftResponse::Vote(raft.pre_vote(ask).await.map_err(|error| error.to_string())?)
+            }
+            RaftRequest::Transfer(_) if self.evidence.rollback.borrow().is_outdated() => {
+                return Err("this node has lost entries of its log".into());
             }
             RaftRequest::Transfer(ask) => RaftResponse::Transfer(
                 raft.handle_transfer_leader(ask).await.map_err(|error| error.to_string())?,
@@ -122,6 +137,8 @@ impl Inner {
         data: SnapshotData,
     ) -> SnapshotResponse {
         check_sender(&vote, from)?;
+        self.evidence.check_history(from)?;
+        self.evidence.check_leader(vote.leader_id.term)?;
         if self.log.is_full() {
             return Err("no space left on device".into());
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use pangolin_core::{NodeId, record::Digest};
-use pangolin_peer::{BoxFuture, NewMemberCheck, PeerError, Service};
+use pangolin_peer::{Admission, BoxFuture, NewMemberCheck, PeerError, Service};
 
 use super::requests::{AdminRequest, AdminResponse};
 use crate::context::NodeContext;
@@ -17,7 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct NewMembers(pub NodeContext);
 
 impl NewMemberCheck for NewMembers {
-    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<(), String>> {
+    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, String>> {
         Box::pin(async move {
             let request = serde_json::to_vec(&AdminRequest::IsMember { node, key });
             let request = request.map(Bytes::from).map_err(|error| error.to_string())?;
@@ -30,7 +30,7 @@ impl NewMemberCheck for NewMembers {
                 .collect();
             while let Some(answer) = answers.next().await {
                 if confirms(&answer) {
-                    return Ok(());
+                    return Ok(Admission::Log);
                 }
             }
             // All members that this node knows might have been replaced while it was away. Only the new ones can tell.
@@ -38,7 +38,11 @@ impl NewMemberCheck for NewMembers {
                 && known.iter().all(|(_, alive)| !alive)
                 && !self.0.cluster.status().has_leader_contact();
             if is_cut_off {
-                return Ok(());
+                return Ok(Admission::Log);
+            }
+            // Only this node can have admitted it, so the disk of this node might have been rolled back.
+            if self.0.cluster.status().voters.iter().eq([&self.0.node]) {
+                return Ok(Admission::Comparison);
             }
             Err(format!(
                 "node {node} is not known here yet, and no other member has confirmed that it has joined"

@@ -80,7 +80,18 @@ pub(crate) fn join(options: &Join) -> anyhow::Result<()> {
     if options.check {
         return check(&runtime, &host.config, &wanted);
     }
-    StateDir::new(&host.config.state_dir).need_empty().map_err(|error| options.config.advise(error))?;
+    let state_dir = StateDir::new(&host.config.state_dir);
+    if state_dir.check_fork().is_err() {
+        // Only a token that the cluster accepts replaces the node.
+        runtime.block_on(membership::newcomer(&wanted.invitation))?;
+    }
+    if let Some(list) = state_dir.retire_fork()? {
+        remark(&format!(
+            "The stopped node was moved aside. {} lists the changes that only it has.",
+            list.display()
+        ));
+    }
+    state_dir.need_empty().map_err(|error| options.config.advise(error))?;
     let is_started = options.start.decide(&host, role.unwrap_or(NodeRole::Data))?;
     if is_started {
         check_ports(&runtime, &host.config, &wanted)?;

@@ -152,7 +152,12 @@ pub async fn check(config: &Config, options: &JoinOptions) -> Result<Vec<Finding
     let nonce = uuid::Uuid::new_v4().simple().to_string();
     let responders = probes::Responders::open(&ports, &nonce).await;
     let state_dir = StateDir::new(&config.state_dir);
-    let free = state_dir.need_empty().err().map(|error| error.to_string());
+    // `join` moves a node with another history aside.
+    let free = state_dir
+        .need_empty()
+        .err()
+        .filter(|_| state_dir.check_fork().is_ok())
+        .map(|error| error.to_string());
     // A directory that can't be read is already a problem.
     let key = state_dir.found_key().ok().flatten().map(|key| key.spki_digest());
     let mut findings = vec![Finding::of(format!("no node in {}", config.state_dir.display()), free)];

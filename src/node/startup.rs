@@ -5,13 +5,28 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::{ClusterState, NodeId, record::NodeRole};
+use pangolin_core::{ClusterState, NodeId, Revision, record::NodeRole};
+use tokio::sync::watch;
 use tracing::warn;
 
 use super::Core;
 
 /// How often a node checks whether the reports have arrived.
 const REPORTS_POLL: Duration = Duration::from_millis(20);
+
+/// How long a starting node waits for the changes that it has missed. Then it serves, as a node that is cut off does.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Waits until the layers have applied what the other nodes have committed, so that visitors get no outdated access.
+pub(super) async fn wait_until_current(core: &Core, mut reached: watch::Receiver<Revision>) {
+    let cluster = &core.ctx.cluster;
+    let current = async {
+        cluster.wait_until_current().await;
+        let revision = cluster.state().revision();
+        reached.wait_for(|reached| *reached >= revision).await.map(drop)
+    };
+    let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, current).await;
+}
 
 /// Waits until every other data node has sent a report or is suspect.
 pub(super) async fn wait_for_reports(core: &Core) {

@@ -17,7 +17,7 @@ const REFRESH_AFTER: Duration = Duration::from_secs(10);
 /// An older result is not returned.
 const LIFETIME: Duration = Duration::from_secs(30);
 
-/// The nodes that respond, and the voters. If they change, the caller waits for a new result.
+/// The nodes that are current, and the voters. If they change, the caller waits for a new result.
 type Nodes = (BTreeSet<NodeId>, BTreeSet<NodeId>);
 
 struct Calculation {
@@ -66,6 +66,6 @@ impl ToleranceCache {
 }
 
 fn nodes(situation: &Situation) -> Nodes {
-    let running = situation.state.nodes().keys().copied().filter(|id| situation.responds(*id));
+    let running = situation.state.nodes().keys().copied().filter(|id| situation.is_current(*id));
     (running.collect(), situation.voters.clone())
 }

@@ -74,18 +74,23 @@ impl Layers {
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), std::convert::Infallible> {
         let mut states = self.ctx.cluster.watch();
         let mut keyrings = self.keyring.watch();
+        let mut rollbacks = self.ctx.cluster.rollback();
         let mut former = states.borrow().clone();
         let mut planner = Planner::new(&former, self.ctx.node);
         let (mut pacer, mut ended, mut repaired) = (Pacer::default(), Instant::now(), Instant::now());
         loop {
             keyrings.borrow_and_update();
             let began = Instant::now();
+            // Before the state, so that the end of a loss is never used with an older one.
+            let is_outdated = rollbacks.borrow_and_update().is_outdated();
             let state = states.borrow_and_update().clone();
             planner.update(&state);
             // Connectors' sockets also check their credentials, which the plan does not contain.
             let sites_changed = former.sites() != state.sites() || former.connectors() != state.connectors();
             former = state;
-            self.apply_plan(planner.plan(), sites_changed, began.elapsed()).await;
+            // An outdated plan might admit visitors whose access was withdrawn.
+            let closed = is_outdated.then(|| Plan { edge: EdgePlan::default(), ..planner.plan().clone() });
+            self.apply_plan(closed.as_ref().unwrap_or(planner.plan()), sites_changed, began.elapsed()).await;
             let rest = pacer.rest_after(began - ended, began.elapsed());
             ended = Instant::now();
             if repaired.elapsed() >= REPAIR_INTERVAL {
@@ -104,6 +109,7 @@ impl Layers {
                 changed = states.changed() => if changed.is_err() { return Ok(()) },
                 // Keys that could not be decrypted before might be readable now.
                 _ = keyrings.changed() => {}
+                Ok(()) = rollbacks.changed() => {}
                 () = sleep(SLOW) => {}
             }
         }

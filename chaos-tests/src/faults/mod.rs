@@ -10,6 +10,7 @@ mod membership;
 mod partition;
 mod pause;
 mod restart;
+mod rollback;
 mod service;
 mod sync;
 mod tail;
@@ -81,6 +82,8 @@ pub const ALL: &[Kind] = kinds! {
     "clock-shift", "the clock of a node is wrong by minutes, a day or three months", false, clock::create;
     "torn-tail", "a killed node starts with half a record at the end of its log", false, |rng| tail::create(tail::Damage::Torn, rng);
     "lost-tail", "the log of a killed node lacks acknowledged records; the node has to join again", true, |rng| tail::create(tail::Damage::Lost, rng);
+    "rollback-follower", "a follower starts with an earlier copy of its disk", true, |rng| rollback::create(false, rng);
+    "rollback-leader", "the leader starts with an earlier copy of its disk", true, |rng| rollback::create(true, rng);
     "rolling-restart", "all nodes are restarted, one after the other", true, restart::create;
     "membership", "a node joins while the leader is killed, and then replaces it", true, membership::create;
     "kill-postgres", "kill -9 of Postgres", true, |_| service::create(ServiceKind::Postgres, Signal::SIGKILL);

@@ -33,11 +33,13 @@ pub(crate) enum Kind {
     AddVoter,
     RemoveVoter,
     NodeGone,
+    RollbackFollower,
+    RollbackLeader,
 }
 
 impl Kind {
     /// All kinds.
-    pub(crate) const ALL: [Self; 26] = [
+    pub(crate) const ALL: [Self; 28] = [
         Self::PowerLoss,
         Self::Kill,
         Self::PowerLossEverywhere,
@@ -64,6 +66,8 @@ impl Kind {
         Self::AddVoter,
         Self::RemoveVoter,
         Self::NodeGone,
+        Self::RollbackFollower,
+        Self::RollbackLeader,
     ];
 
     /// Returns the name in histories.
@@ -96,7 +100,15 @@ impl Kind {
             Self::AddVoter => "add-voter",
             Self::RemoveVoter => "remove-voter",
             Self::NodeGone => "node-gone",
+            Self::RollbackFollower => "rollback-follower",
+            Self::RollbackLeader => "rollback-leader",
         }
+    }
+
+    /// Whether the fault starts after all others have ended, and the run waits for its end.
+    #[must_use]
+    pub(crate) fn runs_alone(self) -> bool {
+        matches!(self, Self::NodeGone | Self::RollbackFollower | Self::RollbackLeader)
     }
 
     fn duration(self, rng: &mut SimRng) -> Duration {
@@ -128,7 +140,7 @@ const NODE_GONE_MS: u64 = 9_000;
 /// Returns a random plan.
 #[must_use]
 pub(crate) fn choose_plan(rng: &mut SimRng) -> Vec<PlannedFault> {
-    let mut kinds: Vec<Kind> = Kind::ALL.into_iter().filter(|kind| *kind != Kind::NodeGone).collect();
+    let mut kinds: Vec<Kind> = Kind::ALL.into_iter().filter(|kind| !kind.runs_alone()).collect();
     rng.shuffle(&mut kinds);
     kinds.truncate(FAULTS);
     let mut plan: Vec<PlannedFault> = kinds
@@ -139,6 +151,10 @@ pub(crate) fn choose_plan(rng: &mut SimRng) -> Vec<PlannedFault> {
         // This fault runs alone, after the others have ended.
         let (after, duration) = (Duration::from_secs(6), Duration::from_millis(NODE_GONE_MS));
         plan.push(PlannedFault { kind: Kind::NodeGone, after, duration });
+    } else if rng.percent(50) {
+        // The other nodes must run, because only they know what the node has acknowledged.
+        let kind = if rng.percent(50) { Kind::RollbackLeader } else { Kind::RollbackFollower };
+        plan.push(PlannedFault { kind, after: Duration::from_secs(9), duration: rng.time(1500, 3000) });
     }
     plan
 }

@@ -85,6 +85,8 @@ impl FaultInjector {
         let leader = self.leader();
         let victim = match planned.kind {
             Kind::NodeGone => self.expendable_node(),
+            Kind::RollbackLeader => leader,
+            Kind::RollbackFollower => self.other_voter(leader, leader),
             _ => self.any_running(),
         };
         let detail = Fault {
@@ -95,7 +97,10 @@ impl FaultInjector {
         };
         let nodes = detail.nodes.clone();
         self.recorder.note(EventKind::FaultStarted(detail));
-        let undo = self.start_fault(planned.kind, &nodes).await;
+        let undo = match planned.kind {
+            Kind::RollbackLeader | Kind::RollbackFollower => self.roll_back(victim, planned.duration).await,
+            kind => self.start_fault(kind, &nodes).await,
+        };
         self.active.push(Active { until: runtime::elapsed() + planned.duration, fault, undo });
     }
 
@@ -164,6 +169,31 @@ impl FaultInjector {
         };
         let expendable: Vec<NodeId> = running.iter().copied().filter(is_expendable).collect();
         self.rng.choose(&expendable)
+    }
+
+    /// Returns a voter that is neither the leader nor `except`, if there are at least three.
+    fn other_voter(&mut self, leader: Option<NodeId>, except: Option<NodeId>) -> Option<NodeId> {
+        let voters = self.hosts.get(&leader?)?.alive()?.cluster.status().voters;
+        let others = voters.iter().copied().filter(|node| ![leader, except].contains(&Some(*node)));
+        self.rng.choose(&others.collect::<Vec<_>>()).filter(|_| voters.len() >= 3)
+    }
+
+    /// Copies the disk of a node, and puts the copy back after some time. Another voter misses the same entries, and then
+    /// reaches only this node: together, they could elect a leader without these entries.
+    async fn roll_back(&mut self, victim: Option<NodeId>, after: Duration) -> Undo {
+        let (Some(victim), Some(behind)) = (victim, self.other_voter(self.leader(), victim)) else {
+            return Undo::Nothing;
+        };
+        let Some(copy) = self.hosts.get(&victim).map(|host| host.disk.copy()) else { return Undo::Nothing };
+        let (behind, both) = (BTreeSet::from([behind]), BTreeSet::from([behind, victim]));
+        let isolation = self.between(&behind, &self.others(&behind));
+        self.net.block(isolation.iter().copied());
+        self.wait(after).await;
+        self.crash(victim, 0);
+        self.hosts.entry(victim).and_modify(|host| host.roll_back(copy));
+        self.net.unblock(isolation);
+        self.to_start.insert(victim, runtime::elapsed() + self.rng.time(0, 1500));
+        self.block(self.between(&behind, &self.others(&both)))
     }
 
     fn affected_nodes(

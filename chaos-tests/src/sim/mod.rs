@@ -181,7 +181,7 @@ async fn run_scenario(seed: u64, recorder: &Recorder, planned: &mut BTreeSet<Str
         }
         injector.wait(fault.after).await;
         injector.begin(fault).await;
-        if fault.kind == faults::Kind::NodeGone {
+        if fault.kind.runs_alone() {
             injector.wait(fault.duration).await;
         }
     }

@@ -17,7 +17,7 @@ use pangolin_core::{
     cluster::observation::Reachability,
     plan::{DnsPlan, plan},
 };
-use pangolin_raft::{Clock, Cluster, RaftConfig, ServerState, Timing};
+use pangolin_raft::{Clock, Cluster, Loss, RaftConfig, ServerState, Timing};
 use pangolin_storage::{RaftStore, simulated::Disk};
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, task::JoinSet, time::sleep};
@@ -65,6 +65,9 @@ pub(crate) struct Host {
     pub(crate) disk: Disk,
     /// Error of the wall clock, in milliseconds.
     pub(crate) clock_error: Arc<AtomicI64>,
+    /// The file in which the node records that it has lost entries.
+    loss: Arc<Mutex<Option<Loss>>>,
+    was_rolled_back: bool,
     environment: Environment,
     alive: Option<RunningNode>,
 }
@@ -85,7 +88,13 @@ impl Host {
     /// Creates a host with an empty disk.
     #[must_use]
     pub(crate) fn new(node: NodeId, environment: Environment) -> Self {
-        Self { node, disk: Disk::default(), clock_error: Arc::default(), environment, alive: None }
+        let (disk, clock_error, loss) = Default::default();
+        Self { node, disk, clock_error, loss, was_rolled_back: false, environment, alive: None }
+    }
+
+    /// Replaces the disk of a stopped node with an earlier copy.
+    pub(crate) fn roll_back(&mut self, copy: Disk) {
+        (self.disk, self.loss, self.was_rolled_back) = (copy, Arc::default(), true);
     }
 
     /// Returns the node if it runs.
@@ -119,6 +128,7 @@ impl Host {
             keep_in_log: environment.keep_in_log,
             clock: clock(self.clock_error.clone()),
             lease_reads: true,
+            loss: *self.loss.lock(),
             ..RaftConfig::new(self.node, "")
         };
         let cluster = match Cluster::start_on(config, environment.net.transport(incarnation), store).await {
@@ -148,6 +158,7 @@ impl Host {
         tasks.spawn(node_tasks.clone().run_leader_tasks());
         tasks.spawn(node_tasks.clone().answer_dns());
         tasks.spawn(node_tasks.clone().record_state());
+        tasks.spawn(node_tasks.clone().keep_loss(self.loss.clone(), self.was_rolled_back));
         let failed = ended.clone();
         tasks.spawn(async move {
             node_tasks.cluster.failed().await;
@@ -262,6 +273,21 @@ impl NodeTasks {
     async fn receive_reports(self, mut inbox: mpsc::UnboundedReceiver<(NodeId, Report)>) {
         while let Some((from, report)) = inbox.recv().await {
             self.seen.lock().insert(from, monotonic_now(), report);
+        }
+    }
+
+    /// Stores the loss of entries. No other fault than a rollback must look like one, and none must fork the history.
+    async fn keep_loss(self, stored: Arc<Mutex<Option<Loss>>>, was_rolled_back: bool) {
+        let mut rollbacks = self.cluster.rollback();
+        loop {
+            let (rollback, forked) = (*rollbacks.borrow_and_update(), self.cluster.forked_nodes());
+            *stored.lock() = rollback.loss;
+            if (rollback.loss.is_some() && !was_rolled_back) || !forked.is_empty() {
+                let text =
+                    format!("node {} has found {rollback:?}, and other histories on {forked:?}", self.me());
+                return self.environment.recorder.broken(text);
+            }
+            let _ = tokio::time::timeout(POLL_INTERVAL, rollbacks.changed()).await;
         }
     }
 

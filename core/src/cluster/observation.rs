@@ -29,6 +29,9 @@ pub const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// How long the answers of parent zones in a report count. They outlast the leader that has reported them.
 const DELEGATIONS_LIFETIME: Duration = Duration::from_secs(600);
 
+/// A node is behind if it has not applied a change this long after another node. A snapshot arrives faster.
+pub const BEHIND_AFTER: Duration = Duration::from_secs(10);
+
 /// Reachability of a node or tunnel, as measured by one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reachability {
@@ -179,6 +182,10 @@ pub struct Report {
     pub account_errors: BTreeMap<Digest, String>,
     /// Whether it can configure and reach the Traefik on its host, or why not. `None`: it uses no Traefik.
     pub traefik: Option<Result<(), String>>,
+    /// Whether it has lost entries of its log, and neither votes nor serves until it has them again.
+    pub has_lost_entries: bool,
+    /// The nodes that have committed another history than this one.
+    pub forked_nodes: BTreeSet<NodeId>,
 }
 
 /// Why a target fails.
@@ -275,18 +282,35 @@ impl Report {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
     reports: BTreeMap<NodeId, (Timestamp, Arc<Report>)>,
+    /// Nodes that lack a revision of another node, and since when.
+    missing: BTreeMap<NodeId, (Revision, Timestamp)>,
 }
 
 impl Observations {
     /// Stores a report that arrived at `now`, according to the local monotonic clock. With the wall clock, a time
     /// change could make old reports current.
     pub fn insert(&mut self, node: NodeId, now: Timestamp, report: Report) {
+        // The time starts again when a node returns, and whenever it has reached its last goal.
+        let was_running = self.fresh(now).any(|(id, _)| id == node);
+        let known = self.missing.remove(&node).filter(|(goal, _)| was_running && report.applied < *goal);
+        let others = self.fresh(now).filter(|(id, _)| *id != node);
+        let newest = others.map(|(_, other)| other.applied).max().filter(|newest| report.applied < *newest);
+        self.missing.extend(newest.map(|newest| (node, known.unwrap_or((newest, now)))));
         self.reports.insert(node, (now, Arc::new(report)));
+    }
+
+    /// Returns the revision that a running node has lacked for more than [`BEHIND_AFTER`], if there is one.
+    #[must_use]
+    pub fn overdue_revision(&self, node: NodeId, now: Timestamp) -> Option<Revision> {
+        let (goal, since) = self.missing.get(&node)?;
+        let (arrived, _) = self.reports.get(&node)?;
+        (now.since(*arrived) <= REPORT_LIFETIME && arrived.since(*since) > BEHIND_AFTER).then_some(*goal)
     }
 
     /// Removes the report of a node.
     pub fn remove(&mut self, node: NodeId) {
         self.reports.remove(&node);
+        self.missing.remove(&node);
     }
 
     /// Returns the nodes with a report.

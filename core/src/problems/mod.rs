@@ -11,6 +11,7 @@ mod clocks;
 mod databases;
 mod delegation;
 mod nodes;
+mod outdated;
 pub mod recorded;
 mod rules;
 mod services;
@@ -71,7 +72,7 @@ impl Situation {
     /// Returns whether there is a leader, or enough voters respond to elect one.
     #[must_use]
     pub fn has_majority(&self) -> bool {
-        self.has_leader || self.voters.iter().filter(|id| self.responds(**id)).count() > self.voters.len() / 2
+        self.has_leader || self.voters.iter().filter(|id| self.can_vote(**id)).count() > self.voters.len() / 2
     }
 
     /// Returns whether a node runs, and at least one other node reaches it.
@@ -291,6 +292,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
     let checks: &[fn(&Situation) -> Vec<ClusterProblem>] = &[
         nodes::quorum,
         nodes::connections,
+        outdated::nodes,
         nodes::blocked_ports,
         nodes::hosts,
         clocks::wrong_clocks,

@@ -22,12 +22,23 @@ pub(super) fn quorum(situation: &Situation) -> Vec<ClusterProblem> {
         return Vec::new();
     }
     let missing: Vec<NodeId> =
-        situation.voters.iter().copied().filter(|id| !situation.responds(*id)).collect();
+        situation.voters.iter().copied().filter(|id| !situation.can_vote(*id)).collect();
     let (voters, up) = (situation.voters.len(), situation.voters.len() - missing.len());
+    let outdated: Vec<NodeId> = missing.iter().copied().filter(|id| situation.responds(*id)).collect();
     let (cause, remedy) = match up > voters / 2 {
         true => (
             format!("{} is not in contact with a leader, although {up} of {voters} voters respond", situation.name_of(situation.node)),
-            "An election takes seconds. If this lasts, check the connections between the nodes and their disks.".to_owned(),
+            "An election takes seconds. If this lasts, check the connections between the nodes and their disks. If \
+             disks were rolled back, start all nodes, or see `pangolinctl recover --help`.".to_owned(),
+        ),
+        false if !outdated.is_empty() => (
+            format!(
+                "only {up} of {voters} voters can vote: the log of {} is incomplete, or has another history",
+                situation.names_of(outdated)
+            ),
+            "Start the nodes that are down. If that is not enough, stop the node with the newest state, and run \
+             `pangolinctl recover --force-new-cluster` there."
+                .to_owned(),
         ),
         false => (
             format!("only {up} of {voters} voters respond, and {} are necessary", voters / 2 + 1),
@@ -52,7 +63,11 @@ pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
         let step = situation.state.upgrade().and_then(|upgrade| upgrade.nodes.get(&node.id));
         step.is_some_and(|step| step.step == UpgradeStep::UnderWay)
     };
-    let nodes = situation.state.nodes().values().filter(|node| node.admin != AdminState::Leaving);
+    let nodes = situation
+        .state
+        .nodes()
+        .values()
+        .filter(|node| node.admin != AdminState::Leaving && !situation.is_forked(node.id));
     let problem = |node: &Node| {
         let (name, address) = (&node.spec.name, node.spec.peer_address);
         if !situation.responds(node.id) {

@@ -40,7 +40,7 @@ impl Overview {
     pub fn new(problems: Vec<ClusterProblem>, situation: &Situation, tolerance: &Tolerance) -> Self {
         let count = situation.state.nodes().len();
         let up = situation.state.nodes().keys().filter(|id| situation.responds(**id)).count();
-        let voters_up = situation.voters.iter().filter(|id| situation.responds(**id)).count();
+        let voters_up = situation.voters.iter().filter(|id| situation.is_current(**id)).count();
         let tolerance = (voters_up > situation.voters.len() / 2).then_some(tolerance);
         let reserve = tolerance.map_or_else(|| "no quorum".to_owned(), ToString::to_string);
         let (failure_tolerance, limit) =

@@ -6,6 +6,9 @@ use pangolin_core::id::NodeId;
 
 use crate::keys::IdentityError;
 
+/// The response to a request for an unknown service. Part of the protocol, because other versions compare it.
+pub(crate) const UNSUPPORTED: &str = "this version does not support the service";
+
 /// Why a request failed, or why the listener does not work.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
@@ -89,6 +92,12 @@ pub enum PeerError {
 }
 
 impl PeerError {
+    /// Whether the other node runs an earlier version without the service.
+    #[must_use]
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, Self::NotTaken { message, .. } if message == UNSUPPORTED)
+    }
+
     /// Whether the handler certainly did not get the request, so that it can be sent to another node without being
     /// executed twice. False also for [`PeerError::Refused`].
     #[must_use]

@@ -38,6 +38,6 @@ pub use error::PeerError;
 pub use frame::MESSAGE_MAX;
 pub use futures_util::future::BoxFuture;
 pub use link::{PROBE_INTERVAL, SUSPECT_AFTER};
-pub use new_members::NewMemberCheck;
+pub use new_members::{Admission, NewMemberCheck};
 pub use peers::{BoundPeers, Peers, PeersTask};
 pub use service::{Handler, Service};

@@ -40,11 +40,13 @@ pub enum Service {
     Traffic = 14,
     /// Reports of the agents of databases, and operations on them.
     Databases = 15,
+    /// Comparisons of logs, which detect a disk that was rolled back.
+    Comparison = 16,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -60,6 +62,7 @@ impl Service {
         Self::Bus,
         Self::Traffic,
         Self::Databases,
+        Self::Comparison,
     ];
 
     /// The service with this number.
@@ -71,7 +74,7 @@ impl Service {
     /// Whether nodes that are not in the plan can use it, because they might have joined later. This node learns about
     /// them through the log.
     pub(crate) fn brings_the_log(self) -> bool {
-        matches!(self, Self::Raft | Self::Snapshot)
+        matches!(self, Self::Raft | Self::Snapshot | Self::Comparison)
     }
 
     /// Whether witnesses can use it. Their changes are limited to their own record ([`Self::Propose`]), and their
@@ -84,7 +87,8 @@ impl Service {
             | Self::Report
             | Self::Status
             | Self::Admin
-            | Self::Databases => true,
+            | Self::Databases
+            | Self::Comparison => true,
             Self::Relay
             | Self::Txt
             | Self::Datagrams
@@ -124,7 +128,7 @@ mod tests {
     #[test]
     fn service_numbers_do_not_change() {
         let numbers: Vec<u8> = Service::ALL.into_iter().map(|service| service as u8).collect();
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
         assert!(Service::ALL.into_iter().all(|s| Service::from_number(s as u8) == Some(s)));
         assert_eq!(Service::from_number(0), None);
     }

@@ -1,7 +1,7 @@
 //! State that all tasks of this crate share.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::SocketAddr,
     sync::Arc,
 };
@@ -23,10 +23,13 @@ use crate::{
     hello::{Hello, Lane, Party, Program, check_hello, is_newer},
     join::JoinService,
     link::Link,
-    new_members::NewMemberCheck,
+    new_members::{Admission, NewMemberCheck},
     service::{Handler, Service},
     tls::Credentials,
 };
+
+/// Most nodes that can compare their logs without a confirmation. One is enough to prove a rollback.
+const UNCONFIRMED_MAX: usize = 64;
 
 pub(crate) struct Shared {
     /// The address on which this node listens.
@@ -57,6 +60,8 @@ struct Membership {
     plan: PeerPlan,
     /// Connections that other nodes have opened: one per node and lane.
     inbound: HashMap<(NodeId, Lane), Inbound>,
+    /// Nodes outside of the plan that have only [`Admission::Comparison`].
+    unconfirmed: BTreeSet<NodeId>,
     serial: u64,
 }
 
@@ -144,7 +149,14 @@ impl Shared {
         }
         let check = self.new_member_check.read().clone();
         let check = check.ok_or_else(|| format!("node {node} is not known here yet"))?;
-        check.check(node, key).await
+        let admission = check.check(node, key).await?;
+        let unconfirmed = &mut self.membership.lock().unconfirmed;
+        match admission {
+            Admission::Log => unconfirmed.remove(&node),
+            Admission::Comparison if unconfirmed.len() < UNCONFIRMED_MAX => unconfirmed.insert(node),
+            Admission::Comparison => return Err(format!("node {node} is not known here yet")),
+        };
+        Ok(())
     }
 
     pub(crate) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
@@ -154,10 +166,13 @@ impl Shared {
     /// Checks whether a node can use a service, for requests and for streams. A node that is not in the plan, because it
     /// joined later, can only send the log.
     pub(crate) fn check_service(&self, node: NodeId, service: Service) -> Result<(), String> {
+        let Membership { plan, unconfirmed, .. } = &*self.membership.lock();
+        if service != Service::Comparison && unconfirmed.contains(&node) {
+            return Err(format!("no member has confirmed node {node}: it can only compare its log"));
+        }
         if service.brings_the_log() {
             return Ok(());
         }
-        let plan = &self.membership.lock().plan;
         if !plan.nodes.contains_key(&node) {
             return Err(format!("node {node} is not known here yet: it can only send log entries"));
         }
@@ -205,6 +220,7 @@ impl Shared {
             }
             stays
         });
+        membership.unconfirmed.retain(|node| is_newer(&plan, *node));
         let mut gone = Vec::new();
         {
             let mut links = self.links.write();

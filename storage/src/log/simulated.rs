@@ -69,6 +69,14 @@ impl Disk {
         content.generation += 1;
     }
 
+    /// Returns another disk with the durable content of this one, like the snapshot of a virtual machine.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        let content = self.0.lock();
+        let (durable, snapshot) = (content.durable.clone(), content.snapshot.clone());
+        Self(Arc::new(Mutex::new(Content { durable, snapshot, ..Content::default() })))
+    }
+
     /// Lets the next write or sync fail.
     pub fn fail_next(&self, fault: Fault) {
         self.0.lock().fault = Some(fault);

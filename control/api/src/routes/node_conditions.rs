@@ -23,7 +23,7 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn list(call: CallTo<GetNodeConditions>) -> Reply<GetNodeConditions> {
     let (situation, raft) = (call.app.node.situation(), call.app.cluster.status());
     let state = &situation.state;
-    let (voters, up) = raft.weakest_quorum(|node| situation.responds(*node));
+    let (voters, up) = raft.weakest_quorum(|node| situation.is_current(*node));
     let list = NodeConditionList {
         node_id: situation.node,
         quorum: QuorumStatus::new(voters, up),

@@ -57,7 +57,7 @@ async fn forecast(call: CallTo<GetWhatIf>) -> Reply<GetWhatIf> {
         situation.agents.extend(call.app.node.database_reports(*kind).await.map(|reports| (*kind, reports)));
     }
     let state = &situation.state;
-    let running = state.nodes().keys().copied().filter(|node| situation.responds(*node)).collect();
+    let running = state.nodes().keys().copied().filter(|node| situation.is_current(*node)).collect();
     let lifetime = if state.is_large() { LIFETIME } else { Duration::ZERO };
     let slot = call.app.forecasts.slot((state.revision(), running, loss.clone()), situation.now, lifetime);
     let found =
@@ -170,6 +170,9 @@ fn render_loss(
         Loss::Node(id) | Loss::Removal(id) if !situation.responds(*id) => {
             format!("node {name}, which is down already")
         }
+        Loss::Node(id) | Loss::Removal(id) if !situation.is_current(*id) => {
+            format!("node {name}, which is outdated already")
+        }
         Loss::Node(_) | Loss::Removal(_) => format!("node {name}"),
         Loss::Region(_) => format!("region {name} ({})", situation.names_of(situation.nodes_of(loss))),
         Loss::Site(_) => format!("site {name}"),
@@ -208,7 +211,7 @@ fn render_loss(
 
 fn databases(situation: &Situation, loss: &Loss) -> Vec<DatabaseForecast> {
     let lost = situation.nodes_of(loss);
-    let runs = |node: NodeId| !lost.contains(&node) && situation.responds(node);
+    let runs = |node: NodeId| !lost.contains(&node) && situation.is_current(node);
     let is_removed = |node: &NodeId| *loss == Loss::Removal(*node);
     let voters = || situation.voters.iter().filter(|node| !is_removed(node));
     let affected = situation.state.databases().iter().filter(|_| !lost.is_empty());

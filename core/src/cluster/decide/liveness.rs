@@ -76,8 +76,10 @@ fn decide_node(
         .collect();
     let agreeing: Vec<(NodeId, Duration)> =
         reporters.iter().filter_map(|(id, time)| Some((*id, (*time)?))).collect();
-    // The node's own report: none, running, or about to stop.
-    let own = seen.fresh(now).find(|(reporter, _)| *reporter == node.id).map(|(_, report)| report.stopping);
+    // The node's own report: none, running, or not serving.
+    let report = seen.fresh(now).find(|(reporter, _)| *reporter == node.id).map(|(_, report)| report);
+    let has_lost_entries = report.is_some_and(|report| report.has_lost_entries);
+    let own = report.map(|report| report.stopping || has_lost_entries);
     let majority = agreeing.len() * 2 > reporters.len();
     // The nodes that should report. A leader that was suspended for a moment has only its own report at first, and must
     // not decide alone.
@@ -97,6 +99,7 @@ fn decide_node(
         return None;
     }
     let reason = match wanted {
+        NodeHealth::Down if has_lost_entries => "it has lost entries of its log".to_owned(),
         NodeHealth::Down if own == Some(true) => "it is shutting down".to_owned(),
         _ => {
             let names: Vec<String> =

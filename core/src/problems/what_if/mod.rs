@@ -133,7 +133,7 @@ impl<'a> Dependencies<'a> {
     #[must_use]
     pub fn of(situation: &'a Situation) -> Self {
         let state = &situation.state;
-        let running: Nodes = state.nodes().keys().copied().filter(|id| situation.responds(*id)).collect();
+        let running: Nodes = state.nodes().keys().copied().filter(|id| situation.is_current(*id)).collect();
         let is_data =
             |id: &NodeId| state.nodes().get(id).is_some_and(|node| node.spec.role == NodeRole::Data);
         let data: Nodes = running.iter().copied().filter(is_data).collect();

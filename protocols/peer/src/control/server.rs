@@ -91,7 +91,7 @@ fn begin(
 /// Calls the handler of the service.
 pub(crate) async fn answer(shared: &Shared, from: NodeId, service: u8, body: Bytes) -> (Status, Bytes) {
     let Some(service) = Service::from_number(service) else {
-        return (Status::NotTaken, Bytes::from_static(b"this version does not support the service"));
+        return (Status::NotTaken, Bytes::from_static(crate::error::UNSUPPORTED.as_bytes()));
     };
     if let Err(reason) = shared.check_service(from, service) {
         return (Status::NotTaken, Bytes::from(reason));

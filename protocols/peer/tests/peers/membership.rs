@@ -7,7 +7,7 @@ use pangolin_core::{
     plan::PeerPlan,
     record::Digest,
 };
-use pangolin_peer::{BoundPeers, BoxFuture, NewMemberCheck, PeerError, Service};
+use pangolin_peer::{Admission, BoundPeers, BoxFuture, NewMemberCheck, PeerError, Service};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 
@@ -102,12 +102,12 @@ async fn a_witness_can_use_only_the_services_that_it_needs() {
 }
 
 /// Confirms only the node with this id and key.
-struct Confirmed(NodeId, Digest);
+struct Confirmed(NodeId, Digest, Admission);
 
 impl NewMemberCheck for Confirmed {
-    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<(), String>> {
+    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, String>> {
         let is_member = (node, key) == (self.0, self.1);
-        Box::pin(async move { is_member.then_some(()).ok_or_else(|| "not confirmed".to_owned()) })
+        Box::pin(async move { is_member.then_some(self.2).ok_or_else(|| "not confirmed".to_owned()) })
     }
 }
 
@@ -118,10 +118,15 @@ async fn an_unknown_node_needs_the_confirmation_of_a_member() {
     a.peers.set_plan(PeerPlan { known_until: 5, ..lab.plan(&[&a]) });
     new.peers.set_plan(lab.plan(&[&a, &new]));
     new.wait_for_error(a.id(), "is not known here yet").await;
-    a.peers.check_new_members(Arc::new(Confirmed(NodeId(8), new.spki)));
+    a.peers.check_new_members(Arc::new(Confirmed(NodeId(8), new.spki, Admission::Log)));
     new.wait_for_error(a.id(), "not confirmed").await;
-    a.peers.check_new_members(Arc::new(Confirmed(new.id(), new.spki)));
+    a.peers.check_new_members(Arc::new(Confirmed(new.id(), new.spki, Admission::Log)));
     new.wait_until_reachable(a.id()).await;
+
+    let stranger = lab.node(10).await;
+    a.peers.check_new_members(Arc::new(Confirmed(stranger.id(), stranger.spki, Admission::Comparison)));
+    stranger.peers.set_plan(lab.plan(&[&a, &stranger]));
+    stranger.wait_for_error(a.id(), "it can only compare its log").await;
 }
 
 /// Starts node 1. Its plan and that of `other` contain both nodes.

@@ -62,12 +62,16 @@ impl Tls {
 pub(super) async fn unix(path: &Path) -> Result<BoxConnection, String> {
     match UnixStream::connect(path).await {
         Ok(stream) => Ok(Box::new(stream)),
-        Err(error) => Err(match error.kind() {
-            io::ErrorKind::NotFound => "there is no such socket: is pangolind running on this host?".into(),
-            io::ErrorKind::PermissionDenied => "no permission to open this socket: use sudo".into(),
-            io::ErrorKind::ConnectionRefused => "connection refused: is pangolind running?".into(),
-            _ => error.to_string(),
-        }),
+        Err(error) => Err(std::fs::read_to_string(super::stop_reason_file(path)).unwrap_or_else(|_| {
+            match error.kind() {
+                io::ErrorKind::NotFound => {
+                    "there is no such socket: is pangolind running on this host?".into()
+                }
+                io::ErrorKind::PermissionDenied => "no permission to open this socket: use sudo".into(),
+                io::ErrorKind::ConnectionRefused => "connection refused: is pangolind running?".into(),
+                _ => error.to_string(),
+            }
+        })),
     }
 }
 

@@ -26,6 +26,12 @@ use crate::{
     BASE_PATH, Envelope, Failure, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER, REVISION_HEADER,
 };
 use connect::Tls;
+
+/// Returns the file in which a node that must not start again leaves the reason, for the clients of its socket.
+#[must_use]
+pub fn stop_reason_file(socket: &Path) -> PathBuf {
+    socket.with_extension("stopped")
+}
 pub use pangolin_core::error_text::error_text;
 pub use pangolin_http::{HttpsClient, HttpsError};
 pub use visit::{Visit, VisitError, Visitor};
