@@ -42,7 +42,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use watchdog::{notify_ready, watchdog};
+use watchdog::{notify_progress, notify_ready, watchdog};
 use witness::start_witness;
 
 use crate::{
@@ -258,6 +258,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         timing,
         lease_reads,
         loss: state_dir.loss()?,
+        report_progress: notify_progress,
         ..RaftConfig::new(node, &config.state_dir)
     };
     let cluster = Cluster::start(raft, peers.clone()).await?;

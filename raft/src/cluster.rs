@@ -33,6 +33,7 @@ use crate::{
     leadership::track_leadership,
     lease::Lease,
     log::Log,
+    log_bytes::compact_by_bytes,
     machine::Machine,
     nearest::Nearest,
     network::Network,
@@ -150,7 +151,11 @@ impl Cluster {
         let mut machine = Machine::new(snapshots.clone(), snapshot.as_ref())
             .map_err(|error| snapshots.rejoin(format!("can't read the snapshot: {error}")))?;
         let log = Log(log);
-        machine.read(&log).await.map_err(|error| RaftError::Ended(error.to_string()))?;
+        let marks = machine.marks();
+        machine
+            .read(&log, config.report_progress)
+            .await
+            .map_err(|error| RaftError::Ended(error.to_string()))?;
         let (state, checkpoints) = (machine.watch(), machine.checkpoints());
         let (nearest, waiting_members) = (Nearest::default(), WaitingMembers::default());
         let evidence = Arc::new(Evidence::new(log.0.clone(), config.loss));
@@ -201,6 +206,7 @@ impl Cluster {
             tokio::spawn(track_leadership(this())),
             tokio::spawn(run_elections(this())),
             tokio::spawn(compare_logs(this())),
+            tokio::spawn(compact_by_bytes(this(), marks)),
             tokio::spawn(hash_checkpoints(this(), checkpoints, snapshots)),
         ];
         for service in [Service::Raft, Service::Snapshot, Service::Propose, Service::Comparison] {

@@ -13,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::{error::RaftError, rollback::Loss};
 
-/// Entries between two snapshots.
+/// Most entries between two snapshots. Large ones cause more snapshots (`log_bytes.rs`).
 const SNAPSHOT_EVERY: u64 = 20_000;
 /// Entries that stay in the log although a snapshot contains them. After a short absence, a node gets these instead of
 /// a whole snapshot.
@@ -178,6 +178,8 @@ pub struct RaftConfig {
     pub lease_reads: bool,
     /// The loss of log entries that had not ended when the node stopped.
     pub loss: Option<Loss>,
+    /// Called after each part of the log that the start has applied.
+    pub report_progress: fn(),
 }
 
 impl RaftConfig {
@@ -193,6 +195,7 @@ impl RaftConfig {
             clock: Clock::system(),
             lease_reads: false,
             loss: None,
+            report_progress: || (),
         }
     }
 

@@ -19,6 +19,7 @@ mod leader;
 mod leadership;
 mod lease;
 mod log;
+mod log_bytes;
 mod machine;
 mod messages;
 mod nearest;

@@ -14,6 +14,7 @@ use openraft::{
 };
 use pangolin_core::{
     cluster::agreement::is_checkpoint,
+    codec,
     command::{Body, Command},
     feature,
     outcome::Outcome,
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 
 use crate::{
     log::{Log, READ_BYTES},
+    log_bytes::{Counter, Mark},
     types::{
         Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, decode_meta, encode_meta,
         store_log_id,
@@ -46,6 +48,7 @@ pub(crate) struct Machine {
     state: watch::Sender<Arc<ClusterState>>,
     /// The state at the latest checkpoint.
     checkpoint: watch::Sender<Option<Arc<ClusterState>>>,
+    applied_bytes: Counter,
     last: Option<LogId>,
     membership: StoredMembership,
     snapshots: SnapshotStore,
@@ -57,6 +60,7 @@ impl Machine {
         let mut machine = Self {
             state: watch::Sender::default(),
             checkpoint: watch::Sender::default(),
+            applied_bytes: Counter::default(),
             last: None,
             membership: StoredMembership::default(),
             snapshots,
@@ -69,10 +73,11 @@ impl Machine {
 
     /// Applies all committed entries of the log before the first publication. openraft would apply them in small
     /// parts, and each one would need a copy of the state.
-    pub(crate) async fn read(&mut self, log: &Log) -> io::Result<()> {
+    pub(crate) async fn read(&mut self, log: &Log, report_progress: fn()) -> io::Result<()> {
         let end = log.0.state().committed.map_or(0, |committed| committed.index + 1);
         let mut state = Arc::unwrap_or_clone(self.state.send_replace(Arc::default()));
         loop {
+            report_progress();
             let from = self.last.map_or(0, |last| last.index + 1);
             let entries = log.read(from, end, READ_BYTES).await?;
             // openraft rejects a log with missing entries.
@@ -95,6 +100,10 @@ impl Machine {
         self.checkpoint.subscribe()
     }
 
+    pub(crate) fn marks(&self) -> watch::Receiver<Mark> {
+        self.applied_bytes.marks.subscribe()
+    }
+
     fn adopt(&mut self, meta: &SnapshotMeta, state: ClusterState) {
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -104,6 +113,9 @@ impl Machine {
     async fn apply_entry(&mut self, state: &mut ClusterState, entry: Entry) -> Result<Applied, io::Error> {
         let index = entry.log_id.index;
         let before = state.time();
+        if let EntryPayload::Normal(request) = &entry.payload {
+            self.applied_bytes.add(index, codec::encode(&request.0).map_or(0, |bytes| bytes.len()));
+        }
         let (request, outcome) = match entry.payload {
             EntryPayload::Normal(request) if is_long(&request.0) => {
                 let name = request.0.request;

@@ -95,6 +95,15 @@ impl Proposal {
 }
 
 impl Cluster {
+    /// Checks that the state has room for a change in parts. Call this before you propose the first one.
+    ///
+    /// # Errors
+    /// [`ProposeError::StateFull`].
+    pub fn check_parts(&self, bodies: &[Body]) -> Result<(), ProposeError> {
+        let staged = tenancy::staged_limit(&self.state(), bodies);
+        staged.map_or(Ok(()), |(limit, size)| self.inner.reserve_room(size, limit))
+    }
+
     /// Proposes a change, on any node. Returns when it is committed and applied on the leader. This node might be a
     /// moment behind ([`Cluster::wait_applied`]). During an election, this waits up to [`PROPOSE_DEADLINE`].
     ///
@@ -104,7 +113,8 @@ impl Cluster {
         let inner = &self.inner;
         proposal.check_level(&inner.state.borrow())?;
         let size = proposal.size()?;
-        inner.check_state_size(&proposal.body, size)?;
+        let limit = tenancy::state_limit(&self.state(), &proposal.body);
+        limit.map_or(Ok(()), |limit| inner.reserve_room(size, limit))?;
         let admitted = inner.check_space(&proposal.cause).and_then(|()| inner.admit(size));
         let _permit = admitted.map_err(|reason| ProposeError::NotAppended { reason })?;
         let deadline = Instant::now() + PROPOSE_DEADLINE;
@@ -145,9 +155,7 @@ fn check_room(size: usize, more: usize, limit: usize) -> Result<(), ProposeError
 
 impl Inner {
     /// Rejects a change if the state would become too large, and adds its size to the estimate.
-    fn check_state_size(&self, body: &Body, more: usize) -> Result<(), ProposeError> {
-        let state = self.state.borrow().clone();
-        let Some(limit) = tenancy::state_limit(&state, body) else { return Ok(()) };
+    fn reserve_room(&self, more: usize, limit: usize) -> Result<(), ProposeError> {
         let size = self.state_size.load(Ordering::Relaxed);
         check_room(size, more, limit)?;
         // This estimate applies until the state is measured again.

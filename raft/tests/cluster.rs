@@ -267,6 +267,18 @@ async fn a_node_far_behind_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn few_large_commands_cause_a_snapshot() {
+    let group = Group::with_one_node().await;
+    let catalog = pangolin_core::record::Digest([1; 32]);
+    for count in 1..=14 {
+        assert!(count > 13 || group.node(1).status().snapshot.is_none(), "a snapshot before 2 MiB");
+        commit(group.node(1), proposal(Body::CatalogStaged { catalog, part: 0, bytes: vec![7; 160 << 10] }))
+            .await;
+    }
+    wait_for("a snapshot", || group.node(1).status().snapshot).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_creates_a_snapshot_on_request() {
     let group = Group::with_one_node().await;
     commit(group.node(1), with_request_id(create_org("one"))).await;

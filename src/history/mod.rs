@@ -29,7 +29,7 @@ use pangolin_wire::{Code, JournalEntry, JournalEvent, JournalLine, JournalPage};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
-    time::timeout,
+    time::{Instant, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -42,6 +42,10 @@ const QUEUE_MAX: usize = 4096;
 const BATCH_MAX: usize = 256;
 /// Number of newest entries that are searched for the last copied decision.
 const LOOK_BACK: usize = 1000;
+/// Longest time until a written entry is synced. A crash can cost the entries of this time.
+const SYNC_AFTER: Duration = Duration::from_millis(500);
+/// How often a node without new entries deletes those that are too old.
+const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 /// Pause after a failed attempt to open the journal.
 const OPEN_RETRY: Duration = Duration::from_secs(10);
 /// On shutdown, the journal waits for further entries until there is none for this time.
@@ -311,10 +315,19 @@ struct Writer {
 impl Writer {
     async fn write(mut self, shutdown: &CancellationToken) {
         let mut batch = Vec::new();
+        let mut sync_at = Instant::now() + SYNC_AFTER;
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                _ = self.queue.recv_many(&mut batch, BATCH_MAX) => self.append(&mut batch).await,
+                _ = self.queue.recv_many(&mut batch, BATCH_MAX) => {
+                    self.append(&mut batch).await;
+                    sync_at = sync_at.min(Instant::now() + SYNC_AFTER);
+                }
+                () = sleep_until(sync_at) => {
+                    // The next append reports a failure.
+                    let has_more = self.sweep_and_sync().await.unwrap_or(false);
+                    sync_at = Instant::now() + if has_more { SYNC_AFTER } else { SWEEP_EVERY };
+                }
             }
         }
         let last_entries = async {
@@ -324,14 +337,19 @@ impl Writer {
             }
         };
         let _ = timeout(LAST_ENTRIES_TIMEOUT, last_entries).await;
-        let shared = self.journal.shared.clone();
-        let flush = move || match shared.store.get() {
-            Some(store) => store.flush(),
-            None => Ok(()),
-        };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(flush).await {
+        if let Err(error) = self.sweep_and_sync().await {
             warn!(%error, "the end of the journal may be missing");
         }
+    }
+
+    /// Returns whether more old entries must be deleted.
+    async fn sweep_and_sync(&self) -> Result<bool, StorageError> {
+        let shared = self.journal.shared.clone();
+        let work = move || {
+            let Some(store) = shared.store.get() else { return Ok(false) };
+            store.sweep().and_then(|has_more| store.flush().map(|()| has_more))
+        };
+        tokio::task::spawn_blocking(work).await.unwrap_or(Ok(false))
     }
 
     async fn append(&mut self, batch: &mut Vec<JournalEntry>) {

@@ -9,7 +9,7 @@ use pangolin_core::{ClusterState, NodeId, Revision, record::NodeRole};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::Core;
+use super::{Core, watchdog::notify_progress};
 
 /// How often a node checks whether the reports have arrived.
 const REPORTS_POLL: Duration = Duration::from_millis(20);
@@ -65,7 +65,7 @@ pub(super) async fn wait_for_state(core: &Core) -> anyhow::Result<Arc<ClusterSta
             );
         }
         match tokio::time::timeout(Duration::from_secs(1), states.changed()).await {
-            Ok(changed) => changed?,
+            Ok(changed) => changed.map(|()| notify_progress())?,
             // The leader connects to new nodes, so there is nothing to do here.
             Err(_) => continue,
         }

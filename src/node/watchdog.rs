@@ -13,6 +13,9 @@ use tracing::warn;
 /// Layers that have not applied a plan for this long are blocked: they do so at least every 30 s.
 const STALLED: Duration = Duration::from_secs(90);
 
+/// How long each step of a start can take: as long as `TimeoutStartSec` of the unit.
+const START_STEP_MICROS: u32 = 90_000_000;
+
 /// Notifies the watchdog of the service manager while the layers apply plans. `reached` is the last applied revision.
 pub(super) async fn watchdog(
     mut reached: watch::Receiver<Revision>,
@@ -41,6 +44,12 @@ pub(super) async fn watchdog(
             () = tokio::time::sleep(interval / 3) => {}
         }
     }
+}
+
+/// Gives the start more time, so that the service manager ends it only if it makes no progress.
+pub(super) fn notify_progress() {
+    // This fails without a service manager.
+    let _ = sd_notify::notify(&[sd_notify::NotifyState::ExtendTimeoutUsec(START_STEP_MICROS)]);
 }
 
 /// Tells the service manager that the node has started.

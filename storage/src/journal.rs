@@ -1,7 +1,7 @@
 //! Stores the journal of one node: a list of records, of which the oldest ones are deleted first.
 //!
-//! The journal uses sled, which syncs in the background. A power loss can cost the records of the last half second,
-//! which is acceptable only for the journal. sled panics if its files are damaged, so all calls are inside
+//! The journal uses sled. A crash can cost the records since the last [`Journal::flush`], which is acceptable only for the
+//! journal. sled panics if its files are damaged, so all calls are inside
 //! `catch_unwind`. A damaged journal is renamed and replaced, so that the node continues to work. After an error of the
 //! operating system, the files stay in place.
 
@@ -24,8 +24,6 @@ const RANGE_MAX: usize = 10_000;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
 /// Size of sled's segments. Small, because sled keeps a few of them in memory.
 const SEGMENT_BYTES: usize = 256 * 1024;
-/// Time between two syncs. A power loss can cost the records of this time.
-const FLUSH_EVERY_MS: u64 = 500;
 /// Number of appended records after which old ones are deleted. Each time, the oldest record has to be read.
 const SWEEP_EVERY: u64 = 64;
 /// Most records that are deleted at the same time, because sled needs memory for each one.
@@ -108,7 +106,7 @@ impl Journal {
     }
 
     /// Appends records together, and returns the number of the last one. Returns 0 if the journal is empty. The records are
-    /// durable after half a second.
+    /// durable after [`Self::flush`].
     ///
     /// # Errors
     /// A record is too large, or sled returned an error. No record was appended.
@@ -164,26 +162,33 @@ impl Journal {
     /// # Errors
     /// sled returned an error.
     pub fn flush(&self) -> Result<(), StorageError> {
-        self.guard(|open| open.records.flush().map(|_| ()))
+        self.guard(|open| {
+            open.records.flush()?;
+            // sled's own call does not flush the cache of the device.
+            Ok(std::fs::File::open(self.dir.join("db"))?.sync_data()?)
+        })
     }
 
-    /// Deletes records above the limits.
-    fn sweep(&self) -> Result<(), StorageError> {
+    /// Deletes some of the records above the limits. Returns whether there might be more.
+    ///
+    /// # Errors
+    /// sled returned an error.
+    pub fn sweep(&self) -> Result<bool, StorageError> {
         let Retention { records, age } = self.retention;
         let too_old = now().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         self.guard(|open| {
             for _ in 0..SWEEP_MAX {
-                let Some((key, value)) = open.records.first()? else { break };
+                let Some((key, value)) = open.records.first()? else { return Ok(false) };
                 let oldest = parse(&key, &value)?;
                 open.oldest = oldest.serial;
                 let held = open.next - open.oldest;
                 if held <= 1 || (held <= records && oldest.at >= too_old) {
-                    break;
+                    return Ok(false);
                 }
                 open.records.remove(key)?;
                 open.oldest += 1;
             }
-            Ok(())
+            Ok(true)
         })
     }
 
@@ -266,8 +271,8 @@ fn open(dir: &Path) -> Result<Open, OpenError> {
             .path(dir)
             .cache_capacity(CACHE_BYTES)
             .segment_size(SEGMENT_BYTES)
-            .mode(sled::Mode::LowSpace)
-            .flush_every_ms(Some(FLUSH_EVERY_MS))
+            // This thread of sled would also sync an unchanged file.
+            .flush_every_ms(None)
             .open()?;
         let (mut next, mut oldest) = (0, None);
         for item in records.iter() {
@@ -396,6 +401,19 @@ mod tests {
         assert_eq!(serials, [2 * SWEEP_EVERY - 1]);
     }
 
+    #[test]
+    fn the_file_stops_growing_at_the_limit() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let journal =
+            Journal::open(dir.path(), Retention { records: 1000, ..Retention::default() }).expect("opened");
+        for _ in 0..100 {
+            journal.append_all(&vec![vec![7; 1000]; 200]).expect("appended");
+            journal.flush().expect("flushed");
+        }
+        let size = std::fs::metadata(StateDir::journal_of(dir.path()).join("db")).expect("exists").len();
+        assert!(size < 12 << 20, "{size} bytes after 20 MB of records");
+    }
+
     /// Returns a state directory with a closed journal of 200 records.
     fn closed_journal() -> tempfile::TempDir {
         let dir = tempfile::tempdir().expect("tempdir");
@@ -483,16 +501,13 @@ mod tests {
     const KILLED_IN: &str = "PANGOLIN_TEST_KILLED_IN";
 
     #[test]
-    fn records_are_kept_if_the_process_is_killed_half_a_second_later() {
+    fn flushed_records_are_kept_if_the_process_is_killed() {
         if let Some(dir) = std::env::var_os(KILLED_IN) {
             return write_until_killed(Path::new(&dir));
         }
         let dir = tempfile::tempdir().expect("tempdir");
         let mut child = std::process::Command::new(std::env::current_exe().expect("this program"))
-            .args([
-                "--exact",
-                "journal::tests::records_are_kept_if_the_process_is_killed_half_a_second_later",
-            ])
+            .args(["--exact", "journal::tests::flushed_records_are_kept_if_the_process_is_killed"])
             .env(KILLED_IN, dir.path())
             .stdout(std::process::Stdio::null())
             .spawn()
@@ -515,7 +530,7 @@ mod tests {
         for _ in 0..200 {
             journal.append(&[7; 100]).expect("appended");
         }
-        std::thread::sleep(Duration::from_millis(3 * FLUSH_EVERY_MS));
+        journal.flush().expect("flushed");
         for number in 0..1000 {
             journal.append(&[8; 100]).expect("appended");
             if number == 10 {

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    room::{STATE_MAX, state_limit},
+    room::{STATE_MAX, staged_limit, state_limit},
     sizes::largest_org,
 };
 use crate::{

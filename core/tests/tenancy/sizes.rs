@@ -2,10 +2,10 @@
 
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Command, Outcome, ResourceId, SiteId, TargetId,
-    access::tenancy::{STATE_MAX, check_sizes, largest_org, state_limit, usage},
+    access::tenancy::{STATE_MAX, check_sizes, largest_org, staged_limit, state_limit, usage},
     certificates::CertificatesChange,
     feature::{self, FeatureLevel},
-    model::{Batch, Key, Secret},
+    model::{Action, Batch, Key, Operation, Secret},
 };
 use serde_json::{Value, json};
 
@@ -132,6 +132,24 @@ fn protection_has_more_room_in_the_state_than_new_objects() {
     );
     assert_eq!(limit(&RESOURCE, json!({ "enabled": false })), Some(120));
     assert_eq!(limit(&RESOURCE, json!({ "name": "x" })), None);
+}
+
+#[test]
+fn a_change_in_parts_has_the_limit_of_the_whole_change() {
+    let (state, _) = cluster(feature::FOURTH, 0);
+    let limit = |change: Body| {
+        let Body::Batch(mut batch) = change else { panic!("not a batch") };
+        let resource = batch.operations[0].clone();
+        let deletion =
+            |id| Operation { key: Key::Resource(ResourceId(id)), action: Action::Delete, ..resource.clone() };
+        batch.operations.extend((100..30_000).map(deletion));
+        let bodies = batch.into_bodies().expect("encoded");
+        assert!(bodies.len() > 2 && bodies.iter().all(|body| state_limit(&state, body).is_none()));
+        staged_limit(&state, &bodies).map(|(limit, _)| limit >> 20)
+    };
+    assert_eq!(limit(change(&state, &RESOURCE, &json!({ "name": "x" }))), None);
+    assert_eq!(limit(change(&state, &RESOURCE, &json!({ "enabled": false }))), Some(120));
+    assert_eq!(limit(change(&state, &SITE, &long_role(20_000))), Some(96));
 }
 
 #[test]

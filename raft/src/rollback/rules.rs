@@ -130,9 +130,9 @@ mod tests {
         for (what, holder, author, expected) in [
             ("a follower is behind", &holder, short.clone(), false),
             ("an old leader is behind", &holder, Position { leads: true, ..at(1, id(1, 9)) }, false),
-            ("the leader lacks its own entries", &holder, Position { leads: true, ..short.clone() }, true),
+            ("the leader lacks its own entries", &holder, Position { leads: true, ..short }, true),
             ("the only voter lacks committed entries", &holder, alone.clone(), true),
-            ("it has lost power before a sync", &uncommitted, alone.clone(), false),
+            ("it has lost power before a sync", &uncommitted, alone, false),
         ] {
             assert_eq!(outruns(holder, &author), expected, "{what}");
         }

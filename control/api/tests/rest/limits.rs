@@ -98,6 +98,13 @@ async fn a_full_state_accepts_protection_and_has_room_again_after_a_deletion() {
     server.ok(&format!("POST {resource}/access"), access).await;
     server.ok(&format!("POST {resource}/settings"), json!({ "enabled": false })).await;
 
+    // These changes are stored in parts.
+    let large = async |name, bytes| {
+        server.send(Method::PUT, &format!("/org/lab/manifest/{name}"), site_with_role(name, bytes)).await
+    };
+    large("new", 300_000).await.assert_error(Code::Conflict, "the cluster's state has");
+    assert_eq!(large("m1", 7_999_000).await.status, StatusCode::OK);
+
     server.ok("DELETE /org/lab/manifest/m0", Value::Null).await;
     let has_room = async {
         while create().await.status != StatusCode::OK {

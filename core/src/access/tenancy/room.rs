@@ -5,12 +5,13 @@ use crate::{
     access::{device::DeviceChange, people::PeopleChange},
     certificates::CertificatesChange,
     cluster::tunnels::TunnelsChange,
+    codec,
     command::Body,
     legacy::{
         commands::CatalogChange,
         object::{Action, Patch},
     },
-    model::{self, dns::DnsChange},
+    model::{self, BATCH_MAX, dns::DnsChange},
     state::ClusterState,
 };
 
@@ -27,6 +28,28 @@ const STATE_MAX_FOR_SWITCHES: usize = 120 << 20;
 pub(super) const ADDITION_MAX: usize = 16 << 10;
 /// Most bytes that a switch adds to one object.
 const SWITCH_MAX: usize = 32;
+
+/// Returns the limit for the change that these commands store in parts, and its length. The parts themselves have no limit,
+/// because they are temporary. `None`: there are no parts, or the change adds nothing.
+#[must_use]
+pub fn staged_limit(state: &ClusterState, bodies: &[Body]) -> Option<(usize, usize)> {
+    let mut bytes = Vec::new();
+    for body in bodies {
+        let limit = match body {
+            Body::CatalogStaged { bytes: part, .. } => {
+                bytes.extend_from_slice(part);
+                continue;
+            }
+            Body::StagedBatch { .. } => {
+                state_limit(state, &Body::Batch(codec::decode(&bytes, BATCH_MAX).ok()?))?
+            }
+            Body::CatalogReplaced { .. } => STATE_MAX,
+            _ => continue,
+        };
+        return Some((limit, bytes.len()));
+    }
+    None
+}
 
 /// Returns the length that the encoded state must not exceed with a command. `None`: the command adds nothing permanently.
 #[must_use]
@@ -77,7 +100,6 @@ fn adds(body: &Body) -> bool {
                 TunnelsChange::ProvisioningKeyCreated { .. } | TunnelsChange::SiteProvisioned { .. }
             )
         }
-        Body::CatalogStaged { .. } => true,
         Body::Batch(batch) => batch.changes().any(|operation| operation.expected.is_none()),
         Body::Routing(change) => change.adds(),
         Body::Access(change) => change.adds(),
