@@ -36,6 +36,7 @@ mod traefik;
 mod traffic;
 mod units;
 mod upgrade;
+mod wrong_date;
 
 #[path = "../layers/dns/tests/engine/mod.rs"]
 #[allow(dead_code, reason = "the tests of the DNS server use the rest")]

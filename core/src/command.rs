@@ -140,7 +140,7 @@ pub enum Fence {
 pub struct Command {
     /// ID of the request, so that it is applied only once. `None` for decisions of the leader, which have a fence.
     pub request: Option<RequestId>,
-    /// Time of the proposal. `apply` never moves the time of the state backwards.
+    /// Time of the proposal. An earlier time than that of the state has no effect.
     pub at: Timestamp,
     /// Reason.
     pub cause: Cause,
@@ -318,6 +318,11 @@ pub enum Body {
         /// A hash of its secret half.
         proof: Digest,
     },
+    /// An operator has set the time of the state back. Credentials with an expiry that were created at a later time end.
+    TimeReset {
+        /// The time of the nodes' clocks.
+        to: Timestamp,
+    },
 }
 
 impl Body {
@@ -384,6 +389,7 @@ impl Body {
             Self::Alerts(_) => "Alerts",
             Self::Database(_) => "Database",
             Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
+            Self::TimeReset { .. } => "TimeReset",
             Self::Batch(_) => "Batch",
             Self::StagedBatch { .. } => "StagedBatch",
         }
@@ -407,7 +413,7 @@ impl Body {
             Self::People(_) | Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => {
                 feature::THIRD
             }
-            Self::RecoveryKeyCreated { .. } => feature::FIFTH,
+            Self::RecoveryKeyCreated { .. } | Self::TimeReset { .. } => feature::FIFTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

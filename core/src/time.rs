@@ -43,6 +43,9 @@ impl Sub<Duration> for Timestamp {
 /// host with NTP.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
+/// The time of the state is wrong if it is further ahead of the clocks. A smaller error ends before anyone could react.
+pub const TIME_AHEAD_MAX: Duration = Duration::from_secs(10);
+
 /// The wall clocks of the voters, as known to one of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clocks {
@@ -56,7 +59,7 @@ pub struct Clocks {
 
 impl Clocks {
     /// Returns the median of the known clocks, or the lower one of two medians. A single clock that is ahead must not
-    /// affect the log, because the time in the log never goes backwards. `None` if fewer than a majority are known.
+    /// affect the log, because only an operator can set its time back. `None` if fewer than a majority are known.
     #[must_use]
     pub fn median(&self) -> Option<Timestamp> {
         let mut known: Vec<Timestamp> =
@@ -65,11 +68,11 @@ impl Clocks {
         (known.len() * 2 > self.voters).then(|| known[(known.len() - 1) / 2])
     }
 
-    /// Returns the time for the next command: at least `previous`, and at most [`CLOCK_TOLERANCE`] after the median.
+    /// Returns the time for the next command: at most [`CLOCK_TOLERANCE`] after the median. It does not depend on earlier
+    /// commands, so that none that is on its way can undo a reset of the time.
     #[must_use]
-    pub fn log_time(&self, previous: Timestamp) -> Timestamp {
-        let latest = self.median().map_or(self.own, |median| self.own.min(median + CLOCK_TOLERANCE));
-        previous.max(latest)
+    pub fn log_time(&self) -> Timestamp {
+        self.median().map_or(self.own, |median| self.own.min(median + CLOCK_TOLERANCE))
     }
 
     /// Returns by how many milliseconds this node's clock is ahead of the median (negative: behind), if this is more
@@ -110,27 +113,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_time_follows_the_median_and_never_decreases() {
+    fn log_time_follows_the_median() {
         const DAY: u64 = 86_400_000;
         let base = 10 * DAY;
-        // (own clock, others, voters, previous time, expected next time, expected error of the own clock)
+        // (own clock, others, voters, expected next time, expected error of the own clock)
         let cases = [
-            (base, vec![], 1, 0, base, None),
-            (base, vec![base + 3, base - 4], 3, 0, base, None),
-            (base, vec![base + 3, base - 4], 3, base + 9, base + 9, None),
-            (base + DAY, vec![base, base + 1], 3, 0, base + 1001, Some(86_399_999)),
-            (base - DAY, vec![base, base + 1], 3, base, base, Some(-86_400_000)),
-            (base + DAY, vec![base], 3, 0, base + 1000, None),
-            (base, vec![base + DAY], 3, 0, base, None),
-            (base, vec![base + DAY], 2, 0, base, None),
-            (base + DAY, vec![], 3, 0, base + DAY, None),
-            (base + 1500, vec![base, base + 900], 3, 0, base + 1500, None),
-            (0, vec![u64::MAX, u64::MAX], 3, 5, 5, None),
+            (base, vec![], 1, base, None),
+            (base, vec![base + 3, base - 4], 3, base, None),
+            (base + DAY, vec![base, base + 1], 3, base + 1001, Some(86_399_999)),
+            (base - DAY, vec![base, base + 1], 3, base - DAY, Some(-86_400_000)),
+            (base + DAY, vec![base], 3, base + 1000, None),
+            (base, vec![base + DAY], 3, base, None),
+            (base, vec![base + DAY], 2, base, None),
+            (base + DAY, vec![], 3, base + DAY, None),
+            (base + 1500, vec![base, base + 900], 3, base + 1500, None),
+            (0, vec![u64::MAX, u64::MAX], 3, 0, None),
         ];
-        for (own, others, voters, previous, stamp, error) in cases {
+        for (own, others, voters, stamp, error) in cases {
             let others: Vec<Timestamp> = others.into_iter().map(Timestamp).collect();
             let clocks = Clocks { own: Timestamp(own), others, voters };
-            assert_eq!(clocks.log_time(Timestamp(previous)), Timestamp(stamp), "{clocks:?}");
+            assert_eq!(clocks.log_time(), Timestamp(stamp), "{clocks:?}");
             assert_eq!(clocks.own_error(), error, "{clocks:?}");
         }
     }

@@ -101,6 +101,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::Alerts(_)
         | Body::Database(_)
         | Body::RecoveryKeyCreated { .. }
+        | Body::TimeReset { .. }
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -161,7 +162,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 145;
+const VARIANTS: usize = 146;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -236,6 +237,7 @@ fn all_commands() -> Vec<Command> {
     let lifted = TunnelsChange::RestrictionLifted { org: slug("acme"), host: host("a.demo.test") };
     list.push(command(at, Body::Tunnels(Box::new(lifted))));
     list.push(command(at, Body::RecoveryKeyCreated { key: RecoveryPublic([8; 32]), proof: Digest([9; 32]) }));
+    list.push(command(at, Body::TimeReset { to: Timestamp(5) }));
     list
 }
 

@@ -27,5 +27,6 @@ mod rules;
 mod scenarios;
 mod tenancy;
 mod texts;
+mod time_reset;
 mod upgrades;
 mod what_if;

@@ -81,6 +81,11 @@ impl Lab {
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
     }
 
+    /// Moves the time of the state this many seconds ahead of the clocks.
+    fn move_time(&mut self, seconds: u64) {
+        self.state = self.state.at(NOW + Duration::from_secs(seconds));
+    }
+
     fn report(&mut self, n: usize) -> &mut Report {
         self.reports.get_mut(&self.nodes[n - 1]).expect("a report")
     }
@@ -248,6 +253,43 @@ fn faults_of_nodes_are_found() {
             "a slow clock",
             |lab| lab.clocks = [-3000, 20, 0],
             &["warning: the clock of n1 is 3 seconds behind"],
+            Works,
+        ),
+        ("the cluster's time is a little ahead", |lab| lab.move_time(9), &[], Works),
+        (
+            "the cluster's time is ahead",
+            |lab| lab.move_time(600),
+            &["warning: the cluster's time is 10 minutes ahead of the clocks of the nodes"],
+            Works,
+        ),
+        (
+            "the cluster's time is far ahead, and so is one clock",
+            |lab| {
+                lab.move_time(365 * 86_400);
+                lab.clocks[2] = 365 * 86_400_000;
+            },
+            &["critical: the cluster's time is 365 days ahead", "warning: the clock of n3 is 365 days ahead"],
+            Works,
+        ),
+        (
+            "one clock is behind the cluster's time",
+            |lab| {
+                lab.move_time(0);
+                lab.clocks[0] = -600_000;
+            },
+            &["warning: the clock of n1 is 10 minutes behind:"],
+            Works,
+        ),
+        (
+            "a node without a leader is far behind the cluster's time",
+            |lab| {
+                lab.move_time(3 * 86_400);
+                lab.has_leader = false;
+            },
+            &[
+                "critical: the cluster has no leader",
+                "warning: the clock of n1 is 3 days behind the cluster's time",
+            ],
             Works,
         ),
         (

@@ -68,7 +68,6 @@ pub(crate) struct Inner {
     pub(crate) clock: Clock,
     pub(crate) state: watch::Receiver<Arc<ClusterState>>,
     pub(crate) in_flight: Semaphore,
-    pub(crate) last_stamp: Mutex<Timestamp>,
     pub(crate) receiving: tokio::sync::Mutex<()>,
     /// Requests from this and other nodes that wait until this leader has confirmed its role.
     pub(crate) confirmation: SharedRequest,
@@ -184,7 +183,6 @@ impl Cluster {
             clock: config.clock,
             state,
             in_flight: Semaphore::new(IN_FLIGHT_BYTES),
-            last_stamp: Mutex::default(),
             receiving: tokio::sync::Mutex::default(),
             confirmation: SharedRequest::default(),
             index_request: SharedRequest::default(),
@@ -240,6 +238,14 @@ impl Cluster {
     pub fn time_of_most(&self) -> Timestamp {
         let clocks = self.inner.clocks();
         clocks.median().unwrap_or(clocks.own)
+    }
+
+    /// The median of the voters' clocks if at least three are known. Otherwise the clock of this node, because the wrong one
+    /// can't be determined.
+    #[must_use]
+    pub fn corrected_clock(&self) -> Timestamp {
+        let clocks = self.inner.clocks();
+        clocks.median().filter(|_| clocks.others.len() >= 2).unwrap_or(clocks.own)
     }
 
     /// The time that a command would have now, as far as this node knows. For times that `apply` compares with that of

@@ -244,7 +244,7 @@ impl Inner {
         if let Err(error) = proposal.check_level(&self.state.borrow()) {
             return Attempt::NotAppended(error.to_string());
         }
-        let command = Request(proposal.at(self.stamp()).into());
+        let command = Request(proposal.at(self.clocks().log_time()).into());
         let (responder, answer) = ProgressResponder::complete_only();
         let mut write = self.raft.write(command).responder(responder);
         if let Some(expected) = expected {
@@ -270,14 +270,6 @@ impl Inner {
         timeout(within, written)
             .await
             .unwrap_or_else(|_| Attempt::Unknown("timeout while waiting for the commit".into()))
-    }
-
-    /// The time of a command: not before that of an earlier one, and not far ahead of most voters' clocks.
-    fn stamp(&self) -> Timestamp {
-        let clocks = self.clocks();
-        let mut last = self.last_stamp.lock();
-        *last = clocks.log_time((*last).max(self.state.borrow().time()));
-        *last
     }
 
     /// The known clocks of the voters.

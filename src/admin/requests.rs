@@ -254,8 +254,8 @@ impl ApiBackend {
         let Some(keyring) = &self.keyring else {
             return AdminResponse::Refused("this node has no keys".to_owned());
         };
-        let certified =
-            certify(&self.ctx.cluster.state(), &keyring.now(), node, csr, std::time::SystemTime::now());
+        let now = clock::for_renewals(&self.ctx.cluster);
+        let certified = certify(&self.ctx.cluster.state(), &keyring.now(), node, csr, now);
         certified.map_or_else(AdminResponse::Refused, AdminResponse::Certified)
     }
 }

@@ -219,13 +219,13 @@ impl Backups {
         let mut states = self.inner.cluster.watch();
         let mut not_before = Timestamp::default();
         loop {
-            if self.inner.cluster.state().cluster().is_some() && clock::now() >= not_before {
+            if self.inner.cluster.state().cluster().is_some() && clock::steady() >= not_before {
                 let error = self.keep_up().await.err().map(|error| error.to_string());
                 if let Some(error) = &error {
                     if !findings.backup_errors.borrow().contains_key(&BackupStep::Create) {
                         warn!(error, "failed to update this node's backups, trying again");
                     }
-                    not_before = clock::now() + AFTER_FAILURE.min(self.inner.config.archive_every * 6);
+                    not_before = clock::steady() + AFTER_FAILURE.min(self.inner.config.archive_every * 6);
                 }
                 findings.note_backup(BackupStep::Create, error);
             }

@@ -271,8 +271,8 @@ impl JoinHandler {
         let refused = |error: &dyn std::fmt::Display| Declined::Refused(error.to_string());
         let authority = AuthorityKey::from_parts(cluster.authority.certificate.clone(), &key)
             .map_err(|error| refused(&error))?;
-        // The other nodes have to accept it immediately, also if the clock of this host is ahead.
-        let now = std::time::UNIX_EPOCH + Duration::from_millis(self.backend.ctx.cluster.log_time().0);
+        // The other nodes have to accept it immediately, also if the clock of this host or the cluster's time is ahead.
+        let now = std::time::UNIX_EPOCH + Duration::from_millis(self.backend.ctx.cluster.time_of_most().0);
         let certificate = authority
             .sign_node(csr, cluster.id, node, now)
             .map_err(|error| refused(&format!("the signing request is not acceptable: {error}")))?;

@@ -13,18 +13,20 @@ use pangolin_core::{
     command::Actor,
 };
 use pangolin_peer::keys::{
-    AuthorityKey, Keyring, NODE_CERTIFICATE_LIFETIME, expiry_of_certificate, is_issued_by,
-    spki_digest_of_certificate,
+    AuthorityKey, Keyring, NODE_CERTIFICATE_LIFETIME, is_issued_by, spki_digest_of_certificate,
+    validity_of_certificate,
 };
 use pangolin_raft::Proposal;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::{admin::backend::ApiBackend, seal, state_dir::StateDir};
+use crate::{admin::backend::ApiBackend, clock, seal, state_dir::StateDir};
 
 /// How often the certificate is checked. Also the pause after a failed renewal.
 const INTERVAL: Duration = Duration::from_secs(3600);
+/// How often the certificate is compared with the time. After a wrong date is corrected, the other nodes refuse it.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause after a failure while the authority is being replaced, because the other nodes wait.
 const RETRY: Duration = Duration::from_secs(2);
 /// A certificate is renewed when a third of its lifetime is left.
@@ -48,7 +50,9 @@ impl Renewal {
         loop {
             let state = states.borrow_and_update().clone();
             let mut pause = INTERVAL;
-            if let Err(reason) = self.update(&state).await {
+            let now = clock::for_renewals(&self.backend.ctx.cluster);
+            let updated = self.update(&state, now).await;
+            if let Err(reason) = &updated {
                 warn!(reason, "failed to update this node's certificate, trying again");
                 if state.authority_replacement().step().is_some() {
                     pause = RETRY;
@@ -57,17 +61,29 @@ impl Renewal {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = authority_changed(&mut states, &state) => {}
+                () = self.wait_until_due(updated.ok().flatten(), now) => {}
                 () = sleep(pause) => {}
             }
         }
     }
 
-    /// Renews the certificate if it is due, or if the authority is new. Trusts the authorities in the state.
-    async fn update(&self, state: &ClusterState) -> Result<(), String> {
-        let Some(cluster) = state.cluster() else { return Ok(()) };
+    /// Waits until a certificate is due. Never returns if there is none, or if it was already due at the last attempt.
+    async fn wait_until_due(&self, certificate: Option<Vec<u8>>, attempt: SystemTime) {
+        let Some(certificate) = certificate.filter(|certificate| is_due(certificate, attempt) == Ok(false))
+        else {
+            return std::future::pending().await;
+        };
+        while is_due(&certificate, clock::for_renewals(&self.backend.ctx.cluster)) == Ok(false) {
+            sleep(CLOCK_INTERVAL).await;
+        }
+    }
+
+    /// Renews the certificate if it is due, or if the authority is new. Trusts the authorities in the state. Returns the
+    /// current certificate, or `None` while the state is empty.
+    async fn update(&self, state: &ClusterState, now: SystemTime) -> Result<Option<Vec<u8>>, String> {
+        let Some(cluster) = state.cluster() else { return Ok(None) };
         let current = &cluster.authority.certificate;
         let mut identity = self.state_dir.load().map_err(|error| error.to_string())?.identity;
-        let now = SystemTime::now();
         let ctx = &self.backend.ctx;
         let renews = identity.authority != *current || is_due(&identity.certificate, now)?;
         if renews {
@@ -92,10 +108,10 @@ impl Renewal {
             ctx.peers.renew(&identity).map_err(|error| error.to_string())?;
             info!(renewed = renews, "updated this node's certificate and the authorities that it trusts");
         }
-        match replacement.step().filter(|_| !replacement.ready.contains(&ctx.node)) {
-            Some(step) => self.report_ready(step).await,
-            None => Ok(()),
+        if let Some(step) = replacement.step().filter(|_| !replacement.ready.contains(&ctx.node)) {
+            self.report_ready(step).await?;
         }
+        Ok(Some(identity.certificate.clone()))
     }
 
     /// Records that this node has completed a step of the replacement.
@@ -126,9 +142,10 @@ async fn authority_changed(states: &mut watch::Receiver<Arc<ClusterState>>, befo
     }
 }
 
+/// Returns whether a certificate expires soon, or is not valid yet because it was issued under a wrong date.
 fn is_due(certificate: &[u8], now: SystemTime) -> Result<bool, String> {
-    let until = expiry_of_certificate(certificate).map_err(|error| error.to_string())?;
-    Ok(until.duration_since(now).map_or(true, |left| left < RENEW_BEFORE))
+    let validity = validity_of_certificate(certificate).map_err(|error| error.to_string())?;
+    Ok(now < validity.start || validity.end.duration_since(now).map_or(true, |left| left < RENEW_BEFORE))
 }
 
 /// Issues a new certificate for the key with which a node was admitted.
@@ -181,6 +198,7 @@ mod tests {
         assert_eq!(is_due(&certificate, now + 200 * DAY), Ok(false));
         assert_eq!(is_due(&certificate, now + 250 * DAY), Ok(true));
         assert_eq!(is_due(&certificate, now + 400 * DAY), Ok(true), "also when it is late");
+        assert_eq!(is_due(&certificate, now - DAY), Ok(true), "it is not valid yet");
 
         let sealed = Authority {
             certificate: authority.certificate().to_vec(),

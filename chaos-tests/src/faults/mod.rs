@@ -2,6 +2,7 @@
 //! ended, dropped packets or a failed sync. A fault without an effect does not count.
 
 mod clock;
+mod date_ahead;
 mod disk_full;
 mod fault;
 mod kill;
@@ -80,6 +81,8 @@ pub const ALL: &[Kind] = kinds! {
     "sync-error", "every fsync of a node fails with EIO", false, |rng| sync::create(sync::SyncProblem::Error, rng);
     "sync-slow", "every fsync of a node takes 200 ms longer", false, |rng| sync::create(sync::SyncProblem::Slow, rng);
     "clock-shift", "the clock of a node is wrong by minutes, a day or three months", false, clock::create;
+    "date-far-ahead", "a node starts with a date next year, and must return when its clock is corrected", true, |rng| date_ahead::create(false, rng);
+    "date-far-ahead-all", "all clocks are a year ahead; after they are corrected, an operator resets the cluster's time", true, |rng| date_ahead::create(true, rng);
     "torn-tail", "a killed node starts with half a record at the end of its log", false, |rng| tail::create(tail::Damage::Torn, rng);
     "lost-tail", "the log of a killed node lacks acknowledged records; the node has to join again", true, |rng| tail::create(tail::Damage::Lost, rng);
     "rollback-follower", "a follower starts with an earlier copy of its disk", true, |rng| rollback::create(false, rng);

@@ -24,6 +24,7 @@ pub(crate) enum Kind {
     Delay,
     Loss,
     ClockJump,
+    DateFarAhead,
     TransferLeader,
     Snapshot,
     DiskFull,
@@ -39,7 +40,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// All kinds.
-    pub(crate) const ALL: [Self; 28] = [
+    pub(crate) const ALL: [Self; 29] = [
         Self::PowerLoss,
         Self::Kill,
         Self::PowerLossEverywhere,
@@ -57,6 +58,7 @@ impl Kind {
         Self::Delay,
         Self::Loss,
         Self::ClockJump,
+        Self::DateFarAhead,
         Self::TransferLeader,
         Self::Snapshot,
         Self::DiskFull,
@@ -91,6 +93,7 @@ impl Kind {
             Self::Delay => "delay",
             Self::Loss => "loss",
             Self::ClockJump => "clock-jump",
+            Self::DateFarAhead => "date-far-ahead",
             Self::TransferLeader => "transfer-leader",
             Self::Snapshot => "snapshot",
             Self::DiskFull => "disk-full",
@@ -108,7 +111,7 @@ impl Kind {
     /// Whether the fault starts after all others have ended, and the run waits for its end.
     #[must_use]
     pub(crate) fn runs_alone(self) -> bool {
-        matches!(self, Self::NodeGone | Self::RollbackFollower | Self::RollbackLeader)
+        matches!(self, Self::NodeGone | Self::DateFarAhead | Self::RollbackFollower | Self::RollbackLeader)
     }
 
     fn duration(self, rng: &mut SimRng) -> Duration {
@@ -155,6 +158,9 @@ pub(crate) fn choose_plan(rng: &mut SimRng) -> Vec<PlannedFault> {
         // The other nodes must run, because only they know what the node has acknowledged.
         let kind = if rng.percent(50) { Kind::RollbackLeader } else { Kind::RollbackFollower };
         plan.push(PlannedFault { kind, after: Duration::from_secs(9), duration: rng.time(1500, 3000) });
+    } else if rng.percent(50) {
+        let (after, duration) = (Duration::from_secs(9), rng.time(1500, 2500));
+        plan.push(PlannedFault { kind: Kind::DateFarAhead, after, duration });
     }
     plan
 }

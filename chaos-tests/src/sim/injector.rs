@@ -99,6 +99,10 @@ impl FaultInjector {
         self.recorder.note(EventKind::FaultStarted(detail));
         let undo = match planned.kind {
             Kind::RollbackLeader | Kind::RollbackFollower => self.roll_back(victim, planned.duration).await,
+            Kind::DateFarAhead => {
+                self.move_date_ahead(victim, planned.duration).await;
+                Undo::Nothing
+            }
             kind => self.start_fault(kind, &nodes).await,
         };
         self.active.push(Active { until: runtime::elapsed() + planned.duration, fault, undo });

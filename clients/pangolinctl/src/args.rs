@@ -138,6 +138,9 @@ pub(crate) enum Command {
     /// Transfer the leadership
     #[command(subcommand)]
     Leader(leader::Verb),
+    /// Correct the cluster's time after a wrong date
+    #[command(subcommand)]
+    Time(crate::time::Verb),
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Verb),

@@ -53,6 +53,7 @@ mod status;
 mod target;
 mod target_check;
 mod target_tls;
+mod time;
 mod token;
 mod upgrade;
 mod usage;
@@ -133,6 +134,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Undo(args) => revert::undo(session, args).await,
         Command::Leave(args) => leader::leave(session, &args).await,
         Command::Disband { yes } => leader::disband(session, yes).await,
+        Command::Time(verb) => time::run(session, verb).await,
         Command::Autopilot(verb) => autopilot::run(session, verb).await,
         Command::Ca => status::issuer(session).await,
         Command::Leader(verb) => leader::run(session, verb).await,

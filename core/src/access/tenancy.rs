@@ -347,6 +347,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::Upgrade(_)
         | Body::RecoveryKeyChanged(_)
         | Body::RecoveryKeyCreated { .. }
+        | Body::TimeReset { .. }
         | Body::CatalogReplaced { .. }
         | Body::LineageBegun(_)
         | Body::NodePromoted(_)

@@ -140,7 +140,8 @@ struct Context<'a> {
 /// Returns the time of the last change of the issuers, if it is still in the decision log.
 fn issuers_changed(state: &ClusterState) -> Option<Timestamp> {
     let edit = state.decisions().latest_edit(&Object::Cluster, &["issuers", "settings of the issuers"]);
-    edit.map(|decision| decision.at)
+    // After a reset of the time, a change with a wrong date would be newer than every failure, and end all delays.
+    edit.map(|decision| decision.at).filter(|at| *at <= state.time())
 }
 
 /// Returns whether the failures of a renewal state are older than the last change of the issuers. If so, the next attempt

@@ -296,6 +296,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         nodes::blocked_ports,
         nodes::hosts,
         clocks::wrong_clocks,
+        clocks::cluster_time,
         delegation::zones,
         certificates::certificates,
         certificates::accounts,

@@ -75,7 +75,7 @@ pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
                 format!("node {name} does not respond"),
                 format!("no node reaches it at {address} (TCP)"),
                 format!(
-                    "Check the host, its network and `systemctl status pangolin` there. If it is lost, use `pangolinctl \
+                    "Check the host, its network, its clock and `systemctl status pangolin` there. If it is lost, use `pangolinctl \
                      node replace {name}`."
                 ),
             );

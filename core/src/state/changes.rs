@@ -59,6 +59,9 @@ impl ClusterState {
 
     fn add_changes_to(&self, after: &Self, found: Changed) -> Changed {
         let mut changes = Changes { before: self, after, found };
+        if after.time < self.time {
+            return changes.of_time_reset();
+        }
         changes.cluster();
         changes.nodes();
         // The order is part of the stored decisions.
@@ -257,6 +260,17 @@ impl Changes<'_> {
                 }
             }
         }
+    }
+
+    /// Returns the new time and the credentials that have ended. Corrected times of other records are not changes.
+    fn of_time_reset(mut self) -> Changed {
+        self.edited(Subject::cluster(), Edits::default().text("time", &self.before.time, &self.after.time));
+        self.records(|state| &state.tokens);
+        self.access();
+        self.credentials();
+        self.tunnels();
+        self.devices();
+        self.found
     }
 
     fn cluster(&mut self) {

@@ -36,6 +36,7 @@ mod site_secrets;
 mod sites;
 mod specs;
 mod staging;
+mod time_reset;
 mod tunnels;
 mod upgrade;
 
@@ -83,7 +84,7 @@ use crate::{
     codec::CodecError,
     command::{Actor, Body, Cause, Command, Fence},
     database::{Database, Kind},
-    feature::FeatureLevel,
+    feature::{self, FeatureLevel},
     id::{
         CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
         TokenId, UserId,
@@ -254,7 +255,7 @@ impl ClusterState {
         self.revision
     }
 
-    /// Returns the time of the latest command. It never goes backwards.
+    /// Returns the time of the latest command. Only [`Body::TimeReset`] sets it back.
     #[must_use]
     pub fn time(&self) -> Timestamp {
         self.time
@@ -384,7 +385,8 @@ impl ClusterState {
             made
         }));
         if let Some(request) = command.request {
-            self.requests.remember(request, self.time, self.revision, outcome.clone());
+            let least = if self.feature_level >= feature::FIFTH { requests::REQUESTS_MIN } else { 0 };
+            self.requests.remember(request, self.time, self.revision, outcome.clone(), least);
         }
         outcome
     }
@@ -491,6 +493,10 @@ impl ClusterState {
             }
             Body::RecoveryKeyCreated { key, proof } => {
                 self.add_recovery_proof(*key, *proof);
+                Ok(None)
+            }
+            Body::TimeReset { to } => {
+                self.reset_time(*to);
                 Ok(None)
             }
             Body::CatalogStaged { catalog, part, bytes } => self.stage_catalog(*catalog, *part, bytes),

@@ -17,6 +17,9 @@ pub const REQUEST_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of remembered outcomes. The oldest ones are dropped first.
 pub const REQUESTS_MAX: usize = 65_536;
 
+/// From feature level 5 on, this many outcomes are remembered for longer. A clock that jumps ahead would drop all of them.
+pub(super) const REQUESTS_MIN: usize = 1024;
+
 /// Outcomes by request, and the order in which they expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Requests {
@@ -40,20 +43,39 @@ impl Requests {
         self.forgotten.get(&request.client).is_some_and(|serial| request.serial <= *serial)
     }
 
+    /// Adds an outcome, and drops the expired ones as long as there are more than `least`.
     pub(super) fn remember(
         &mut self,
         request: RequestId,
         now: Timestamp,
         revision: Revision,
         outcome: Outcome,
+        least: usize,
     ) {
         self.answers.insert(request, (now, revision, outcome));
         self.by_age.insert((now, request));
         while let Some((at, oldest)) = self.by_age.get_min().copied() {
-            if self.answers.len() <= REQUESTS_MAX && now.since(at) <= REQUEST_LIFETIME {
+            let limit = if now.since(at) <= REQUEST_LIFETIME { REQUESTS_MAX } else { least };
+            if self.answers.len() <= limit {
                 break;
             }
             self.forget(at, oldest);
+        }
+    }
+
+    /// Returns the time of the first remembered request after this time.
+    pub(super) fn first_time_after(&self, time: Timestamp) -> Option<Timestamp> {
+        self.by_age.iter().map(|(at, _)| *at).find(|at| *at > time)
+    }
+
+    /// Replaces later times by this one. Otherwise, those requests would displace all new ones.
+    pub(super) fn limit_times(&mut self, latest: Timestamp) {
+        for (at, request) in self.by_age.clone().into_iter().filter(|(at, _)| *at > latest) {
+            self.by_age.remove(&(at, request));
+            self.by_age.insert((latest, request));
+            if let Some(answer) = self.answers.get_mut(&request) {
+                answer.0 = latest;
+            }
         }
     }
 
@@ -83,9 +105,9 @@ mod tests {
     fn outcomes_expire_and_repeated_requests_are_then_refused() {
         let mut requests = Requests::default();
         let late = Timestamp(1) + REQUEST_LIFETIME;
-        requests.remember(request(1, 1), Timestamp(0), Revision::default(), Outcome::Done(None));
-        requests.remember(request(1, 2), Timestamp(1), Revision::default(), Outcome::Done(None));
-        requests.remember(request(2, 1), late, Revision::default(), Outcome::Done(None));
+        requests.remember(request(1, 1), Timestamp(0), Revision::default(), Outcome::Done(None), 0);
+        requests.remember(request(1, 2), Timestamp(1), Revision::default(), Outcome::Done(None), 0);
+        requests.remember(request(2, 1), late, Revision::default(), Outcome::Done(None), 0);
         assert_eq!(requests.recall(request(1, 1)), None);
         assert!(requests.has_forgotten(request(1, 1)));
         assert!(requests.recall(request(1, 2)).is_some());
@@ -94,9 +116,9 @@ mod tests {
     #[test]
     fn clients_without_remembered_requests_are_removed() {
         let mut requests = Requests::default();
-        requests.remember(request(1, 1), Timestamp(0), Revision::default(), Outcome::Done(None));
+        requests.remember(request(1, 1), Timestamp(0), Revision::default(), Outcome::Done(None), 0);
         let late = Timestamp(1) + REQUEST_LIFETIME;
-        requests.remember(request(2, 1), late, Revision::default(), Outcome::Done(None));
+        requests.remember(request(2, 1), late, Revision::default(), Outcome::Done(None), 0);
         assert_eq!(requests.len(), 1);
         assert!(requests.forgotten.is_empty());
     }

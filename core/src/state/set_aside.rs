@@ -22,10 +22,10 @@ pub(crate) struct SetAside {
     orgs: OrdMap<Slug, Timestamp>,
     users: OrdMap<UserId, User>,
     api_keys: OrdMap<String, ApiKey>,
-    provisioning_keys: OrdMap<String, ProvisioningKey>,
+    pub(super) provisioning_keys: OrdMap<String, ProvisioningKey>,
     /// ID and secret of the site's connector.
     sites: OrdMap<SiteId, (String, Digest)>,
-    access_keys: OrdMap<String, AccessKey>,
+    pub(super) access_keys: OrdMap<String, AccessKey>,
 }
 
 impl SetAside {

@@ -29,12 +29,14 @@ impl Default for Retention {
 
 /// Returns the files to delete, as indexes of the given list of headers and sizes: states outside of the hours and days
 /// to keep, and log segments that no kept state needs. Only hours and days with backups count. The newest state is
-/// always kept.
+/// always kept. So are states with a later date than it: one of the dates is wrong, so they must not displace others.
 #[must_use]
 pub fn superfluous(files: &[(Header, u64)], retention: &Retention) -> Vec<usize> {
     let mut states: Vec<usize> = (0..files.len()).filter(|n| files[*n].0.is_state()).collect();
     states.sort_by_key(|n| std::cmp::Reverse((files[*n].0.made_at, files[*n].0.revision)));
-    let mut kept = BTreeSet::from_iter(states.first().copied());
+    let newest = states.iter().copied().max_by_key(|n| (files[*n].0.revision, files[*n].0.made_at));
+    let ahead = states.iter().position(|n| Some(*n) == newest).unwrap_or_default();
+    let mut kept: BTreeSet<usize> = states.drain(..ahead).chain(newest).collect();
     for (unit, count) in [(HOUR, retention.hourly), (DAY, retention.daily)] {
         let mut seen = BTreeSet::new();
         for n in &states {
@@ -147,6 +149,16 @@ mod tests {
         let gap = [state(5), state(20), state(30), state(50), state(61), log(1, 10), log(15, 62)];
         assert_eq!(superfluous(&gap, &Retention::default()), [2], "the first backup after the gap is kept");
         assert!(superfluous(&[], &none).is_empty());
+    }
+
+    #[test]
+    fn backups_with_a_wrong_date_do_not_displace_others() {
+        let dated = |index, minute| (Header { made_at: Timestamp(minute * MINUTE), ..state(index).0 }, 100);
+        let two_hours = Retention { hourly: 2, daily: 0, ..Retention::default() };
+        let were_ahead = [dated(1, 500_000), dated(2, 500_060), dated(3, 60), dated(4, 120), dated(5, 180)];
+        assert_eq!(superfluous(&were_ahead, &two_hours), [2]);
+        let is_behind = [dated(1, 600), dated(2, 660), dated(3, 0)];
+        assert!(superfluous(&is_behind, &two_hours).is_empty());
     }
 
     #[test]

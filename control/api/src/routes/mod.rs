@@ -41,6 +41,7 @@ mod site;
 mod site_status;
 mod summaries;
 mod target;
+mod time;
 mod token;
 mod traffic;
 mod tunnels;
@@ -68,6 +69,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
     let mut routes = Routes::default();
     let modules: [fn(&mut Routes); _] = [
         cluster::routes,
+        time::routes,
         token::routes,
         backup::routes,
         node::routes,

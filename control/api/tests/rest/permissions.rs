@@ -72,7 +72,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PutAdministratorLink DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser PutIdentityProvider
         DeleteIdentityProvider PutMailServer DeleteMailServer PostMailTest PostSecondary PostRegion PutTransferKey
         DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
-        PutImportedUser PostControlAliases
+        PutImportedUser PostControlAliases PostTimeReset
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
         PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PostNearestNode
         PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause PostDatabaseResume PostDatabaseRebuild
@@ -88,7 +88,7 @@ const RECENT_SIGN_IN: &str = "
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
     PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
     PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
-    PutIdentityProvider PutMailServer PutToken PutNodeReplacement PostRestore PostUndo PostRecoveryKey PostKeyringEscrow
+    PostTimeReset PutIdentityProvider PutMailServer PutToken PutNodeReplacement PostRestore PostUndo PostRecoveryKey PostKeyringEscrow
     PutPostgres PutValkey PutSite PostSiteSecret PutInvitation PutProvisioningKey PutAccessKey PutAccess PostAccess
     DeleteAccess PostResourceSettings PutManifest PutTransferKey PostSecondary PostProxy PostUserResume PutUserToken
     DeleteUserCredential PutDevice PutDeviceAuthorities PutAlertChannel PutApplication DeleteNode PostDatabaseAdopt";

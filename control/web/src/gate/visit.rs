@@ -16,6 +16,8 @@ use crate::keys::{DerivedKeys, Keys};
 
 /// How long visitors stay signed in.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(30 * 86_400);
+/// A visit that would be valid for longer was signed under a wrong date. One day is for differences between clocks.
+const REMAINING_MAX: Duration = Duration::from_secs(LIFETIME.as_secs() + 86_400);
 /// Label from which the keys of visit cookies are derived.
 pub(super) const COOKIES: &str = "visit cookies";
 /// Label from which the keys of sign-in codes are derived.
@@ -80,7 +82,8 @@ fn read(keys: &[hmac::Key], scope: Scope<'_>, now: Timestamp, value: &str) -> Op
     }
     let mut parts = content.split('.');
     let (kind, value, until) = (parts.next()?, parts.next()?, parts.next()?);
-    if until.parse::<u64>().ok()?.saturating_mul(1000) <= now.0 {
+    let until = Timestamp(until.parse::<u64>().ok()?.saturating_mul(1000));
+    if until <= now || until.since(now) > REMAINING_MAX {
         return None;
     }
     match kind {
@@ -156,6 +159,20 @@ mod tests {
                 let read = read(&keys, place, Timestamp(now), &value);
                 assert_eq!(read, is_valid.then(|| visit.clone()), "{value} {place:?} {now}");
             }
+        }
+    }
+
+    #[test]
+    fn a_cookie_from_a_date_far_ahead_is_refused() {
+        let (host, day) = (host("a.example"), Duration::from_secs(86_400));
+        for (days_ahead, is_valid) in [(0, true), (1, true), (2, false), (365, false)] {
+            let until = Timestamp(0) + day * days_ahead + LIFETIME;
+            let value = write(&key(1), scope(&host, 1), &Visit::Pin(4), until);
+            assert_eq!(
+                read(&[key(1)], scope(&host, 1), Timestamp(0), &value).is_some(),
+                is_valid,
+                "{days_ahead}"
+            );
         }
     }
 

@@ -73,7 +73,8 @@ impl AuthorityKey {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.serial_number = Some(serial()?);
         let now = SystemTime::now();
-        params.not_before = (now - BACKDATE).into();
+        // Clients keep this certificate, so it must also be valid if the date is far ahead now.
+        params.not_before = (now - AUTHORITY_LIFETIME).into();
         params.not_after = (now + AUTHORITY_LIFETIME).into();
         let certificate = params.self_signed(&key).map_err(|e| IdentityError::Sign(e.to_string()))?;
         Self::from_parts(certificate.der().to_vec(), &key.to_pkcs8())

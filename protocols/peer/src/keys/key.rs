@@ -128,17 +128,19 @@ pub fn is_issued_by(certificate: &[u8], authority: &[u8]) -> bool {
     key_id(certificate, false).is_some_and(|issuer| Some(issuer) == key_id(authority, true))
 }
 
-/// The end of a certificate's validity.
+/// The start and the end of a certificate's validity.
 ///
 /// # Errors
 /// This is not an X.509 certificate, or it is from before 1970.
-pub fn expiry_of_certificate(der: &[u8]) -> Result<std::time::SystemTime, IdentityError> {
+pub fn validity_of_certificate(der: &[u8]) -> Result<std::ops::Range<std::time::SystemTime>, IdentityError> {
     let bad = |reason: String| IdentityError::Certificate(reason);
     let (_, certificate) = x509_parser::parse_x509_certificate(der)
         .map_err(|e| bad(format!("it is not an X.509 certificate: {e}")))?;
     let seconds = u64::try_from(certificate.validity().not_after.timestamp())
         .map_err(|_| bad("its validity ended before 1970".to_owned()))?;
-    Ok(std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds))
+    let start = u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or_default();
+    let time = |seconds| std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+    Ok(time(start)..time(seconds))
 }
 
 /// SHA-256.

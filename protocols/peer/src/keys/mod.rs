@@ -26,7 +26,7 @@ pub use device::{DEVICE_ISSUER, IssuedDevice, read_client_certificate};
 #[cfg(any(test, fuzzing))]
 pub(crate) use escrow::text_of as escrow_of;
 pub(crate) use key::sha256;
-pub use key::{NodeKey, expiry_of_certificate, is_issued_by, spki_digest_of_certificate};
+pub use key::{NodeKey, is_issued_by, spki_digest_of_certificate, validity_of_certificate};
 pub use keyring::{Keyring, KeyringError};
 use pangolin_core::id::{ClusterId, NodeId};
 pub use recovery::{Escrow, Locked, RecoveryKey, RecoveryKeyError, fingerprint};

@@ -39,6 +39,10 @@ endpoints! {
         permission: Administrator, body: TransferLeader, response: 200 TransferredLeader, optional_body: true,
         waits_for_postgres: false
     }
+    /// Set the cluster's time back to the clocks of the nodes.
+    /// Credentials with an expiry that were created at a later time end.
+    PostTimeReset = POST "/cluster/time/reset"
+        { permission: Administrator, response: 200 (), waits_for_postgres: false, recent_sign_in: true }
     /// Record one step of a rolling upgrade.
     PostUpgrade = POST "/cluster/upgrade"
         { permission: Administrator, body: UpgradeAction, response: 200 (), waits_for_postgres: false }

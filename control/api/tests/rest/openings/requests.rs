@@ -135,7 +135,7 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
 pub(super) const CREDENTIALS: &str = "
     PutApiKey PostRole PutUserLink PutAdministratorLink PutUserToken PutDevice PutDeviceAuthorities DeleteSecondFactor
     DeleteUserCredential PutIdentityProvider PutMailServer PostSiteSecret PutInvitation PutProvisioningKey PutToken
-    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions";
+    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset";
 
 /// These routes can't give a visitor access to a name or a port.
 pub(super) const OPEN_NOTHING: &str = "
