@@ -103,7 +103,7 @@ async fn a_single_node_works_again_after_a_start_next_year_and_a_reset() {
     for (token, reason) in
         [(&*wrong_token, "token"), (created["token"].as_str().expect("a token"), "expired")]
     {
-        let refused = pangolind(&cluster, 1, "join", &[token], "");
+        let refused = pangolind(&cluster, 1, "join", &[], token);
         assert!(!refused.success && refused.stderr.contains(reason), "{refused:?}");
     }
     cluster.join(1).await.expect("the certificates of both nodes are valid");
