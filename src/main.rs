@@ -85,9 +85,12 @@ fn main() -> ExitCode {
         Err(error) => {
             remark(&format!("pangolind: {}", error_text(&*error)));
             match error.downcast_ref() {
-                Some(StateDirError::Empty(_) | StateDirError::Diverged { .. } | StateDirError::Forked(_)) => {
-                    ExitCode::from(NO_NODE)
-                }
+                Some(
+                    StateDirError::Empty(_)
+                    | StateDirError::Diverged { .. }
+                    | StateDirError::Forked(_)
+                    | StateDirError::Copied { .. },
+                ) => ExitCode::from(NO_NODE),
                 _ => ExitCode::FAILURE,
             }
         }
@@ -96,7 +99,10 @@ fn main() -> ExitCode {
 
 /// Lets `pangolinctl` show why this node must not start again.
 fn leave_reason(error: &anyhow::Error, file: &Path) {
-    if let Some(error @ (StateDirError::Diverged { .. } | StateDirError::Forked(_))) = error.downcast_ref() {
+    if let Some(
+        error @ (StateDirError::Diverged { .. } | StateDirError::Forked(_) | StateDirError::Copied { .. }),
+    ) = error.downcast_ref()
+    {
         // The log contains the reason, too.
         let _ = file.parent().map(std::fs::create_dir_all);
         let _ = std::fs::write(file, error.to_string());

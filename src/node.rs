@@ -2,6 +2,7 @@
 //!
 //! All ports are bound first, so that a used port is reported before the node starts to work.
 
+mod copies;
 mod old_lineage;
 mod registration;
 mod removal;
@@ -16,6 +17,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use copies::{check_old_address, refused_as_copy};
 use old_lineage::detect_new_lineage;
 use pangolin_api::Api;
 use pangolin_core::{
@@ -173,6 +175,8 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
                 first = wait_for_state(&core) => first?,
                 ended = tasks.first_end() => return Err(ended.into()),
             };
+            // A copy must not open tunnels or serve visitors.
+            core.ctx.peers.wait_for_acceptance().await;
             match bound_edge.zip(core.keyring.clone()) {
                 Some((edge, keyring)) => {
                     control = Some(start_layers(&core, keyring, &first, api, edge, &mut tasks).await?);
@@ -183,6 +187,7 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
             Err::<(), anyhow::Error>(tasks.first_end().await.into())
         } => outcome,
         error = cluster.failed() => Err(error.into()),
+        error = refused_as_copy(&core) => Err(error.into()),
         _ = left.wait_for(|left| *left) => {
             info!("this node has left the cluster");
             Ok(())
@@ -267,6 +272,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     let state = cluster.state();
     if state.cluster().is_some() {
         peers.set_plan(peers_of(&state));
+        check_old_address(&config, &state, &peers).await?;
     }
     if bootstrap.is_some() && !cluster.is_bootstrapped() {
         cluster.bootstrap().await?;

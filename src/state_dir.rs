@@ -99,6 +99,18 @@ pub enum StateDirError {
     /// Other nodes have committed another history. The text says what to do.
     #[error("{0}")]
     Forked(String),
+    /// The node is running on another host.
+    #[error(
+        "this program has stopped, because {dir} is a copy of node {name}, which is running on another host. To move the \
+         node here, stop it there first, and start it here again. To add this host as a new node, empty {dir}, and run \
+         `pangolinctl join` with a new token"
+    )]
+    Copied {
+        /// The state directory.
+        dir: PathBuf,
+        /// The name of the node.
+        name: String,
+    },
     /// A recovery was interrupted.
     #[error(
         "a recovery of {0} was interrupted: run `pangolinctl recover --force-new-cluster` again to finish it"

@@ -10,6 +10,7 @@ mod bad_input;
 mod blueprints;
 mod bucket;
 mod cases;
+mod copies;
 mod datagrams;
 mod dns;
 mod hosts;

@@ -142,6 +142,7 @@ impl ApiBackend {
         if situation.reports().any(|(_, report)| report.traefik.is_some()) {
             notes.extend(crate::traefik::withheld_certificates(&state));
         }
+        notes.extend(crate::connectors::waiting::waiting_connectors(&situation));
         notes.extend(dropped::warnings(&state, seen, now).into_values());
         notes.extend(location_remarks(&state, seen, now));
         // Without a delegation, a database of places would have no effect.

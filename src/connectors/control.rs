@@ -215,6 +215,10 @@ impl SiteControl for ConnectorBackend {
         self.ctx.reports.connectors(site, |node| self.ctx.peers.is_suspect(node))
     }
 
+    fn all_nodes_ask_rivals(&self) -> bool {
+        self.ctx.cluster.state().feature_level() >= pangolin_core::feature::FIFTH
+    }
+
     fn suspect(&self, node: NodeId) -> bool {
         self.ctx.peers.is_suspect(node)
     }

@@ -1,4 +1,4 @@
-//! Connectors in everyday use: two for one site, with a wrong clock, and with new credentials.
+//! Connectors in everyday use: two for one site, on a cloned host, with a wrong clock, and with new credentials.
 
 use std::{
     fs::File,
@@ -71,6 +71,24 @@ impl Setup {
         run(command, "", COMMAND_TIMEOUT).expect("it runs and ends")
     }
 
+    /// Starts a connector with the key of another one.
+    fn start_copy(&self, of: &str, name: &str) -> Process {
+        std::fs::copy(self.file(&format!("{of}.key")), self.file(&format!("{name}.key"))).expect("copied");
+        self.start(name, self.command(name))
+    }
+
+    /// Waits until `status` names a connector with the tunnels and a waiting one.
+    async fn wait_until_one_waits(&self, name: &str) {
+        let note = format!("site demo/{name} has several connectors: the one at 127.");
+        let line = wait_for("the status names both connectors", || async {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            let status = pangolinctl(self.cluster, 2, &["status"]).stdout;
+            status.lines().find(|line| line.contains(&note)).map(str::to_owned)
+        })
+        .await;
+        assert!(line.contains("waiting until it stops: 127."), "{line}");
+    }
+
     async fn wait_until_served(&self) {
         let https = self.cluster.https_client().await.expect("the authority");
         wait_for("the page is served", || async {
@@ -114,6 +132,55 @@ async fn a_second_connector_waits_until_the_first_one_stops() {
     assert!(stopped.elapsed() < Duration::from_secs(10), "taken over after {:?}", stopped.elapsed());
     let status = setup.run_verb("first", "status");
     assert!(!status.success && status.stderr.contains("not running"), "{status:?}");
+}
+
+fn log_of(connector: &Process) -> String {
+    std::fs::read_to_string(connector.log()).expect("a log")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cloned_connector_waits_until_the_original_stops() {
+    let setup = Setup::publish("chalet").await;
+    let mut original = setup.start("original", setup.command("original"));
+    setup.wait_until_served().await;
+
+    let https = setup.cluster.https_client().await.expect("the authority");
+    setup.site.wait_until_served_by(setup.cluster, &https, 1).await.expect("served");
+    let prober = Prober::start(https, setup.cluster.nodes[1].https(), &setup.site.host);
+    let clone = setup.start_copy("original", "clone");
+    setup.wait_until_one_waits("chalet").await;
+    wait_for("a new key", || async { log_of(&clone).contains("uses the same WireGuard key").then_some(()) })
+        .await;
+    prober.wait_for_requests(60).await;
+    let failed: Vec<_> = prober.stop().await.into_iter().filter(|probe| probe.result.is_err()).collect();
+    assert!(failed.is_empty(), "the original keeps the site: {failed:?}");
+    let log = log_of(&clone);
+    assert!(log.contains("another connector at 127.") && !log.contains("tunnels opened"), "{log}");
+
+    original.terminate(TIMEOUT).expect("it ends");
+    setup.wait_until_served().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connector_restarts_with_its_key_and_shares_no_tunnels_with_a_host_that_returns() {
+    let setup = Setup::publish("lodge").await;
+    let mut old = setup.start("old", setup.command("old"));
+    setup.wait_until_served().await;
+    old.kill();
+    let mut old = setup.start("old", setup.command("old"));
+    setup.wait_until_served().await;
+    // As after a power failure, the control socket stays open.
+    old.freeze();
+    let new = setup.start_copy("old", "new");
+    setup.wait_until_served().await;
+    let logs = log_of(&old) + &log_of(&new);
+    assert!(!logs.contains("using a new key"), "{logs}");
+
+    old.thaw();
+    setup.wait_until_one_waits("lodge").await;
+    setup.wait_until_served().await;
+    let logs = log_of(&old) + &log_of(&new);
+    assert!(logs.contains("uses the same WireGuard key"), "{logs}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

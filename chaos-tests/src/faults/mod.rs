@@ -2,6 +2,7 @@
 //! ended, dropped packets or a failed sync. A fault without an effect does not count.
 
 mod clock;
+mod cloned;
 mod date_ahead;
 mod disk_full;
 mod fault;
@@ -87,6 +88,7 @@ pub const ALL: &[Kind] = kinds! {
     "lost-tail", "the log of a killed node lacks acknowledged records; the node has to join again", true, |rng| tail::create(tail::Damage::Lost, rng);
     "rollback-follower", "a follower starts with an earlier copy of its disk", true, |rng| rollback::create(false, rng);
     "rollback-leader", "the leader starts with an earlier copy of its disk", true, |rng| rollback::create(true, rng);
+    "cloned", "a copy of a running node starts on another host", true, cloned::create;
     "rolling-restart", "all nodes are restarted, one after the other", true, restart::create;
     "membership", "a node joins while the leader is killed, and then replaces it", true, membership::create;
     "kill-postgres", "kill -9 of Postgres", true, |_| service::create(ServiceKind::Postgres, Signal::SIGKILL);

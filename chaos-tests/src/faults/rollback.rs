@@ -68,7 +68,7 @@ impl Rollback {
     }
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     let status = Command::new("cp").arg("-aT").args([from, to]).status().context("can't run cp")?;
     ensure!(status.success(), "can't copy {}: cp ended with {status}", from.display());
     Ok(())

@@ -276,6 +276,15 @@ mod tests {
             .iter()
             .map(|kind| kind.name)
             .filter(|name| expected(name) == Expected::Nothing);
-        assert_eq!(without.collect::<Vec<_>>(), ["kill-all"]);
+        // Without nodes, nobody lists problems. The other faults check their results themselves.
+        let names = [
+            "cloned",
+            "date-far-ahead",
+            "date-far-ahead-all",
+            "kill-all",
+            "rollback-follower",
+            "rollback-leader",
+        ];
+        assert_eq!(without.collect::<BTreeSet<_>>(), BTreeSet::from(names));
     }
 }

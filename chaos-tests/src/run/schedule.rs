@@ -195,7 +195,7 @@ fn choose_duration(
             shortest + (longest - shortest).mul_f64(rng.fraction())
         }
         // Their steps determine the duration.
-        "rolling-restart" | "membership" | "lost-tail" => Duration::ZERO,
+        "rolling-restart" | "membership" | "lost-tail" | "cloned" => Duration::ZERO,
         _ => rng.around(fault_durations.usual),
     };
     (duration, Duration::ZERO)

@@ -36,6 +36,7 @@ pub(crate) enum Kind {
     NodeGone,
     RollbackFollower,
     RollbackLeader,
+    Cloned,
 }
 
 impl Kind {
@@ -70,6 +71,7 @@ impl Kind {
         Self::NodeGone,
         Self::RollbackFollower,
         Self::RollbackLeader,
+        Self::Cloned,
     ];
 
     /// Returns the name in histories.
@@ -105,13 +107,21 @@ impl Kind {
             Self::NodeGone => "node-gone",
             Self::RollbackFollower => "rollback-follower",
             Self::RollbackLeader => "rollback-leader",
+            Self::Cloned => "cloned",
         }
     }
 
     /// Whether the fault starts after all others have ended, and the run waits for its end.
     #[must_use]
     pub(crate) fn runs_alone(self) -> bool {
-        matches!(self, Self::NodeGone | Self::DateFarAhead | Self::RollbackFollower | Self::RollbackLeader)
+        matches!(
+            self,
+            Self::NodeGone
+                | Self::DateFarAhead
+                | Self::RollbackFollower
+                | Self::RollbackLeader
+                | Self::Cloned
+        )
     }
 
     fn duration(self, rng: &mut SimRng) -> Duration {
@@ -158,9 +168,9 @@ pub(crate) fn choose_plan(rng: &mut SimRng) -> Vec<PlannedFault> {
         // The other nodes must run, because only they know what the node has acknowledged.
         let kind = if rng.percent(50) { Kind::RollbackLeader } else { Kind::RollbackFollower };
         plan.push(PlannedFault { kind, after: Duration::from_secs(9), duration: rng.time(1500, 3000) });
-    } else if rng.percent(50) {
-        let (after, duration) = (Duration::from_secs(9), rng.time(1500, 2500));
-        plan.push(PlannedFault { kind: Kind::DateFarAhead, after, duration });
+    } else if rng.percent(75) {
+        let kind = if rng.percent(50) { Kind::DateFarAhead } else { Kind::Cloned };
+        plan.push(PlannedFault { kind, after: Duration::from_secs(9), duration: rng.time(1500, 2500) });
     }
     plan
 }

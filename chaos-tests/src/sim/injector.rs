@@ -11,6 +11,7 @@ use pangolin_storage::simulated::Fault as DiskFault;
 
 use super::{
     client::RunningNodes,
+    cloned::run_copy,
     faults::{Kind, PlannedFault},
     network::{Links, Net},
     node::Host,
@@ -87,6 +88,7 @@ impl FaultInjector {
             Kind::NodeGone => self.expendable_node(),
             Kind::RollbackLeader => leader,
             Kind::RollbackFollower => self.other_voter(leader, leader),
+            Kind::Cloned if self.rng.percent(50) => leader,
             _ => self.any_running(),
         };
         let detail = Fault {
@@ -103,6 +105,7 @@ impl FaultInjector {
                 self.move_date_ahead(victim, planned.duration).await;
                 Undo::Nothing
             }
+            Kind::Cloned => self.replace_with_copy(victim, planned.duration).await,
             kind => self.start_fault(kind, &nodes).await,
         };
         self.active.push(Active { until: runtime::elapsed() + planned.duration, fault, undo });
@@ -198,6 +201,23 @@ impl FaultInjector {
         self.net.unblock(isolation);
         self.to_start.insert(victim, runtime::elapsed() + self.rng.time(0, 1500));
         self.block(self.between(&behind, &self.others(&both)))
+    }
+
+    /// Runs a copy of a node next to the original. Then the original is switched off, and the copy starts in its place.
+    async fn replace_with_copy(&mut self, victim: Option<NodeId>, after: Duration) -> Undo {
+        // With fewer than three voters, the others have no majority.
+        let (Some(victim), Some(_)) = (victim, self.other_voter(self.leader(), victim)) else {
+            return Undo::Nothing;
+        };
+        let Some(disk) = self.hosts.get(&victim).map(|host| host.disk.copy()) else { return Undo::Nothing };
+        let copy = run_copy(self.net.clone(), victim, &disk, after);
+        if let (Err(error), ()) = tokio::join!(copy, self.wait(after)) {
+            self.recorder.broken(format!("the copy of node {victim}: {error:#}"));
+        }
+        self.crash(victim, 0);
+        self.hosts.entry(victim).and_modify(|host| host.roll_back(disk));
+        self.to_start.insert(victim, runtime::elapsed() + self.rng.time(0, 1500));
+        Undo::Nothing
     }
 
     fn affected_nodes(

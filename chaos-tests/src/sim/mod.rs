@@ -6,6 +6,7 @@
 
 pub mod batch;
 mod client;
+mod cloned;
 mod date_ahead;
 mod faults;
 mod injector;

@@ -87,8 +87,10 @@ pub(crate) struct Control {
     pub(crate) id: String,
     pub(crate) secret: Secret,
     pub(crate) tls: Tls,
-    /// The WireGuard key. It changes if no node accepts it.
+    /// The WireGuard key. It changes if no node accepts it, or if another connector uses it.
     pub(crate) key: watch::Receiver<SecretKey>,
+    /// Replaces that key.
+    pub(crate) new_key: watch::Sender<SecretKey>,
     /// Whether the connector has tunnels to several nodes. Otherwise, the cluster selects the node.
     pub(crate) multi_homed: bool,
     /// Whether to behave like a Newt: detect failures as slowly, and don't request a tunnel if there already is one.
@@ -167,6 +169,10 @@ impl Control {
         self.key.borrow().public()
     }
 
+    fn has_tunnels(&self) -> bool {
+        self.desired.borrow().address.is_some()
+    }
+
     /// Stores by how much this host's clock differs from the cluster's.
     fn compare_clocks(&self, clock: Option<ClockOffset>) {
         let Some(offset) = clock else { return };
@@ -230,7 +236,7 @@ struct ControlSession<'a> {
 impl<'a> ControlSession<'a> {
     fn new(control: &'a mut Control, socket: Socket, timing: &'a Timing) -> Self {
         let chain_id = format!("{:016x}", rand::random::<u64>());
-        let connected = control.plain && control.desired.borrow().address.is_some();
+        let connected = control.plain && control.has_tunnels();
         Self {
             control,
             socket,
@@ -372,6 +378,13 @@ impl<'a> ControlSession<'a> {
             FromNode::Refused(refused) => {
                 self.connected = false;
                 self.set_refused(Some(refused.reason.clone()));
+                if refused.key_in_use && !self.control.has_tunnels() {
+                    tracing::warn!(
+                        "another connector uses the same WireGuard key, perhaps because this host is a clone; using a new \
+                         key until the next start"
+                    );
+                    self.control.new_key.send_replace(SecretKey::generate());
+                }
             }
             FromNode::Connectors(list) => {
                 let connector = |known: &messages::ConnectorAddress| ConnectorStatus {
@@ -382,7 +395,8 @@ impl<'a> ControlSession<'a> {
                 self.control.status.send_modify(|status| status.connectors = connectors);
             }
             FromNode::Terminate(_) => tracing::warn!(
-                "the cluster closed the tunnels of this site: it was deleted or disabled, or has new credentials"
+                "the cluster closed the tunnels of this site: it was deleted or disabled, has new credentials, or has \
+                 another connector with the same key"
             ),
             FromNode::FetchContainers(_) => self.control.containers.mark_changed(),
             FromNode::BlueprintResult(result) if result.success => {
@@ -430,6 +444,7 @@ impl<'a> ControlSession<'a> {
             backwards_compatible: self.connected,
             multi_homed: self.control.multi_homed,
             of_cluster: !self.control.plain,
+            without_tunnels: !self.control.plain && !self.control.has_tunnels(),
             chain_id: self.chain_id.clone(),
             ping_results: (!self.reported.is_empty()).then(|| ping_results(&self.reported)),
         };

@@ -92,6 +92,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         secret: options.secret,
         tls: options.tls.clone(),
         key: keys,
+        new_key: key.clone(),
         multi_homed: options.tunnels > 1,
         plain: options.plain,
         version: 0,

@@ -34,6 +34,9 @@ pub(crate) const NO_MEMBER: &str = "is not a member";
 /// Text of the refusal if a node belongs to an old lineage. Also part of the protocol.
 pub(crate) const SUPERSEDED: &str = "has begun a new lineage";
 
+/// Text of the refusal if another program runs as the same node. Also part of the protocol.
+pub(crate) const SAME_IDENTITY: &str = "two programs run with the same identity";
+
 /// Purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Lane {
@@ -68,22 +71,26 @@ pub(crate) struct Program {
     pub(crate) level: FeatureLevel,
     /// The current time of its wall clock.
     pub(crate) clock: Timestamp,
+    /// A random number for each start of the program. 0 from versions before 0.5.
+    pub(crate) instance: u64,
 }
 
 impl Program {
     /// Information about this node.
-    pub(crate) fn own() -> Self {
-        Self { level: feature::NEWEST, clock: wall_now() }
+    pub(crate) fn own(instance: u64) -> Self {
+        Self { level: feature::NEWEST, clock: wall_now(), instance }
     }
 
     fn encode(self, out: &mut Vec<u8>) {
         out.put_u32(self.level.0);
         out.put_u64(self.clock.0);
+        out.put_u64(self.instance);
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let level = FeatureLevel(bytes.try_get_u32().ok()?);
-        Some(Self { level, clock: Timestamp(bytes.try_get_u64().ok()?) })
+        let clock = Timestamp(bytes.try_get_u64().ok()?);
+        Some(Self { level, clock, instance: bytes.try_get_u64().unwrap_or_default() })
     }
 
     /// Whether the program supports the feature level of the plan. Otherwise, it does not get the log.
@@ -212,11 +219,11 @@ pub(crate) fn check_hello(me: &Party, plan: &PeerPlan, hello: &Hello, spki: &Dig
     if hello.to != me.node {
         return Err(format!("this is node {}, not {}", me.node, hello.to));
     }
-    if from.node == me.node {
-        return Err(format!("this is node {} itself: two programs run with the same identity", me.node));
-    }
     if from.lineage != me.lineage {
         return Err(refuse_lineage(me.lineage, from.lineage));
+    }
+    if from.node == me.node {
+        return Err(format!("this is node {} itself: {SAME_IDENTITY}", me.node));
     }
     if plan.nodes.is_empty() {
         return Err("this node does not know the members yet".to_owned());
@@ -294,7 +301,7 @@ mod tests {
 
     fn hello() -> Hello {
         let from = Party { node: NodeId(5), ..me() };
-        let program = Program { level: FeatureLevel(1), clock: Timestamp(7) };
+        let program = Program { level: FeatureLevel(1), clock: Timestamp(7), instance: 9 };
         Hello { newest: VERSION, oldest: OLDEST, from, to: NodeId(1), lane: Lane::Control, program }
     }
 
@@ -356,6 +363,13 @@ mod tests {
         assert_eq!(Hello::decode(&bytes), Some(hello()));
         let newer = Hello { newest: VERSION + 1, oldest: VERSION, ..hello() };
         assert_eq!(check_hello(&me(), &plan(), &newer, &SPKI), Ok(VERSION));
+    }
+
+    #[test]
+    fn earlier_versions_send_no_instance() {
+        let bytes = hello().encode();
+        let earlier = Hello { program: Program { instance: 0, ..hello().program }, ..hello() };
+        assert_eq!(Hello::decode(&bytes[..bytes.len() - 8]), Some(earlier));
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod bulk;
 mod clock;
 mod connection_limit;
 mod control;
+mod copies;
 mod error;
 mod frame;
 #[cfg(any(test, fuzzing))]

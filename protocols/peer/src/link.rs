@@ -24,7 +24,8 @@ use crate::{
     control::{ControlClient, ControlConnection, broken},
     error::PeerError,
     hello::{
-        Hello, Lane, NO_MEMBER, OLDEST, Program, SUPERSEDED, VERSION, decode_answer, read_text, write_text,
+        Hello, Lane, NO_MEMBER, OLDEST, Program, SAME_IDENTITY, SUPERSEDED, VERSION, decode_answer,
+        read_text, write_text,
     },
     keys::spki_digest_of_certificate,
     service::Service,
@@ -89,6 +90,8 @@ pub(crate) struct Link {
     here: Notify,
     /// Smoothed round-trip time in nanoseconds. 0 before the first probe.
     rtt: AtomicU64,
+    /// The instance of the program that has accepted the control lane last.
+    instance: AtomicU64,
 }
 
 impl Link {
@@ -103,11 +106,27 @@ impl Link {
             bulk: watch::Sender::new(LaneState::Connecting),
             here: Notify::new(),
             rtt: AtomicU64::new(0),
+            instance: AtomicU64::new(0),
         }
     }
 
     pub(crate) fn is_for(&self, peer: &PlannedPeer) -> bool {
         (self.peer.address, self.peer.spki) == (peer.address, peer.spki)
+    }
+
+    pub(crate) fn has_key(&self, spki: &Digest) -> bool {
+        self.peer.spki == *spki
+    }
+
+    /// Whether another program than `instance` responds on the existing connection.
+    pub(crate) async fn reaches_other_than(&self, instance: u64, limit: Duration) -> bool {
+        let is_other = || self.instance.load(Ordering::Relaxed) != instance;
+        // Two nodes that waited for their first connections would wait for each other.
+        if !matches!(*self.control.borrow(), LaneState::Up(_)) || !is_other() {
+            return false;
+        }
+        let answer = self.request(Service::Presence, Bytes::new(), limit).await;
+        matches!(answer, Err(PeerError::NotTaken { .. })) && is_other()
     }
 
     pub(crate) fn cancel(&self) {
@@ -245,6 +264,9 @@ impl Link {
     /// New requests fail immediately from now on, current ones when the connection is dropped.
     fn suspect(&self, shared: &Shared, reason: String) {
         self.has_disowned.fetch_or(reason.contains(NO_MEMBER), Ordering::Relaxed);
+        if reason.contains(SAME_IDENTITY) {
+            shared.note_refusal_as_copy();
+        }
         let before = self.control.send_replace(LaneState::Down(reason.as_str().into()));
         shared.mark(self, false);
         match before {
@@ -301,7 +323,7 @@ impl Link {
     }
 
     /// Connects, verifies both identities, and exchanges hello messages.
-    async fn dial(&self, shared: &Shared, lane: Lane) -> Result<TlsStream<TcpStream>, String> {
+    pub(crate) async fn dial(&self, shared: &Shared, lane: Lane) -> Result<TlsStream<TcpStream>, String> {
         let stream = socket::connect(self.peer.address, shared.address).await.map_err(|e| broken(&e))?;
         match timeout(HELLO_TIMEOUT, self.greet(shared, lane, stream)).await {
             Ok(result) => result,
@@ -321,7 +343,7 @@ impl Link {
         let connector = TlsConnector::from(own.client.clone());
         let mut stream = connector.connect(name, stream).await.map_err(|e| broken(&e))?;
         check_key(&stream, &self.peer.spki)?;
-        let program = Program::own();
+        let program = Program::own(shared.instance);
         let hello = Hello { newest: VERSION, oldest: OLDEST, from, to: self.node, lane, program };
         write_text(&mut stream, &hello.encode()).await.map_err(|e| broken(&e))?;
         let answer = read_text(&mut stream).await.map_err(|e| broken(&e))?;
@@ -329,6 +351,10 @@ impl Link {
             Some(Ok(welcome)) if (OLDEST..=VERSION).contains(&welcome.version) => {
                 shared.note_clock(self.node, welcome.program.clock);
                 shared.check_program(welcome.program, self.node)?;
+                if lane == Lane::Control {
+                    self.instance.store(welcome.program.instance, Ordering::Relaxed);
+                    shared.close_other_instances(self.node, welcome.program.instance);
+                }
                 Ok(stream)
             }
             Some(Ok(welcome)) => {

@@ -14,6 +14,7 @@ use crate::{
     bulk,
     connection_limit::ConnectionLimit,
     control::{self, broken},
+    copies,
     hello::{Hello, Lane, Program, Welcome, encode_answer, read_text, write_text},
     join::{self, WrongProofs},
     keys::spki_digest_of_certificate,
@@ -83,13 +84,14 @@ async fn serve(
     remote: SocketAddr,
     limits: &Limits,
 ) -> Result<(), String> {
-    let (stream, hello, place) = match limits.unproven.run(remote.ip(), receive(shared, stream)).await?? {
-        Guest::Joiner(stream) => {
-            let joining = join::serve(stream, remote, shared.join_service(), &limits.proofs);
-            return limits.joiners.run(remote.ip(), joining).await?;
-        }
-        Guest::Peer(stream, hello, place) => (stream, hello, place),
-    };
+    let (stream, hello, place) =
+        match limits.unproven.run(remote.ip(), receive(shared, stream, remote)).await?? {
+            Guest::Joiner(stream) => {
+                let joining = join::serve(stream, remote, shared.join_service(), &limits.proofs);
+                return limits.joiners.run(remote.ip(), joining).await?;
+            }
+            Guest::Peer(stream, hello, place) => (stream, hello, place),
+        };
     let from = hello.from.node;
     if let Some(link) = shared.link(from) {
         link.peer_is_here();
@@ -133,7 +135,7 @@ enum Guest {
     Joiner(TlsStream<TcpStream>),
 }
 
-async fn receive(shared: &Shared, stream: TcpStream) -> Result<Guest, String> {
+async fn receive(shared: &Shared, stream: TcpStream, remote: SocketAddr) -> Result<Guest, String> {
     let own = shared.credentials().ok_or("this node has no identity")?;
     socket::tune(&stream).map_err(|e| e.to_string())?;
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|e| e.to_string())?;
@@ -142,7 +144,7 @@ async fn receive(shared: &Shared, stream: TcpStream) -> Result<Guest, String> {
     };
     if uses(ALPN_PEER) {
         let stream = start.into_stream(own.for_peers.clone()).await.map_err(|e| e.to_string())?;
-        return welcome(shared, stream).await;
+        return welcome(shared, stream, remote).await;
     }
     if uses(ALPN_JOIN) {
         let stream = start.into_stream(own.for_joiners.clone()).await.map_err(|e| e.to_string())?;
@@ -151,19 +153,24 @@ async fn receive(shared: &Shared, stream: TcpStream) -> Result<Guest, String> {
     Err("it supports none of the protocols of this port".to_owned())
 }
 
-async fn welcome(shared: &Shared, mut stream: TlsStream<TcpStream>) -> Result<Guest, String> {
+async fn welcome(
+    shared: &Shared,
+    mut stream: TlsStream<TcpStream>,
+    remote: SocketAddr,
+) -> Result<Guest, String> {
     let text = read_text(&mut stream).await.map_err(|e| e.to_string())?;
     let hello = Hello::decode(&text).ok_or("its hello is malformed")?;
     let place = async {
         let spki = prove(&stream, &hello)?;
         shared.check_new_member(hello.from.node, spki).await?;
+        copies::check(shared, &hello, &spki, remote).await?;
         shared.enter(&hello, &spki)
     };
     let place = place.await;
     let answer = match &place {
         Ok(place) => {
             shared.note_clock(hello.from.node, hello.program.clock);
-            Ok(Welcome { version: place.version, program: Program::own() })
+            Ok(Welcome { version: place.version, program: Program::own(shared.instance) })
         }
         Err(reason) => Err(reason.clone()),
     };

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     bulk::PeerStream,
     control::next_beat,
+    copies,
     error::PeerError,
     frame::MESSAGE_MAX,
     join::JoinService,
@@ -230,6 +231,23 @@ impl Peers {
     #[must_use]
     pub fn superseded(&self) -> Option<(NodeId, String)> {
         self.shared.links().iter().find_map(|link| Some((link.node, link.supersedes()?)))
+    }
+
+    /// Whether another program responds as this node at its address in the plan. Needs up to a second. Call this before
+    /// the task runs, or this program might respond itself.
+    pub async fn original_responds(&self) -> bool {
+        copies::original_responds(&self.shared).await
+    }
+
+    /// Waits until the other nodes refuse this program, because another one responds at the address of this node.
+    pub async fn refused_as_copy(&self) {
+        self.shared.is_copy.cancelled().await;
+    }
+
+    /// Waits up to a second until another node has accepted this one, or each has been tried. Never returns if they have
+    /// [refused it as a copy](Self::refused_as_copy).
+    pub async fn wait_for_acceptance(&self) {
+        copies::wait_for_acceptance(&self.shared).await;
     }
 
     /// Smoothed round-trip time of the probes. None before the first response.

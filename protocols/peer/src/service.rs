@@ -42,11 +42,13 @@ pub enum Service {
     Databases = 15,
     /// Comparisons of logs, which detect a disk that was rolled back.
     Comparison = 16,
+    /// Has no handler. The refusal shows that the program still runs.
+    Presence = 17,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -63,6 +65,7 @@ impl Service {
         Self::Traffic,
         Self::Databases,
         Self::Comparison,
+        Self::Presence,
     ];
 
     /// The service with this number.
@@ -88,6 +91,7 @@ impl Service {
             | Self::Status
             | Self::Admin
             | Self::Databases
+            | Self::Presence
             | Self::Comparison => true,
             Self::Relay
             | Self::Txt
@@ -128,7 +132,7 @@ mod tests {
     #[test]
     fn service_numbers_do_not_change() {
         let numbers: Vec<u8> = Service::ALL.into_iter().map(|service| service as u8).collect();
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
         assert!(Service::ALL.into_iter().all(|s| Service::from_number(s as u8) == Some(s)));
         assert_eq!(Service::from_number(0), None);
     }

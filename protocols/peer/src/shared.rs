@@ -8,7 +8,11 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use pangolin_core::{
-    cluster::observation::Reachability, id::NodeId, plan::PeerPlan, record::Digest, time::Timestamp,
+    cluster::observation::Reachability,
+    id::NodeId,
+    plan::{PeerPlan, PlannedPeer},
+    record::Digest,
+    time::Timestamp,
 };
 use parking_lot::{Mutex, RwLock};
 use tokio::{
@@ -22,6 +26,7 @@ use crate::{
     clock::steady_now,
     hello::{Hello, Lane, Party, Program, check_hello, is_newer},
     join::JoinService,
+    keys::random,
     link::Link,
     new_members::{Admission, NewMemberCheck},
     service::{Handler, Service},
@@ -45,6 +50,12 @@ pub(crate) struct Shared {
     pub(crate) beat: Instant,
     /// The runtime for byte streams.
     pub(crate) traffic: Handle,
+    /// Distinguishes this program from its copies and its earlier starts.
+    pub(crate) instance: u64,
+    /// Cancelled when another node refuses this program as a copy, and none is connected to it.
+    pub(crate) is_copy: CancellationToken,
+    /// The node and instance of the copy that was logged last.
+    pub(crate) last_copy: Mutex<Option<(NodeId, u64)>>,
     credentials: ArcSwapOption<Credentials>,
     membership: Mutex<Membership>,
     links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
@@ -68,6 +79,7 @@ struct Membership {
 struct Inbound {
     serial: u64,
     spki: Digest,
+    instance: u64,
     cut: CancellationToken,
 }
 
@@ -95,6 +107,10 @@ impl Shared {
             stop: CancellationToken::new(),
             beat: Instant::now(),
             traffic,
+            // Without random numbers, TLS fails anyway.
+            instance: random().map_or(0, u64::from_be_bytes),
+            is_copy: CancellationToken::new(),
+            last_copy: Mutex::default(),
             credentials: ArcSwapOption::new(credentials.map(Arc::new)),
             membership: Mutex::default(),
             links: RwLock::default(),
@@ -269,11 +285,33 @@ impl Shared {
         membership.serial += 1;
         let (serial, cut) = (membership.serial, self.stop.child_token());
         let key = (hello.from.node, hello.lane);
-        let inbound = Inbound { serial, spki: *spki, cut: cut.clone() };
+        let inbound = Inbound { serial, spki: *spki, instance: hello.program.instance, cut: cut.clone() };
         if let Some(older) = membership.inbound.insert(key, inbound) {
             older.cut.cancel();
         }
         Ok(LaneSlot { version, cut, key, serial })
+    }
+
+    /// Closes the connections from all programs of a node except the one that responds at its address.
+    pub(crate) fn close_other_instances(&self, node: NodeId, instance: u64) {
+        for ((from, _), inbound) in &self.membership.lock().inbound {
+            if *from == node && inbound.instance != instance {
+                inbound.cut.cancel();
+            }
+        }
+    }
+
+    /// Notes that a node has refused this one as a copy. A node with an outdated plan can be wrong: if any node has
+    /// connected to this program, the address in its plan leads here.
+    pub(crate) fn note_refusal_as_copy(&self) {
+        if self.membership.lock().inbound.is_empty() {
+            self.is_copy.cancel();
+        }
+    }
+
+    /// This node in the plan.
+    pub(crate) fn own_peer(&self) -> Option<PlannedPeer> {
+        self.membership.lock().plan.nodes.get(&self.node).cloned()
     }
 
     /// Removes the registration of a connection.

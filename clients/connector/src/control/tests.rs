@@ -50,12 +50,14 @@ impl FakeNode {
 
 fn control() -> (Control, watch::Sender<Healths>) {
     let (healths, are_healths) = watch::channel(Healths::new());
+    let new_key = watch::Sender::new(SecretKey::generate());
     let control = Control {
         servers: vec![ControlServer::configured("localhost".parse().unwrap(), None)],
         id: "k3v".into(),
         secret: Secret::from("s3cret".to_owned()),
         tls: Tls::new(None).unwrap(),
-        key: watch::Sender::new(SecretKey::generate()).subscribe(),
+        key: new_key.subscribe(),
+        new_key,
         multi_homed: true,
         plain: false,
         version: 0,

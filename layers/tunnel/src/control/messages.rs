@@ -2,8 +2,8 @@
 //!
 //! Every message is a JSON object `{"type", "data", "configVersion"}` in a WebSocket text frame, or the same with gzip
 //! in a binary frame. Both sides ignore unknown types. Newt defines the names and formats, so they can't be changed
-//! here. Exceptions are the types that start with `pangolin/`, `multiHomed` and `ofCluster` of a registration, and
-//! `nodes`, `nodeId` and `control` of a `connect`. A stock Newt neither sends nor reads those.
+//! here. Exceptions are the types that start with `pangolin/`, `multiHomed`, `ofCluster` and `withoutTunnels` of a
+//! registration, and `nodes`, `nodeId` and `control` of a `connect`. A stock Newt neither sends nor reads those.
 
 use std::{collections::BTreeMap, io::Read};
 
@@ -99,7 +99,8 @@ pub enum FromNode {
     /// Creates or replaces the tunnel, and contains the whole configuration.
     #[serde(rename = "newt/wg/connect")]
     Connect(Connect),
-    /// Closes the tunnel, because the site was deleted or disabled, or has other credentials.
+    /// Closes the tunnel, because the site was deleted or disabled, or has other credentials, or because another connector
+    /// uses the same key.
     #[serde(rename = "newt/wg/terminate")]
     Terminate(Nothing),
     /// Adds TCP targets.
@@ -168,6 +169,9 @@ pub struct Register {
     /// The connector is `pangolin-connector`. It applies every `sync` and supports TCP health checks.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub of_cluster: bool,
+    /// The connector has no tunnels. If the site has live ones, they belong to another connector.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_tunnels: bool,
     /// The response contains the same ID.
     pub chain_id: String,
     /// Latency to the offered nodes; none or empty if there was only one. A multi-homed connector reports the nodes to
@@ -364,6 +368,9 @@ pub struct NodeList {
 pub struct Refused {
     /// The reason.
     pub reason: String,
+    /// A running connector has the same key, so this one needs another.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub key_in_use: bool,
     /// ID from the request.
     pub chain_id: String,
 }

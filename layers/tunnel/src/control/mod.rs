@@ -17,6 +17,7 @@ mod history;
 pub mod messages;
 mod over_tls;
 mod plan_wakers;
+mod rivals;
 mod service;
 mod session;
 mod socket;
@@ -146,6 +147,12 @@ pub trait SiteControl: Send + Sync + 'static {
 
     /// The connectors of a site with a control socket at any node. The one with the site's tunnels is first.
     fn connectors(&self, site: SiteId) -> Vec<ConnectorSeen>;
+
+    /// Whether every node closes a socket without a connector within seconds if the site has another one. Versions
+    /// before 0.5 need a minute.
+    fn all_nodes_ask_rivals(&self) -> bool {
+        false
+    }
 
     /// Whether `node` does not respond to this node. Connectors are not sent to suspect nodes.
     fn suspect(&self, node: NodeId) -> bool;

@@ -9,6 +9,7 @@
 //! - Newt overwrites its configuration version with that of every message, so every message contains it.
 //! - The oldest versions never report a configuration version, and ignore a `connect` while they have a tunnel.
 
+mod copies;
 mod known_config;
 
 use std::collections::BTreeMap;
@@ -93,6 +94,8 @@ pub(super) enum Event {
     Tick,
     /// Periodic and more frequent, while the connector waits for the site's tunnels.
     RetryRegistration,
+    /// Another running connector has the same key, and keeps the tunnels.
+    Yield,
 }
 
 /// What `socket` must do.
@@ -134,6 +137,10 @@ pub(super) struct Session {
     state: ConnectorState,
     /// Whether the last plan contained its key.
     key_planned: bool,
+    /// A key that another connector had first, until this one gets the tunnels.
+    copied_key: Option<TunnelKey>,
+    /// Remaining ticks in which the connector to which it has yielded needs no live tunnel.
+    reopen_ticks: u32,
     /// The list of the site's connectors that was last sent to it.
     connectors: ConnectorList,
     /// The node to which it has a tunnel, if this session knows it.
@@ -205,6 +212,9 @@ impl Session {
     pub(super) fn on(&mut self, view: &View<'_>, event: Event) -> Vec<Action> {
         let state = self.state;
         let mut actions = self.handle(view, event);
+        if self.is_active() {
+            (self.copied_key, self.reopen_ticks) = (None, 0);
+        }
         if self.state != state {
             actions.push(Action::Active(self.state == ConnectorState::Active));
         }
@@ -272,7 +282,8 @@ impl Session {
             Event::PlanChanged => self.plan_changed(view, site),
             Event::MoveTo(node) => self.move_to(view, site, node),
             Event::Tick => self.tick(view, site),
-            Event::RetryRegistration => self.retry_registration(view),
+            Event::RetryRegistration => self.retry_registration(view, site),
+            Event::Yield => self.yield_tunnels(view, site),
         }
     }
 
@@ -300,7 +311,7 @@ impl Session {
 
     /// Whether another running connector has the site's tunnels.
     fn is_taken(&self, view: &View<'_>) -> bool {
-        view.active_key.is_some_and(|key| self.key() != Some(key))
+        view.active_key.is_some_and(|key| self.key() != Some(key)) || self.has_running_original(view)
     }
 
     fn key(&self) -> Option<TunnelKey> {
@@ -309,6 +320,8 @@ impl Session {
 
     /// Waits until the other connector, which has the site's tunnels, stops.
     fn wait_for_tunnels(&mut self, view: &View<'_>, site: &SiteTunnel, chain_id: String) -> Vec<Action> {
+        // At the first registration, the tunnels might be those of this connector before its restart.
+        let key_in_use = self.is_waiting() && self.has_copied_key();
         (self.state, self.pending, self.tunnel_request, self.tunnel_end) =
             (ConnectorState::Waiting, None, None, None);
         if !self.of_cluster {
@@ -320,22 +333,31 @@ impl Session {
         let reason = format!(
             "another connector{at} uses the same credentials; this one takes over when that one stops"
         );
-        let refused = FromNode::Refused(Refused { reason, chain_id });
+        let refused = FromNode::Refused(Refused { reason, key_in_use, chain_id });
         let mut messages = vec![refused];
         messages.extend(self.list_connectors(view));
         send(messages, site)
     }
 
     /// Registers the connector if the other one has stopped.
-    fn retry_registration(&mut self, view: &View<'_>) -> Vec<Action> {
+    fn retry_registration(&mut self, view: &View<'_>, site: &SiteTunnel) -> Vec<Action> {
         let Some(identity) = self.identity.filter(|_| self.is_waiting() && self.pending.is_none()) else {
             return Vec::new();
         };
         if self.is_taken(view) {
             return Vec::new();
         }
-        self.pending = Some(PendingCommit { chain_id: String::new(), after_commit: AfterCommit::Connect });
-        vec![self.commit(identity)]
+        // After a restart, every node already has the key.
+        let known =
+            self.has_copied_key() && (site.key, site.multi_homed) == (self.key(), identity.multi_homed);
+        let after_commit = if known { AfterCommit::Nothing } else { AfterCommit::Connect };
+        self.pending = Some(PendingCommit { chain_id: String::new(), after_commit });
+        let mut actions = vec![self.commit(identity)];
+        if known {
+            (self.state, self.key_planned) = (ConnectorState::Active, true);
+            actions.extend(self.connect(view, site, String::new()));
+        }
+        actions
     }
 
     /// The list of connectors with the site's credentials, if there are several and the list has changed.
@@ -395,6 +417,7 @@ impl Session {
             // the tunnel twice.
             self.will_register = true;
         }
+        self.note_copy(view, site, &register);
         if self.is_taken(view) {
             return self.wait_for_tunnels(view, site, register.chain_id);
         }
@@ -468,7 +491,7 @@ impl Session {
             // Newt has no message for this. It repeats its registration for half a minute. After that, `tick` repeats the commit.
             Err(_) if !self.multi_homed() => Vec::new(),
             Err(reason) => {
-                let refused = Refused { reason, chain_id: pending.chain_id };
+                let refused = Refused { reason, key_in_use: false, chain_id: pending.chain_id };
                 vec![Action::Send(FromNode::Refused(refused), version_of(site))]
             }
         }
@@ -524,7 +547,7 @@ impl Session {
     fn move_to(&mut self, view: &View<'_>, site: &SiteTunnel, node: NodeId) -> Vec<Action> {
         let there = self.tunnel_end.as_ref().is_some_and(|tunnel_end| tunnel_end.node == node);
         let mine = self.identity.is_some_and(|identity| site.key == Some(identity.key));
-        if there || !mine || self.multi_homed() {
+        if there || !mine || self.multi_homed() || self.has_copied_key() {
             return Vec::new();
         }
         self.connect_to(view, site, node, String::new())
@@ -540,6 +563,7 @@ impl Session {
 
     /// A Newt stops repeating a request after half a minute, but accepts a `connect` without a chain ID at any time.
     fn tick(&mut self, view: &View<'_>, site: &SiteTunnel) -> Vec<Action> {
+        self.reopen_ticks = self.reopen_ticks.saturating_sub(1);
         let update = self.known_config.tick(self.current(view, site));
         let mut actions = self.send_update(view, site, update);
         actions.extend(send(self.list_connectors(view).into_iter().collect(), site));

@@ -27,6 +27,7 @@ use super::{
         BlueprintResult, CONNECTOR_FRAME_MAX, FromConnector, FromNode, MessageError, NODE_MESSAGE_MAX,
         Nothing, Received, decode, decode_gzip, encode,
     },
+    rivals::{RivalStep, Rivals},
     session::{Action, Event, Session, View},
 };
 
@@ -38,6 +39,8 @@ const TICK: Duration = Duration::from_secs(5);
 const TICKS_PER_PING: u32 = 3;
 /// Interval for checking whether a waiting connector can get its site's tunnels.
 const WAITING_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for a connector that might have been restarted, and waits for the end of its own earlier tunnels.
+const RESTART_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum frames per minute. A connector with a hundred targets sends about 200 when all its checks restart.
 const FRAMES_PER_MINUTE: u32 = 600;
 /// A connector that accepts no data for this time is treated as disconnected.
@@ -74,6 +77,7 @@ pub(super) struct Socket<S> {
     history: Arc<Mutex<History>>,
     ws: WebSocketStream<S>,
     session: Session,
+    rivals: Rivals,
     blueprints: Blueprints,
     commit: Option<Commit>,
     last_received: Instant,
@@ -131,6 +135,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             history,
             ws,
             session,
+            rivals: Rivals::default(),
             blueprints: Blueprints::new(),
             commit: None,
             last_received: start,
@@ -160,7 +165,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let mut retry_at = None;
         loop {
             // Other events must not postpone the retry.
-            let next_retry = retry_at.unwrap_or_else(|| Instant::now() + WAITING_INTERVAL);
+            let pause = if self.session.has_copied_key() { RESTART_INTERVAL } else { WAITING_INTERVAL };
+            let next_retry = retry_at.unwrap_or_else(|| Instant::now() + pause);
             retry_at = self.session.is_waiting().then_some(next_retry);
             let wake = tokio::select! {
                 frame = self.ws.next() => Wake::Frame(frame),
@@ -241,6 +247,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             None => return Err(End::broken("the connector closed the connection")),
         };
         self.last_received = Instant::now();
+        self.rivals.note_frame();
         self.check_rate()?;
         self.check_credential().await?;
         let received = match &message {
@@ -288,7 +295,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         } else {
             self.check_credential().await?;
         }
+        self.check_rivals().await?;
         self.step(Event::Tick).await
+    }
+
+    /// Ensures that only one connector has the site's tunnels. A Newt has a new key at each start, so it has no copies.
+    async fn check_rivals(&mut self) -> Result<(), End> {
+        if !self.session.is_active() || self.session.is_newt() || !self.site_control.all_nodes_ask_rivals() {
+            self.rivals = Rivals::default();
+            return Ok(());
+        }
+        let active = self.site_control.connectors(self.site).iter().filter(|seen| seen.active).count();
+        match self.rivals.tick(active > 1) {
+            RivalStep::Nothing => Ok(()),
+            RivalStep::Ask => self.send(Message::Ping(bytes::Bytes::new())).await,
+            RivalStep::Close => {
+                Err(End::broken("the connector does not respond, and the site has another socket"))
+            }
+            RivalStep::Yield => {
+                tracing::warn!(site = %self.site, "two connectors use the same key; closing the tunnels of one");
+                self.rivals = Rivals::default();
+                self.step(Event::Yield).await
+            }
+        }
     }
 
     async fn plan_changed(&mut self) -> Result<(), End> {

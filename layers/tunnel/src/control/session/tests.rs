@@ -1,5 +1,6 @@
 //! Tables of events on one socket and the resulting actions.
 
+mod copies;
 mod newts;
 
 use std::{net::Ipv4Addr, time::Duration};
