@@ -41,7 +41,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// All kinds.
-    pub(crate) const ALL: [Self; 29] = [
+    pub(crate) const ALL: [Self; 30] = [
         Self::PowerLoss,
         Self::Kill,
         Self::PowerLossEverywhere,
