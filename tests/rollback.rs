@@ -10,7 +10,7 @@ use pangolin_chaos::{
     cluster::Cluster,
     site::{ORG, Site},
 };
-use pangolin_wire::ProblemList;
+use pangolin_wire::{Health, ProblemList};
 
 use crate::hosts::{
     TIMEOUT, create_org, has_org, pangolinctl, pangolind, stable_leader_options, wait_for, wait_for_leader,
@@ -187,10 +187,12 @@ async fn two_rolled_back_nodes_continue_with_the_state_of_the_third() {
     for (node, snapshot) in snapshots.iter().enumerate() {
         roll_back(&mut cluster, node, snapshot);
     }
-    cluster.nodes[2].start().expect("started");
-    wait_for_org(&cluster, 2, "newest").await;
-    cluster.nodes[..2].iter_mut().for_each(|node| node.start().expect("started"));
-    for node in 0..2 {
+    for node in [2, 0, 1] {
+        cluster.nodes[node].start().expect("started");
+        let client = cluster.nodes[node].client();
+        wait_for("a response", || async { client.get::<Health>("/health").await.ok() }).await;
+    }
+    for node in 0..3 {
         wait_for_org(&cluster, node, "newest").await;
     }
 }

@@ -41,13 +41,24 @@ impl NewMemberCheck for NewMembers {
                 return Ok(Admission::Log);
             }
             // Only this node can have admitted it, so the disk of this node might have been rolled back.
-            if self.0.cluster.status().voters.iter().eq([&self.0.node]) {
+            if self.is_only_voter() {
                 return Ok(Admission::Comparison);
             }
             Err(format!(
                 "node {node} is not known here yet, and no other member has confirmed that it has joined"
             ))
         })
+    }
+
+    fn is_of_another_history(&self, node: NodeId) -> BoxFuture<'_, bool> {
+        // Only such a node can extend its log beyond the admission of a member that it has lost.
+        Box::pin(async move { self.is_only_voter() && self.0.cluster.has_never_admitted(node).await })
+    }
+}
+
+impl NewMembers {
+    fn is_only_voter(&self) -> bool {
+        self.0.cluster.status().voters.iter().eq([&self.0.node])
     }
 }
 

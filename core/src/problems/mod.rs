@@ -72,7 +72,11 @@ impl Situation {
     /// Returns whether there is a leader, or enough voters respond to elect one.
     #[must_use]
     pub fn has_majority(&self) -> bool {
-        self.has_leader || self.voters.iter().filter(|id| self.can_vote(**id)).count() > self.voters.len() / 2
+        self.has_leader || self.can_elect()
+    }
+
+    fn can_elect(&self) -> bool {
+        self.voters.iter().filter(|id| self.can_vote(**id)).count() > self.voters.len() / 2
     }
 
     /// Returns whether a node runs, and at least one other node reaches it.

@@ -44,7 +44,8 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
 fn describe(situation: &Situation, node: &Node) -> Option<(&'static str, Texts)> {
     let name = &node.spec.name;
     if situation.is_forked(node.id) {
-        let remedy = if situation.has_majority() {
+        // The last leader might be this node itself.
+        let remedy = if situation.can_elect() {
             format!("Run `pangolinctl node replace {name}`, and join its host again with the token.")
         } else {
             "Stop the node whose changes you want to keep, and run `pangolinctl recover --force-new-cluster` there."

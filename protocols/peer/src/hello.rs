@@ -210,8 +210,14 @@ pub(crate) fn is_newer(plan: &PeerPlan, node: NodeId) -> bool {
 }
 
 /// Decides whether `me` accepts the node that has sent `hello`. `spki` is the digest of the key in its certificate.
-/// Returns the protocol version.
-pub(crate) fn check_hello(me: &Party, plan: &PeerPlan, hello: &Hello, spki: &Digest) -> Result<u16, String> {
+/// A node that `only_compares` its log does not have to be a member. Returns the protocol version.
+pub(crate) fn check_hello(
+    me: &Party,
+    plan: &PeerPlan,
+    hello: &Hello,
+    spki: &Digest,
+    only_compares: bool,
+) -> Result<u16, String> {
     let from = &hello.from;
     if from.cluster != me.cluster {
         return Err(format!("this is cluster {}, not {}", me.cluster, from.cluster));
@@ -229,7 +235,7 @@ pub(crate) fn check_hello(me: &Party, plan: &PeerPlan, hello: &Hello, spki: &Dig
         return Err("this node does not know the members yet".to_owned());
     }
     match plan.nodes.get(&from.node) {
-        None if is_newer(plan, from.node) => {
+        None if only_compares || is_newer(plan, from.node) => {
             hello.program.check(plan, from.node)?;
             negotiate(hello)
         }
@@ -307,13 +313,13 @@ mod tests {
 
     #[test]
     fn a_member_is_accepted() {
-        assert_eq!(check_hello(&me(), &plan(), &hello(), &SPKI), Ok(VERSION));
+        assert_eq!(check_hello(&me(), &plan(), &hello(), &SPKI, false), Ok(VERSION));
     }
 
     #[test]
     fn a_node_that_has_just_joined_is_accepted() {
         let newer = Hello { from: Party { node: NodeId(8), ..me() }, ..hello() };
-        assert_eq!(check_hello(&me(), &plan(), &newer, &Digest([4; 32])), Ok(VERSION));
+        assert_eq!(check_hello(&me(), &plan(), &newer, &Digest([4; 32]), false), Ok(VERSION));
         assert!(
             is_newer(&plan(), NodeId(8)) && !is_newer(&plan(), NodeId(7)) && !is_newer(&plan(), NodeId(5))
         );
@@ -339,21 +345,23 @@ mod tests {
             (future, "incompatible"),
             (past, "incompatible"),
         ] {
-            let reason = check_hello(&me(), &plan(), &hello, &SPKI).unwrap_err();
+            let reason = check_hello(&me(), &plan(), &hello, &SPKI, false).unwrap_err();
             assert!(reason.contains(word), "{reason}");
         }
-        let reason = check_hello(&me(), &plan(), &hello(), &Digest([4; 32])).unwrap_err();
+        let reason = check_hello(&me(), &plan(), &hello(), &Digest([4; 32]), false).unwrap_err();
         assert!(reason.contains("certificate"), "{reason}");
-        assert!(check_hello(&me(), &PeerPlan::default(), &hello(), &SPKI).unwrap_err().contains("yet"));
+        assert!(
+            check_hello(&me(), &PeerPlan::default(), &hello(), &SPKI, false).unwrap_err().contains("yet")
+        );
     }
 
     #[test]
     fn a_program_with_a_lower_feature_level_is_refused() {
         let raised = PeerPlan { feature_level: FeatureLevel(2), ..plan() };
-        let reason = check_hello(&me(), &raised, &hello(), &SPKI).unwrap_err();
+        let reason = check_hello(&me(), &raised, &hello(), &SPKI, false).unwrap_err();
         assert!(reason.contains("feature level 2") && reason.contains("install"), "{reason}");
         let newer = Hello { program: Program { level: FeatureLevel(3), ..hello().program }, ..hello() };
-        assert_eq!(check_hello(&me(), &raised, &newer, &SPKI), Ok(VERSION));
+        assert_eq!(check_hello(&me(), &raised, &newer, &SPKI, false), Ok(VERSION));
     }
 
     #[test]
@@ -362,7 +370,7 @@ mod tests {
         bytes.extend(b"more");
         assert_eq!(Hello::decode(&bytes), Some(hello()));
         let newer = Hello { newest: VERSION + 1, oldest: VERSION, ..hello() };
-        assert_eq!(check_hello(&me(), &plan(), &newer, &SPKI), Ok(VERSION));
+        assert_eq!(check_hello(&me(), &plan(), &newer, &SPKI, false), Ok(VERSION));
     }
 
     #[test]

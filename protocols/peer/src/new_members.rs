@@ -18,4 +18,10 @@ pub trait NewMemberCheck: Send + Sync + 'static {
     /// Checks a node with this key. Must respond within a second, because the node waits. Returns the reason of a refusal;
     /// the node then tries again.
     fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, String>>;
+
+    /// Returns whether a node with an earlier ID was never a member in the history of this node. It then gets
+    /// [`Admission::Comparison`]. Otherwise it counts as removed.
+    fn is_of_another_history(&self, _node: NodeId) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }

@@ -154,24 +154,31 @@ impl Shared {
         *self.new_member_check.write() = Some(check);
     }
 
-    /// Checks a node that might have joined after the plan was created. All others are checked against the plan.
+    /// Checks a node that is not in the plan. It might have joined later, or before the disk of this node was rolled back.
     pub(crate) async fn check_new_member(&self, node: NodeId, key: Digest) -> Result<(), String> {
-        {
+        let is_newer = {
             let plan = &self.membership.lock().plan;
             // Without members, every node is refused anyway.
-            if plan.nodes.is_empty() || !is_newer(plan, node) {
+            if plan.nodes.is_empty() || plan.nodes.contains_key(&node) {
                 return Ok(());
             }
-        }
-        let check = self.new_member_check.read().clone();
-        let check = check.ok_or_else(|| format!("node {node} is not known here yet"))?;
-        let admission = check.check(node, key).await?;
-        let unconfirmed = &mut self.membership.lock().unconfirmed;
-        match admission {
-            Admission::Log => unconfirmed.remove(&node),
-            Admission::Comparison if unconfirmed.len() < UNCONFIRMED_MAX => unconfirmed.insert(node),
-            Admission::Comparison => return Err(format!("node {node} is not known here yet")),
+            is_newer(plan, node)
         };
+        let check = self.new_member_check.read().clone();
+        let only_compares = match check {
+            Some(check) if is_newer => check.check(node, key).await? == Admission::Comparison,
+            Some(check) => check.is_of_another_history(node).await,
+            None if is_newer => return Err(format!("node {node} is not known here yet")),
+            None => false,
+        };
+        let unconfirmed = &mut self.membership.lock().unconfirmed;
+        unconfirmed.remove(&node);
+        if only_compares {
+            if unconfirmed.len() >= UNCONFIRMED_MAX {
+                return Err(format!("node {node} is not known here yet"));
+            }
+            unconfirmed.insert(node);
+        }
         Ok(())
     }
 
@@ -228,15 +235,17 @@ impl Shared {
     pub(crate) fn set_plan(&self, plan: PeerPlan) {
         let mut membership = self.membership.lock();
         let moved = plan.lineage != membership.plan.lineage;
-        membership.inbound.retain(|(node, _), inbound| {
+        let Membership { inbound, unconfirmed, .. } = &mut *membership;
+        unconfirmed.retain(|node| !plan.nodes.contains_key(node));
+        inbound.retain(|(node, _), inbound| {
             let known = plan.nodes.get(node).map(|peer| peer.spki == inbound.spki);
-            let stays = !moved && known.unwrap_or_else(|| is_newer(&plan, *node));
+            let stays =
+                !moved && known.unwrap_or_else(|| is_newer(&plan, *node) || unconfirmed.contains(node));
             if !stays {
                 inbound.cut.cancel();
             }
             stays
         });
-        membership.unconfirmed.retain(|node| is_newer(&plan, *node));
         let mut gone = Vec::new();
         {
             let mut links = self.links.write();
@@ -281,7 +290,8 @@ impl Shared {
         let own = self.credentials().ok_or("this node has no identity")?;
         let mut membership = self.membership.lock();
         let me = with_lineage(&own.party, membership.plan.lineage);
-        let version = check_hello(&me, &membership.plan, hello, spki)?;
+        let only_compares = membership.unconfirmed.contains(&hello.from.node);
+        let version = check_hello(&me, &membership.plan, hello, spki, only_compares)?;
         membership.serial += 1;
         let (serial, cut) = (membership.serial, self.stop.child_token());
         let key = (hello.from.node, hello.lane);

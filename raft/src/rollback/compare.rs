@@ -24,7 +24,7 @@ use super::{
 use crate::{
     cluster::{Cluster, Inner},
     messages::{decode, encode},
-    types::{LogId, decode_entry, encode_entry, load_log_id},
+    types::{Entry, LogId, decode_entry, encode_entry, load_log_id},
 };
 
 /// How long a node can take to read an entry from a busy disk.
@@ -171,10 +171,14 @@ impl Inner {
         Statement { position: self.position(), acknowledged }
     }
 
-    async fn sample(&self, index: u64) -> Option<Sample> {
+    pub(super) async fn entry(&self, index: u64) -> Option<Entry> {
         let entries = self.log.read(index, index.saturating_add(1), 0).await.ok()?;
+        decode_entry(entries.first()?).ok()
+    }
+
+    async fn sample(&self, index: u64) -> Option<Sample> {
+        let entry = self.entry(index).await?;
         // Encoded again, because an earlier version might have stored it.
-        let entry = decode_entry(entries.first()?).ok()?;
         Some(Sample { id: entry.log_id, digest: Sha256::digest(encode_entry(&entry).ok()?.body).into() })
     }
 

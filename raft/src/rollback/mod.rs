@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
-use openraft::raft::AppendEntriesRequest;
-use pangolin_core::id::NodeId;
+use openraft::{EntryPayload, raft::AppendEntriesRequest};
+use pangolin_core::{Body, id::NodeId};
 use pangolin_storage::LogStore;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -206,6 +206,13 @@ impl Cluster {
     pub fn forked_nodes(&self) -> BTreeSet<NodeId> {
         let all = self.inner.evidence.comparisons.borrow();
         all.iter().filter(|(_, it)| matches!(it, Comparison::Forked { .. })).map(|(node, _)| *node).collect()
+    }
+
+    /// Whether the log proves that a node was never a member. Except for the first node, its ID is the index of its admission.
+    pub async fn has_never_admitted(&self, node: NodeId) -> bool {
+        let Some(entry) = self.inner.entry(node.0).await.filter(|_| node.0 > 1) else { return false };
+        let EntryPayload::Normal(request) = entry.payload else { return true };
+        !matches!(request.0.body, Body::NodeAdmitted(_) | Body::LineageBegun(_))
     }
 
     /// Waits until this node has asked all members after its start, and has applied what they have committed.
