@@ -184,7 +184,9 @@ async fn pause(call: CallTo<PostDatabasePause>) -> Reply<PostDatabasePause> {
         Kind::Postgres => {
             "closes the ports for clients, and blocks all commits that wait for a standby, also on the port of Postgres"
         }
-        Kind::Valkey => "closes the ports for clients, and ends the replication",
+        Kind::Valkey => {
+            "closes the ports for clients, and ends the replication, so the primary refuses writes"
+        }
     };
     let message = format!(
         "failovers of {kind} are paused. Keep the agent of the primary running: stopping it {effect}"
