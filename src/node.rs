@@ -137,6 +137,7 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
     }
     let member = state_dir.load()?;
     state_dir.check_fork()?;
+    state_dir.check_copy()?;
     let metrics = BoundMetrics::bind(&config.metrics).await?;
     let (socket, bound_edge) = {
         let _on = traffic.enter();

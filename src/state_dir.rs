@@ -40,7 +40,7 @@ use pangolin_tunnel::SecretKey;
 use zeroize::Zeroizing;
 
 /// Name of the directory for the state of a node that has left.
-const LEFT_BEHIND: [&str; 15] = [
+const LEFT_BEHIND: [&str; 16] = [
     "identity.json",
     "begun",
     "node.key",
@@ -56,6 +56,7 @@ const LEFT_BEHIND: [&str; 15] = [
     "first-settings",
     rollback::LOSS,
     rollback::FORKED,
+    rollback::COPIED,
 ];
 
 /// Why the state directory can't be used.
@@ -99,10 +100,10 @@ pub enum StateDirError {
     /// Other nodes have committed another history. The text says what to do.
     #[error("{0}")]
     Forked(String),
-    /// The node is running on another host.
+    /// The node runs, or has run, on another host.
     #[error(
-        "this program has stopped, because {dir} is a copy of node {name}, which is running on another host. To move the \
-         node here, stop it there first, and start it here again. To add this host as a new node, empty {dir}, and run \
+        "this program has stopped, because {dir} is a copy of node {name}, which was running on another host. To move the \
+         node here, stop it there first, delete {dir}/copied, and start it here again. To add this host as a new node, empty {dir}, and run \
          `pangolinctl join` with a new token"
     )]
     Copied {
@@ -421,7 +422,7 @@ impl StateDir {
         if let Some(bytes) = read_optional(&identity)? {
             private_file::write(&aside.join("identity.json"), &bytes)?;
         }
-        self.move_to(aside, &["raft", rollback::LOSS, rollback::FORKED])?;
+        self.move_to(aside, &["raft", rollback::LOSS, rollback::FORKED, rollback::COPIED])?;
         self.sync()
     }
 

@@ -88,14 +88,19 @@ async fn a_copy_of_a_follower_or_the_leader_stops_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_a_single_node_starts_only_after_the_original_has_stopped() {
+async fn a_copy_of_a_single_node_starts_only_after_the_steps_of_a_move() {
     let (mut cluster, mut copy) = start(1).await;
     freeze_and_copy(&mut cluster, 0, &mut copy);
     cluster.nodes[0].process().expect("it runs").thaw();
     copy.start().expect("started");
     assert_stops_as_copy(&cluster, &mut copy).await;
 
+    // A container runtime starts it again and again, also while the original restarts.
     cluster.nodes[0].terminate(TIMEOUT).expect("stopped");
+    copy.start().expect("started");
+    assert_stops_as_copy(&cluster, &mut copy).await;
+
+    std::fs::remove_file(copy.state_dir().join("copied")).expect("deleted");
     copy.start_ready().await.expect("started");
     create_org(&copy.client().with_deadline(TIMEOUT), "moved").await;
 }

@@ -71,6 +71,7 @@ async fn status_of_stopped(cluster: &mut Cluster, node: usize) -> String {
     let process = cluster.nodes[node].process().expect("it was started");
     let exit = wait_for("the end of the node", || std::future::ready(process.exit_status())).await;
     assert_eq!(exit.code(), Some(78), "{}", process.tail());
+    cluster.nodes[node].kill();
     pangolinctl(cluster, node, &["status"]).stderr
 }
 

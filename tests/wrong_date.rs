@@ -3,7 +3,7 @@
 use std::{process::Command, time::Duration};
 
 use pangolin_chaos::{
-    cluster::Cluster,
+    cluster::{Cluster, Node},
     shim::{Controls, Library},
 };
 use pangolin_wire::CreatedAccountLink;
@@ -18,12 +18,14 @@ use crate::hosts::{
 const YEAR: i64 = 365 * 86_400;
 const PASSWORD: &str = "correct-horse";
 
-/// Prepares nodes, and returns the controls of the clock of one of them.
-fn prepare(nodes: u8, node: usize) -> (Cluster, Controls) {
+/// Prepares nodes, and returns the controls of the clock that some of them share.
+fn prepare(nodes: u8, shifted: &[usize]) -> (Cluster, Controls) {
     let mut cluster = Cluster::prepare(stable_leader_options(nodes)).expect("prepared");
     let shim = Library::build(cluster.dir()).expect("a C compiler");
     let controls = shim.controls(&cluster.dir().join("clock")).expect("a page");
-    cluster.nodes[node].host.environment.extend_from_slice(controls.environment());
+    for node in shifted {
+        cluster.nodes[*node].host.environment.extend_from_slice(controls.environment());
+    }
     (cluster, controls)
 }
 
@@ -55,6 +57,12 @@ async fn wait_for_certificate(cluster: &Cluster, control: &str) {
         .await;
 }
 
+async fn wait_for_renewal(cluster: &Cluster, node: usize) {
+    let log = || std::fs::read_to_string(cluster.nodes[node].log()).ok();
+    let renewed = || std::future::ready(log().filter(|log| log.contains("updated this node's certificate")));
+    wait_for("the node's new certificate", renewed).await;
+}
+
 async fn sign_in(cluster: &Cluster, control: &str) -> Page {
     let mut browser = Browser::new(cluster).await;
     let page = browser.open(&format!("{control}/account")).await;
@@ -64,7 +72,7 @@ async fn sign_in(cluster: &Cluster, control: &str) -> Page {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_works_again_after_a_start_next_year_and_a_reset() {
-    let (mut cluster, clock) = prepare(2, 0);
+    let (mut cluster, clock) = prepare(2, &[0]);
     cluster.init().await.expect("the first node");
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     let user: Value =
@@ -88,18 +96,19 @@ async fn a_single_node_works_again_after_a_start_next_year_and_a_reset() {
         wait_for_status(&cluster, 0, "the cluster's time is 365 days ahead of the clock of n1").await;
     assert!(status.contains("`pangolinctl time reset`"), "{status}");
     wait_for_certificate(&cluster, control).await;
-    assert!(!sign_in(&cluster, control).await.text.contains("Sessions"));
+    assert!(!sign_in(&cluster, control).await.text.contains("You are signed in"));
 
     assert!(ctl(&cluster, "time reset").contains("the cluster's time was set back"));
     assert!(!ctl(&cluster, "status").contains("time reset"));
     assert!(ctl(&cluster, "events").contains("the cluster: time 2"));
     let page = sign_in(&cluster, control).await;
-    assert!(page.text.contains("Sessions"), "{page:?}");
+    assert!(page.text.contains("You are signed in"), "{page:?}");
     let page = browser.open(&format!("{control}/account")).await;
     assert!(page.text.contains("Sessions"), "the earlier session continues: {page:?}");
 
-    let created: Value = serde_json::from_str(&ctl(&cluster, "-o json token create --ttl 1s")).expect("JSON");
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    let created: Value =
+        serde_json::from_str(&ctl(&cluster, "-o json token create --ttl 10s")).expect("JSON");
+    tokio::time::sleep(Duration::from_millis(10_500)).await;
     for (token, reason) in
         [(&*wrong_token, "token"), (created["token"].as_str().expect("a token"), "expired")]
     {
@@ -112,8 +121,8 @@ async fn a_single_node_works_again_after_a_start_next_year_and_a_reset() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_was_created_two_hours_ahead_has_valid_certificates() {
-    let (mut cluster, clock) = prepare(2, 0);
-    clock.shift_clock(7200).expect("set ahead");
+    let (mut cluster, clock) = prepare(2, &[0]);
+    clock.shift_clock(2 * 3600 + 600).expect("set ahead");
     cluster.init().await.expect("the first node");
     let link: CreatedAccountLink =
         cluster.nodes[0].client().put("/administrator-link", &json!({})).await.expect("a link");
@@ -131,23 +140,13 @@ async fn a_cluster_that_was_created_two_hours_ahead_has_valid_certificates() {
     let output = curl.arg(&link.url).output().expect("curl runs");
     assert_eq!(output.stdout, b"404", "the link from the wrong date has ended: {output:?}");
 
-    wait_for("the node's new certificate", || async {
-        std::fs::read_to_string(cluster.nodes[0].log())
-            .ok()
-            .filter(|log| log.contains("updated this node's certificate"))
-    })
-    .await;
+    wait_for_renewal(&cluster, 0).await;
     cluster.join(1).await.expect("joined");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_has_started_next_year_returns_without_an_operator() {
-    let (mut cluster, clock) = prepare(3, 2);
-    cluster.init().await.expect("the first node");
-    for node in [1, 2] {
-        cluster.join(node).await.expect("joined");
-    }
-    cluster.wait_until_healthy(TIMEOUT).await.expect("three vote");
+    let (mut cluster, clock) = start_three(&[2]).await;
 
     // With and without a restart after the correction.
     for restarts in [true, false] {
@@ -171,4 +170,41 @@ async fn a_follower_that_has_started_next_year_returns_without_an_operator() {
     let log = std::fs::read_to_string(cluster.nodes[2].log()).expect("its log");
     assert!(log.contains("updated this node's certificate"), "{log}");
     assert!(!ctl(&cluster, "status").contains("time reset"));
+}
+
+async fn start_three(shifted: &[usize]) -> (Cluster, Controls) {
+    let (mut cluster, clock) = prepare(3, shifted);
+    cluster.init().await.expect("the first node");
+    for node in [1, 2] {
+        cluster.join(node).await.expect("joined");
+    }
+    cluster.wait_until_healthy(TIMEOUT).await.expect("three vote");
+    (cluster, clock)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_the_right_date_returns_after_it_has_followed_two_wrong_ones() {
+    let (mut cluster, clock) = start_three(&[1, 2]).await;
+    clock.shift_clock(300 * 86_400).expect("set ahead");
+    wait_for_renewal(&cluster, 0).await;
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    clock.shift_clock(0).expect("corrected");
+    cluster.nodes[1].start().expect("started");
+    cluster.nodes[2].start_ready().await.expect("started");
+    create_org(&cluster.nodes[2].client().with_deadline(TIMEOUT), "afterwards").await;
+    wait_for_org(&cluster, 0, "afterwards").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_from_one_node_with_a_wrong_date_has_the_usual_lifetime() {
+    let (cluster, clock) = start_three(&[2]).await;
+    clock.shift_clock(200 * 86_400).expect("set ahead");
+    wait_for_status(&cluster, 2, "200 days ahead").await;
+    let mut expiries = Vec::new();
+    for node in [0, 2] {
+        let client = cluster.nodes[node].client().with_deadline(TIMEOUT);
+        let link: CreatedAccountLink = client.put("/administrator-link", &json!({})).await.expect("a link");
+        expiries.push(link.expires_at.0);
+    }
+    assert!(expiries[1].since(expiries[0]) < TIMEOUT * 2, "{expiries:?}");
 }

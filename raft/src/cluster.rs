@@ -240,11 +240,11 @@ impl Cluster {
         clocks.median().unwrap_or(clocks.own)
     }
 
-    /// The median of the voters' clocks if at least three are known. Otherwise the clock of this node, because the wrong one
-    /// can't be determined.
+    /// The median of the voters' clocks if at least three voters respond. Otherwise the clock of this node, because the wrong
+    /// one can't be determined. The clock of a node that does not respond might have been corrected since.
     #[must_use]
     pub fn corrected_clock(&self) -> Timestamp {
-        let clocks = self.inner.clocks();
+        let clocks = self.inner.clocks_of(|node| !self.inner.peers.is_suspect(node));
         clocks.median().filter(|_| clocks.others.len() >= 2).unwrap_or(clocks.own)
     }
 

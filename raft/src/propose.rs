@@ -274,11 +274,16 @@ impl Inner {
 
     /// The known clocks of the voters.
     pub(crate) fn clocks(&self) -> Clocks {
-        let voters: Vec<u64> = self.raft.voter_ids().collect();
-        let others = voters.iter().filter(|id| **id != self.node.0);
+        self.clocks_of(|_| true)
+    }
+
+    /// The same, with only some of the other voters.
+    pub(crate) fn clocks_of(&self, counts: impl Fn(NodeId) -> bool) -> Clocks {
+        let voters: Vec<NodeId> = self.raft.voter_ids().map(NodeId).collect();
+        let others = voters.iter().copied().filter(|id| *id != self.node && counts(*id));
         Clocks {
             own: self.clock.now(),
-            others: others.filter_map(|id| self.peers.clock_of(NodeId(*id))).collect(),
+            others: others.filter_map(|id| self.peers.clock_of(id)).collect(),
             voters: voters.len(),
         }
     }

@@ -7,7 +7,10 @@ use pangolin_core::{ClusterState, NodeId};
 use pangolin_peer::Peers;
 
 use super::Core;
-use crate::{config::Config, state_dir::StateDirError};
+use crate::{
+    config::Config,
+    state_dir::{StateDir, StateDirError},
+};
 
 /// Checks that a node with a new address no longer responds at the old one. Call this before the node accepts connections,
 /// because both addresses might lead to this host.
@@ -33,5 +36,5 @@ pub(super) async fn refused_as_copy(core: &Core) -> StateDirError {
 }
 
 fn copied(config: &Config, state: &ClusterState, node: NodeId) -> StateDirError {
-    StateDirError::Copied { dir: config.state_dir.clone(), name: state.node_name(node).to_string() }
+    StateDir::new(&config.state_dir).note_copy(state.node_name(node).to_string())
 }

@@ -1,4 +1,4 @@
-//! Stores what other nodes have proved about this disk: lost entries, or another history.
+//! Stores what other nodes have proved about this disk: lost entries, another history, or that it is a copy.
 
 use std::{io, path::PathBuf};
 
@@ -13,6 +13,7 @@ use super::{StateDir, StateDirError, damaged, read_optional};
 
 pub(super) const LOSS: &str = "loss";
 pub(super) const FORKED: &str = "forked";
+pub(super) const COPIED: &str = "copied";
 
 impl StateDir {
     /// The loss of log entries that had not ended when the node stopped.
@@ -86,6 +87,25 @@ impl StateDir {
             Err(StateDirError::Forked(_)) => Ok(Some(self.retire()?.join(FORKED))),
             other => other.map(|()| None),
         }
+    }
+
+    /// Records that this directory is a copy, so that no later start replaces the original. Returns the error for this.
+    #[must_use]
+    pub fn note_copy(&self, name: String) -> StateDirError {
+        if let Err(error) = private_file::write(&self.file(COPIED), name.as_bytes()) {
+            warn!(%error, "failed to record that this node must not start again");
+        }
+        StateDirError::Copied { dir: self.path().to_owned(), name }
+    }
+
+    /// Checks that this directory was not found to be a copy.
+    ///
+    /// # Errors
+    /// [`StateDirError::Copied`].
+    pub fn check_copy(&self) -> Result<(), StateDirError> {
+        let Some(name) = read_optional(&self.file(COPIED))? else { return Ok(()) };
+        let name = String::from_utf8_lossy(&name).into_owned();
+        Err(StateDirError::Copied { dir: self.path().to_owned(), name })
     }
 
     fn forked(&self, text: &str) -> StateDirError {

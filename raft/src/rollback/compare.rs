@@ -212,6 +212,8 @@ impl Inner {
         let sent = self.request(node, &Request::Result { statement: self.statement(node), fork }).await;
         if sent.is_ok() || is_forked {
             self.conclude(node, &statement, fork);
+        } else {
+            self.note_missing(node, &statement);
         }
         sent.map(|_| fork)
     }
@@ -251,30 +253,41 @@ impl Inner {
     }
 
     fn conclude(self: &Arc<Self>, node: NodeId, statement: &Statement, fork: Option<u64>) {
-        let (own, other, evidence) = (self.position(), &statement.position, &self.evidence);
         if let Some(index) = fork {
-            return self.conclude_fork(node, &own, other, index);
+            return self.conclude_fork(node, &self.position(), &statement.position, index);
         }
+        self.note_missing(node, statement);
+        self.record(node, Comparison::Same);
+    }
+
+    /// Notes what another node with the same history has, and this one lacks.
+    fn note_missing(self: &Arc<Self>, node: NodeId, statement: &Statement) {
+        let (own, other, evidence) = (self.position(), &statement.position, &self.evidence);
         // The only voter can't catch up with another node.
-        if !own.is_only_voter {
-            let mut floor = evidence.floor.lock();
-            *floor = floor.max(other.committed);
-            drop(floor);
-            let known = evidence.rollback.borrow().loss;
-            if known.is_some() || statement.acknowledged.is_lost_at(&own) {
-                let term = other.term.max(statement.acknowledged.term).max(known.map_or(0, |loss| loss.term));
-                if known != Some(Loss { term }) {
-                    evidence.caught_up_at.send_replace(None);
-                    evidence.rollback.send_modify(|rollback| rollback.loss = Some(Loss { term }));
-                    tracing::warn!(
-                        reported_by = %node,
-                        "this node has lost log entries or votes, probably because its disk was rolled back; it does \
-                         not vote or serve until it has caught up with a leader"
-                    );
-                }
+        if own.is_only_voter {
+            return;
+        }
+        let mut floor = evidence.floor.lock();
+        *floor = floor.max(other.committed);
+        drop(floor);
+        let might_have_led = self.log.state().vote.is_some_and(|vote| vote.node == self.node.0);
+        if might_have_led && other.voters.contains(&node.0) {
+            let entry = other.last.filter(|last| last.leader_id.term == own.term && Some(*last) > own.last);
+            evidence.own_entries.lock().insert(node, entry);
+        }
+        let known = evidence.rollback.borrow().loss;
+        if known.is_some() || statement.acknowledged.is_lost_at(&own) {
+            let term = other.term.max(statement.acknowledged.term).max(known.map_or(0, |loss| loss.term));
+            if known != Some(Loss { term }) {
+                evidence.caught_up_at.send_replace(None);
+                evidence.rollback.send_modify(|rollback| rollback.loss = Some(Loss { term }));
+                tracing::warn!(
+                    reported_by = %node,
+                    "this node has lost log entries or votes, probably because its disk was rolled back; it does \
+                     not vote or serve until it has caught up with a leader"
+                );
             }
         }
-        self.record(node, Comparison::Same);
     }
 
     fn conclude_fork(&self, node: NodeId, own: &Position, other: &Position, index: u64) {

@@ -89,6 +89,9 @@ pub(crate) struct Evidence {
     acknowledged: Mutex<BTreeMap<NodeId, Acknowledged>>,
     /// The last entry that another node has reported as committed. Every leader must have it.
     floor: Mutex<Option<LogId>>,
+    /// Entries that this node has written as the leader and lacks, by the connected voter that has them. It might have
+    /// acknowledged them before any other node knew that they are committed.
+    own_entries: Mutex<BTreeMap<NodeId, Option<LogId>>>,
     pub(crate) rollback: watch::Sender<Rollback>,
     /// The index that ends a loss when it is applied.
     caught_up_at: watch::Sender<Option<u64>>,
@@ -103,6 +106,7 @@ impl Evidence {
             has_asked: watch::Sender::default(),
             acknowledged: Mutex::default(),
             floor: Mutex::default(),
+            own_entries: Mutex::default(),
             rollback: watch::Sender::new(Rollback { loss, fork: None }),
             caught_up_at: watch::Sender::default(),
         }
@@ -116,6 +120,7 @@ impl Evidence {
 
     /// Requires a new comparison, because the node might have been restarted or rolled back.
     pub(crate) fn doubt(&self, node: NodeId) {
+        self.own_entries.lock().remove(&node);
         self.comparisons.send_if_modified(|all| {
             let known = all.entry(node).or_insert(Comparison::Due);
             if *known == Comparison::Same {
@@ -190,7 +195,8 @@ impl Evidence {
     /// not wait for the other nodes.
     pub(crate) fn can_elect(&self, last: Option<LogId>, is_transfer: bool) -> bool {
         let has_asked = is_transfer || *self.has_asked.borrow();
-        has_asked && !self.rollback.borrow().is_outdated() && last >= *self.floor.lock()
+        let own = self.own_entries.lock().values().copied().max().flatten();
+        has_asked && !self.rollback.borrow().is_outdated() && last >= own.max(*self.floor.lock())
     }
 }
 

@@ -15,7 +15,7 @@ use pangolin_wire::{
 };
 
 use super::{
-    access::{mode, now},
+    access::mode,
     credentials::{self, Credential},
     site,
 };
@@ -57,7 +57,7 @@ async fn create(call: CallTo<PutAccessKey>) -> Reply<PutAccessKey> {
     })?;
     let default_lifetime = if kind == AccessKeyKind::Link { LINK_LIFETIME } else { 0 };
     let lifetime = Some(lifetime_seconds.unwrap_or(default_lifetime)).filter(|seconds| *seconds > 0);
-    let created = now();
+    let created = call.app.cluster.corrected_clock();
     let key = access::AccessKey {
         resource,
         kind,

@@ -87,7 +87,7 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
 async fn link(call: &Call, user: Option<UserId>) -> Result<(Revision, CreatedAccountLink), ApiFailure> {
     let text = format!("{}.{}", random_id(), random_secret());
     let (id, secret) = read_access_key(&text).ok_or_else(|| ApiFailure::internal("invalid secret"))?;
-    let until = now() + LINK_LIFETIME;
+    let until = call.app.cluster.corrected_clock() + LINK_LIFETIME;
     let change = AccountChange::LinkCreated { id: id.to_owned(), link: AccountLink { user, secret, until } };
     // A repeated request creates another link, because the secret of the first one is not stored.
     let request = RequestId { client: ClientId(random_bytes()), serial: 0 };

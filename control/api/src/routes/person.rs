@@ -268,7 +268,7 @@ async fn create_token(call: CallTo<PutUserToken>) -> Reply<PutUserToken> {
     let known = call.view().user(user)?;
     let text = random_personal_token();
     let (id, secret) = read_access_key(&text).ok_or_else(|| ApiFailure::internal("invalid secret"))?;
-    let created = now();
+    let created = call.app.cluster.corrected_clock();
     let lifetime = Some(lifetime_seconds.unwrap_or(TOKEN_LIFETIME)).filter(|seconds| *seconds > 0);
     if lifetime.is_some_and(|seconds| seconds > TOKEN_LIFETIME_MAX) {
         return Err(ApiFailure::invalid("invalid lifetime: use at most 3650 days, or unlimited (0)")

@@ -112,7 +112,8 @@ impl AccountPages {
         let (settings, node) = found.ok_or("this node is not a member of a cluster")?;
         let text = format!("{ID_PREFIX}{}.{}", &random_id()[ID_PREFIX.len()..], random_secret());
         let (id, secret) = read_access_key(&text).ok_or("invalid secret")?;
-        let link = AccountLink { user: Some(user), secret, until: clock::now() + LINK_LIFETIME };
+        let until = self.cluster.corrected_clock() + LINK_LIFETIME;
+        let link = AccountLink { user: Some(user), secret, until };
         let body = Body::Account(Box::new(AccountChange::LinkCreated { id: id.to_owned(), link }));
         // Without a request ID: the cluster remembers a limited number, and those of operators must not be displaced.
         let created = self.commit(None, "asked for a new password", None, body).await;

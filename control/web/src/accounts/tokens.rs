@@ -18,7 +18,6 @@ use super::{
     settings::Failure,
 };
 use crate::{
-    clock,
     gate::response::html,
     templates::own_account::{self, TOKEN_DAYS},
 };
@@ -42,7 +41,7 @@ impl AccountPages {
         };
         let text = random_personal_token();
         let (id, secret) = read_access_key(&text).ok_or(Failure::Unavailable)?;
-        let created = clock::now();
+        let created = self.cluster.corrected_clock();
         let token = PersonalToken {
             user: login.user.id,
             name: request.form.get("name").to_owned(),
