@@ -163,7 +163,7 @@ async fn a_cloned_connector_waits_until_the_original_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connector_restarts_with_its_key_and_shares_no_tunnels_with_a_host_that_returns() {
-    let setup = Setup::publish("lodge").await;
+    let setup = Setup::publish("bothy").await;
     let mut old = setup.start("old", setup.command("old"));
     setup.wait_until_served().await;
     old.kill();
@@ -177,7 +177,7 @@ async fn a_connector_restarts_with_its_key_and_shares_no_tunnels_with_a_host_tha
     assert!(!logs.contains("using a new key"), "{logs}");
 
     old.thaw();
-    setup.wait_until_one_waits("lodge").await;
+    setup.wait_until_one_waits("bothy").await;
     setup.wait_until_served().await;
     let logs = log_of(&old) + &log_of(&new);
     assert!(logs.contains("uses the same WireGuard key"), "{logs}");

@@ -100,7 +100,7 @@ impl Transport for DelayedTransport {
     }
 }
 
-/// The transport of an isolated host: every request fails. It sends a message to a channel for each request.
+/// The transport of an isolated host: every request fails. It sends a message to a channel for each request of Raft.
 pub(crate) struct IsolatedTransport(mpsc::UnboundedSender<()>);
 
 impl IsolatedTransport {
@@ -114,10 +114,15 @@ impl Transport for IsolatedTransport {
     fn request(
         &self,
         node: NodeId,
-        _: Service,
+        service: Service,
         _: Bytes,
         after: Duration,
     ) -> BoxFuture<'_, Result<Bytes, PeerError>> {
+        if service == Service::Comparison {
+            // As from an earlier version. Otherwise, the node would never start an election.
+            let message = "this version does not support the service".to_owned();
+            return Box::pin(async move { Err(PeerError::NotTaken { node, message }) });
+        }
         // The test might have ended and dropped the receiver.
         let _ = self.0.send(());
         Box::pin(async move { Err(PeerError::Timeout { node, after, sent: false }) })

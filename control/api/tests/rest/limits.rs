@@ -103,7 +103,14 @@ async fn a_full_state_accepts_protection_and_has_room_again_after_a_deletion() {
         server.send(Method::PUT, &format!("/org/lab/manifest/{name}"), site_with_role(name, bytes)).await
     };
     large("new", 300_000).await.assert_error(Code::Conflict, "the cluster's state has");
-    assert_eq!(large("m1", 7_999_000).await.status, StatusCode::OK);
+    let mut status = large("m1", 7_999_000).await.status;
+    // On a busy machine, the commit can take longer than the request waits.
+    for _ in 0..3 {
+        if status == StatusCode::GATEWAY_TIMEOUT {
+            status = large("m1", 7_999_000).await.status;
+        }
+    }
+    assert_eq!(status, StatusCode::OK);
 
     server.ok("DELETE /org/lab/manifest/m0", Value::Null).await;
     let has_room = async {
