@@ -9,7 +9,7 @@ use pangolin_chaos::{
 };
 use pangolin_wire::ClusterStatus;
 
-use crate::hosts::{TIMEOUT, create_org, stable_leader_options, wait_for, wait_for_org};
+use crate::hosts::{TIMEOUT, create_org, pangolinctl, stable_leader_options, wait_for, wait_for_org};
 
 /// Starts a cluster. Also returns a host without a node.
 async fn start(nodes: u8) -> (Cluster, Node) {
@@ -106,8 +106,13 @@ async fn a_copy_of_a_single_node_starts_only_after_the_steps_of_a_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_moves_when_its_old_host_does_not_respond_and_that_host_stops_on_its_return() {
+async fn a_leader_moves_when_its_old_host_does_not_respond_and_that_host_stops_on_its_return() {
     let (mut cluster, mut other) = start(3).await;
+    // A former leader does not know the next one.
+    let status = cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
+    if cluster.position(&status, status.leader.as_ref().expect("a leader").node_id).ok() != Some(2) {
+        pangolinctl(&cluster, 2, &["leader", "transfer", "--to", "n3"]).ok("transfer").expect("success");
+    }
     // As after a power failure, the connections of the old host stay open.
     freeze_and_copy(&mut cluster, 2, &mut other);
     other.start().expect("started");

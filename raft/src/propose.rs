@@ -184,14 +184,25 @@ impl Inner {
     }
 
     async fn attempt(&self, proposal: &Proposal, deadline: Instant) -> Attempt {
-        match self.leader() {
+        let attempt = match self.leader() {
             None => Attempt::NotAppended("there is no leader at the moment".into()),
             Some(leader) if leader == self.node => {
                 let within = deadline.saturating_duration_since(Instant::now());
                 self.write(proposal.clone(), None, within).await
             }
             Some(leader) => self.forward(proposal, leader, deadline).await,
+        };
+        // The leader can't reach a node at a new address, so this node might not know it.
+        if matches!((&attempt, &proposal.body), (Attempt::NotAppended(_), Body::NodeChanged { .. })) {
+            let voters: Vec<NodeId> = self.raft.voter_ids().map(NodeId).collect();
+            for voter in voters.into_iter().filter(|voter| *voter != self.node) {
+                match self.forward(proposal, voter, deadline).await {
+                    Attempt::NotAppended(_) => {}
+                    other => return other,
+                }
+            }
         }
+        attempt
     }
 
     async fn forward(&self, proposal: &Proposal, leader: NodeId, deadline: Instant) -> Attempt {
