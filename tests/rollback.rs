@@ -35,7 +35,7 @@ async fn start(nodes: u8, joined: usize) -> Cluster {
 }
 
 /// Stops a node, copies its state directory, and starts it again.
-async fn take_snapshot(cluster: &mut Cluster, node: usize) -> PathBuf {
+pub(crate) async fn take_snapshot(cluster: &mut Cluster, node: usize) -> PathBuf {
     let snapshot = cluster.dir().join(format!("snapshot-{node}"));
     cluster.nodes[node].terminate(TIMEOUT).expect("stopped");
     let copied = Command::new("cp").arg("-aT").arg(cluster.nodes[node].state_dir()).arg(&snapshot).status();
@@ -45,7 +45,7 @@ async fn take_snapshot(cluster: &mut Cluster, node: usize) -> PathBuf {
 }
 
 /// Kills a node, and puts the copy back.
-fn roll_back(cluster: &mut Cluster, node: usize, snapshot: &Path) {
+pub(crate) fn roll_back(cluster: &mut Cluster, node: usize, snapshot: &Path) {
     cluster.nodes[node].kill();
     let state_dir = cluster.nodes[node].state_dir();
     std::fs::remove_dir_all(&state_dir).expect("deleted");

@@ -66,11 +66,13 @@ pub(super) struct Writer<'a> {
     keys: &'a Keys,
     postgres: Postgres,
     stored: Stored,
+    /// A head from another history. The entries that prove this are purged later.
+    foreign: Option<Head>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(data: &'a DurableData, keys: &'a Keys, postgres: Postgres) -> Self {
-        Self { data, keys, postgres, stored: Stored::default() }
+        Self { data, keys, postgres, stored: Stored::default(), foreign: None }
     }
 
     /// Writes until it is dropped.
@@ -121,10 +123,36 @@ impl<'a> Writer<'a> {
         }
         let head = found.map(|(head, _)| head);
         let created = self.postgres.migrate().await?;
+        if let Some(head) = head.as_ref().filter(|head| head.revision.lineage == own.revision.lineage)
+            && self.stored.head.as_ref() != Some(head)
+        {
+            self.check_history(head).await?;
+        }
         if created != Created::Nothing || head != self.stored.head {
             let lacks_events =
                 created == Created::Events || (self.stored.lacks_events && head == self.stored.head);
             self.stored = Stored { head, lacks_events, ..Stored::default() };
+        }
+        Ok(())
+    }
+
+    /// Checks that the head is in the log of this node. After its disk was rolled back, it uses the same revisions again.
+    async fn check_history(&mut self, head: &Head) -> anyhow::Result<()> {
+        // Damaged copies prove nothing.
+        let files = match self.postgres.list_archive(false).await {
+            Err(StorageError::Backup { .. }) => Vec::new(),
+            listed => listed?,
+        };
+        if let Some((_, header)) = files.iter().find(|(_, header)| header.revision == head.revision)
+            && self.data.cluster.contradicts(head.revision.index, header.time).await
+        {
+            self.foreign = Some(head.clone());
+        }
+        if self.foreign.as_ref() == Some(head) {
+            let (revision, remedy) = (head.revision, Head::rollback_remedy());
+            bail!(
+                "can't write to the database: it contains other changes up to revision {revision}, because {remedy}"
+            );
         }
         Ok(())
     }

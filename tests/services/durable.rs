@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{Postgres, wait_for};
-use crate::hosts::{self, TIMEOUT, create_org, pangolinctl, start_first_node};
+use crate::{
+    hosts::{self, TIMEOUT, create_org, pangolinctl, start_first_node},
+    rollback::{roll_back, take_snapshot},
+};
 
 const MANUAL: &str = include_str!("../../docs/postgres.md");
 
@@ -203,6 +206,33 @@ async fn a_restored_database_is_corrected_and_other_data_is_not_replaced() {
     let command = format!("postgres connect {} {}", postgres.url(), credentials(&postgres));
     let refused = pangolinctl(&other, 0, &command.split(' ').collect::<Vec<_>>());
     assert!(!refused.success && refused.stderr.contains("the data of another cluster"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolled_back_node_does_not_replace_the_changes_that_it_has_lost() {
+    let Some(postgres) = start_postgres() else { return };
+    let (mut cluster, _) = start_first_node(1).await;
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    connect(&cluster, &postgres, "");
+    let snapshot = take_snapshot(&mut cluster, 0).await;
+    create_org(&client, "lost").await;
+    wait_for_tables(&client, &postgres).await;
+    roll_back(&mut cluster, 0, &snapshot);
+
+    // The node passes the revision in the database, and does not remember that it was behind.
+    cluster.nodes[0].start_ready().await.expect("started");
+    for number in 0..5 {
+        create_org(&client, &format!("new-{number}")).await;
+    }
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start_ready().await.expect("started");
+    wait_for("the reason", || ctl(&cluster, "postgres status").contains("contains other changes")).await;
+    let orgs = "SELECT id FROM pangolin.organization";
+    assert_eq!(postgres.query(orgs), ["lost"]);
+
+    postgres.query("DROP SCHEMA pangolin, pangolin_private CASCADE");
+    wait_for_tables(&client, &postgres).await;
+    assert_eq!(postgres.query(orgs).len(), 5);
 }
 
 #[tokio::test]

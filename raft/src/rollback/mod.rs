@@ -12,7 +12,7 @@ use std::{
 };
 
 use openraft::{EntryPayload, raft::AppendEntriesRequest};
-use pangolin_core::{Body, id::NodeId};
+use pangolin_core::{Body, Timestamp, id::NodeId};
 use pangolin_storage::LogStore;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -219,6 +219,20 @@ impl Cluster {
         let Some(entry) = self.inner.entry(node.0).await.filter(|_| node.0 > 1) else { return false };
         let EntryPayload::Normal(request) = entry.payload else { return true };
         !matches!(request.0.body, Body::NodeAdmitted(_) | Body::LineageBegun(_))
+    }
+
+    /// Whether the log proves that a state with this index and time belongs to another history.
+    pub async fn contradicts(&self, index: u64, time: Timestamp) -> bool {
+        let payload = async |index| self.inner.entry(index).await.map(|entry| entry.payload);
+        match (payload(index).await, payload(index.saturating_sub(1)).await) {
+            // A state is never older than its last command.
+            (Some(EntryPayload::Normal(last)), _) => {
+                last.0.at > time && !matches!(last.0.body, Body::TimeReset { .. })
+            }
+            // The first entry after an election does not change the time.
+            (Some(EntryPayload::Blank), Some(EntryPayload::Normal(last))) => last.0.at < time,
+            _ => false,
+        }
     }
 
     /// Waits until this node has asked all members after its start, and has applied what they have committed.

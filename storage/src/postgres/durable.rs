@@ -111,6 +111,15 @@ impl Head {
         ))
     }
 
+    /// Says what to do if the database has changes that the cluster has lost.
+    #[must_use]
+    pub fn rollback_remedy() -> String {
+        format!(
+            "a disk was rolled back. Rebuild the cluster from Postgres with `pangolinctl init --restore`, or delete the \
+             lost changes with DROP SCHEMA {READABLE}, {PRIVATE} CASCADE"
+        )
+    }
+
     /// Checks that this state can replace the stored one, which was last confirmed `age` before `now`.
     ///
     /// # Errors
@@ -119,8 +128,10 @@ impl Head {
         Self::check_origin(Some(self), stored)?;
         if stored.revision > self.revision {
             return Err(format!(
-                "it contains revision {}, but this node has only {}",
-                stored.revision, self.revision
+                "it contains revision {}, but this node has only {}. If this lasts, {}",
+                stored.revision,
+                self.revision,
+                Self::rollback_remedy()
             ));
         }
         if stored.revision.lineage == self.revision.lineage {
