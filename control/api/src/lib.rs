@@ -36,6 +36,7 @@ mod route_table;
 mod routes;
 mod service;
 mod settings;
+mod slow_slots;
 mod tags;
 mod traffic;
 mod used_ports;

@@ -16,7 +16,6 @@ use http_body_util::Empty;
 use pangolin_wire::{
     BASE_PATH, Code, REQUEST_BODY_MAX,
     endpoints::{Declaration, Endpoint, GetOpenApi, Query as _},
-    limits::Slots,
 };
 use tokio::{runtime::Handle, sync::oneshot};
 use tower::Service as _;
@@ -29,13 +28,11 @@ use crate::{
     openapi::{self, Shape},
     response::EncodedResponse,
     settings::without_blocking,
+    slow_slots::SlowSlots,
 };
 
 /// The methods of routes, in the order of the header `Allow`.
 static METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::POST, Method::DELETE];
-
-/// Most slow handlers that run at the same time. Only one can have a large body, so the other slot serves small requests.
-const SLOW_HANDLERS_MAX: usize = 2;
 
 pub(crate) type Encoded = Result<EncodedResponse, ApiFailure>;
 pub(crate) type CallHandler = dyn Fn(Call) -> BoxFuture<'static, Encoded> + Send + Sync;
@@ -65,15 +62,10 @@ pub(crate) struct Matched {
 }
 
 /// Collects the routes.
+#[derive(Default)]
 pub(crate) struct Routes {
     all: Vec<Arc<Route>>,
-    slow_handlers: Slots,
-}
-
-impl Default for Routes {
-    fn default() -> Self {
-        Self { all: Vec::new(), slow_handlers: Slots::new(SLOW_HANDLERS_MAX) }
-    }
+    slow_handlers: Arc<SlowSlots>,
 }
 
 impl Routes {
@@ -100,9 +92,10 @@ impl Routes {
         F: Future<Output = Reply<E>> + 'static,
     {
         let slots = self.slow_handlers.clone();
-        let run = move |call: Call, slots: Slots| async move {
+        let run = move |call: Call, slots: Arc<SlowSlots>| async move {
             let findings = call.findings.clone();
-            let slot = slots.acquire().await?;
+            let org = call.parameters.iter().find(|(name, _)| *name == "orgId");
+            let slot = slots.acquire(&call.principal.rights, org.map(|(_, text)| text.as_str())).await?;
             // If the client leaves, the handler ends at its next `await`. Until then, it keeps its slot.
             let (_waiting, left) = oneshot::channel::<()>();
             let work = move || {

@@ -45,6 +45,7 @@ mod summaries;
 mod text;
 mod traffic;
 mod tunnels;
+mod unique_keys;
 mod usage;
 mod what_if;
 mod why;

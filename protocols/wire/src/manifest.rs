@@ -13,7 +13,7 @@ pub const MANIFEST_MAX: usize = 8 * 1024 * 1024;
 /// `{"value": SECRET}`, or `"stored"` to keep the current one.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
-pub struct ManifestDocument(pub Map<String, Value>);
+pub struct ManifestDocument(#[serde(deserialize_with = "crate::unique_keys::object")] pub Map<String, Value>);
 
 /// Response to `GET /org/{orgId}/export/object`.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]

@@ -43,6 +43,10 @@ fn read_at_most<T: DeserializeOwned>(text: &str, nodes: usize) -> Result<Vec<T>,
             max_nodes: nodes,
             max_events: 2 * nodes,
             max_recorded_anchor_events: nodes,
+            max_aliases: nodes,
+            max_anchors: nodes,
+            max_merge_keys: nodes,
+            max_documents: nodes,
             max_total_scalar_bytes: MANIFEST_MAX,
             enforce_alias_anchor_ratio: false,
         },
@@ -88,5 +92,17 @@ impl Serialize for Ordered<'_> {
             }
             scalar => scalar.serialize(serializer),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_documented_limits_apply() {
+        let merges = format!("- &a {{x: 1}}\n{}", "- {<<: *a}\n".repeat(50_001));
+        assert_eq!(read::<Vec<Value>>(&merges).map(|documents| documents[0].len()), Ok(50_002));
+        assert_eq!(read::<Value>(&"---\na: 1\n".repeat(2000)).map(|documents| documents.len()), Ok(2000));
     }
 }

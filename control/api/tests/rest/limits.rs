@@ -73,6 +73,17 @@ async fn a_second_large_body_is_refused_until_the_first_has_gone() {
     assert_eq!(server.send(Method::PUT, path, large).await.status, StatusCode::OK);
 }
 
+#[tokio::test]
+async fn a_manifest_with_a_repeated_key_is_refused() {
+    let server = Server::start().await;
+    create_objects(&server, "lab").await;
+    let body = site_with_role("one", 1).replace(r#""roles":"#, r#""roles":[],"roles":"#);
+    server
+        .send(Method::PUT, "/org/lab/manifest/one", body)
+        .await
+        .assert_error(Code::Invalid, "appears twice");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_state_accepts_protection_and_has_room_again_after_a_deletion() {
     let server = Server::start().await;
