@@ -162,11 +162,13 @@ impl Journal {
     /// # Errors
     /// sled returned an error.
     pub fn flush(&self) -> Result<(), StorageError> {
-        self.guard(|open| {
-            open.records.flush()?;
-            // sled's own call does not flush the cache of the device.
-            Ok(std::fs::File::open(self.dir.join("db"))?.sync_data()?)
-        })
+        self.guard(|open| open.records.flush())?;
+        // sled's own call does not flush the cache of the device. It does not know this error, so it stays open.
+        self.sync().map_err(|error| StorageError::io("sync", &self.dir, &error))
+    }
+
+    fn sync(&self) -> std::io::Result<()> {
+        std::fs::File::open(self.dir.join("db"))?.sync_data()
     }
 
     /// Deletes some of the records above the limits. Returns whether there might be more.
@@ -217,6 +219,15 @@ impl Journal {
             let _ = catch_unwind(AssertUnwindSafe(|| drop(closed)));
         }
         Err(failed(message))
+    }
+}
+
+impl Drop for Journal {
+    fn drop(&mut self) {
+        // sled panics if it can't sync its file when it is closed.
+        if self.sync().is_err_and(|error| error.kind() != std::io::ErrorKind::NotFound) {
+            std::mem::forget(std::mem::replace(self.slot.get_mut(), Slot::Closed(Instant::now())));
+        }
     }
 }
 
