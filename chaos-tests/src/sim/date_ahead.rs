@@ -22,6 +22,10 @@ impl FaultInjector {
         self.wait(step).await;
         self.set_clock_errors(|_| 0);
         self.wait(step).await;
+        // A leader that still knows the wrong clocks of the others transfers its role.
+        if self.leader().is_none() {
+            self.wait(step).await;
+        }
 
         let Some(cluster) = self.leading_cluster() else {
             return self.recorder.broken("there is no leader after the clocks were corrected");
