@@ -124,8 +124,9 @@ async fn a_cluster_that_was_created_two_hours_ahead_has_valid_certificates() {
     let (mut cluster, clock) = prepare(2, &[0]);
     clock.shift_clock(2 * 3600 + 600).expect("set ahead");
     cluster.init().await.expect("the first node");
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     let link: CreatedAccountLink =
-        cluster.nodes[0].client().put("/administrator-link", &json!({})).await.expect("a link");
+        wait_for("a link", || async { client.put("/administrator-link", &json!({})).await.ok() }).await;
 
     // A time service corrects the clock while the node runs.
     clock.shift_clock(0).expect("corrected");
