@@ -10,7 +10,7 @@ use pangolin_chaos::{
     cluster::Cluster,
     site::{ORG, Site},
 };
-use pangolin_wire::{Health, ProblemList};
+use pangolin_wire::{ClusterStatus, Health, ProblemList};
 
 use crate::hosts::{
     TIMEOUT, create_org, has_org, pangolinctl, pangolind, stable_leader_options, wait_for, wait_for_leader,
@@ -196,4 +196,59 @@ async fn two_rolled_back_nodes_continue_with_the_state_of_the_third() {
     for node in 0..3 {
         wait_for_org(&cluster, node, "newest").await;
     }
+}
+
+/// Returns whether this process has its own network namespace. If not, it runs the test again in one.
+fn is_in_own_network() -> bool {
+    const MARK: &str = "PANGOLIN_TEST_OWN_NETWORK";
+    let works = |command: &mut Command| command.status().is_ok_and(|status| status.success());
+    if std::env::var_os(MARK).is_some() {
+        assert!(works(Command::new("ip").args(["link", "set", "lo", "up"])));
+        return true;
+    }
+    if !works(Command::new("unshare").args(["--net", "nft", "list", "tables"])) {
+        eprintln!("skipped: this test needs root and nft");
+        return false;
+    }
+    let mut again = Command::new("unshare");
+    again.arg("--net").arg(std::env::current_exe().expect("this program")).env(MARK, "1");
+    let output = again.arg("--exact").args(std::thread::current().name()).output().expect("it runs");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains(" 1 passed"), "{printed}");
+    false
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_from_the_leader_does_not_count_in_the_failure_tolerance() {
+    if !is_in_own_network() {
+        return;
+    }
+    let cluster = start(3, 3).await;
+    let first = leader(&cluster).await;
+    let (other, behind) = ((first + 1) % 3, (first + 2) % 3);
+    let nft = |line: &str| assert!(Command::new("nft").arg(line).status().expect("nft runs").success());
+    let wait_for_tolerance = async |expected: usize| {
+        for node in [first, other] {
+            wait_for(&format!("failure tolerance {expected}"), || async {
+                let status: ClusterStatus = cluster.nodes[node].client().get("/cluster/status").await.ok()?;
+                let printed = pangolinctl(&cluster, node, &["status"]).stdout;
+                let is_shown = printed.contains(&format!("3 of 3 nodes up, failure tolerance {expected}"));
+                (is_shown && status.quorum.failure_tolerance == expected).then_some(())
+            })
+            .await;
+        }
+    };
+    wait_for_tolerance(1).await;
+    let [a, b] = [first, behind].map(|node| cluster.nodes[node].https().ip());
+    nft(&format!(
+        "add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}; \
+         add rule ip cut in ip saddr {a} ip daddr {b} drop; add rule ip cut in ip saddr {b} ip daddr {a} drop"
+    ));
+    create_org(&cluster.nodes[first].client(), "later").await;
+    wait_for_tolerance(0).await;
+    let forecast = pangolinctl(&cluster, first, &["what-if", &format!("n{}", other + 1)]).stdout;
+    assert!(forecast.lines().any(|line| line.trim_start().starts_with("changes")), "{forecast}");
+    nft("delete table ip cut");
+    wait_for_org(&cluster, behind, "later").await;
+    wait_for_tolerance(1).await;
 }

@@ -329,7 +329,6 @@ fn faults_of_nodes_are_found() {
     ]);
 }
 
-/// A mail has failed at time 5, and another node has sent one at `sent`.
 #[test]
 fn a_node_that_stays_behind_is_a_problem_and_no_reserve() {
     /// The revisions of the cluster and of n3 in each second; none: n3 is down.
@@ -361,6 +360,18 @@ fn a_node_that_stays_behind_is_a_problem_and_no_reserve() {
     }
 }
 
+#[test]
+fn a_node_that_the_leader_does_not_reach_is_no_reserve() {
+    for (from, seconds, is_current) in [(1, 60, false), (1, 1, true), (2, 60, true)] {
+        let mut lab = Lab::new();
+        lab.apply(Body::LeaderStarted { term: 99, node: lab.nodes[0] });
+        lab.cut(from, 3, seconds);
+        lab.reports.remove(&lab.nodes[2]);
+        assert_eq!(lab.situation().is_current(lab.nodes[2]), is_current, "n{from} for {seconds} s");
+    }
+}
+
+/// A mail has failed at time 5, and another node has sent one at `sent`.
 fn mail(lab: &mut Lab, sent: u64) {
     for (n, at, error) in [(2, 5, Some("451 later".to_owned())), (3, sent, None)] {
         lab.report(n).sign_in_services.insert(SignInService::Mail, LastRequest { at: Timestamp(at), error });

@@ -151,7 +151,7 @@ impl ApiBackend {
             None => notes.extend(nearest_remarks(&state, seen, now)),
         }
         notes.extend(former_targets(&state, &self.local_targets));
-        let mut status = cluster_status(&state, &raft, seen, now, notes)?;
+        let mut status = cluster_status(&state, &raft, &situation, notes)?;
         status.remarks.extend(problems::remarks(&situation));
         status.remarks.extend(untrusted(&state, state.time()));
         status.services = self.service_connections(&state, seen, now);

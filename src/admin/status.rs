@@ -1,7 +1,7 @@
 //! The status of the cluster, as one node knows it.
 
 use pangolin_core::{
-    ClusterState, NodeId, Observations, Timestamp, cluster::decide::common_level, record::Upgrade,
+    ClusterState, NodeId, cluster::decide::common_level, problems::Situation, record::Upgrade,
 };
 use pangolin_raft::RaftStatus;
 use pangolin_wire::{
@@ -32,10 +32,10 @@ fn upgrade_status(upgrade: &Upgrade) -> UpgradeStatus {
 pub(super) fn cluster_status(
     state: &ClusterState,
     raft: &RaftStatus,
-    seen: &Observations,
-    now: Timestamp,
+    situation: &Situation,
     notes: Vec<String>,
 ) -> Option<ClusterStatus> {
+    let (seen, now) = (&situation.seen, situation.now);
     let (cluster, settings) = (state.cluster()?, state.settings()?);
     let nodes: Vec<NodeStatus> = state
         .nodes()
@@ -73,7 +73,7 @@ pub(super) fn cluster_status(
     let answers = |id: &NodeId| {
         *id == raft.node || nodes.iter().any(|node| node.id == *id && node.seen_by.contains(&raft.node))
     };
-    let (voters, up) = raft.weakest_quorum(answers);
+    let (voters, up) = raft.weakest_quorum(|id| answers(id) && !situation.is_outdated(*id));
     Some(ClusterStatus {
         cluster_id: cluster.id,
         name: cluster.name.clone(),

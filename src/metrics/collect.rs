@@ -35,6 +35,8 @@ pub(super) struct Snapshot<'a> {
     pub(super) disk: Option<DiskSpace>,
     pub(super) in_contact: bool,
     pub(super) peers: Vec<PeerSeen>,
+    /// The nodes that stay behind.
+    pub(super) outdated: Vec<NodeId>,
     /// Whether Postgres and Valkey work, if they are configured.
     pub(super) services: Vec<(&'static str, bool)>,
     pub(super) databases: Vec<DatabaseStatus>,
@@ -150,7 +152,7 @@ fn cluster(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error
         let name = state.nodes().get(id).map(|node| node.spec.name.as_str());
         *id == snapshot.node || snapshot.peers.iter().any(|peer| peer.up && Some(peer.name.as_str()) == name)
     };
-    let (voters, voters_up) = snapshot.raft.weakest_quorum(up);
+    let (voters, voters_up) = snapshot.raft.weakest_quorum(|id| up(id) && !snapshot.outdated.contains(id));
     page.gauge(
         "pangolin_cluster_failure_tolerance",
         "Number of voters that can fail before the cluster accepts no more changes, as seen by this node.",

@@ -295,6 +295,8 @@ impl Sources {
             others.collect()
         };
         let (node, started, disk) = (*own, self.started, cluster.disk_space());
+        let situation = self.ctx.situation();
+        let outdated = state.nodes().keys().copied().filter(|id| situation.is_outdated(*id)).collect();
         let in_contact = raft.has_leader_contact();
         let mut services = std::collections::BTreeMap::new();
         for seen in self.connections.seen() {
@@ -315,6 +317,7 @@ impl Sources {
                 disk,
                 in_contact,
                 peers,
+                outdated,
                 services,
                 databases,
                 traffic,

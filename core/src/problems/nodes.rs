@@ -17,6 +17,11 @@ use crate::{
 /// Nodes that can't reach a running node for this long have a problem. A restart takes less.
 const CUT_OFF: Duration = Duration::from_secs(5);
 
+/// Returns whether the author of a report has not reached a node for longer than a restart.
+pub(super) fn is_cut_off(report: &Report, node: NodeId) -> bool {
+    report.peers.get(&node).is_some_and(|seen| !seen.alive && report.at.since(seen.since) >= CUT_OFF)
+}
+
 pub(super) fn quorum(situation: &Situation) -> Vec<ClusterProblem> {
     if situation.has_leader {
         return Vec::new();
@@ -81,14 +86,13 @@ pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
             );
             return (!is_upgraded(node)).then(|| of_node(situation, ProblemKind::Node, node, texts));
         }
-        let misses = |(_, report): &(NodeId, &Report)| {
-            let seen = report.peers.get(&node.id).filter(|seen| !seen.alive);
-            seen.is_some_and(|seen| report.at.since(seen.since) >= CUT_OFF)
-        };
+        let misses = |(_, report): &(NodeId, &Report)| is_cut_off(report, node.id);
         let others = situation.names_of(situation.reports().filter(misses).map(|(id, _)| id));
+        let effect =
+            if situation.lacks_leader(node.id) { ", so it receives no changes from the leader" } else { "" };
         let texts = (
             format!("{others} cannot reach {name} at {address} (TCP)"),
-            format!("{name} runs, but their connections to it fail"),
+            format!("{name} runs, but their connections to it fail{effect}"),
             "Check the firewalls and the address.".to_owned(),
         );
         (!others.is_empty()).then(|| of_node(situation, ProblemKind::NodeConnection, node, texts))

@@ -1,6 +1,6 @@
 //! Nodes that run with an outdated state, or have another history.
 
-use super::{ClusterProblem, ProblemKind, Situation, Texts};
+use super::{ClusterProblem, ProblemKind, Situation, Texts, nodes::is_cut_off};
 use crate::{
     cluster::observation::BEHIND_AFTER,
     id::NodeId,
@@ -12,7 +12,22 @@ impl Situation {
     /// Returns whether a node responds, and has the current state.
     #[must_use]
     pub fn is_current(&self, node: NodeId) -> bool {
-        self.can_vote(node) && self.seen.overdue_revision(node, self.now).is_none()
+        self.responds(node) && !self.is_outdated(node)
+    }
+
+    /// Returns whether a node is known to stay behind, or to have another history.
+    #[must_use]
+    pub fn is_outdated(&self, node: NodeId) -> bool {
+        self.has_lost_entries(node)
+            || self.is_forked(node)
+            || self.lacks_leader(node)
+            || self.seen.overdue_revision(node, self.now).is_some()
+    }
+
+    /// Returns whether the leader can't reach a node. It then has no report that could show the node's revision.
+    pub(super) fn lacks_leader(&self, node: NodeId) -> bool {
+        let leader = self.state.leadership().filter(|_| self.has_leader).map(|leadership| leadership.node);
+        self.reports().any(|(id, report)| Some(id) == leader && is_cut_off(report, node))
     }
 
     /// Returns whether a node responds, and takes part in elections.
