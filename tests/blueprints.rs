@@ -270,17 +270,23 @@ async fn a_protected_resource_is_handed_over_and_opens_only_when_its_restriction
     lab.allow("--without-login");
     let docker = Docker::start(&socket);
     docker.run(&lab, &["web"]);
-    let _connector = lab.start_connector(&[("DOCKER_SOCKET", &socket.to_string_lossy())]).await;
+    let connector = lab.start_connector(&[("DOCKER_SOCKET", &socket.to_string_lossy())]).await;
     let status = || pangolinctl(&lab.cluster, 0, &["status"]).stdout;
     wait_for("the advice", async || status().contains("site hand-over lab").then_some(())).await;
 
     assert!(lab.ctl("site hand-over lab --manifest pangolin").contains(&host));
     docker.run(&lab, &["web", "other"]);
     lab.wait_until_served("other", true).await;
-    wait_for("the problem", async || status().contains("overrules auth").then_some(())).await;
+    wait_for("the end of the problem", async || (!status().contains("can't publish")).then_some(())).await;
+    assert!(lab.ctl("site show lab").contains("overrules auth"));
     lab.wait_until_served("web", false).await;
     assert!(lab.ctl("access restriction list").contains(&host));
-    lab.ctl(&format!("access restriction lift {host}"));
+
+    // The cluster has the site's declaration, so a lift needs no connector.
+    drop(connector);
+    let lifted = pangolinctl(&lab.cluster, 0, &["access", "restriction", "lift", "web"]);
+    assert!(lifted.ok("the lift").expect("it succeeds").stderr.contains("is now public"));
+    let _connector = lab.start_connector(&[]).await;
     lab.wait_until_served("web", true).await;
-    wait_for("its end", async || (!status().contains("can't publish")).then_some(())).await;
+    assert!(!lab.ctl("site show lab").contains("overrules"));
 }

@@ -77,7 +77,11 @@ fn fields(path: &str, shape: &Shape, value: Option<&Value>, found: &mut BTreeSet
 fn every_setting_is_stored_and_read_again() {
     let state = full_cluster();
     let (mut all, mut set) = (BTreeSet::new(), BTreeSet::new());
-    Kind::ALL.iter().for_each(|kind| fields(kind.as_str(), kind.shape(), None, &mut all));
+    // Restrictions follow from the changes of resources. The tests of blueprints store them, and read them again.
+    Kind::ALL
+        .iter()
+        .filter(|kind| **kind != Kind::Restriction)
+        .for_each(|kind| fields(kind.as_str(), kind.shape(), None, &mut all));
     for (key, spec) in state.specs() {
         fields(key.kind().as_str(), key.kind().shape(), Some(&spec.without_defaults()), &mut set);
         assert_eq!(Spec::from_json(key.kind(), &spec.without_defaults()).as_ref(), Ok(spec));
@@ -240,7 +244,7 @@ fn organisations_can_only_change_what_belongs_to_them() {
         (&new, json!({ "orgId": "full", "baseDomain": "other.example" }), Some("has no domain above")),
         (&new, json!({ "orgId": "acme", "baseDomain": "a.demo.test" }), Some("only administrators")),
         (&open, json!({ "ports": { "22/tcp": {} } }), Some("can open the ports 2000 to 3000")),
-        (&open, json!({ "ports": ports }), Some("already 5 open ports of org full")),
+        (&open, json!({ "ports": ports }), Some("at most 5 open ports of org full")),
         (&rack, json!({ "local": [] }), Some("can change local")),
         (&org, json!({ "limits": { "ports": 99 } }), Some("can change limits")),
         (&key(Kind::User, "ada@example.com"), json!({ "name": "Eve" }), Some("only administrators")),

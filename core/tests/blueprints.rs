@@ -1,6 +1,7 @@
 //! What a site can publish with blueprints and labels, and when it is unpublished.
 
 mod restrictions;
+mod two_owners;
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,9 @@ use pangolin_core::{
     blueprint::{self, Container, Input, Outcome, Request},
     feature,
     manifest::{self, Manifest, PlanOptions, SecretKind, Services},
-    model::{Batch, BlueprintSource, Kind, ResourceSpec},
+    model::{Batch, BlueprintSource, Kind, ResourceSpec, Spec},
     record::{RecordData, RecordKind},
+    restriction,
 };
 use serde_json::{Value, json};
 
@@ -64,12 +66,23 @@ fn cluster_at(level: FeatureLevel) -> ClusterState {
     state
 }
 
-fn edit(state: &mut ClusterState, kind: Kind, name: &str, changes: &Value) {
-    let (key, mut batch) = (find(state, kind, name), Batch::default());
-    let changed = blueprint::edit_as_operator(state.spec(&key).expect("there"), |old| old.merged(changes))
-        .expect("valid");
-    put(&mut batch, state, &key, &changed.to_json());
+/// Commits a batch as the API does, and returns the warnings.
+fn request(state: &mut ClusterState, mut batch: Batch) -> String {
+    let before = state.clone();
+    let warnings = restriction::record_changes(state, &mut batch).expect("valid");
     commit(state, batch).expect("accepted");
+    assert_eq!(&ClusterState::decode(&state.encode().expect("encoded")).expect("decoded"), state);
+    [warnings, restriction::site_warnings(&before, state)].concat().join("; ")
+}
+
+fn edit(state: &mut ClusterState, kind: Kind, name: &str, changes: &Value) -> String {
+    let (key, mut batch) = (find(state, kind, name), Batch::default());
+    let mut changed = state.spec(&key).expect("there").merged(changes).expect("valid");
+    if let (Spec::Resource(spec), Some(enabled)) = (&mut changed, changes["enabled"].as_bool()) {
+        std::sync::Arc::make_mut(spec).set_enabled(enabled);
+    }
+    put(&mut batch, state, &key, &changed.to_json());
+    request(state, batch)
 }
 
 fn commit_as(state: &mut ClusterState, actor: Actor, batch: Batch) {
@@ -211,7 +224,7 @@ fn a_container_that_has_gone_is_disabled_while_the_others_exceed_a_limit() {
 }
 
 #[test]
-fn a_file_is_applied_completely_or_not_at_all() {
+fn a_file_with_a_mistake_is_not_applied() {
     let file = |state: &mut ClusterState, keys: &[&str]| {
         let mut resources = json!({});
         for key in keys {
@@ -222,7 +235,7 @@ fn a_file_is_applied_completely_or_not_at_all() {
     };
     let mut state = cluster();
     assert_eq!(file(&mut state, &["wiki"]), 0);
-    assert_eq!(file(&mut state, &["shop", "blog"]), 2);
+    assert_eq!(file(&mut state, &["shop", "no name"]), 2);
     assert_eq!((enabled(&state, "wiki"), enabled(&state, "shop")), (Some(true), None));
     assert_eq!(file(&mut state, &["shop"]), 0);
     assert_eq!((enabled(&state, "wiki"), enabled(&state, "shop")), (None, Some(true)));

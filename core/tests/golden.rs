@@ -350,6 +350,7 @@ fn batches() -> Vec<Body> {
         // Version 0.3 has recorded this batch.
         let level = |name: &str| key.kind().shape().field(name).and_then(|field| field.level);
         json.as_object_mut().expect("settings").retain(|name, _| level(name) <= Some(FeatureLevel(3)));
+        json.get_mut("access").and_then(|access| access.as_object_mut()?.remove("ruleLimits"));
         facts::full::put(&mut all, &empty, &key, &json);
     }
     facts::full::put(&mut one, &empty, &Key::Org(slug("batch")), &serde_json::json!({ "name": "Batch" }));

@@ -58,6 +58,7 @@ fn full_cluster() -> ClusterState {
         (find(&state, Kind::Resource, "wiki"), "origin"),
     ] {
         let mut spec = state.spec(&key).expect("there").merged(&json!({ field: null })).expect("valid");
+        spec.prepare(&key, Some(&spec.clone())).expect("valid");
         if let Spec::Resource(resource) = &mut spec {
             std::sync::Arc::make_mut(resource).rule_ids.clear();
         }

@@ -242,6 +242,7 @@ fn withdrawn_access_stays_withdrawn() {
         (&wiki, json!({ "access": { "guests": ["one@example.org"] } })),
         (&wiki, json!({ "access": { "isolatedGraceSeconds": 5, "requestsPerMinute": 5 } })),
         (&wiki, json!({ "access": { "rules": ["5 deny", "10 deny path /admin/*"] } })),
+        (&wiki, json!({ "access": { "ruleLimits": [["deny path /limited"], ["deny"]] } })),
         (&wiki, port(Value::Null)),
         (&wiki, port(json!({ "allow": ["192.0.2.0/25"], "deny": ["192.0.2.1/32", "192.0.2.2/32"] }))),
         (&wiki, port(json!({ "allow": ["198.51.100.0/24"] }))),

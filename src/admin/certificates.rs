@@ -42,8 +42,11 @@ impl CertificatePort for ApiBackend {
         }
         let key = self.seal_key(&key, &seal::certificate(&read.names))?;
         let (not_before, not_after) = (read.not_before, read.not_after);
+        let has_traefik = self.ctx.situation().reports().any(|(_, report)| report.traefik.is_some());
         warnings.extend(
-            withheld_because(&chain).map(|reason| format!("Traefik does not get this certificate: {reason}")),
+            withheld_because(&chain)
+                .filter(|_| has_traefik)
+                .map(|reason| format!("Traefik does not get this certificate: {reason}")),
         );
         let certificate = CertificateIssued { names: read.names, chain, key, not_before, not_after };
         Ok(CheckedCertificate { certificate, other_names: read.other_names, warnings })

@@ -4,6 +4,7 @@
 //! for a missing one starts again.
 
 use std::{
+    borrow::Cow,
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -12,10 +13,10 @@ use std::{
 
 use pangolin_api::{check_manifest_secret, hash_to_store};
 use pangolin_core::{
-    Actor, Body, Cause, Fence, HostName, SiteId, Slug,
+    Actor, Body, Cause, ClusterState, FeatureLevel, Fence, HostName, SiteId, Slug,
     blueprint::{self, Container, Input, Outcome, Request},
     manifest::{SecretKind, Services},
-    model::{BlueprintSource, BlueprintSpec, Restrictions},
+    model::{BlueprintSource, BlueprintSpec, RestrictionSpec},
     record::{RecordData, RecordKind},
 };
 use pangolin_identity::password;
@@ -90,6 +91,21 @@ impl Content {
     }
 }
 
+/// The parts of the state whose change needs a new plan.
+#[derive(Default, PartialEq)]
+struct Basis {
+    level: FeatureLevel,
+    /// The restrictions of the [watched](Outcome::watched) names.
+    restrictions: BTreeMap<HostName, Option<RestrictionSpec>>,
+}
+
+impl Basis {
+    fn of<'a>(state: &ClusterState, org: &Slug, hosts: impl IntoIterator<Item = &'a HostName>) -> Self {
+        let read = |host: &HostName| (host.clone(), state.restriction(org, host).map(Cow::into_owned));
+        Self { level: state.feature_level(), restrictions: hosts.into_iter().map(read).collect() }
+    }
+}
+
 /// Publishes the resources from one source.
 struct Publisher {
     ctx: NodeContext,
@@ -97,8 +113,7 @@ struct Publisher {
     source: BlueprintSource,
     /// The input and the permission of the last attempt.
     last: Option<(Content, BlueprintSpec)>,
-    /// The restrictions of the site's organisation at the last attempt.
-    restrictions: Restrictions,
+    basis: Basis,
     retry_at: Option<Instant>,
     /// Number of attempts that have failed since the last success.
     failures: u32,
@@ -167,7 +182,7 @@ impl Publisher {
             site,
             source,
             last: None,
-            restrictions: Restrictions::default(),
+            basis: Basis::default(),
             retry_at: None,
             failures: 0,
             missing,
@@ -184,16 +199,16 @@ impl Publisher {
         let is_new = self.last.as_ref().is_none_or(|(last, _)| !last.is_same(&content));
         let is_due = self.retry_at.is_some_and(|at| at <= Instant::now());
         let state = self.ctx.cluster.state();
-        let restrictions = state.restrictions_of(&state.site_spec(self.site)?.org_id);
+        let basis = Basis::of(&state, &state.site_spec(self.site)?.org_id, self.basis.restrictions.keys());
         if !is_new
-            && restrictions == self.restrictions
+            && basis == self.basis
             && !is_due
             && (gone.is_empty() || self.failures > 0)
             && self.last.as_ref().is_some_and(|(_, last)| *last == allowed)
         {
             return None;
         }
-        (self.last, self.restrictions) = (Some((content.clone(), allowed)), restrictions);
+        (self.last, self.basis) = (Some((content.clone(), allowed)), basis);
         let errors = match self.apply(&content, gone).await {
             Ok((errors, missing)) => {
                 self.failures = 0;
@@ -226,26 +241,28 @@ impl Publisher {
     ) -> Result<(Vec<String>, BTreeSet<Slug>), String> {
         // With an old state, "no changes" might be wrong.
         self.ctx.cluster.catch_up(self.ctx.cluster.state().revision()).await;
-        let Outcome { batch, mut errors, missing } = self.plan(content, gone).await?;
+        let Outcome { batch, errors, missing, .. } = self.plan(content, gone).await?;
         if batch.changes().next().is_none() {
             return Ok((errors, missing));
         }
-        let bodies = batch.into_bodies().ok().and_then(|bodies| <[Body; 1]>::try_from(bodies).ok());
-        let Some([body]) = bodies else {
-            errors.push(
-                "the changes are too large for one command: add the resources in several steps".to_owned(),
-            );
-            return Ok((errors, BTreeSet::new()));
-        };
+        // Restrictions and withdrawals can make a batch longer than one command.
+        let bodies = batch.into_bodies().map_err(|error| error.to_string())?;
+        self.ctx.cluster.check_parts(&bodies).map_err(|error| error.to_string())?;
         let reason = match self.source {
             BlueprintSource::Labels => "it sent the labels of its containers",
             BlueprintSource::File | BlueprintSource::Provisioning => "it sent a blueprint",
         };
         let cause = Cause::new(Actor::Connector(self.site), reason);
-        let proposal = Proposal { request: None, cause, fence: Fence::None, body };
-        let committed = self.ctx.cluster.propose(proposal).await.map_err(|error| error.to_string())?;
-        committed.outcome.into_result().map_err(|refusal| refusal.to_string())?;
-        self.ctx.cluster.wait_applied(committed.revision, RETRY).await.map_err(|error| error.to_string())?;
+        for body in bodies {
+            let proposal = Proposal { request: None, cause: cause.clone(), fence: Fence::None, body };
+            let committed = self.ctx.cluster.propose(proposal).await.map_err(|error| error.to_string())?;
+            committed.outcome.into_result().map_err(|refusal| refusal.to_string())?;
+            self.ctx
+                .cluster
+                .wait_applied(committed.revision, RETRY)
+                .await
+                .map_err(|error| error.to_string())?;
+        }
         Ok((errors, missing))
     }
 
@@ -253,30 +270,32 @@ impl Publisher {
     async fn plan(&mut self, content: &Content, gone: BTreeSet<Slug>) -> Result<Outcome, String> {
         const OFF: &str = "blueprints are off for this site";
         let (state, site, source) = (self.ctx.cluster.state(), self.site, self.source);
-        let org = state.site_spec(site).ok_or(OFF)?.org_id.to_string();
+        let org = &state.site_spec(site).ok_or(OFF)?.org_id;
         loop {
             let hashes = Hashes { known: self.hashes.clone(), needed: RefCell::default() };
-            let (state, content, gone) = (Arc::clone(&state), content.clone(), gone.clone());
+            let (base, content, gone) = (Arc::clone(&state), content.clone(), gone.clone());
             let planned = tokio::task::spawn_blocking(move || {
                 let input = match &content {
                     Content::Text(text) => Input::Text(text),
                     Content::Containers(containers) => Input::Containers(containers),
                 };
                 let request = Request { site, source, input, gone: &gone, now: clock::now() };
-                let outcome = blueprint::plan(&state, request, &hashes);
+                let outcome = blueprint::plan(&base, request, &hashes);
                 (outcome, hashes.needed.into_inner())
             });
             let (outcome, mut needed) = planned.await.map_err(|error| error.to_string())?;
             if needed.iter().all(|secret| self.hashes.contains_key(secret)) {
                 self.hashes.retain(|secret, _| needed.contains(secret));
-                return outcome.ok_or_else(|| OFF.to_owned());
+                let outcome = outcome.ok_or(OFF)?;
+                self.basis = Basis::of(&state, org, &outcome.watched);
+                return Ok(outcome);
             }
             if needed.len() > PASSWORDS_MAX {
                 return Err(format!("too many PINs and passwords: the limit is {PASSWORDS_MAX}"));
             }
             needed.retain(|secret| !self.hashes.contains_key(secret));
             for secret in needed {
-                let hash = hash_to_store(&org, &secret.0, secret.1.as_deref()).await;
+                let hash = hash_to_store(org.as_str(), &secret.0, secret.1.as_deref()).await;
                 self.hashes.insert(secret, hash.map_err(|error| error.to_string())?);
             }
         }

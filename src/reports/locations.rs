@@ -3,6 +3,7 @@
 use pangolin_core::{
     ClusterState, HostName, Observations, Timestamp,
     cluster::observation::LocationDatabases,
+    model::AccessSpec,
     record::{NodeRole, Resource},
 };
 
@@ -20,7 +21,8 @@ pub(crate) fn rule_warnings<'a>(
     resources: impl IntoIterator<Item = &'a Resource>,
 ) -> Vec<String> {
     let uses = resources.into_iter().filter_map(|resource| {
-        let policy = state.edge_settings_of(resource.id).policy(None).ok()?;
+        let mut policy = state.edge_settings_of(resource.id).policy(None).ok()?;
+        policy.rule_limits = AccessSpec::parse_rule_limits(&state.access_of(resource.id).rule_limits).ok()?;
         Some((&resource.host, policy.uses_location()))
     });
     warnings(&data_nodes(state, seen, now), &uses.collect::<Vec<_>>())

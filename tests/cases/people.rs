@@ -28,7 +28,7 @@ async fn the_control_host_shows_applications_and_signs_people_out() {
     );
     assert_eq!(lab.browser.open(&service).await.status, 200);
 
-    for (character, is_changed) in [("%E2%80%AE", false), ("%E2%80%A8", false), ("%D7%90", true)] {
+    for (character, is_changed) in [("%E2%80%AE", false), ("%E2%80%A8", false), ("%D7%90%E2%80%8F", true)] {
         let page = lab
             .browser
             .send("POST", &format!("{control}/account/name"), &format!("name=A{character}b"))

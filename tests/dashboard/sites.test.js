@@ -84,12 +84,17 @@ test('a resource is handed to its site, and its restrictions are lifted', async 
   await api('PUT', `/resource/${resourceId}/target`, { siteId, ip: '10.0.0.5', port: 80 });
   await api('POST', `/resource/${resourceId}/access`, { pin: '123456' });
 
-  const { command } = await submit(page, '/sites/lab/barn/hand-over', { resourceIds: ['hay.lab.test'] });
+  const { command } = await submit(page, '/sites/lab/barn/hand-over?all=1');
   assert.equal(command, `pangolinctl site hand-over barn ${resourceId} --org lab`);
   assert.match(await visit(page, '/resources/lab/hay/access'), /Managed by site barn.*restrictions: protected, PIN/);
   assert.match(await visit(page, '/sites/lab/barn'), /hay\.lab\.test\s+protected, PIN/);
   await axe(page);
+  assert.match(await visit(page, '/sites/lab/barn/hand-over'), /already manages all resources/);
+  assert.match(await visit(page, '/resources/lab/hay/remove'), /A site manages this resource/);
+  assert.match(await visit(page, '/sites/lab/restrictions/hay.lab.test/lift'), /This removes: protected, PIN/);
+  await screenshot(page, 'lift');
   await submit(page, '/sites/lab/restrictions/hay.lab.test/lift');
+  assert.match(page.url(), /resources\/lab\/hay\/access/);
   assert.deepEqual((await api('GET', '/org/lab/restrictions')).hosts, []);
   await api('DELETE', `/resource/${resourceId}`);
   await api('DELETE', `/site/${siteId}`);

@@ -27,6 +27,8 @@ pub(crate) struct Session {
     pub(crate) org: Option<Slug>,
     /// The file of `--ca-file`.
     pub(crate) ca_file: Option<PathBuf>,
+    /// The warnings that were printed. A preview has the same ones as its change.
+    warned: std::sync::Mutex<std::collections::BTreeSet<String>>,
 }
 
 impl Session {
@@ -46,7 +48,13 @@ impl Session {
             }
         };
         let client = client.with_deadline(global.timeout.unwrap_or(default_timeout)).preferring_latest();
-        Ok(Self { client, output: global.output, org: global.org.clone(), ca_file: global.ca_file.clone() })
+        Ok(Self {
+            client,
+            output: global.output,
+            org: global.org.clone(),
+            ca_file: global.ca_file.clone(),
+            warned: Default::default(),
+        })
     }
 
     /// Makes changes depend on an `ETag`.
@@ -203,7 +211,9 @@ impl Session {
     /// Prints warnings to stderr. JSON contains them already.
     pub(crate) fn warn<'a>(&self, warnings: impl IntoIterator<Item = &'a String>) {
         if !self.is_json() {
-            for warning in warnings {
+            let is_new =
+                |text: &&String| self.warned.lock().map_or(true, |mut warned| warned.insert((*text).clone()));
+            for warning in warnings.into_iter().filter(is_new) {
                 print::remark(&format!("warning: {}", escape::line(warning)));
             }
         }

@@ -96,19 +96,31 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
 /// Returns the host names of the resources that a site has created, and that a permission does not cover.
 async fn uncovered(session: &Session, id: SiteId, allowed: &BlueprintSpec) -> Result<Vec<String>, Failure> {
     let site: Site = session.parse_exact(&session.call(GetSite(id)).await?)?;
-    let mut hosts = Vec::new();
     if site.blueprints.is_none() {
-        return Ok(hosts);
+        return Ok(Vec::new());
     }
-    let all: Vec<Resource> = names::entries(session, GetResources(site.org_id), "resources").await?;
+    let all = resources_of_sites(session, site.org_id).await?.into_iter();
+    Ok(all
+        .filter(|(_, origin)| origin.site == id.0 && !origin.needs.are_within(allowed))
+        .map(|(host, _)| host)
+        .collect())
+}
+
+/// Returns the host names and origins of the resources that the sites of an organisation manage.
+pub(crate) async fn resources_of_sites(
+    session: &Session,
+    org: Slug,
+) -> Result<Vec<(String, Origin)>, Failure> {
+    let mut hosts = Vec::new();
+    let all: Vec<Resource> = names::entries(session, GetResources(org), "resources").await?;
     for resource in all {
         // The resource might have been deleted in the meantime.
         let Ok(mut settings) = session.call(GetResourceSettings(resource.resource_id)).await else {
             continue;
         };
         let Ok(origin) = serde_json::from_value::<Origin>(settings.data["origin"].take()) else { continue };
-        if origin.site == id.0 && settings.data["manifest"].is_null() && !origin.needs.are_within(allowed) {
-            hosts.push(resource.full_domain.to_string());
+        if settings.data["manifest"].is_null() {
+            hosts.push((resource.full_domain.to_string(), origin));
         }
     }
     Ok(hosts)

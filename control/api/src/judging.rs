@@ -1,16 +1,18 @@
 //! The consequences of what a change opens: a session needs a recent sign-in, and the response has warnings.
 //!
 //! Every proposal of a route passes here, so routes need no code for it. By default, a request names the new values that it
-//! contains, and gets a warning for lost restrictions and side effects. A route that knows better calls
+//! contains, and gets a warning for lost protection and side effects. A route that knows better calls
 //! [`Call::take_warnings`].
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pangolin_core::{
-    Body, ClusterState,
-    access::tenancy::check_sizes,
-    model::Batch,
-    openings::{Judgement, Opening, judge, shortened},
+    Body, ClusterState, Refusal,
+    access::tenancy::{check_sizes, usage},
+    lists::shortened,
+    model::{Batch, Fault},
+    openings::{Judgement, Opening, judge},
+    restriction::{record_changes, site_warnings},
 };
 
 use crate::{call::Call, failure::ApiFailure, permission, routes::now, settings::without_blocking};
@@ -22,8 +24,8 @@ const INLINE_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) openings: Vec<Opening>,
-    /// Warnings about nodes that have not checked the ports that the change opens.
-    pub(crate) unchecked_ports: Vec<String>,
+    /// Warnings about what sites declare, and about nodes that have not checked the ports that the change opens.
+    pub(crate) notes: Vec<String>,
 }
 
 /// The findings of a request. Its handler adds to them, and its response gets them.
@@ -36,17 +38,17 @@ impl SharedFindings {
     }
 
     /// Adds the findings about a change that was made.
-    pub(crate) fn add(&self, Findings { openings, unchecked_ports }: Findings) {
+    pub(crate) fn add(&self, Findings { openings, notes }: Findings) {
         let mut all = self.lock();
         all.openings.extend(openings);
-        all.unchecked_ports.extend(unchecked_ports);
+        all.notes.extend(notes);
     }
 
     /// Returns all warnings of a response. `own` are those of the route.
     pub(crate) fn with(&self, own: Vec<String>) -> Vec<String> {
-        let Findings { openings, unchecked_ports } = std::mem::take(&mut *self.lock());
+        let Findings { openings, notes } = std::mem::take(&mut *self.lock());
         let mut all = warnings(openings, |opening| opening.kind.is_direct());
-        for warning in own.into_iter().chain(unchecked_ports) {
+        for warning in own.into_iter().chain(notes) {
             if !all.contains(&warning) {
                 all.push(warning);
             }
@@ -64,8 +66,19 @@ pub(crate) fn warnings(mut openings: Vec<Opening>, is_named: impl Fn(&Opening) -
     shortened(texts)
 }
 
+/// Adds the number of objects to the refusal of an organisation at its limit. It can be above the limit.
+fn refused(state: &ClusterState, refusal: Refusal) -> ApiFailure {
+    let mut failure = ApiFailure::from(refusal.clone());
+    if let Refusal::Batch(problem) = refusal
+        && let (Fault::Quota(org, _), "objects") = (&problem.fault, problem.field.as_str())
+    {
+        failure.message += &format!(", and it has {}", usage(state, org).objects);
+    }
+    failure
+}
+
 impl Call {
-    /// Judges a batch before it is proposed, and makes it conditional on what the judge has read.
+    /// Completes a batch with the restrictions that it states, judges it, and makes it conditional on what the judge has read.
     pub(crate) async fn judge_batch(
         &self,
         state: Arc<ClusterState>,
@@ -73,16 +86,19 @@ impl Call {
     ) -> Result<(Batch, Findings), ApiFailure> {
         let (before, actor, is_long) = (state.clone(), self.actor(), batch.operations.len() > INLINE_MAX);
         let preview = move || {
+            let mut notes = record_changes(&before, &mut batch)?;
             check_sizes(&before, &Body::Batch(Box::new(batch.clone())), &actor)?;
-            let after = before.preview(&batch, actor)?;
+            let after = before.preview(&batch, actor).map_err(|refusal| refused(&before, refusal))?;
+            notes.extend(shortened(site_warnings(&before, &after)));
             let judgement = judge(&before, &after);
             judgement.add_conditions(&before, &mut batch);
-            Ok((batch, after, judgement))
+            Ok((batch, after, judgement, notes))
         };
-        let (batch, after, judgement) = if is_long { without_blocking(preview).await? } else { preview()? };
+        let (batch, after, judgement, mut notes) =
+            if is_long { without_blocking(preview).await? } else { preview()? };
         self.check_sign_in(&judgement)?;
-        let unchecked_ports = self.check_new_ports(&state, &after, false).await?;
-        Ok((batch, Findings { openings: judgement.openings, unchecked_ports }))
+        notes.extend(self.check_new_ports(&state, &after, false).await?);
+        Ok((batch, Findings { openings: judgement.openings, notes }))
     }
 
     /// Judges another command. It can only open what it contains, so this matters only for sessions.
@@ -96,9 +112,10 @@ impl Call {
     }
 
     fn check_sign_in(&self, judgement: &Judgement) -> Result<(), ApiFailure> {
-        match judgement.openings.is_empty() || permission::is_recent(self) {
-            true => Ok(()),
-            false => Err(permission::needs_recent_sign_in("this change gives access, so it")),
+        if judgement.openings.is_empty() || permission::is_recent(self) {
+            Ok(())
+        } else {
+            Err(permission::needs_recent_sign_in("this change gives access, so it"))
         }
     }
 

@@ -7,9 +7,7 @@ use std::{
 };
 
 use pangolin_core::{
-    Body, ClusterState, Refusal, RequestId,
-    blueprint::edit_as_operator,
-    feature,
+    Body, ClusterState, Refusal, RequestId, feature,
     id::ClientId,
     legacy,
     model::{Batch, Key, OfKind, Spec},
@@ -143,8 +141,7 @@ impl Call {
         change: impl Fn(&Spec) -> Result<Spec, ApiFailure>,
     ) -> Result<AppliedChange, ApiFailure> {
         let missing = || ApiFailure::not_found(&key.object());
-        self.replace(key, |state| edit_as_operator(state.spec(key).ok_or_else(missing)?, &change).map(Some))
-            .await
+        self.replace(key, |state| change(state.spec(key).ok_or_else(missing)?).map(Some)).await
     }
 
     /// Deletes an existing object.
@@ -177,15 +174,9 @@ impl Call {
         wanted: impl Fn(&ClusterState) -> Result<Option<Spec>, ApiFailure>,
     ) -> Result<AppliedChange, ApiFailure> {
         self.propose_from_latest(key, |state| {
-            let (mut batch, before) = (Batch::default(), state.spec(key));
-            match wanted(state)? {
-                Some(mut spec) => {
-                    spec.prepare(key, before)?;
-                    batch.put(state, key.clone(), &spec);
-                }
-                None if before.is_some() => batch.delete(state, key.clone()),
-                None => batch.keep(state, key.clone()),
-            }
+            let (mut batch, mut spec) = (Batch::default(), wanted(state)?);
+            spec.iter_mut().try_for_each(|spec| spec.prepare(key, state.spec(key)))?;
+            batch.set(state, key.clone(), spec.as_ref());
             Ok(batch)
         })
         .await
@@ -193,7 +184,7 @@ impl Call {
 
     /// Proposes the batch that `edit` returns for the current state. After a concurrent change, this is repeated with the new
     /// state, unless the client has sent `If-Match`.
-    async fn propose_from_latest(
+    pub(crate) async fn propose_from_latest(
         &self,
         key: &Key,
         edit: impl Fn(&ClusterState) -> Result<Batch, ApiFailure>,

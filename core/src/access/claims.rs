@@ -57,8 +57,7 @@ fn check_change(
     // can have those that an administrator has set for its name.
     let is_restored = |(host, list): (&HostName, &[String])| {
         let found = state.restriction(org, host).filter(|_| state.feature_level() >= feature::FOURTH);
-        before.is_none()
-            && found.and_then(|found| found.limit()).is_some_and(|limit| limit.middlewares == list)
+        before.is_none() && found.is_some_and(|found| found.limits.middlewares == list)
     };
     if middlewares(before) != middlewares(after) && !middlewares(after).is_some_and(is_restored) {
         return Err(("middlewares", Fault::Forbidden));

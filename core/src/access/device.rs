@@ -229,7 +229,7 @@ impl AccessPolicy {
     /// Returns whether the result can depend on the device, so that the edge must ask for a certificate.
     #[must_use]
     pub fn uses_device(&self) -> bool {
-        self.device || self.rules.iter().any(|rule| rule.uses(|values| *values == Values::Device))
+        self.device || self.all_rules().any(|rule| rule.uses(|values| *values == Values::Device))
     }
 
     /// Returns what is wrong with the device of a request, if that is why it was denied for this reason.
@@ -238,10 +238,7 @@ impl AccessPolicy {
         let problem = check(self, request).err()?;
         let is_cause = match reason {
             Reason::Because(why) => why == problem.reason(),
-            Reason::Rule { priority, .. } => {
-                let mut rules = self.rules.iter();
-                rules.any(|rule| rule.priority == priority && rule.uses(|values| *values == Values::Device))
-            }
+            _ => self.rule(reason).is_some_and(|rule| rule.uses(|values| *values == Values::Device)),
         };
         is_cause.then_some(problem)
     }

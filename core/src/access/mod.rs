@@ -9,6 +9,7 @@ mod credentials;
 pub mod device;
 pub mod identity;
 pub mod imported;
+mod listed_rule;
 mod parse;
 mod path;
 pub mod people;
@@ -29,6 +30,7 @@ use crate::{name::HostName, time::Timestamp};
 pub(crate) use credentials::is_listed;
 pub use credentials::{includes_guest, is_cross_origin};
 use device::ClientDevice;
+pub(crate) use listed_rule::ListedRule;
 pub use parse::{ConditionError, ParsedRule, RuleError, split_rule};
 use path::PathError;
 pub use readings::merge_first_slashes;
@@ -53,6 +55,8 @@ pub const FAILURES_MAX: u32 = 10;
 pub struct AccessPolicy {
     /// Checked by priority, the lowest number first. The first one that matches decides.
     pub rules: Vec<Rule>,
+    /// Further lists of rules. Each is checked on its own, and can only make the result stricter.
+    pub rule_limits: Vec<Vec<Rule>>,
     /// Whether everyone has access.
     pub public: bool,
     /// These users have access after signing in. Administrators of the resource's organisation always count as listed.
@@ -82,6 +86,7 @@ impl Default for AccessPolicy {
     fn default() -> Self {
         Self {
             rules: Vec::new(),
+            rule_limits: Vec::new(),
             public: false,
             users: Vec::new(),
             pin: None,
@@ -98,11 +103,25 @@ impl Default for AccessPolicy {
 }
 
 impl AccessPolicy {
+    fn all_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().chain(self.rule_limits.iter().flatten())
+    }
+
+    /// Returns the rule that is the reason for a decision.
+    #[must_use]
+    pub fn rule(&self, reason: Reason) -> Option<&Rule> {
+        let (rules, priority) = match reason {
+            Reason::Rule { priority, .. } => (&self.rules, priority),
+            Reason::RuleLimit { list, priority } => (self.rule_limits.get(list)?, priority),
+            Reason::Because(_) => return None,
+        };
+        rules.iter().find(|rule| rule.priority == priority)
+    }
+
     /// Returns whether rules depend on the country of the client, and whether they depend on its autonomous system.
     #[must_use]
     pub fn uses_location(&self) -> (bool, bool) {
-        self.rules
-            .iter()
+        self.all_rules()
             .map(Rule::uses_location)
             .fold((false, false), |all, one| (all.0 || one.0, all.1 || one.1))
     }
@@ -110,13 +129,13 @@ impl AccessPolicy {
     /// Returns whether rules depend on the path.
     #[must_use]
     pub fn uses_path(&self) -> bool {
-        self.rules.iter().any(Rule::uses_path)
+        self.all_rules().any(Rule::uses_path)
     }
 
     /// Returns whether rules depend on the time. Their results change only at full minutes.
     #[must_use]
     pub fn uses_time(&self) -> bool {
-        self.rules.iter().any(|rule| rule.uses(|values| matches!(values, Values::Time(_))))
+        self.all_rules().any(|rule| rule.uses(|values| matches!(values, Values::Time(_))))
     }
 }
 
@@ -284,6 +303,13 @@ pub enum Reason {
         /// Whether the request can be interpreted in several ways, and the rule matches only some of them.
         ambiguous: bool,
     },
+    /// A rule in one of the rule limits.
+    RuleLimit {
+        /// The position of the list.
+        list: usize,
+        /// The priority of the rule in this list.
+        priority: u32,
+    },
     /// Another reason, as a text.
     Because(&'static str),
 }
@@ -293,6 +319,7 @@ impl fmt::Display for Reason {
         match self {
             Self::Rule { priority, ambiguous: false } => write!(f, "rule {priority}"),
             Self::Rule { priority, ambiguous: true } => write!(f, "rule {priority}, ambiguous"),
+            Self::RuleLimit { .. } => f.write_str("rule limit"),
             Self::Because(why) => f.write_str(why),
         }
     }
@@ -321,19 +348,15 @@ pub fn check_access(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
         Err(PathError::Invalid) => return AccessResult::because(Access::Refuse, "invalid path"),
         Err(PathError::TooLong(why)) => return AccessResult::because(Access::TooLong, why),
     };
-    let by_rule = |access, rule: rules::Match| AccessResult {
-        access,
-        reason: Reason::Rule { priority: rule.priority, ambiguous: rule.ambiguous },
-    };
     match found {
-        Some(rule) if rule.action == Action::Deny => by_rule(Access::Deny, rule),
-        Some(rule) if rule.action == Action::Allow => {
+        Some((Action::Deny, reason)) => AccessResult { access: Access::Deny, reason },
+        Some((Action::Allow, reason)) => {
             // The service gets the name of a user who would have access without the rule, too.
             let user = match without_rules(policy, request).access {
                 Access::Allow(user) => user,
                 _ => None,
             };
-            by_rule(Access::Allow(user), rule)
+            AccessResult { access: Access::Allow(user), reason }
         }
         _ => without_rules(policy, request),
     }

@@ -17,6 +17,16 @@ pub enum Action {
     Allow,
 }
 
+impl Action {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Deny => "deny",
+            Self::Pass => "pass",
+            Self::Allow => "allow",
+        }
+    }
+}
+
 /// A rule of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
@@ -97,12 +107,7 @@ impl Rule {
     /// Returns the rule without its number, for example `deny country not DE,AT and path /admin/*`.
     #[must_use]
     pub fn text(&self) -> String {
-        let action = match self.action {
-            Some(Action::Deny) => "deny",
-            Some(Action::Pass) => "pass",
-            Some(Action::Allow) => "allow",
-            None => "off",
-        };
+        let action = self.action.map_or("off", Action::as_str);
         format!("{action} {}", join(&self.conditions, " and ")).trim_end().to_owned()
     }
 }

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use super::{
-    AccessPolicy, RequestFacts, device,
+    AccessPolicy, Reason, RequestFacts, device,
     path::{PathError, RequestPath},
     rule::{Action, Condition, Rule, Values},
 };
@@ -40,18 +40,36 @@ impl From<bool> for MatchResult {
 
 /// The rule that applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Match {
-    pub(super) priority: u32,
-    pub(super) action: Action,
-    pub(super) ambiguous: bool,
+struct Match {
+    priority: u32,
+    action: Action,
+    ambiguous: bool,
 }
 
-/// Returns the rule that applies, or `None` if the access methods decide. An error if a rule checks paths, and can't check this
-/// one.
-pub(super) fn find(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Result<Option<Match>, PathError> {
-    let rules = &policy.rules;
-    let checks_paths = rules.iter().any(Rule::uses_path);
-    let mut path = checks_paths.then(|| RequestPath::read(request.path)).transpose()?;
+/// Returns the strictest action of the rules and their limits, or `None` if the access methods decide. An error if a rule checks
+/// paths, and can't check this one.
+pub(super) fn find(
+    policy: &AccessPolicy,
+    request: &RequestFacts<'_>,
+) -> Result<Option<(Action, Reason)>, PathError> {
+    let mut path = policy.uses_path().then(|| RequestPath::read(request.path)).transpose()?;
+    let mut found = find_in(&policy.rules, (policy, request), &mut path)?
+        .map(|Match { priority, action, ambiguous }| (action, Reason::Rule { priority, ambiguous }));
+    for (list, rules) in policy.rule_limits.iter().enumerate() {
+        if let Some(Match { priority, action, .. }) = find_in(rules, (policy, request), &mut path)?
+            && action < found.map_or(Action::Pass, |(known, _)| known)
+        {
+            found = Some((action, Reason::RuleLimit { list, priority }));
+        }
+    }
+    Ok(found)
+}
+
+fn find_in(
+    rules: &[Rule],
+    (policy, request): (&AccessPolicy, &RequestFacts<'_>),
+    path: &mut Option<RequestPath>,
+) -> Result<Option<Match>, PathError> {
     let mut rules: Vec<(&Rule, Action)> =
         rules.iter().filter_map(|rule| Some((rule, rule.action?))).collect();
     rules.sort_by_key(|(rule, _)| rule.priority);

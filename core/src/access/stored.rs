@@ -154,6 +154,8 @@ pub struct PlannedAccess {
     pub guests: Arc<BTreeSet<String>>,
     /// Maximum number of requests per minute of one client at all nodes together. `None`: unlimited.
     pub cluster_requests_per_minute: Option<u32>,
+    /// Lists of rules that can only make the result stricter.
+    pub rule_limits: Vec<Vec<String>>,
     /// Whether a known device is required, and the authorities of devices.
     pub devices: PlannedDevices,
 }
@@ -167,6 +169,8 @@ impl PlannedAccess {
         let policy = self.settings.policy(self.sign_in.as_deref())?;
         Ok(AccessPolicy {
             mail: self.guests.iter().cloned().collect(),
+            rule_limits: crate::model::AccessSpec::parse_rule_limits(&self.rule_limits)
+                .map_err(|error| error.to_string())?,
             device: self.devices.required,
             ..policy
         })

@@ -2,26 +2,26 @@
 
 use super::{Result, permission};
 use crate::{
-    access::principal::digest,
+    feature,
     id::{ResourceId, SiteId},
-    model::{BlueprintNeeds, BlueprintSource, Key, Origin, ResourceSpec},
-    name::{SLUG_MAX, Slug},
+    model::{Batch, Key, Origin, ResourceSpec, RestrictionSpec},
     state::ClusterState,
 };
 
-/// Returns the settings with which a resource belongs to a site. It is served as before until the site declares it, in a file or
-/// in labels. `apply` records its protection as restrictions.
+/// Adds the changes to a batch with which a resource belongs to a site. It is served as before until the site declares it, in a file or
+/// in labels. Its protection becomes a limit.
 ///
 /// # Errors
 /// The site could not publish the resource.
-pub fn hand_over(state: &ClusterState, site: SiteId, id: ResourceId) -> Result<ResourceSpec> {
+pub fn hand_over(state: &ClusterState, site: SiteId, id: ResourceId, batch: &mut Batch) -> Result<()> {
     let (name, org) =
         (state.name_of(&Key::Site(site)).unwrap_or_default(), state.site_spec(site).map(|site| &site.org_id));
     let spec = state.resource_spec(id).filter(|spec| Some(&spec.org_id) == org);
     let spec = spec.ok_or_else(|| format!("the organisation of site {name} has no resource {id}"))?;
     let host = &spec.full_domain;
     if state.origin_of(spec).is_some_and(|origin| origin.site == site.0) {
-        return Ok(spec.clone());
+        batch.keep(state, Key::Resource(id));
+        return Ok(());
     }
     if !permission(state, site)
         .is_some_and(|allowed| allowed.domains.iter().any(|domain| host.is_within(domain)))
@@ -33,22 +33,14 @@ pub fn hand_over(state: &ClusterState, site: SiteId, id: ResourceId) -> Result<R
             "{host} has a target in another site, which site {name} would delete: remove it first"
         ));
     }
-    // The other sources can replace a resource of this one, and its absence from them does not unpublish it.
-    let source = BlueprintSource::Provisioning;
-    let needs = BlueprintNeeds::default();
-    let origin = Origin { site: site.0, source, needs, disabled_by_site: false, unpublished: None };
-    Ok(ResourceSpec { origin: Some(origin), manifest: None, ..spec.clone() })
-}
-
-/// Returns the short name that an import prefers for a name from Pangolin. `kind` is the word before a name without letters.
-#[must_use]
-pub fn imported_name(kind: &str, old: &str) -> String {
-    let base = Slug::from_title(old).filter(|name| !name.is_number());
-    let base = base.map_or_else(|| format!("{kind} {old}"), |name| name.to_string());
-    if old.len() <= SLUG_MAX {
-        return base;
+    let spec = ResourceSpec { origin: Some(Origin::undeclared(site.0)), manifest: None, ..spec.clone() };
+    if state.feature_level() >= feature::FIFTH {
+        batch.set(
+            state,
+            spec.restriction_key(),
+            RestrictionSpec::handed_over(state, &spec).into_stored().as_ref(),
+        );
     }
-    // The end of a shortened name depends only on the old one, so that a later import chooses the same.
-    let [a, b, ..] = digest(old).0;
-    format!("{}-{a:02x}{b:02x}", base.chars().take(SLUG_MAX - 5).collect::<String>())
+    batch.put(state, Key::Resource(id), &spec.into());
+    Ok(())
 }

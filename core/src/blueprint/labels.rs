@@ -108,7 +108,7 @@ pub fn convert_labels(containers: &[Container], defaults: Defaults<'_>) -> Resul
         let name = short_name(key).map(String::from).unwrap_or_default();
         match merge(parts).map_err(|reason| format!("{name}: {reason}")).transpose() {
             Some(resource) => blueprint.add(key, resource, defaults),
-            None => blueprint.warnings.push(format!("{name}: there are only targets: add full-domain")),
+            None => blueprint.mistakes.push(format!("{name}: there are only targets: add full-domain")),
         }
     }
     let faults: Vec<(&Container, String)> =

@@ -8,9 +8,11 @@ mod access;
 mod fields;
 mod hand_over;
 mod labels;
+mod names;
 mod owners;
 mod permission;
 mod plan;
+mod refusals;
 mod resource;
 mod restrict;
 mod rules;
@@ -18,18 +20,18 @@ mod target;
 
 use std::collections::BTreeMap;
 
-pub use hand_over::{hand_over, imported_name};
+pub use hand_over::hand_over;
 pub use labels::{Container, ContainerPort, convert_labels, is_own_label};
-pub use permission::{NO_PERMISSION, permission, refusals, sent_without_permission, withdrawn};
+pub use names::imported_name;
+pub use permission::{NO_PERMISSION, permission, sent_without_permission, withdrawn};
 pub use plan::{Input, Outcome, Request, plan};
-pub use restrict::edit_as_operator;
+pub use refusals::{refusals, warnings};
 pub use rules::{PRIVATE_NETWORKS, convert_match, convert_rule};
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 
-use self::fields::Fields;
+use self::{fields::Fields, names::short_name};
 use crate::{
-    name::{HostName, SLUG_MAX, Slug},
+    name::{HostName, Slug},
     why::decision::cut,
 };
 
@@ -40,7 +42,7 @@ const SECTIONS: [&str; 2] = ["public-resources", "proxy-resources"];
 /// The sections without an equivalent. They protect nothing that is published here.
 const SKIPPED: [&str; 4] = ["private-resources", "client-resources", "public-policies", "sites"];
 
-/// The end of each warning about a part that is skipped. All other warnings are [`refusals`].
+/// The end of each warning about a part that is skipped.
 const NO_EFFECT: &str = "not supported, so it has no effect";
 
 /// The text of an error begins with the path of the field. It contains no secrets.
@@ -51,6 +53,8 @@ type Result<T> = std::result::Result<T, String>;
 pub struct Blueprint {
     /// For each short name, the entry of a manifest, or why the resource is refused.
     pub resources: BTreeMap<Slug, Result<Value>>,
+    /// The mistakes that belong to no resource.
+    pub mistakes: Vec<String>,
     /// The parts that have no effect.
     pub warnings: Vec<String>,
 }
@@ -87,7 +91,7 @@ impl Blueprint {
     fn add(&mut self, key: &str, resource: Result<Value>, defaults: Defaults<'_>) {
         let Some(name) = short_name(key) else {
             return self
-                .warnings
+                .mistakes
                 .push(format!("skipped {:?}: use a key with letters or digits", cut(key, 64)));
         };
         let entry = match self.resources.contains_key(&name) {
@@ -98,16 +102,6 @@ impl Blueprint {
         };
         self.resources.insert(name, entry);
     }
-}
-
-/// Returns the short name for the key of a resource. A long key ends with a part of its digest, so it stays unique.
-fn short_name(key: &str) -> Option<Slug> {
-    let name = Slug::from_title(key)?;
-    if key.len() > SLUG_MAX {
-        let start: String = name.as_str().chars().take(SLUG_MAX - 7).collect();
-        return Slug::from_title(&format!("{start}-{}", hex::encode(&Sha256::digest(key)[..3])));
-    }
-    if name.is_number() { Slug::from_title(&format!("resource-{name}")) } else { Some(name) }
 }
 
 /// Replaces each `{{env.NAME}}` in the text of a blueprint, except in lines that are comments.

@@ -5,10 +5,11 @@ use serde_json::Value;
 use super::{Result, plan::Planner};
 use crate::{
     id::{ResourceId, SiteId},
-    model::{BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, PortName, ResourceSpec},
+    model::{BlueprintNeeds, BlueprintSource, Key, PortName, ResourceSpec},
     name::{HostName, Slug},
     openings::{Opening, OpeningKind},
-    plan::{is_restricted, serving_resource},
+    plan::{refuses_some, serving_resource},
+    restriction::lift_command,
     state::ClusterState,
 };
 
@@ -27,26 +28,36 @@ impl<'a> Planner<'a> {
         name: &Slug,
         needs: &BlueprintNeeds,
     ) -> Option<(ResourceId, &'a ResourceSpec)> {
-        let is_waiting = |spec: &ResourceSpec| {
-            let origin = self.state.origin_of(spec);
-            origin.is_some_and(|origin| origin.site == self.request.site.0 && origin.needs.host.is_none())
-        };
         let handed_over = || {
             let mut all = self.existing.iter();
             all.find(|(key, (_, spec))| {
-                is_waiting(spec) && needs.overlaps(spec) && !self.declared.contains(**key)
+                self.is_handed_over(spec) && needs.overlaps(spec) && !self.declared.contains(**key)
             })
         };
         self.existing.get(name).or_else(|| handed_over().map(|(_, found)| found)).copied()
     }
 
-    pub(super) fn check(&self, name: &Slug, entry: &Value, allowed: &BlueprintSpec) -> Result<()> {
-        let needs = BlueprintNeeds::of_entry(entry);
-        needs.check(allowed)?;
+    pub(super) fn is_handed_over(&self, spec: &ResourceSpec) -> bool {
+        self.state
+            .origin_of(spec)
+            .is_some_and(|origin| origin.site == self.request.site.0 && origin.is_undeclared())
+    }
+
+    fn advise_lift(&self, host: &HostName) -> String {
+        format!("to allow this, run {}", lift_command(&self.site.org_id, host))
+    }
+
+    pub(super) fn check_permission(&self, entry: &Value) -> Result<()> {
+        BlueprintNeeds::of_entry(entry).check(&self.site.blueprints)?;
         let own = self.site.nice_id.as_ref().map(Slug::as_str);
         if entry["targets"].as_array().into_iter().flatten().any(|target| target["site"].as_str() != own) {
             return Err("a site can only publish its own targets: remove the field site".to_owned());
         }
+        Ok(())
+    }
+
+    pub(super) fn check_owners(&self, name: &Slug, entry: &Value) -> Result<()> {
+        let (needs, org) = (BlueprintNeeds::of_entry(entry), &self.site.org_id);
         if let Some((_, spec)) = self.existing.get(name).filter(|_| self.own(name).is_none()) {
             self.check_key(spec)?;
         }
@@ -59,10 +70,15 @@ impl<'a> Planner<'a> {
         // Clients reach a port under any name, so another name must not free it from its restrictions.
         let ports = needs.ports.iter().filter_map(|port| PortName::try_from(port.clone()).ok());
         for port in ports.filter(|port| old.is_none_or(|(_, spec)| !spec.ports.contains_key(port))) {
-            let all = self.state.restrictions_of(&self.site.org_id);
-            if let Some((other, _)) = all.iter().find(|(other, found)| *other != host && found.has_port(port))
+            let has_port =
+                |other| self.state.restriction(org, other).is_some_and(|found| found.has_port(port));
+            if let Some(other) =
+                self.state.restricted_names(org).find(|other| *other != host && has_port(*other))
             {
-                return Err(format!("an operator has restricted port {port} for {other}: {}", lift(other)));
+                return Err(format!(
+                    "an operator has restricted port {port} for {other}: {}",
+                    self.advise_lift(other)
+                ));
             }
         }
         Ok(())
@@ -106,7 +122,7 @@ impl<'a> Planner<'a> {
             "the resource has middlewares: restore full-domain, or ask an administrator of the cluster to change the host name"
                 .to_owned()
         } else if self.state.restriction(&spec.org_id, old).is_some() {
-            format!("an operator has restricted it: {}", lift(old))
+            format!("an operator has restricted it: {}", self.advise_lift(old))
         } else {
             return Ok(());
         };
@@ -124,24 +140,28 @@ impl<'a> Planner<'a> {
                 return Err(format!("{host} is taken by a resource of {}", self.owner_and_advice(spec)));
             }
             let is_own = origin.is_some_and(|origin| origin.site == self.request.site.0);
-            if other != host && !is_own && is_restricted(state, id) {
+            if other == host && !is_own {
+                return Err(format!("{host} is taken by another resource: use another name"));
+            }
+            if other != host && !is_own && refuses_some(state, id) {
                 return Err(format!(
-                    "the restricted resource {other} serves {host}: use another name, or create this resource and run {}",
+                    "the protected resource {other} serves {host}: use another name, or create this resource and run {}",
                     self.hand_over_command(host)
                 ));
             }
         }
-        let all = state.restrictions_of(org);
-        match all.keys().find(|wildcard| wildcard.covers(host) && !all.contains_key(host)) {
+        let wildcard = host.parent().and_then(|parent| format!("*.{parent}").parse::<HostName>().ok());
+        let is_restricted = |name: &HostName| state.restriction(org, name).is_some();
+        match wildcard.as_ref().filter(|wildcard| is_restricted(wildcard) && !is_restricted(host)) {
             Some(wildcard) => Err(format!(
                 "an operator has restricted {wildcard}, which includes {host}: {}",
-                lift(wildcard)
+                self.advise_lift(wildcard)
             )),
             None => Ok(()),
         }
     }
 
-    /// Returns the resource to refuse for an opening, and the reason. The site's own resources have passed [`Self::check`] and
+    /// Returns the resource to refuse for an opening, and the reason. The site's own resources have passed [`Self::check_owners`] and
     /// carry their restrictions, so this is about the effects on other names.
     pub(super) fn refuse(&self, after: &ClusterState, opening: &Opening) -> Option<(Slug, String)> {
         let (state, host) = (self.state, opening.host.as_ref()?);
@@ -160,8 +180,8 @@ impl<'a> Planner<'a> {
         let wildcard = after.resource_at(host)?;
         let disabled =
             self.existing.values().filter(|(_, spec)| !spec.enabled && state.origin_of(spec).is_none());
-        let restricted = state.restrictions_of(&self.site.org_id);
-        let mut closed = disabled.map(|(_, spec)| &spec.full_domain).chain(restricted.keys());
+        let restricted = state.restricted_names(&self.site.org_id);
+        let mut closed = disabled.map(|(_, spec)| &spec.full_domain).chain(restricted);
         let serves = |state: &ClusterState, name: &HostName| {
             serving_resource(state, name).is_some_and(|one| one.id == wildcard.id)
         };
@@ -173,8 +193,4 @@ impl<'a> Planner<'a> {
         );
         Some((wildcard.nice_id.clone(), reason))
     }
-}
-
-fn lift(host: &HostName) -> String {
-    format!("to allow this, run `pangolinctl access restriction lift {host}`")
 }

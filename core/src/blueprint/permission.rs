@@ -4,14 +4,14 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::Value;
 
-use super::{NO_EFFECT, Result};
+use super::Result;
 use crate::{
     feature,
     id::{ResourceId, SiteId},
     model::{Action, Batch, BlueprintNeeds, BlueprintSpec, Key, Origin, ResourceSpec},
     moment::Moment,
     name::HostName,
-    plan::is_withheld,
+    plan::blocks_wildcard,
     state::ClusterState,
     time::Timestamp,
     why::decision::cut,
@@ -54,37 +54,16 @@ pub fn sent_without_permission(state: &ClusterState, id: SiteId) -> Option<Batch
     Some(batch)
 }
 
-/// Returns why parts of what a site has declared are not published as declared.
-#[must_use]
-pub fn refusals(state: &ClusterState, id: SiteId) -> Vec<&str> {
-    let Some(site) = state.site_spec(id).filter(|_| permission(state, id).is_some()) else {
-        return Vec::new();
-    };
-    let of_sources = site.blueprint_warnings.iter().filter(|(source, _)| *source != NO_PERMISSION);
-    of_sources
-        .flat_map(|(_, texts)| texts)
-        .map(String::as_str)
-        .filter(|text| !text.ends_with(NO_EFFECT))
-        .collect()
-}
-
-pub(super) fn is_disabled_by_site(spec: &ResourceSpec) -> bool {
-    spec.origin.as_ref().is_some_and(|origin| origin.disabled_by_site)
-}
-
 pub(super) fn is_disabled_by_operator(state: &ClusterState, spec: &ResourceSpec) -> bool {
-    match state.feature_level() >= feature::FOURTH {
-        _ if spec.enabled => false,
-        true => state.restriction(&spec.org_id, &spec.full_domain).is_some_and(|found| found.is_disabled),
-        false => !is_disabled_by_site(spec),
-    }
+    !spec.enabled
+        && state.restriction(&spec.org_id, &spec.full_domain).is_some_and(|found| found.limits.disabled)
 }
 
-/// Returns whether a resource must be disabled instead of deleted. A site can't create its middlewares again. And a restricted
+/// Returns whether a resource must be disabled instead of deleted. A site can't create its middlewares again. And a protected
 /// resource keeps a wildcard from serving its name, also while it is disabled.
 pub(super) fn must_stay(state: &ClusterState, id: ResourceId, spec: &ResourceSpec) -> bool {
     !spec.middlewares.is_empty()
-        || state.resources().get(&id).is_some_and(|resource| is_withheld(state, resource))
+        || state.resources().get(&id).is_some_and(|resource| blocks_wildcard(state, resource))
 }
 
 /// Returns the settings of a resource that is disabled until its site publishes it again.
@@ -94,7 +73,8 @@ pub(super) fn unpublished(
     origin: &Origin,
     now: Timestamp,
 ) -> ResourceSpec {
-    let (disabled_by_site, unpublished) = (!is_disabled_by_operator(state, spec), Some(Moment(now)));
+    let disabled_by_site = state.feature_level() >= feature::FIFTH || !is_disabled_by_operator(state, spec);
+    let unpublished = Some(Moment(now));
     let origin = Some(Origin { disabled_by_site, unpublished, ..origin.clone() });
     ResourceSpec { enabled: false, origin, ..spec.clone() }
 }

@@ -8,30 +8,30 @@ use super::{
     BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, convert, convert_labels,
     labels::declared_names,
     permission::{NO_PERMISSION, is_disabled_by_operator, must_stay, permission, unpublished},
+    refusals,
+    restrict::blame,
 };
 use crate::{
     access::{principal::Principal, rights::Rights},
     command::Actor,
+    feature,
     id::{ResourceId, SiteId},
-    manifest::{self, ErrorKind, Manifest, ManifestError, OfSite, PlanOptions, Services},
+    manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, OfSite, PlanOptions, Services},
     model::{
-        Action, Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Operation, Origin, ResourceSpec,
-        SiteSpec, Spec, WARNINGS_MAX,
+        Batch, BlueprintNeeds, BlueprintSource, Fault, Key, Kind, Origin, ResourceSpec, SiteSpec,
+        WARNINGS_MAX,
     },
-    name::Slug,
+    name::{HostName, Slug},
     openings::judge,
     outcome::Refusal,
     state::ClusterState,
     time::Timestamp,
-    why::decision::cut,
 };
 
 /// Maximum number of resources in a blueprint of a site, or in its labels.
 const RESOURCES_MAX: usize = 200;
 /// Maximum number of plans for one input. Each refused resource needs another one.
 const ATTEMPTS_MAX: usize = 20;
-/// Maximum number of characters of a stored warning.
-const WARNING_MAX: usize = 400;
 
 /// What a connector has sent.
 #[derive(Clone, Copy)]
@@ -65,10 +65,21 @@ pub struct Outcome {
     pub errors: Vec<String>,
     /// The resources that are still published, although no running container has their labels.
     pub missing: BTreeSet<Slug>,
+    /// The names for which the same input needs a new plan when their restrictions change.
+    pub watched: BTreeSet<HostName>,
 }
 
-/// A batch, and the warnings about declared settings that restrictions have replaced in it.
+/// A batch, and the conflicts between its methods and the restrictions.
 type Planned = (Batch, Vec<String>);
+
+/// Why a declared resource is not accepted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Objection {
+    /// It is invalid, or lacks a permission. The rest of a file is not applied either.
+    Mistake,
+    /// It needs something that another owner has, or that an operator has restricted.
+    Conflict,
+}
 
 pub(super) struct Planner<'a> {
     pub(super) state: &'a ClusterState,
@@ -78,25 +89,29 @@ pub(super) struct Planner<'a> {
     pub(super) existing: BTreeMap<&'a Slug, (ResourceId, &'a ResourceSpec)>,
     /// The short names in the input.
     pub(super) declared: BTreeSet<Slug>,
-    accepted: BTreeMap<Slug, Value>,
-    refused: BTreeMap<Slug, String>,
+    pub(super) accepted: BTreeMap<Slug, Value>,
+    refused: BTreeMap<Slug, (Objection, String)>,
+    /// The accepted resources that keep their earlier key, host name and port, with the reason.
+    unmoved: BTreeMap<Slug, String>,
+    /// The host names of the resources that have a conflict.
+    waiting_for: BTreeSet<HostName>,
     /// The resources from this source that the input no longer contains.
     absent: Vec<&'a Slug>,
 }
 
 /// Returns the changes for a request, or `None` if blueprints are off for the site.
 ///
-/// A file is applied completely or not at all, and labels for each resource. In both cases, a refused resource is
-/// unpublished, because the refused part might have protected it.
+/// A file with a mistake is not applied, and labels are applied for each resource. In both cases, a refused resource is
+/// unpublished, because the refused part might have protected it. A conflict delays no other resource.
 #[must_use]
 pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services) -> Option<Outcome> {
     let (site, allowed) = (state.site_spec(request.site)?, permission(state, request.site)?);
     let of_org = state.resource_specs().filter(|(_, spec)| spec.org_id == site.org_id);
     let existing = of_org.filter_map(|(id, spec)| Some((spec.nice_id.as_ref()?, (id, spec)))).collect();
-    let (accepted, refused, absent) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let (declared, accepted, refused, unmoved, waiting_for, absent) = Default::default();
     let mut planner =
-        Planner { state, request, site, existing, declared: BTreeSet::new(), accepted, refused, absent };
-    let mut warnings = Vec::new();
+        Planner { state, request, site, existing, declared, accepted, refused, unmoved, waiting_for, absent };
+    let (mut mistakes, mut skipped) = (Vec::new(), Vec::new());
     let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first() };
     let blueprint = read(request.input, defaults);
     if let (Err(_), Input::Containers(containers)) = (&blueprint, request.input) {
@@ -105,67 +120,40 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
         planner.find_absent(|name| declared.contains(name));
     }
     let planned = blueprint.and_then(|blueprint| {
-        warnings = blueprint.warnings;
-        planner.sort(blueprint.resources, allowed);
-        let (batch, overruled) = planner.publish(services)?;
-        warnings.splice(..0, overruled);
-        within_one_command(batch)
+        (mistakes, skipped) = (blueprint.mistakes, blueprint.warnings);
+        planner.sort(blueprint.resources);
+        planner.publish(services).and_then(|planned| check_size(&planned.0).map(|()| planned))
     });
-    let mut errors: Vec<String> =
-        planned.as_ref().err().into_iter().chain(planner.refused.values()).cloned().collect();
-    errors.truncate(WARNINGS_MAX);
-    let mut batch = planned.unwrap_or_default();
-    let missing = planner.unpublish(&mut batch);
+    let reasons = planner.refused.values().map(|(_, reason)| reason).chain(planner.unmoved.values());
+    let mut errors: Vec<String> = planned.as_ref().err().into_iter().chain(reasons).cloned().collect();
+    let (mut batch, conflicts) = planned.unwrap_or_default();
+    let (missing, watched) = (planner.unpublish(&mut batch), planner.watched());
     let mut site = site.clone();
     site.blueprint_warnings.remove(NO_PERMISSION);
     // The warnings about a container that restarts would disappear and return.
     if missing.is_empty() || !errors.is_empty() {
-        let texts = errors.iter().chain(&warnings).take(WARNINGS_MAX);
-        let texts: Vec<String> =
-            texts.map(|text| cut(text, WARNING_MAX).replace(char::is_control, " ")).collect();
-        site.blueprint_warnings.insert(request.source.as_str().to_owned(), texts);
-        site.blueprint_warnings.retain(|_, texts| !texts.is_empty());
+        let refused = [errors.clone(), mistakes].concat();
+        refusals::store((state, &mut site), request.source, (&refused, &skipped), planner.waiting_for);
     }
+    errors.extend(conflicts);
+    errors.truncate(WARNINGS_MAX);
     // The batch is refused if the permission changes in the meantime.
     let key = Key::Site(request.site);
     batch.operations.retain(|operation| operation.key != key);
     batch.put(state, key, &site.into());
-    Some(Outcome { batch, errors, missing })
+    Some(Outcome { batch, errors, missing, watched })
 }
 
-fn refusal_of(name: &Slug, reason: String) -> ManifestError {
+pub(super) fn refusal_of(name: &Slug, reason: String) -> ManifestError {
     ManifestError { path: format!("resources.{name}"), reason, kind: ErrorKind::Invalid }
 }
 
-/// Returns the error for a resource that can't be published together with the restrictions of its name.
-fn conflict(name: &Slug, reason: impl std::fmt::Display) -> ManifestError {
-    refusal_of(
-        name,
-        format!("with the restrictions of an operator, {reason}: see `pangolinctl access restriction list`"),
-    )
-}
-
-/// Returns the error for a batch that is only refused because of restrictions.
-fn blame(batch: &Batch, refusal: &Refusal) -> ManifestError {
-    let is_meant =
-        |operation: &&Operation| matches!(refusal, Refusal::Batch(problem) if problem.key == operation.key);
-    match batch.operations.iter().find(is_meant).and_then(written).and_then(|spec| spec.nice_id) {
-        Some(name) => conflict(&name, refusal),
-        None => ManifestError { path: String::new(), reason: refusal.to_string(), kind: ErrorKind::Invalid },
-    }
-}
-
-/// Returns the settings that an operation writes, if they are those of a resource.
-fn written(operation: &Operation) -> Option<ResourceSpec> {
-    match (&operation.key, &operation.action) {
-        (Key::Resource(_), Action::Put { settings, .. }) => serde_json::from_str(settings).ok(),
-        _ => None,
-    }
-}
-
-fn within_one_command(batch: Batch) -> Result<Batch> {
-    if batch.changes().next().is_none() || batch.clone().into_bodies().is_ok_and(|bodies| bodies.len() == 1) {
-        return Ok(batch);
+/// Restrictions don't count, so that they never delay a site's change.
+fn check_size(batch: &Batch) -> Result<()> {
+    let mut batch = batch.clone();
+    batch.operations.retain(|operation| operation.key.kind() != Kind::Restriction);
+    if batch.changes().next().is_none() || batch.into_bodies().is_ok_and(|bodies| bodies.len() == 1) {
+        return Ok(());
     }
     Err("the changes are too large for one command: add the resources in several steps".to_owned())
 }
@@ -192,7 +180,7 @@ impl<'a> Planner<'a> {
     pub(super) fn own(&self, name: &Slug) -> Option<(ResourceId, &'a ResourceSpec, &'a Origin)> {
         let (id, spec) = *self.existing.get(name)?;
         let origin = self.state.origin_of(spec)?;
-        (origin.needs.host.is_some()
+        (!origin.is_undeclared()
             && origin.site == self.request.site.0
             && origin.source == self.request.source)
             .then_some((id, spec, origin))
@@ -203,42 +191,105 @@ impl<'a> Planner<'a> {
         self.absent = names.filter(|name| !is_declared(name) && self.own(name).is_some()).collect();
     }
 
-    fn sort(&mut self, resources: BTreeMap<Slug, Result<Value>>, allowed: &BlueprintSpec) {
+    fn sort(&mut self, resources: BTreeMap<Slug, Result<Value>>) {
         self.find_absent(|name| resources.contains_key(name));
         self.declared = resources.keys().cloned().collect();
         for (name, entry) in resources {
-            let checked = entry.and_then(|entry| {
-                self.check(&name, &entry, allowed)
-                    .map(|()| entry)
-                    .map_err(|reason| format!("{name}: {reason}"))
-            });
-            match checked {
-                Ok(entry) => drop(self.accepted.insert(name, entry)),
-                Err(reason) => drop(self.refused.insert(name, reason)),
+            match entry {
+                Ok(entry) => self.consider(name, entry),
+                Err(reason) => drop(self.refused.insert(name, (Objection::Mistake, reason))),
             }
         }
+    }
+
+    fn consider(&mut self, name: Slug, entry: Value) {
+        let permitted = self.check_permission(&entry).map_err(|reason| (Objection::Mistake, reason));
+        match permitted
+            .and_then(|()| self.check_owners(&name, &entry).map_err(|reason| (Objection::Conflict, reason)))
+        {
+            Ok(()) => drop(self.accepted.insert(name, entry)),
+            Err((objection, reason)) => self.object_to(&name, &entry, objection, format!("{name}: {reason}")),
+        }
+    }
+
+    /// Tries an entry again in the place that its resource has now. If it has no other place, it is refused.
+    fn object_to(&mut self, name: &Slug, entry: &Value, objection: Objection, reason: String) {
+        if objection == Objection::Conflict {
+            self.waiting_for.extend(BlueprintNeeds::of_entry(entry).host);
+        }
+        let is_first = self.unmoved.remove(name).is_none();
+        match self.in_earlier_place(name, entry).filter(|_| is_first) {
+            Some((key, entry)) => {
+                self.absent.retain(|absent| **absent != key);
+                let host = entry["host"].as_str().unwrap_or_default();
+                self.unmoved.insert(key.clone(), format!("{reason}. It stays published as {host}"));
+                self.consider(key, entry);
+            }
+            None => drop(self.refused.insert(name.clone(), (objection, reason))),
+        }
+    }
+
+    /// Returns an entry with the current key, host name and port of its resource, if it changes one of them.
+    fn in_earlier_place(&self, name: &Slug, entry: &Value) -> Option<(Slug, Value)> {
+        let (needs, is_file) =
+            (BlueprintNeeds::of_entry(entry), self.request.source == BlueprintSource::File);
+        let by_key = self.replaced(name, &needs).map(|(_, spec)| spec);
+        let by_key = by_key.filter(|spec| self.own(name).is_some() || self.is_handed_over(spec));
+        let mut absent = self.absent.iter().filter_map(|key| Some((*key, self.own(key)?.1)));
+        let (key, spec) = by_key
+            .map(|spec| (name, spec))
+            .or_else(|| absent.find(|(_, spec)| is_file && needs.overlaps(spec)))?;
+        let mut earlier = entry.clone();
+        earlier["host"] = spec.full_domain.as_str().into();
+        let port = spec.origin.as_ref().and_then(|origin| origin.needs.ports.first());
+        if let Some((old, new)) = port.zip(needs.ports.first()) {
+            earlier["ports"] = json!({ old: entry["ports"][new] });
+        }
+        (key != name || earlier != *entry).then(|| (key.clone(), earlier))
+    }
+
+    /// From feature level 5 on, a change of a restriction also changes the resource, so only conflicts need a new plan.
+    fn watched(&self) -> BTreeSet<HostName> {
+        let is_watched =
+            |name: &Slug| self.state.feature_level() < feature::FIFTH || self.unmoved.contains_key(name);
+        let entries = self.accepted.iter().filter(|(name, _)| is_watched(name));
+        entries
+            .filter_map(|(_, entry)| BlueprintNeeds::of_entry(entry).host)
+            .chain(self.waiting_for.clone())
+            .collect()
     }
 
     /// Plans the accepted resources, and refuses those that do not fit the cluster.
     fn publish(&mut self, services: &dyn Services) -> Result<Planned> {
         for _ in 0..ATTEMPTS_MAX {
-            let error = match self.attempt(services) {
-                Ok(_) if self.request.source != BlueprintSource::Labels && !self.refused.is_empty() => {
+            let has_mistake = self.refused.values().any(|(objection, _)| *objection == Objection::Mistake);
+            let (objection, error) = match self.attempt(services) {
+                Ok(_) if self.request.source != BlueprintSource::Labels && has_mistake => {
                     return Err("the blueprint was not applied".to_owned());
                 }
                 Ok(planned) => return Ok(planned),
-                Err(error) => error,
+                Err(refused) => refused,
             };
             let name = error.path.split('.').nth(1).and_then(|name| name.parse::<Slug>().ok());
-            let Some((name, _)) = name.and_then(|name| self.accepted.remove_entry(&name)) else {
+            let Some((name, entry)) = name.and_then(|name| self.accepted.remove_entry(&name)) else {
                 return Err(error.to_string());
             };
-            self.refused.insert(name, error.to_string().replacen("resources.", "", 1));
+            self.object_to(&name, &entry, objection, error.to_string().replacen("resources.", "", 1));
         }
         Err("nothing was applied, because too many resources have mistakes".to_owned())
     }
 
-    fn attempt(&self, services: &dyn Services) -> std::result::Result<Planned, ManifestError> {
+    fn attempt(&self, services: &dyn Services) -> std::result::Result<Planned, (Objection, ManifestError)> {
+        let declared = self.plan_declared(services).map_err(|error| match &error.kind {
+            ErrorKind::Refused(refusal) if matches!(&**refusal, Refusal::Batch(problem) if matches!(problem.fault, Fault::Taken(..))) => {
+                (Objection::Conflict, error)
+            }
+            _ => (Objection::Mistake, error),
+        })?;
+        self.plan_served(declared).map_err(|error| (Objection::Conflict, error))
+    }
+
+    fn plan_declared(&self, services: &dyn Services) -> std::result::Result<ManifestPlan, ManifestError> {
         let Request { site, source, .. } = self.request;
         let (mut resources, mut origins) = (self.accepted.clone(), BTreeMap::new());
         for (name, entry) in &mut resources {
@@ -260,17 +311,22 @@ impl<'a> Planner<'a> {
             "version": manifest::VERSION, "manifest": "blueprint", "org": self.site.org_id, "resources": resources,
         });
         let mut manifest = Manifest::read(&document)?;
-        manifest.of_site = Some(OfSite { origins, deleted: self.deleted() });
+        manifest.of_site =
+            Some(OfSite { origins, declared: self.earlier_declarations(), deleted: self.deleted() });
         // Without rights, only members of the organisation can be named.
         let principal = Principal { actor: Actor::Connector(site), rights: Rights::default() };
         let options = PlanOptions { adopt: true, ..PlanOptions::default() };
-        let declared = manifest::plan(self.state, &manifest, &principal, options, services)?;
-        let (mut batch, overruled) = self.restrict(declared.batch.clone())?;
-        let after = match batch.changes().eq(declared.batch.changes()) {
-            true => declared.after,
-            false => {
-                self.state.preview(&batch, principal.actor).map_err(|refusal| blame(&batch, &refusal))?
-            }
+        manifest::plan(self.state, &manifest, &principal, options, services)
+    }
+
+    fn plan_served(&self, declared: ManifestPlan) -> std::result::Result<Planned, ManifestError> {
+        let (mut batch, conflicts) = self.restrict(declared.batch.clone())?;
+        let after = if batch.changes().eq(declared.batch.changes()) {
+            declared.after
+        } else {
+            self.state
+                .preview(&batch, Actor::Connector(self.request.site))
+                .map_err(|refusal| blame(&batch, &refusal))?
         };
         let judgement = judge(self.state, &after);
         if let Some((name, reason)) =
@@ -279,41 +335,7 @@ impl<'a> Planner<'a> {
             return Err(refusal_of(&name, reason));
         }
         judgement.add_conditions(self.state, &mut batch);
-        Ok((batch, overruled))
-    }
-
-    /// Replaces the declared settings in a batch with those that the restrictions of operators allow.
-    fn restrict(&self, mut batch: Batch) -> std::result::Result<Planned, ManifestError> {
-        let (state, mut overruled) = (self.state, Vec::new());
-        for operation in std::mem::take(&mut batch.operations) {
-            let declared = match (&operation.key, &operation.action) {
-                (Key::Resource(id), Action::Keep) => state.resource_spec(*id).cloned(),
-                _ => written(&operation),
-            };
-            let found = declared.and_then(|spec| {
-                let name = spec.nice_id.clone().filter(|name| self.accepted.contains_key(name))?;
-                Some((name, state.restriction(&spec.org_id, &spec.full_domain)?, spec))
-            });
-            let Some((name, restriction, declared)) = found else {
-                batch.operations.push(operation);
-                continue;
-            };
-            let (served, fields) = restriction.apply(state, &declared);
-            if !fields.is_empty() {
-                overruled.push(format!(
-                    "{name}: a restriction of an operator overrules {}: declare the same, or run `pangolinctl access \
-                     restriction lift {}`",
-                    fields.join(", "),
-                    declared.full_domain
-                ));
-            }
-            let mut served = Spec::from(served);
-            served
-                .prepare(&operation.key, state.spec(&operation.key))
-                .map_err(|error| conflict(&name, error))?;
-            batch.put(state, operation.key, &served);
-        }
-        Ok((batch, overruled))
+        Ok((batch, conflicts))
     }
 
     /// Returns the absent resources of a file. Those of labels stay, unless another one needs their host name or port after the
@@ -340,9 +362,9 @@ impl<'a> Planner<'a> {
         let source = self.request.source;
         let absent = self.absent.iter().copied().filter(|name| match source {
             BlueprintSource::Labels => true,
-            BlueprintSource::File => {
-                self.own(name).is_some_and(|(id, spec, _)| must_stay(self.state, id, spec))
-            }
+            BlueprintSource::File => self.own(name).is_some_and(|(id, spec, _)| {
+                must_stay(self.state, id, spec) || is_disabled_by_operator(self.state, spec)
+            }),
             BlueprintSource::Provisioning => false,
         });
         let mut missing = BTreeSet::new();

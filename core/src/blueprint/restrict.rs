@@ -1,200 +1,103 @@
-//! Applies the restrictions of operators to what a site declares, and describes them.
+//! Stores a site's declarations of restricted names, and replaces their settings with those to serve.
 
-use super::permission::is_disabled_by_site;
+use std::collections::BTreeMap;
+
+use super::plan::{Planner, refusal_of};
 use crate::{
-    access::print_rule,
-    manifest::number_rules,
+    ClusterState, Refusal, Slug, feature,
+    manifest::{ErrorKind, ManifestError},
     model::{
-        AccessSpec, OfKind as _, PortName, PortSpec, ResourceSpec, Restriction, Spec, rule_action,
-        rule_conditions, rule_text, traffic::PortKind,
+        AccessSpec, Action, Batch, InvalidSetting, Key, Operation, ResourceSpec, RestrictionSpec,
+        Settings as _, Spec,
     },
-    revert::narrow::narrow,
-    state::ClusterState,
 };
 
-/// Returns the settings after a request of an operator, for which `change` returns the wanted ones. A request that disables a
-/// resource counts even if its site has already disabled it.
-///
-/// # Errors
-/// Those of `change`.
-pub fn edit_as_operator<E>(before: &Spec, change: impl Fn(&Spec) -> Result<Spec, E>) -> Result<Spec, E> {
-    let after = change(before)?;
-    let Some((old, new)) = ResourceSpec::of(before).zip(ResourceSpec::of(&after)) else { return Ok(after) };
-    if new.enabled || !is_disabled_by_site(new) {
-        return Ok(after);
-    }
-    let if_enabled = change(&ResourceSpec { enabled: true, ..old.clone() }.into())?;
-    let mut new = new.clone();
-    if let Some(origin) = &mut new.origin {
-        origin.disabled_by_site = ResourceSpec::of(&if_enabled).is_some_and(|spec| spec.enabled);
-    }
-    Ok(new.into())
+/// Returns the error for a resource that can't be published together with the restrictions of its name.
+fn contradiction(name: &Slug, reason: impl std::fmt::Display) -> ManifestError {
+    refusal_of(
+        name,
+        format!("with the restrictions of an operator, {reason}: see `pangolinctl access restriction list`"),
+    )
 }
 
-/// Returns a stored rule without its number, in the same spelling for the same rule.
-fn printed(rule: &str) -> String {
-    print_rule(rule).map(|(_, text)| text).unwrap_or_default()
+/// Returns the error for a batch that is only refused because of restrictions.
+pub(super) fn blame(batch: &Batch, refusal: &Refusal) -> ManifestError {
+    let is_meant =
+        |operation: &&Operation| matches!(refusal, Refusal::Batch(problem) if problem.key == operation.key);
+    match batch.operations.iter().find(is_meant).and_then(Operation::resource).and_then(|spec| spec.nice_id) {
+        Some(name) => contradiction(&name, refusal),
+        None => ManifestError { path: String::new(), reason: refusal.to_string(), kind: ErrorKind::Invalid },
+    }
 }
 
-impl Restriction {
-    /// Returns the settings to serve for those that a site has declared, and the declared fields that have no full effect.
-    pub(crate) fn apply(
-        &self,
-        state: &ClusterState,
-        declared: &ResourceSpec,
-    ) -> (ResourceSpec, Vec<&'static str>) {
-        let mut served = declared.clone();
-        served.enabled &= !self.is_disabled;
-        served.origin.iter_mut().for_each(|origin| origin.disabled_by_site &= !self.is_disabled);
-        served.ports.retain(|name, _| !self.closed_ports.contains(name));
-        let limit = self.limit().unwrap_or_else(|| declared.unrestricted());
-        for (name, port) in &limit.ports {
-            let proxy_protocol = served.ports.get(name).map(|declared| declared.proxy_protocol);
-            // Without the port tls, the edge would serve the name to the networks that the port excludes.
-            let protects =
-                *name == PortName(PortKind::Tls) && !(port.allow.is_empty() && port.deny.is_empty());
-            if let Some(proxy_protocol) = proxy_protocol.or(protects.then_some(None)) {
-                served.ports.insert(*name, PortSpec { proxy_protocol, ..port.clone() });
+/// Adds a declared resource to a batch. Returns its conflict with the restrictions, if it has one.
+fn put(
+    state: &ClusterState,
+    batch: &mut Batch,
+    key: Key,
+    mut spec: ResourceSpec,
+) -> Result<Option<String>, InvalidSetting> {
+    let (old, own) = (state.get::<ResourceSpec>(&key), spec.restriction_key());
+    let mut conflict = None;
+    if state.feature_level() < feature::FIFTH {
+        if let Some(restriction) = state.earlier_restriction(&spec.org_id, &spec.full_domain) {
+            spec = restriction.apply(state, &spec);
+            spec.prepare(&key, old)?;
+        }
+    } else {
+        spec = old.into_iter().fold(spec, ResourceSpec::with_operator_fields);
+        let mut restriction = state.get::<RestrictionSpec>(&own).cloned();
+        if let Some(restriction) = &mut restriction {
+            restriction.declare(state, &spec);
+            // Rules keep their numbers and IDs.
+            if let Some(old) = old {
+                (spec.access, spec.rule_ids) = (old.access.clone(), old.rule_ids.clone());
+            }
+            spec = restriction.serve_checked(state, &spec)?;
+            conflict = restriction.conflict(state, &spec);
+        }
+        // An operator can disable a disabled resource without changing it.
+        if restriction.is_some() || old.is_some_and(|old| !old.enabled) {
+            batch.set(state, own, restriction.and_then(RestrictionSpec::into_stored).as_ref());
+        }
+    }
+    batch.put(state, key, &spec.into());
+    Ok(conflict)
+}
+
+impl Planner<'_> {
+    /// Returns the restricted resources of the site with the methods that it has declared last.
+    pub(super) fn earlier_declarations(&self) -> BTreeMap<Key, Spec> {
+        let declared = self.existing.values().filter_map(|(id, spec)| {
+            self.state.origin_of(spec).filter(|origin| origin.site == self.request.site.0)?;
+            let declared = &self.state.get::<RestrictionSpec>(&spec.restriction_key())?.declared;
+            let access = AccessSpec::with_grants(
+                declared.fallback.clone().into_iter().chain(declared.grants.clone()).collect(),
+            );
+            Some((Key::Resource(*id), ResourceSpec { access, ..(*spec).clone() }.into()))
+        });
+        declared.collect()
+    }
+
+    /// Returns the batch with the settings to serve, and the conflicts with restrictions.
+    pub(super) fn restrict(&self, mut batch: Batch) -> Result<(Batch, Vec<String>), ManifestError> {
+        let mut conflicts = Vec::new();
+        for operation in std::mem::take(&mut batch.operations) {
+            let declared = match operation.action {
+                Action::Keep => self.state.get::<ResourceSpec>(&operation.key).cloned(),
+                _ => operation.resource(),
+            };
+            let name = declared.as_ref().and_then(|spec| spec.nice_id.clone());
+            match name.filter(|name| self.accepted.contains_key(name)).zip(declared) {
+                Some((name, spec)) => {
+                    conflicts.extend(
+                        put(self.state, &mut batch, operation.key, spec)
+                            .map_err(|error| contradiction(&name, error))?,
+                    );
+                }
+                None => batch.operations.push(operation),
             }
         }
-        if !limit.middlewares.is_empty() {
-            served.middlewares.clone_from(&limit.middlewares);
-        }
-        // The site's own maintenance is the stricter one while it is switched on.
-        if limit.maintenance.is_set() && !served.maintenance.enabled {
-            served.maintenance.clone_from(&limit.maintenance);
-        }
-        // A site can declare only methods and rules.
-        served.access =
-            AccessSpec { rules: self.rules(&declared.access, &limit.access), ..limit.access.clone() };
-        served.access.copy_methods(&self.methods(state, declared, &limit));
-
-        let rules: Vec<String> = served.access.rules.iter().map(|rule| printed(rule)).collect();
-        let fields = [
-            ("enabled", served.enabled == declared.enabled),
-            ("auth", served.access.has_methods_of(&declared.access)),
-            ("rules", declared.access.rules.iter().all(|rule| rules.contains(&printed(rule)))),
-            ("proxy-port", declared.ports.keys().all(|name| served.ports.contains_key(name))),
-        ];
-        (
-            served,
-            fields.into_iter().filter_map(|(field, has_effect)| (!has_effect).then_some(field)).collect(),
-        )
-    }
-
-    /// Returns the operator's own methods, and those of the site as far as the operator has left them.
-    fn methods(&self, state: &ClusterState, declared: &ResourceSpec, limit: &ResourceSpec) -> AccessSpec {
-        let (wanted, allowed) = (&declared.access, &limit.access);
-        if allowed.public {
-            return wanted.clone();
-        }
-        let narrowed = narrow(&declared.clone().into(), &limit.clone().into(), state);
-        let narrowed = ResourceSpec::of(&narrowed).map(|spec| spec.access.clone()).unwrap_or_default();
-        // Methods from before a hand-over stay only while the site declares none.
-        let is_own = |field: &str| {
-            self.own_methods.contains(field) || (wanted.public && self.handed_methods.contains(field))
-        };
-        let mut access = allowed.clone();
-        // The site can replace and remove its own secrets.
-        if !is_own("pin") {
-            access.pin = access.pin.and(wanted.pin.clone());
-        }
-        if !is_own("password") {
-            access.password = access.password.and(wanted.password.clone());
-        }
-        let basic = access.basic.into_iter().filter_map(|(user, hash)| {
-            let hash = if is_own(&format!("basic.{user}")) { hash } else { wanted.basic.get(&user)?.clone() };
-            Some((user, hash))
-        });
-        access.basic = basic.collect();
-        if !is_own("signIn") {
-            access.sign_in = narrowed.sign_in;
-        }
-        if !is_own("guests") {
-            access.guests = narrowed.guests;
-        }
-        if let Some(users) = &mut access.sign_in {
-            users.users.retain(|id| state.users().contains_key(id));
-            users.roles.retain(|id| state.roles().contains_key(id));
-        }
-        access
-    }
-
-    /// Returns the rules of the limit up to the operator's last one, and then those of the site.
-    fn rules(&self, declared: &AccessSpec, limit: &AccessSpec) -> Vec<String> {
-        let has_action = |rule: &str, action: &str| printed(rule).starts_with(action);
-        let last = limit.rules.iter().rposition(|rule| self.is_own_rule(rule));
-        let mut first: Vec<&String> = limit.rules.iter().take(last.map_or(0, |last| last + 1)).collect();
-        let wanted: Vec<String> = declared.rules.iter().map(|rule| printed(rule)).collect();
-        let earlier: Vec<String> =
-            first.iter().filter(|rule| !self.is_own_rule(rule)).map(|rule| printed(rule)).collect();
-        if !wanted.starts_with(&earlier) {
-            // The site has changed its rules among them. The earlier ones stay only to limit what the operator's rules allow.
-            let gives_access = first.iter().any(|rule| self.is_own_rule(rule) && !has_action(rule, "deny"));
-            first.retain(|rule| self.is_own_rule(rule) || (gives_access && !has_action(rule, "allow")));
-        }
-        // A rule of one side does not skip the sign-in that the other side requires. As `pass`, it still skips later rules.
-        let as_pass = |rule: &str| format!("pass {}", rule_conditions(rule));
-        let skips_sign_in =
-            |rule: &str| has_action(rule, "allow") && !declared.public && !wanted.contains(&printed(rule));
-        let mut rules: Vec<String> = first
-            .iter()
-            .map(|rule| if skips_sign_in(rule) { as_pass(rule) } else { rule_text(rule).to_owned() })
-            .collect();
-        let is_among =
-            |rules: &[&String], rule: &str| rules.iter().any(|known| printed(known) == printed(rule));
-        let known: Vec<&String> = limit.rules.iter().collect();
-        let stored: Vec<String> = limit.rules.iter().map(|rule| printed(rule)).collect();
-        let mut served: Vec<String> = first.iter().map(|rule| printed(rule)).collect();
-        for rule in declared.rules.iter().filter(|rule| !is_among(&first, rule)) {
-            // An `allow` that the operator has seen counts only behind the rules that have limited it.
-            let text = printed(rule);
-            let mut limiting = stored.iter().take_while(|known| **known != text);
-            let is_limited = limiting.all(|known| known.starts_with("allow") || served.contains(known));
-            served.push(text);
-            rules.push(match rule_action(rule) {
-                "allow" if is_limited && is_among(&known, rule) => rule_text(rule).to_owned(),
-                "pass" if is_among(&known, rule) => rule_text(rule).to_owned(),
-                "allow" | "pass" if self.has_removed_rule => continue,
-                "allow" if !limit.public || limit.device => as_pass(rule),
-                _ => rule_text(rule).to_owned(),
-            });
-        }
-        number_rules(&rules.iter().map(String::as_str).collect::<Vec<_>>(), &limit.rules)
-    }
-
-    /// Describes each restriction in a few words, without secrets.
-    #[must_use]
-    pub fn describe(&self) -> Vec<String> {
-        let mut texts = Vec::from_iter(self.is_disabled.then(|| "disabled".to_owned()));
-        if let Some(ResourceSpec { access, ports, middlewares, maintenance, .. }) = self.limit() {
-            let own = self.own_methods.union(&self.handed_methods).map(|field| match field.as_str() {
-                "pin" => "PIN".to_owned(),
-                "signIn" => "sign-in".to_owned(),
-                other => other.replacen("basic.", "Basic user ", 1),
-            });
-            let grace = access.isolated_grace_seconds != AccessSpec::default().isolated_grace_seconds;
-            let flags = [
-                (access.sign_in.as_ref().is_some_and(|users| users.second_factor), "second factor"),
-                (access.device, "known device"),
-                (access.requests_per_minute.or(access.cluster_requests_per_minute).is_some(), "rate limit"),
-                (grace, "time for isolated nodes"),
-                (!middlewares.is_empty(), "middlewares"),
-                (maintenance.is_set(), "maintenance"),
-            ];
-            texts.extend((!access.public).then(|| "protected".to_owned()).into_iter().chain(own));
-            texts.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
-            let rules = access.rules.iter().filter(|rule| self.is_own_rule(rule));
-            texts.extend(rules.map(|rule| format!("rule {}", printed(rule))));
-            texts.extend(ports.keys().map(|name| format!("limits of port {name}")));
-        }
-        texts.extend(self.has_removed_rule.then(|| "no new rules that give access".to_owned()));
-        texts.extend(self.closed_ports.iter().map(|name| format!("port {name} closed")));
-        texts
-    }
-
-    /// Returns whether it closes or limits a port.
-    pub(super) fn has_port(&self, name: PortName) -> bool {
-        self.closed_ports.contains(&name) || self.limit().is_some_and(|limit| limit.ports.contains_key(&name))
+        Ok((batch, conflicts))
     }
 }

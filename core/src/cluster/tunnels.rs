@@ -176,7 +176,7 @@ pub enum TunnelsChange {
         /// SHA-256 of the connector's new secret.
         connector_secret: Digest,
     },
-    /// An operator has lifted the restrictions of a name, so sites can publish it as they declare it.
+    /// An operator has lifted the restrictions of a name, at feature level 4. Later levels use a batch.
     RestrictionLifted {
         /// The organisation.
         org: Slug,

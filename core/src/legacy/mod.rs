@@ -9,6 +9,7 @@ pub mod commands;
 mod imports;
 pub(crate) mod labels;
 pub mod object;
+pub(crate) mod restriction;
 pub(crate) mod rules;
 pub mod tables;
 mod translate;

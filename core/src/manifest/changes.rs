@@ -74,7 +74,7 @@ pub(super) fn changes(before: &ClusterState, after: &ClusterState) -> Vec<Planne
         };
         PlannedChange { kind, name, existed, exists, edits: edits.into_iter().map(with_history).collect() }
     };
-    before.spec_changes(after).map(describe).collect()
+    before.spec_changes(after).filter(|change| change.key.kind() != Kind::Restriction).map(describe).collect()
 }
 
 /// Returns the setting that an edit names. Those of record sets begin with their type.

@@ -15,7 +15,7 @@ pub(super) const BY_POSITION: [&str; 5] = ["orgId", "niceId", "manifest", "baseD
 pub(super) fn derived_from(kind: Kind, setting: &str) -> Option<&'static str> {
     Some(match (kind, setting) {
         _ if BY_POSITION.contains(&setting) => "",
-        (Kind::Resource, "origin") | (Kind::Site, "blueprintWarnings") => "",
+        (Kind::Resource, "origin") | (Kind::Site, "blueprintWarnings" | "blueprintRefusals") => "",
         (Kind::Resource, "ruleIds") => "",
         (Kind::Resource, "fullDomain" | "domainId") => "host",
         (Kind::Target, "method" | "ip" | "port") => "url",

@@ -27,7 +27,7 @@ pub use resolve::{SecretKind, Services};
 pub(crate) use short::number_rules;
 
 use crate::{
-    model::{Key, Origin},
+    model::{Key, Origin, Spec},
     name::Slug,
     outcome::Refusal,
 };
@@ -39,6 +39,8 @@ pub const VERSION: u64 = 1;
 pub(crate) struct OfSite {
     /// The origin of each resource.
     pub(crate) origins: BTreeMap<Slug, Origin>,
+    /// The earlier declarations of restricted resources. They have the hashes of the site's secrets.
+    pub(crate) declared: BTreeMap<Key, Spec>,
     /// The resources to delete.
     pub(crate) deleted: Vec<Key>,
 }

@@ -70,7 +70,7 @@ pub fn omissions(
     for key in state.accesses().keys.values().filter(|key| is_exported(&Key::Resource(key.resource))) {
         own.count(if key.kind.is_token() { "access token" } else { "share link" }, 1);
     }
-    own.count("restriction", state.restrictions_of(org).len());
+    own.count("restriction", state.restricted_names(org).count());
     own.count(
         "provisioning key",
         state.tunnels().provisioning_keys.values().filter(|key| key.org == *org).count(),

@@ -87,7 +87,7 @@ pub fn plan(
         paths: BTreeMap::new(),
         joining: BTreeSet::new(),
     };
-    let planned = planner.objects();
+    let planned = planner.add_objects();
     // A site gets one warning for each resource.
     planner.resolver.check_missing(manifest.of_site.is_none()).and(planned)?;
     match &manifest.of_site {
@@ -151,7 +151,7 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     /// Adds all objects of the document to the batch.
-    fn objects(&mut self) -> Result<()> {
+    fn add_objects(&mut self) -> Result<()> {
         let (state, manifest) = (self.state, self.manifest);
         let org = &manifest.org;
         if !state.orgs().contains_key(org) {
@@ -192,9 +192,18 @@ impl Planner<'_> {
             let needs = |kind, reason: String| Err(ManifestError { kind, ..invalid(&entry.path, reason) });
             match owner {
                 None if !self.options.adopt => {
-                    let reason = format!(
-                        "this {what} exists, and belongs to no manifest: to manage it here, add --adopt"
-                    );
+                    let origin =
+                        before.and_then(ResourceSpec::of).and_then(|spec| self.state.origin_of(spec));
+                    let reason = match origin
+                        .and_then(|origin| self.state.name_of(&Key::Site(SiteId(origin.site))))
+                    {
+                        Some(site) => format!(
+                            "site {site} manages this {what}: remove it here, or add --adopt to take it from the site"
+                        ),
+                        None => format!(
+                            "this {what} exists, and belongs to no manifest: to manage it here, add --adopt"
+                        ),
+                    };
                     return needs(ErrorKind::NeedsAdopt, reason);
                 }
                 Some(other) if !self.options.take_over => {
@@ -210,7 +219,8 @@ impl Planner<'_> {
         for (name, value) in entry.settings {
             derived[name] = value;
         }
-        let spec = self.resolver.spec(key.kind(), derived, before, &entry.path)?;
+        let declared = self.manifest.of_site.as_ref().and_then(|site| site.declared.get(&key));
+        let spec = self.resolver.spec(key.kind(), derived, declared.or(before), &entry.path)?;
         self.put(key, spec, &entry.path)
     }
 
@@ -295,6 +305,7 @@ impl Planner<'_> {
             "importedSecret": crate::model::STORED,
             "connectorId": known.unwrap_or_else(|| self.resolver.services.connector_id()),
             "blueprintWarnings": before.map(|site| site.blueprint_warnings.clone()).unwrap_or_default(),
+            "blueprintRefusals": before.map(|site| site.blueprint_refusals.clone()).unwrap_or_default(),
         });
         self.resolver.ids.insert((Kind::Site, name.to_string()), id.0);
         self.put_member(Key::Site(id), entry.clone(), derived)

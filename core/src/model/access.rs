@@ -10,11 +10,11 @@ use super::{
     invalid::{Checked, at_most, in_field, in_range},
 };
 use crate::{
-    access::{ISOLATED_GRACE, print_rule, rule_to_store, split_rule},
+    access::{ISOLATED_GRACE, ParsedRule, Rule, RuleError, print_rule, rule_to_store, split_rule},
     id::{RoleId, UserId},
     state::{
         ACCESS_RULE_MAX, ACCESS_RULES_MAX, BASIC_USER_MAX, BASIC_USERS_MAX, GUESTS_MAX, ORIGINS_MAX,
-        SIGN_IN_LIST_MAX, is_guest, is_origin,
+        RULE_LIMITS_MAX, SIGN_IN_LIST_MAX, is_guest, is_origin,
     },
     why::decision::cut,
 };
@@ -47,6 +47,10 @@ pub struct AccessSpec {
     /// Rules with their numbers, for example `10 deny country not DE and path /admin/*`.
     #[schemars(length(max = ACCESS_RULES_MAX), extend("x-restore" = "stricter"))]
     pub rules: Vec<String>,
+    /// Further lists of rules, without numbers. Each is checked on its own, and can only make the result of `rules` stricter.
+    /// For the resource of a site, they follow from its restrictions.
+    #[schemars(extend("x-level" = 5, "x-restore" = "stricter"))]
+    pub rule_limits: Vec<Vec<String>>,
     /// Origins of other sites whose scripts can use the resource, for example `https://app.example`.
     #[schemars(length(max = ORIGINS_MAX), extend("x-restore" = "stricter"))]
     pub origins: Vec<String>,
@@ -91,6 +95,7 @@ impl Default for AccessSpec {
             guests: BTreeSet::new(),
             device: false,
             rules: Vec::new(),
+            rule_limits: Vec::new(),
             origins: Vec::new(),
             isolated_grace_seconds: Some(ISOLATED_GRACE.as_secs()),
             requests_per_minute: None,
@@ -112,6 +117,7 @@ impl AccessSpec {
         }
         self.prepare_people(before)?;
         self.prepare_rules(before.map_or(&[], |before| &before.rules))?;
+        self.check_rule_limits(before)?;
         at_most("origins", "origins of the resource", self.origins.len(), ORIGINS_MAX)?;
         if let Some(origin) = self.origins.iter().find(|origin| !is_origin(origin)) {
             let reason =
@@ -122,6 +128,50 @@ impl AccessSpec {
         in_range("requestsPerMinute", "number of requests per minute", rate, 1..=u32::MAX)?;
         let rate = self.cluster_requests_per_minute.unwrap_or(1);
         in_range("clusterRequestsPerMinute", "number of requests per minute", rate, 1..=u32::MAX)
+    }
+
+    /// Returns whether any rules apply.
+    #[must_use]
+    pub fn has_rules(&self) -> bool {
+        !self.rules.is_empty() || !self.rule_limits.is_empty()
+    }
+
+    /// Returns the [`rule_limits`](Self::rule_limits) for a policy.
+    ///
+    /// # Errors
+    /// A rule is invalid.
+    pub fn parse_rule_limits(lists: &[Vec<String>]) -> Result<Vec<Vec<Rule>>, RuleError> {
+        // With the last rule, a list has a result for every request.
+        let parse = |list: &Vec<String>| {
+            let texts = list.iter().map(String::as_str).chain(["allow"]).zip(1..);
+            texts.map(|(text, number)| Ok(ParsedRule::stored(&format!("{number} {text}"))?.rule)).collect()
+        };
+        lists.iter().map(parse).collect()
+    }
+
+    fn check_rule_limits(&mut self, before: Option<&Self>) -> Checked {
+        const FIELD: &str = "ruleLimits";
+        self.rule_limits.retain(|list| !list.is_empty());
+        at_most(
+            FIELD,
+            "rules in the rule limits",
+            self.rule_limits.iter().flatten().count(),
+            RULE_LIMITS_MAX,
+        )?;
+        let known = before.map(|old| [super::without_numbers(&old.rules), old.rule_limits.concat()].concat());
+        let known: BTreeSet<String> = known.into_iter().flatten().collect();
+        for (rule, number) in
+            self.rule_limits.iter().flatten().zip(1..).filter(|(rule, _)| !known.contains(*rule))
+        {
+            if rule.len() > ACCESS_RULE_MAX || rule.contains(char::is_control) {
+                let reason = format!(
+                    "invalid rule {number}: use at most {ACCESS_RULE_MAX} bytes, and no control characters"
+                );
+                return Err(InvalidSetting::new(FIELD, reason));
+            }
+            format!("{number} {rule}").parse::<Rule>().map_err(in_field(FIELD))?;
+        }
+        Ok(())
     }
 
     fn prepare_people(&mut self, before: Option<&Self>) -> Checked {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{Key, Spec};
+use super::{Key, Kind, ResourceSpec, Spec};
 use crate::{
     codec::{self, CodecError},
     command::Body,
@@ -65,6 +65,16 @@ pub enum Action {
     Keep,
 }
 
+impl Operation {
+    /// Returns the settings that it writes, if they are those of a resource.
+    pub(crate) fn resource(&self) -> Option<ResourceSpec> {
+        match (&self.key, &self.action) {
+            (Key::Resource(_), Action::Put { settings, .. }) => serde_json::from_str(settings).ok(),
+            _ => None,
+        }
+    }
+}
+
 impl Batch {
     /// Returns a temporary ID for a new object. Other objects of the batch can refer to it. `apply` replaces it with the next
     /// free ID.
@@ -94,6 +104,15 @@ impl Batch {
         self.push(base, key, Action::Delete);
     }
 
+    /// Creates, replaces or deletes an object. `None`: it must not exist afterwards.
+    pub fn set(&mut self, base: &ClusterState, key: Key, spec: Option<&Spec>) {
+        match spec {
+            Some(spec) => self.put(base, key, spec),
+            None if base.spec(&key).is_some() => self.delete(base, key),
+            None => self.keep(base, key),
+        }
+    }
+
     /// Adds the condition that an object is still as in `base`.
     pub fn keep(&mut self, base: &ClusterState, key: Key) {
         self.push(base, key, Action::Keep);
@@ -107,6 +126,11 @@ impl Batch {
     /// Returns the operations that change something.
     pub fn changes(&self) -> impl Iterator<Item = &Operation> {
         self.operations.iter().filter(|operation| operation.action != Action::Keep)
+    }
+
+    /// Returns the changes without those of restrictions, which only accompany the changes of resources.
+    pub(crate) fn main_changes(&self) -> impl Iterator<Item = &Operation> {
+        self.changes().filter(|operation| operation.key.kind() != Kind::Restriction)
     }
 
     /// Returns the feature level that the cluster must have.

@@ -124,6 +124,31 @@ pub struct Origin {
     pub unpublished: Option<Moment>,
 }
 
+impl Origin {
+    /// Returns the origin of a resource that an operator hands to a site. Released clients know no other sources, so it has the
+    /// one that all others can replace.
+    pub(crate) fn undeclared(site: u64) -> Self {
+        let (source, needs) = (BlueprintSource::Provisioning, BlueprintNeeds::default());
+        Self { site, source, needs, disabled_by_site: false, unpublished: None }
+    }
+
+    /// Returns whether the resource was handed over, and the site has not declared it since.
+    #[must_use]
+    pub fn is_undeclared(&self) -> bool {
+        self.needs.host.is_none()
+    }
+}
+
+/// What the cluster has refused from one source of a site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct BlueprintRefusals {
+    /// How many of the source's first warnings are refusals. The others are about parts without an effect.
+    pub count: usize,
+    /// The names that the site publishes as soon as nobody else has them.
+    pub waiting_for: BTreeSet<HostName>,
+}
+
 /// The settings of a resource that need a permission.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]

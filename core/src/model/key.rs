@@ -89,6 +89,8 @@ keys! {
     Valkey = "Valkey connection",
     /// A destination for alerts.
     AlertChannel(Slug) = "alert channel",
+    /// The changes of operators to a name that the sites of an organisation publish.
+    Restriction(Slug, HostName) = "restriction",
 }
 
 impl Kind {
@@ -135,7 +137,7 @@ impl Key {
     pub fn object(&self) -> Object {
         match self.clone() {
             Self::Node(id) => Object::Node(id),
-            Self::Org(id) => Object::Org(id),
+            Self::Org(id) | Self::Restriction(id, _) => Object::Org(id),
             Self::Role(id) => Object::Role(id),
             Self::User(id) => Object::User(id),
             Self::ApiKey(id) => Object::ApiKey(id),
@@ -187,6 +189,7 @@ impl fmt::Display for Key {
                 write!(f, "{kind} {name}")
             }
             (Self::ApiKey(id), _) => write!(f, "{kind} {id}"),
+            (Self::Restriction(_, host), _) => write!(f, "restrictions of {host}"),
             (Self::Zone(name), _) => write!(f, "{kind} {name}"),
             (Self::RecordSet(name, record), _) => write!(f, "{kind} {name} {record}"),
             _ => f.write_str(kind),

@@ -122,7 +122,7 @@ impl Problem {
                  that, with `pangolinctl org limits {org} --port-range`"
             ),
             Fault::Quota(org, limit) => {
-                format!("limit reached: there are already {limit} {} of org {org}", self.counted())
+                format!("limit reached: there can be at most {limit} {} of org {org}", self.counted())
             }
             Fault::LastTarget(port) => format!(
                 "{this} is the last own target of the open port {port}, which would then use the targets of other \

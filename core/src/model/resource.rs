@@ -192,6 +192,28 @@ impl ResourceSpec {
         }
     }
 
+    /// Enables or disables the resource for a request that names this setting. Disabling also counts as the operator's
+    /// decision if the site has disabled the resource already.
+    pub fn set_enabled(&mut self, enabled: bool) {
+        self.enabled = enabled;
+        self.origin.iter_mut().for_each(|origin| origin.disabled_by_site &= enabled);
+    }
+
+    pub(crate) fn is_disabled_by_site(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.disabled_by_site)
+    }
+
+    /// Returns the key of the restrictions of its name.
+    pub(crate) fn restriction_key(&self) -> Key {
+        Key::Restriction(self.org_id.clone(), self.full_domain.clone())
+    }
+
+    /// Returns a public resource with the same host name, and no other settings.
+    pub(crate) fn unrestricted(&self) -> Self {
+        let new = Self::new(self.org_id.clone(), DomainId(0), self.full_domain.clone());
+        Self { access: AccessSpec::public(), ..new }
+    }
+
     fn check_middlewares(&self) -> Checked {
         const FIELD: &str = "middlewares";
         at_most(FIELD, "middlewares", self.middlewares.len(), MIDDLEWARES_MAX)?;

@@ -1,7 +1,7 @@
 //! What a restore does with each field, and which values of a field give more access.
 //!
 //! Each field has `x-restore`. A field that affects access also has `x-stricter` if its values have a simple [`Order`].
-//! Otherwise `revert/narrow.rs` has a function for it.
+//! Otherwise `narrow/mod.rs` has a function for it.
 
 use serde::Deserialize;
 use serde_json::Value;

@@ -1,205 +1,200 @@
-//! What operators have restricted for a host name that a site publishes.
-//!
-//! Architecture invariant: `apply` calls [`Restriction::record`], so its results must not change within a feature level.
+//! What a site and the operators have each stated about one host name. [`crate::restriction`] derives what is served.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use imbl::OrdMap;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AccessSpec, PortName, PortSpec, ResourceSpec, Spec, UsersSpec};
-use crate::{id::DomainId, name::HostName};
+use super::{
+    Grant, Grants, Key, MaintenanceSpec, PortName, PortSpec, ProxyVersion, ResourceSpec, Settings,
+    invalid::Checked,
+};
+use crate::access::{ISOLATED_GRACE, split_rule};
 
-/// The restrictions of one host name. They are stored apart from the resource, which its site can replace and delete.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restriction {
-    /// Whether an operator has disabled the name.
-    pub(crate) is_disabled: bool,
-    /// The [limit](Self::limit), as JSON without defaults. Empty if it restricts nothing.
-    settings: String,
-    /// The methods of the limit that an operator has set, by their fields. The site has set the others.
-    pub(crate) own_methods: BTreeSet<String>,
-    /// The methods that the resource had when an operator handed it to its site.
-    pub(crate) handed_methods: BTreeSet<String>,
-    /// The conditions of the rules that an operator has set. Their numbers and actions can differ when they are served.
-    own_rules: BTreeSet<String>,
-    /// Whether an operator has removed a rule with which the site gave access.
-    pub(crate) has_removed_rule: bool,
-    /// The ports that an operator has closed.
-    pub(crate) closed_ports: BTreeSet<PortName>,
+/// The changes of operators to a name that a site publishes, and the site's own declaration. Without such changes, this object
+/// does not exist, and the resource is the declaration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(extend("x-level" = 5))]
+pub struct RestrictionSpec {
+    /// The site's last accepted statement. It ends with the resource.
+    #[schemars(extend("x-restore" = "current"))]
+    pub declared: Declaration,
+    /// What operators have added.
+    #[schemars(extend("x-restore" = "current"))]
+    pub added: Additions,
+    /// What operators have closed, or a hand-over has kept. It admits nobody.
+    #[schemars(extend("x-restore" = "current"))]
+    pub limits: SiteLimits,
 }
 
-/// The restrictions of an organisation, by host name.
-pub type Restrictions = OrdMap<HostName, Restriction>;
-
-/// Returns a stored rule without its number.
-pub(crate) fn rule_text(rule: &str) -> &str {
-    rule.split_once(' ').map_or(rule, |(_, text)| text)
+/// The declared settings that operators can overrule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Declaration {
+    /// Whether these are the settings from before a hand-over or an upgrade, because the site has sent none since.
+    pub provisional: bool,
+    /// Whether the site admits everyone.
+    pub public: bool,
+    /// The site's methods and people.
+    pub grants: Grants,
+    /// Whether the site has named users or roles, even if they were deleted since.
+    pub names_people: bool,
+    /// The site's earlier methods that stay in service, because the limits refuse their successors.
+    pub fallback: Grants,
+    /// The site's rules, without numbers.
+    pub rules: Vec<String>,
+    /// The site's ports, with their PROXY protocol.
+    pub ports: BTreeMap<PortName, Option<ProxyVersion>>,
+    /// The site's maintenance page.
+    pub maintenance: MaintenanceSpec,
 }
 
-/// Returns a stored rule without its number and its action.
-pub(crate) fn rule_conditions(rule: &str) -> &str {
-    rule_text(rule).split_once(' ').map_or("", |(_, conditions)| conditions)
+/// The access that operators give.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Additions {
+    /// Whether everyone has access, until the site changes its methods.
+    pub public: bool,
+    /// Methods and people.
+    pub grants: Grants,
+    /// Rules, in their order.
+    pub rules: Vec<AddedRules>,
+    /// Origins of other sites whose scripts can use the resource.
+    pub origins: Vec<String>,
 }
 
-/// Returns the first word after the number of a rule.
-pub(crate) fn rule_action(rule: &str) -> &str {
-    rule.split_whitespace().nth(1).unwrap_or_default()
+/// Consecutive rules of operators.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct AddedRules {
+    /// The rules, without numbers.
+    pub rules: Vec<String>,
+    /// The site's rules that the operator has left before them. Only these are exceptions to them.
+    pub after: Vec<String>,
+    /// Whether the resource was public. Then `allow` was not meant to skip a sign-in that the site adds later.
+    pub was_public: bool,
 }
 
-/// Returns each method of a resource with its field, and with a text that changes when the method does.
-fn methods(access: &AccessSpec) -> BTreeSet<(String, String)> {
-    let secrets = [("pin", &access.pin), ("password", &access.password)];
-    let secrets = secrets.into_iter().filter_map(|(name, hash)| Some((name.to_owned(), hash.clone()?.0)));
-    let basic = access.basic.iter().map(|(user, hash)| (format!("basic.{user}"), hash.0.clone()));
-    let users = access.sign_in.as_ref().map(|UsersSpec { members, users, roles, second_factor: _ }| {
-        ("signIn".to_owned(), format!("{members} {users:?} {roles:?}"))
-    });
-    let guests = (!access.guests.is_empty()).then(|| ("guests".to_owned(), format!("{:?}", access.guests)));
-    secrets.chain(basic).chain(users).chain(guests).collect()
+/// What a site can't change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct SiteLimits {
+    /// Whether the name is disabled.
+    pub disabled: bool,
+    /// The ports that the name had when it was disabled. No other name can use them.
+    pub disabled_ports: BTreeSet<PortName>,
+    /// The only methods and people that the site can use. Null: all.
+    pub grants: Option<BTreeSet<Grant>>,
+    /// Whether users need a second factor.
+    pub second_factor: bool,
+    /// Whether visitors need a known device.
+    pub device: bool,
+    /// The site's rules when an operator protected the name. Only these can skip the protection.
+    pub exemptions: Vec<String>,
+    /// The site's `allow` and `pass` rules that an operator has removed.
+    pub removed_rules: Vec<String>,
+    /// Lists of rules that an operator has narrowed, or a hand-over has kept.
+    pub rule_lists: Vec<Vec<String>>,
+    /// Seconds for which an isolated node accepts credentials.
+    pub isolated_grace_seconds: Option<u64>,
+    /// Maximum number of requests per minute of one client at one node.
+    pub requests_per_minute: Option<u32>,
+    /// The same at all nodes together.
+    pub cluster_requests_per_minute: Option<u32>,
+    /// The networks and limits of ports.
+    pub ports: BTreeMap<PortName, PortSpec>,
+    /// Closed ports.
+    pub closed_ports: BTreeSet<PortName>,
+    /// Middlewares of Traefik.
+    pub middlewares: Vec<String>,
+    /// The operator's maintenance page.
+    pub maintenance: MaintenanceSpec,
 }
 
-impl AccessSpec {
-    /// Returns whether each method of `other` is also one of these, with the same value.
-    pub(crate) fn has_methods_of(&self, other: &Self) -> bool {
-        (self.public || !other.public) && methods(self).is_superset(&methods(other))
-    }
-
-    /// Replaces everything that decides who can sign in.
-    pub(crate) fn copy_methods(&mut self, from: &Self) {
-        let Self { public, pin, password, basic, sign_in, guests, .. } = from.clone();
-        (self.public, self.pin, self.password, self.basic) = (public, pin, password, basic);
-        (self.sign_in, self.guests) = (sign_in, guests);
-    }
-}
-
-impl ResourceSpec {
-    /// Returns a public resource with the same host name, and no other settings.
-    pub(crate) fn unrestricted(&self) -> Self {
-        let new = Self::new(self.org_id.clone(), DomainId(0), self.full_domain.clone());
-        Self { access: AccessSpec::public(), ..new }
-    }
-}
-
-/// Copies a value that an operator has changed.
-fn follow<T: Clone + PartialEq>(limit: &mut T, old: &T, new: &T) {
-    if old != new {
-        limit.clone_from(new);
-    }
-}
-
-impl Restriction {
-    /// Returns the access, the ports, the middlewares and the maintenance that operators have decided.
-    pub(crate) fn limit(&self) -> Option<ResourceSpec> {
-        serde_json::from_str(&self.settings).ok()
-    }
-
-    /// Returns whether an operator has set a rule of the limit.
-    pub(crate) fn is_own_rule(&self, rule: &str) -> bool {
-        self.own_rules.contains(rule_conditions(rule))
-    }
-
-    /// Returns about how many bytes the state needs for it.
-    pub(crate) fn size(&self) -> usize {
-        let texts: usize =
-            self.own_methods.union(&self.handed_methods).chain(&self.own_rules).map(String::len).sum();
-        256 + self.settings.len() + texts + 16 * self.closed_ports.len()
-    }
-
-    /// Records that an operator has changed a site's resource from `old` to `new`.
-    pub(crate) fn record(&mut self, old: &ResourceSpec, new: &ResourceSpec) {
-        // Without `..`, a new setting does not compile until it is either recorded here, or left to the site.
-        let ResourceSpec {
-            enabled,
-            access,
-            ports,
-            middlewares,
-            maintenance,
-            org_id: _,
-            nice_id: _,
-            name: _,
-            domain_id: _,
-            full_domain: _,
-            answers: _,
-            balancing: _,
-            request_headers: _,
-            response_headers: _,
-            redirects: _,
-            request_log: _,
-            compression: _,
-            origin: _,
-            manifest: _,
-            rule_ids: _,
-        } = new;
-        let by_site =
-            |spec: &ResourceSpec| spec.origin.as_ref().is_some_and(|origin| origin.disabled_by_site);
-        if *enabled != old.enabled || by_site(old) != by_site(new) {
-            self.is_disabled = !enabled && (old.enabled || !by_site(new));
+impl Default for SiteLimits {
+    fn default() -> Self {
+        Self {
+            disabled: false,
+            disabled_ports: BTreeSet::new(),
+            grants: None,
+            second_factor: false,
+            device: false,
+            exemptions: Vec::new(),
+            removed_rules: Vec::new(),
+            rule_lists: Vec::new(),
+            isolated_grace_seconds: Some(ISOLATED_GRACE.as_secs()),
+            requests_per_minute: None,
+            cluster_requests_per_minute: None,
+            ports: BTreeMap::new(),
+            closed_ports: BTreeSet::new(),
+            middlewares: Vec::new(),
+            maintenance: MaintenanceSpec::default(),
         }
-        let open = new.unrestricted();
-        let known = self.limit().unwrap_or_else(|| open.clone());
-        let mut limit = ResourceSpec { access: known.access, ports: known.ports, ..open.clone() };
-        (limit.middlewares, limit.maintenance) = (known.middlewares, known.maintenance);
-        follow(&mut limit.middlewares, &old.middlewares, middlewares);
-        follow(&mut limit.maintenance, &old.maintenance, maintenance);
-        if !limit.maintenance.is_set() {
-            limit.maintenance.clone_from(&open.maintenance);
+    }
+}
+
+/// Returns stored rules without their numbers.
+pub(crate) fn without_numbers(rules: &[String]) -> Vec<String> {
+    rules.iter().filter_map(|rule| Some(split_rule(rule).ok()?.2.to_owned())).collect()
+}
+
+impl Declaration {
+    /// Returns the declaration that results in these settings if no operator changes them.
+    pub(crate) fn of(spec: &ResourceSpec) -> Self {
+        let grants = spec.access.grants();
+        let provisional = spec.origin.as_ref().is_some_and(super::Origin::is_undeclared);
+        Self {
+            provisional,
+            public: spec.access.public,
+            names_people: !provisional && grants.keys().any(|grant| grant.key().is_some()),
+            grants,
+            fallback: Grants::new(),
+            rules: without_numbers(&spec.access.rules),
+            ports: spec.ports.iter().map(|(name, port)| (*name, port.proxy_protocol)).collect(),
+            maintenance: spec.maintenance.clone(),
         }
-        if old.access != *access {
-            self.record_access(&mut limit.access, &old.access, access);
-        }
-        let names = old.ports.keys().chain(ports.keys());
-        for name in names.filter(|name| old.ports.get(name) != ports.get(name)) {
-            self.closed_ports.remove(name);
-            limit.ports.remove(name);
-            match ports.get(name).map(|port| PortSpec { proxy_protocol: None, ..port.clone() }) {
-                Some(port) if port == PortSpec::default() => {}
-                Some(port) => drop(limit.ports.insert(*name, port)),
-                None => drop(self.closed_ports.insert(*name)),
-            }
-        }
-        self.settings = match limit == open {
-            true => String::new(),
-            false => Spec::from(limit).without_defaults().to_string(),
-        };
+    }
+}
+
+impl RestrictionSpec {
+    /// Returns a declaration without changes of operators.
+    pub(crate) fn only(declared: Declaration) -> Self {
+        Self { declared, ..Self::default() }
     }
 
-    fn record_access(&mut self, limit: &mut AccessSpec, old: &AccessSpec, new: &AccessSpec) {
-        // Without `..`, for the same reason.
-        let AccessSpec {
-            public,
-            sign_in,
-            device,
-            rules,
-            isolated_grace_seconds: grace,
-            requests_per_minute: rate,
-            cluster_requests_per_minute: cluster_rate,
-            pin: _,
-            password: _,
-            basic: _,
-            guests: _,
-            origins: _,
-        } = new;
-        let (was, is) = (methods(old), methods(new));
-        if (old.public, &old.sign_in, &was) != (*public, sign_in, &is) {
-            limit.copy_methods(&if *public { AccessSpec::public() } else { new.clone() });
-            let is_own =
-                |method: &&(String, String)| !was.contains(method) || self.own_methods.contains(&method.0);
-            let own = is.iter().filter(|_| !public).filter(is_own);
-            self.own_methods = own.map(|(name, _)| name.clone()).collect();
-            self.handed_methods.retain(|field| !public && is.iter().any(|(name, _)| name == field));
-        }
-        follow(&mut limit.device, &old.device, device);
-        follow(&mut limit.isolated_grace_seconds, &old.isolated_grace_seconds, grace);
-        follow(&mut limit.requests_per_minute, &old.requests_per_minute, rate);
-        follow(&mut limit.cluster_requests_per_minute, &old.cluster_requests_per_minute, cluster_rate);
+    /// Returns whether the changes of operators are the same in both.
+    pub(crate) fn has_same_changes(&self, other: &Self) -> bool {
+        self.added == other.added && self.limits == other.limits
+    }
 
-        let is_gone = |rule: &str| !rules.iter().any(|kept| rule_text(kept) == rule_text(rule));
-        let mut giving = old.rules.iter().filter(|rule| matches!(rule_action(rule), "allow" | "pass"));
-        self.has_removed_rule |= giving.any(|rule| is_gone(rule) && !self.is_own_rule(rule));
-        let own = rules.iter().filter(|rule| !old.rules.contains(rule) || self.is_own_rule(rule));
-        self.own_rules = own.map(|rule| rule_conditions(rule).to_owned()).collect();
-        let matter = !limit.public || limit.device || self.has_removed_rule || !self.own_rules.is_empty();
-        limit.rules = if matter { rules.clone() } else { Vec::new() };
+    /// Returns the settings to store. `None` if operators have changed nothing.
+    pub(crate) fn into_stored(self) -> Option<super::Spec> {
+        (!self.has_same_changes(&Self::default())).then(|| self.into())
+    }
+
+    /// Removes everything that ends with the site's resource.
+    pub(crate) fn end_declaration(&mut self) {
+        (self.declared, self.added.public) = (Declaration::default(), false);
+    }
+
+    /// Removes the users and roles that `exists` rejects.
+    pub(crate) fn retain_people(&mut self, exists: impl Fn(&Key) -> bool) {
+        let was_protected = self.declared.public && !self.added.grants.is_empty();
+        let stays = |grant: &Grant| grant.key().is_none_or(|key| exists(&key));
+        for grants in [&mut self.declared.grants, &mut self.declared.fallback, &mut self.added.grants] {
+            grants.retain(|grant, _| stays(grant));
+        }
+        self.limits.grants.iter_mut().for_each(|limit| limit.retain(stays));
+        if was_protected && self.added.grants.is_empty() {
+            self.limits.grants.get_or_insert_with(|| [Grant::SignIn].into());
+        }
+    }
+}
+
+impl Settings for RestrictionSpec {
+    /// All values come from the prepared settings of resources.
+    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
+        Ok(())
     }
 }

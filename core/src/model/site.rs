@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BlueprintSpec, InvalidSetting, Key, Secret, Settings,
+    BlueprintRefusals, BlueprintSpec, InvalidSetting, Key, Secret, Settings,
     invalid::{Checked, fixed, in_field, title},
 };
 use crate::{id::NodeId, name::Slug, record::Digest, typed::check_short_name};
@@ -60,6 +60,10 @@ pub struct SiteSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub blueprint_warnings: BTreeMap<String, Vec<String>>,
+    /// Which of these warnings are refusals, by their source. The cluster sets this.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-restore" = "earlier"))]
+    pub blueprint_refusals: BTreeMap<String, BlueprintRefusals>,
     /// The manifest to which the site belongs.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
@@ -82,6 +86,7 @@ impl SiteSpec {
             imported_secret: None,
             blueprints: BlueprintSpec::default(),
             blueprint_warnings: BTreeMap::new(),
+            blueprint_refusals: BTreeMap::new(),
             manifest: None,
         }
     }
@@ -106,6 +111,7 @@ impl Settings for SiteSpec {
             let reason = format!("invalid id of the connector: use {CONNECTOR_ID_LEN} letters and digits");
             return Err(InvalidSetting::new("connectorId", reason));
         }
+        self.blueprint_refusals.retain(|source, _| self.blueprint_warnings.contains_key(source));
         self.blueprints.prepare().map_err(|error| error.within("blueprints"))?;
         title(&mut self.name, before.map(|before| &before.name))
     }

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use super::{
     AlertChannelSpec, ApiKeySpec, CapacitySpec, ClusterSpec, DomainSpec, FieldChange, InvalidSetting,
     IssuerSpec, Key, Kind, MailSpec, OrgSpec, PostgresSpec, ProviderSpec, RecordSetSpec, ResourceSpec,
-    RoleSpec, Shape, SiteSpec, TargetSpec, UserSpec, ValkeySpec, ZoneSpec,
+    RestrictionSpec, RoleSpec, Shape, SiteSpec, TargetSpec, UserSpec, ValkeySpec, ZoneSpec,
 };
 use crate::{feature::FeatureLevel, name::Slug, record::Digest};
 
@@ -146,6 +146,7 @@ specs! {
     Postgres(PostgresSpec),
     Valkey(ValkeySpec),
     AlertChannel(AlertChannelSpec),
+    Restriction(RestrictionSpec),
 }
 
 fn read<T: DeserializeOwned>(json: &Value) -> Result<T, InvalidSetting> {

@@ -56,6 +56,10 @@ impl Settings for UserSpec {
             check_title("email address", &self.email, feature::NEWEST).map_err(in_field("email"))?;
         }
         let before = before.map(|before| &before.name);
+        if before != Some(&self.name) {
+            // Keyboards for Hebrew and Arabic insert these marks, and people can't see them.
+            self.name.retain(|c| !matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}'));
+        }
         title(&mut self.name, before)?;
         // People choose their names, and applications show them to others.
         match self.name.chars().find(|c| is_layout_control(*c)).filter(|_| before != Some(&self.name)) {

@@ -14,7 +14,7 @@ mod resource;
 use std::collections::BTreeSet;
 
 pub use self::{
-    opening::{Opening, OpeningKind, listed, shortened},
+    opening::{Opening, OpeningKind},
     resource::{one_factor_methods, unprotected_ports},
 };
 use crate::{
@@ -42,13 +42,14 @@ impl Judgement {
     }
 }
 
-/// Returns what the change from `before` to `after` opens. The cost depends on the change, not on the size of the state.
+/// Returns what the change from `before` to `after` opens. Only changes of proxies, identity providers, suspended users and
+/// the second factor of an organisation read all resources or users.
 #[must_use]
 pub fn judge(before: &ClusterState, after: &ClusterState) -> Judgement {
     let mut judge = Judge { before, after, found: Judgement::default() };
-    judge.names();
-    before.spec_changes(after).for_each(|change| judge.object(change));
-    judge.credentials();
+    judge.compare_names();
+    before.spec_changes(after).for_each(|change| judge.compare_object(change));
+    judge.compare_credentials();
     judge.found
 }
 

@@ -6,24 +6,24 @@ use super::{Judge, Opening, OpeningKind};
 use crate::{
     ClusterState, HostName,
     model::{Key, Spec, traffic::PortKind},
-    plan::{is_restricted, serving_resource},
+    plan::{refuses_some, serving_resource},
     record::{Method, Resource},
 };
 
 impl Judge<'_> {
     /// Judges the former and the new name of each changed resource. The other names of a wildcard share its result.
-    pub(super) fn names(&mut self) {
+    pub(super) fn compare_names(&mut self) {
         let specs = self.before.spec_changes(self.after).flat_map(|change| [change.before, change.after]);
         let hosts = specs.filter_map(|spec| match spec {
             Some(Spec::Resource(resource)) => Some(&resource.full_domain),
             _ => None,
         });
-        hosts.collect::<BTreeSet<_>>().into_iter().for_each(|host| self.name(host));
+        hosts.collect::<BTreeSet<_>>().into_iter().for_each(|host| self.compare_name(host));
     }
 
-    fn name(&mut self, host: &HostName) {
+    fn compare_name(&mut self, host: &HostName) {
         let (before, after) = (self.before, self.after);
-        // A disabled resource keeps its name, unless it has no restrictions and a wildcard serves it.
+        // A disabled resource keeps its name, unless it has no protection and a wildcard serves it.
         let former = serving_resource(before, host).or_else(|| before.resource_for(host));
         let Some(now) = serving_resource(after, host) else { return };
         if former.is_some_and(|former| former.id == now.id && (former.enabled || former.host == now.host)) {
@@ -35,9 +35,12 @@ impl Judge<'_> {
         let is_public = after.access_of(now.id).public;
         // A resource that leads nowhere keeps visitors away from the wildcard, too.
         let is_closed =
-            |former: &Resource| is_restricted(before, former.id) || (!is_own && !answers(before, former));
+            |former: &Resource| refuses_some(before, former.id) || (!is_own && !answers(before, former));
         match former.filter(|former| former.id != now.id && is_closed(former)) {
-            Some(former) if former.host == now.host => self.resource(former, now),
+            Some(former) if former.host == now.host => self.compare_resource(former, now),
+            Some(former) if !refuses_some(before, former.id) => {
+                self.push(&Key::Resource(now.id), Some(host), OpeningKind::Answered(now.host.clone()));
+            }
             Some(former) if is_public || !is_own => {
                 let (from, by) = (former.host.clone(), now.host.clone());
                 self.push(&Key::Resource(now.id), Some(host), OpeningKind::Taken { from, by, is_public });

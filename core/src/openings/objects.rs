@@ -10,15 +10,15 @@ use crate::{
         includes_guest,
     },
     model::{ClusterSpec, Key, Spec, TargetSpec, UserSpec},
-    revert::{narrow::without_new_access, report},
-    state::{SpecChange, edits, url},
+    narrow::without_new_access,
+    state::{SpecChange, edits, kind_and_name, url},
 };
 
 impl Judge<'_> {
-    pub(super) fn object(&mut self, SpecChange { key, before: old, after: new }: SpecChange<'_>) {
+    pub(super) fn compare_object(&mut self, SpecChange { key, before: old, after: new }: SpecChange<'_>) {
         let (before, after) = (self.before, self.after);
         match key {
-            // These decide where the cluster sends something, not who can come in.
+            // These decide where the cluster sends something, not who has access.
             Key::Node(_)
             | Key::Domain(_)
             | Key::Zone(_)
@@ -28,44 +28,46 @@ impl Judge<'_> {
             | Key::Postgres
             | Key::Valkey
             | Key::AlertChannel(_) => return,
+            // Only the resource that follows from it is served.
+            Key::Restriction(..) => return,
             Key::Resource(id) => {
                 match (before.resources().get(id), after.resources().get(id)) {
-                    (Some(old), Some(new)) => self.resource(old, new),
+                    (Some(old), Some(new)) => self.compare_resource(old, new),
                     (None, Some(new)) => self.found.openings.extend(unprotected_ports(after, new, |_| true)),
                     (_, None) => {}
                 }
                 return;
             }
-            Key::Target(_) => self.target(key),
-            Key::Cluster => self.proxies(),
-            Key::Org(org) => self.org(org),
+            Key::Target(_) => self.compare_target(key),
+            Key::Cluster => self.compare_proxies(),
+            Key::Org(org) => self.compare_org(org),
             Key::Role(_) => {}
             Key::Provider(_) | Key::User(_) | Key::ApiKey(_) | Key::Site(_) if old.is_none() => {
-                self.push(key, None, OpeningKind::Created(report::name(key, after, before)));
+                self.push(key, None, OpeningKind::Created(kind_and_name(key, after, before)));
             }
-            Key::User(_) => self.suspension(key),
+            Key::User(_) => self.compare_suspension(key),
             Key::Provider(_) | Key::ApiKey(_) | Key::Site(_) => {}
         }
         if let Key::Provider(id) = key {
-            self.provider(id);
+            self.compare_provider(id);
         }
         if let Some((old, new)) = old.zip(new) {
-            self.settings(key, None, old, new);
+            self.compare_settings(key, None, old, new);
         }
     }
 
     /// Finds the fields whose new values give more access.
-    pub(super) fn settings(&mut self, key: &Key, host: Option<&HostName>, old: &Spec, new: &Spec) {
+    pub(super) fn compare_settings(&mut self, key: &Key, host: Option<&HostName>, old: &Spec, new: &Spec) {
         let strict = without_new_access(new, old, self.before);
         if strict != *new {
             let edits =
                 edits(SpecChange { key, before: Some(&strict), after: Some(new) }, self.before, self.after);
-            self.push(key, host, OpeningKind::Settings(report::name(key, self.after, self.before), edits));
+            self.push(key, host, OpeningKind::Settings(kind_and_name(key, self.after, self.before), edits));
         }
     }
 
     /// Every field that is not named here can lead visitors to another service.
-    fn target(&mut self, key: &Key) {
+    fn compare_target(&mut self, key: &Key) {
         let (Key::Target(id), Some(new)) = (key, self.after.get::<TargetSpec>(key)) else { return };
         let is_same = self.before.get::<TargetSpec>(key).is_some_and(|old| {
             let TargetSpec { enabled, health_check, weight, priority, tls_verify, tls_roots, .. } =
@@ -86,7 +88,7 @@ impl Judge<'_> {
         }
     }
 
-    fn org(&mut self, org: &Slug) {
+    fn compare_org(&mut self, org: &Slug) {
         let [was, is] =
             [self.before, self.after].map(|state| state.org_spec(org).map(|org| org.second_factor));
         if (was, is) != (Some(true), Some(false)) {
@@ -103,7 +105,7 @@ impl Judge<'_> {
     }
 
     /// Rules see the address of a proxy that is no longer trusted, instead of those of its clients.
-    fn proxies(&mut self) {
+    fn compare_proxies(&mut self) {
         let [was, is] = [self.before, self.after].map(|state| state.cluster_spec());
         let is_lost = |(was, is): (&ClusterSpec, &ClusterSpec)| {
             was.proxies.keys().any(|one| !is.proxies.contains_key(one))
@@ -115,8 +117,9 @@ impl Judge<'_> {
             let mut words = rule.split_whitespace();
             words.any(|word| ["net", "country", "asn"].iter().any(|kind| word.eq_ignore_ascii_case(kind)))
         };
-        let resources =
-            self.after.resource_specs().filter(|(_, spec)| spec.access.rules.iter().any(checks_address));
+        let resources = self.after.resource_specs().filter(|(_, spec)| {
+            spec.access.rules.iter().chain(spec.access.rule_limits.iter().flatten()).any(checks_address)
+        });
         let hosts: Vec<HostName> = resources.map(|(_, spec)| spec.full_domain.clone()).collect();
         if !hosts.is_empty() {
             self.push(&Key::Cluster, None, OpeningKind::Proxy(hosts));
@@ -124,7 +127,7 @@ impl Judge<'_> {
     }
 
     /// A suspension also excludes the user's address as a guest.
-    fn suspension(&mut self, key: &Key) {
+    fn compare_suspension(&mut self, key: &Key) {
         let Some(UserSpec { email, suspended: true, .. }) = self.before.get(key) else { return };
         let is_freed = match self.after.get::<UserSpec>(key) {
             Some(user) => user.email != *email,
@@ -137,7 +140,7 @@ impl Judge<'_> {
         }
     }
 
-    fn provider(&mut self, id: &Slug) {
+    fn compare_provider(&mut self, id: &Slug) {
         let Some(is) = self.after.identity().providers.get(id) else { return };
         let was = self.before.identity().providers.get(id);
         let was = was.filter(|was| was.issuer.trim_end_matches('/') == is.issuer.trim_end_matches('/'));
@@ -159,7 +162,7 @@ impl Judge<'_> {
     }
 
     /// Finds new credentials that are not part of any settings.
-    pub(super) fn credentials(&mut self) {
+    pub(super) fn compare_credentials(&mut self) {
         let (before, after) = (self.before, self.after);
         let invited = before.invitations().diff(after.invitations()).any(|item| match item {
             DiffItem::Update { old: (_, old), new: (_, new) } => new.iter().any(|one| !old.contains(one)),

@@ -7,12 +7,10 @@ use ipnet::IpNet;
 use crate::{
     HostName, ResourceId, Slug,
     access::Rule,
+    lists::join,
     model::{Key, traffic::PortKind},
     why::decision::Edit,
 };
-
-/// Most names in one text, and most warnings in one response. More are only counted.
-const LISTED_MAX: usize = 20;
 
 /// Access that exists after a change, and might not have existed before.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +39,7 @@ pub enum OpeningKind {
     Created(String),
     /// These fields of this object can give more access.
     Settings(String, Vec<Edit>),
-    /// A name of a restricted resource now belongs to a wildcard, or has left one for a public resource.
+    /// A name of a protected resource now belongs to a wildcard, or has left one for a public resource.
     Taken {
         /// The host name of the former resource.
         from: HostName,
@@ -50,6 +48,8 @@ pub enum OpeningKind {
         /// Whether visitors need no credentials.
         is_public: bool,
     },
+    /// The name of a public resource that led nowhere now belongs to this wildcard.
+    Answered(HostName),
     /// The name was protected.
     Public,
     /// These stored methods work again, because no second factor is required.
@@ -58,6 +58,8 @@ pub enum OpeningKind {
     SecondFactor,
     /// This rule has kept visitors out, and is gone.
     Rule(Rule),
+    /// These rules have limited the others, and are gone.
+    RuleLimit(Vec<String>),
     /// The resource no longer needs a known device.
     Device,
     /// This limit of requests per minute at one node was raised.
@@ -105,6 +107,9 @@ impl fmt::Display for Opening {
             K::Published { is_public: false } => write!(f, "{host} is now published, with a sign-in"),
             K::Target(address) => write!(f, "{host} now leads to {address}"),
             K::Created(object) => write!(f, "{object} can now give access"),
+            K::Settings(object, edits) if edits.iter().all(|edit| edit.field == "connectorSecret") => {
+                write!(f, "{object} has a new secret, with which a connector can sign in")
+            }
             K::Settings(object, edits) => write!(f, "{object} can give more access: {}", join(edits)),
             K::Taken { from, by, .. } if by.as_str() == host => {
                 write!(f, "{host} is now public: the restrictions of {from} do not apply to it")
@@ -118,6 +123,7 @@ impl fmt::Display for Opening {
                 "{by} now serves {host}, with its own access settings. To keep a name closed, disable its resource \
                  instead of deleting it"
             ),
+            K::Answered(by) => write!(f, "{host} had no working target, and {by} now serves it"),
             K::Public => write!(f, "{host} was protected, and is now public"),
             K::Methods(methods) => write!(
                 f,
@@ -129,6 +135,7 @@ impl fmt::Display for Opening {
                 write!(f, "{host} no longer requires a second factor, also not of users whom you add later")
             }
             K::Rule(rule) => write!(f, "{host} no longer has the rule \"{rule}\""),
+            K::RuleLimit(rules) => write!(f, "{host} no longer has the rule limit \"{}\"", join(rules)),
             K::Device => write!(f, "{host} no longer needs a known device"),
             K::Rate(rate) => write!(f, "{host} no longer limits clients to {rate} requests per minute"),
             K::ClusterRate(rate) => {
@@ -182,37 +189,5 @@ impl fmt::Display for Opening {
                  accept it"
             ),
         }
-    }
-}
-
-fn join(names: &[impl ToString]) -> String {
-    shortened(names.iter().map(ToString::to_string).collect()).join(", ")
-}
-
-/// Shortens a long list of texts, and counts the rest.
-#[must_use]
-pub fn shortened(mut texts: Vec<String>) -> Vec<String> {
-    if texts.len() > LISTED_MAX {
-        let more = texts.split_off(LISTED_MAX).len();
-        texts.push(format!("and {more} more"));
-    }
-    texts
-}
-
-/// Joins names with commas. `None` if there are none.
-pub fn listed(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
-    let names: Vec<_> = names.into_iter().collect();
-    (!names.is_empty()).then(|| join(&names))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_lists_are_shortened() {
-        assert_eq!(listed(0..0), None);
-        assert_eq!(listed(1..3).as_deref(), Some("1, 2"));
-        assert!(listed(0..25).is_some_and(|text| text.ends_with("18, 19, and 5 more")));
     }
 }

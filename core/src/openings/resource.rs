@@ -1,18 +1,18 @@
-//! Restrictions that a resource has lost.
+//! Protection that a resource has lost.
 
 use std::sync::Arc;
 
 use super::{Judge, Opening, OpeningKind, names::answers};
 use crate::{
     ClusterState,
-    access::{Action, ParsedRule, Rule, account::needs_second_factor},
+    access::{Action, ListedRule, ParsedRule, Rule, account::needs_second_factor},
     model::{AccessSpec, Key, Spec, traffic::PortKind},
     record::{Method, Resource},
 };
 
 impl Judge<'_> {
-    /// Compares a resource with its earlier self, or with the resource that it has replaced.
-    pub(super) fn resource(&mut self, old: &Resource, new: &Resource) {
+    /// Compares a resource with its earlier settings, or with the resource that it has replaced.
+    pub(super) fn compare_resource(&mut self, old: &Resource, new: &Resource) {
         let (before, after, key) = (self.before, self.after, Key::Resource(new.id));
         let (was, is) = (before.access_of(old.id), after.access_of(new.id));
         if was != is {
@@ -25,6 +25,9 @@ impl Judge<'_> {
         kinds.extend(self.revived_methods(old, new));
         kinds.extend(lost_factor.then_some(OpeningKind::SecondFactor));
         kinds.extend(lost_rules(was, is).into_iter().map(OpeningKind::Rule));
+        let lost_limits =
+            was.rule_limits.iter().filter(|list| !is.rule_limits.iter().any(|kept| has_rules(kept, list)));
+        kinds.extend(lost_limits.cloned().map(OpeningKind::RuleLimit));
         kinds.extend((was.device && !is.device).then_some(OpeningKind::Device));
         kinds.extend(raised(was.requests_per_minute, is.requests_per_minute).map(OpeningKind::Rate));
         let rate = raised(was.cluster_requests_per_minute, is.cluster_requests_per_minute);
@@ -36,7 +39,7 @@ impl Judge<'_> {
         self.found
             .openings
             .extend(unprotected_ports(after, new, |port| before.port_spec(old.id, port).is_none()));
-        before.ports_of(old.id).for_each(|port| self.port(old, new, port));
+        before.ports_of(old.id).for_each(|port| self.compare_port(old, new, port));
 
         let (Some(Spec::Resource(earlier)), Some(later)) =
             (before.spec(&Key::Resource(old.id)), after.spec(&key))
@@ -54,7 +57,7 @@ impl Judge<'_> {
             (access.pin, access.password, access.basic) =
                 (is.pin.clone(), is.password.clone(), is.basic.clone());
         }
-        self.settings(&key, Some(&new.host), &Spec::Resource(earlier), later);
+        self.compare_settings(&key, Some(&new.host), &Spec::Resource(earlier), later);
     }
 
     /// Returns the stored methods that a second factor has excluded until now.
@@ -67,16 +70,17 @@ impl Judge<'_> {
     }
 
     /// Finds the clients that a port has refused, and that can now connect.
-    fn port(&mut self, old: &Resource, new: &Resource, port: PortKind) {
+    fn compare_port(&mut self, old: &Resource, new: &Resource, port: PortKind) {
         let (key, host) = (Key::Resource(new.id), Some(&new.host));
         let Some(was) = self.before.port_spec(old.id, port) else { return };
         let Some(is) = self.after.port_spec(new.id, port) else {
             // Without the port tls, the edge itself answers for the name.
             if port == PortKind::Tls && has_web_target(self.after, new) {
                 let was_open = was.allow.is_empty() && was.deny.is_empty() && answers(self.before, old);
-                let kind = match was_open {
-                    true => OpeningKind::Target("its HTTP targets".to_owned()),
-                    false => OpeningKind::TlsClosed { is_public: self.after.access_of(new.id).public },
+                let kind = if was_open {
+                    OpeningKind::Target("its HTTP targets".to_owned())
+                } else {
+                    OpeningKind::TlsClosed { is_public: self.after.access_of(new.id).public }
                 };
                 self.push(&key, host, kind);
             }
@@ -119,8 +123,11 @@ pub fn unprotected_ports(
             || has_web_target(state, resource)
     });
     let access = state.access_of(resource.id);
-    let is_restricted = || {
-        !access.public || access.device || enabled_rules(access).any(|rule| rule.action == Some(Action::Deny))
+    let refuses_some = || {
+        !access.public
+            || access.device
+            || !access.rule_limits.is_empty()
+            || enabled_rules(access).any(|rule| rule.action == Some(Action::Deny))
     };
     let opening = |ports| Opening {
         key: Key::Resource(resource.id),
@@ -128,7 +135,12 @@ pub fn unprotected_ports(
         former: None,
         kind: OpeningKind::Unprotected(ports),
     };
-    [tls, others].into_iter().filter(|ports| !ports.is_empty() && is_restricted()).map(opening).collect()
+    [tls, others].into_iter().filter(|ports| !ports.is_empty() && refuses_some()).map(opening).collect()
+}
+
+/// Returns whether a list has all rules of an earlier one that keep visitors out.
+fn has_rules(list: &[String], earlier: &[String]) -> bool {
+    earlier.iter().all(|rule| list.contains(rule) || ListedRule::new(rule).action == Some(Action::Allow))
 }
 
 fn has_web_target(state: &ClusterState, resource: &Resource) -> bool {

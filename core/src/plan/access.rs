@@ -50,8 +50,7 @@ pub(super) fn plan(
     shared: &mut SharedAccess,
 ) -> Option<PlannedAccess> {
     let access = state.access_of(resource.id);
-    let has_conditions =
-        access.cluster_requests_per_minute.is_some() || access.device || !access.rules.is_empty();
+    let has_conditions = access.cluster_requests_per_minute.is_some() || access.device || access.has_rules();
     let (mut settings, sign_in, mut guests) = match state.edge_settings().get(&resource.id) {
         Some(settings) => (settings.clone(), PlannedSignIn::of(state, resource), access.guests.clone()),
         None if keys.is_empty() && !has_conditions => return None,
@@ -74,6 +73,7 @@ pub(super) fn plan(
         sign_in: sign_in.map(|sign_in| shared.sign_in.intern(sign_in)),
         guests: shared.guests.intern(guests),
         cluster_requests_per_minute: access.cluster_requests_per_minute,
+        rule_limits: access.rule_limits.clone(),
         devices: PlannedDevices {
             required: access.device,
             authorities: shared.authorities.intern(authorities),

@@ -231,7 +231,7 @@ fn update_routes(
     for (host, resource) in hosts.iter().zip(resources) {
         let route = resource.and_then(|resource| {
             if !resource.enabled {
-                return is_withheld(state, resource).then(Route::default);
+                return blocks_wildcard(state, resource).then(Route::default);
             }
             let access = access::plan(state, resource, keys.remove(&resource.id).unwrap_or_default(), shared);
             Some(Route { access, ..route_by_path(state, resource) })
@@ -276,11 +276,11 @@ fn update_resources(plan: &mut EdgePlan, state: &ClusterState, resources: &BTree
 
 /// Returns whether a resource refuses some of the clients that connect to its name.
 #[must_use]
-pub fn is_restricted(state: &ClusterState, resource: ResourceId) -> bool {
+pub fn refuses_some(state: &ClusterState, resource: ResourceId) -> bool {
     let (access, tls) = (state.access_of(resource), state.port_spec(resource, PortKind::Tls));
     !access.public
         || access.device
-        || !access.rules.is_empty()
+        || access.has_rules()
         || state.resource_spec(resource).is_some_and(|spec| !spec.middlewares.is_empty())
         || tls.is_some_and(|rules| !rules.allow.is_empty() || !rules.deny.is_empty())
 }
@@ -290,7 +290,7 @@ pub fn is_restricted(state: &ClusterState, resource: ResourceId) -> bool {
 pub fn serving_resource<'a>(state: &'a ClusterState, host: &HostName) -> Option<&'a Resource> {
     match state.resource_for(host)? {
         resource if resource.enabled => Some(resource),
-        resource if is_restricted(state, resource.id) => None,
+        resource if refuses_some(state, resource.id) => None,
         _ => enabled_wildcard(state, host),
     }
 }
@@ -301,9 +301,9 @@ fn enabled_wildcard<'a>(state: &'a ClusterState, host: &HostName) -> Option<&'a 
 }
 
 /// Returns whether a wildcard must not serve the name of a disabled resource: it might lead to the same service, without
-/// the restrictions.
-pub(crate) fn is_withheld(state: &ClusterState, resource: &Resource) -> bool {
-    is_restricted(state, resource.id) && enabled_wildcard(state, &resource.host).is_some()
+/// the protection.
+pub(crate) fn blocks_wildcard(state: &ClusterState, resource: &Resource) -> bool {
+    refuses_some(state, resource.id) && enabled_wildcard(state, &resource.host).is_some()
 }
 
 fn own_networks(state: &ClusterState, node: NodeId) -> Vec<IpNet> {

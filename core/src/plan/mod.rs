@@ -21,10 +21,10 @@ pub use challenges::{CHALLENGE_LABEL, PlannedProof, challenge_names};
 pub use dns::{DnsPlan, NameSets, PlannedSet, RecordSets, ZonePlan, served_below};
 pub(crate) use dns::{NAME_SERVER_TTL, Serving, addresses_of, apexes, name_server_nodes, nodes_in_order};
 pub use edge::{
-    EdgePlan, LocalSite, PlannedCertificate, PlannedPort, Route, RouteTarget, Verification, is_restricted,
-    is_routed, port_targets, serving_resource,
+    EdgePlan, LocalSite, PlannedCertificate, PlannedPort, Route, RouteTarget, Verification, is_routed,
+    port_targets, refuses_some, serving_resource,
 };
-pub(crate) use edge::{is_withheld, ports_to};
+pub(crate) use edge::{blocks_wildcard, ports_to};
 pub use interner::Interner;
 pub(crate) use outdated::{Keys, Outdated};
 pub use peers::{PeerPlan, PlannedPeer};

@@ -1,4 +1,4 @@
-//! Sites whose blueprints or labels are refused, or overruled by the restrictions of operators.
+//! Sites whose blueprints or labels are refused, or in conflict with the restrictions of operators.
 
 use super::{ClusterProblem, ProblemKind, Situation};
 use crate::{blueprint, feature, state::changes::Record as _};
@@ -13,7 +13,7 @@ pub(super) fn refusals(situation: &Situation) -> Vec<ClusterProblem> {
         state.sites().values().filter(|site| site.enabled && state.feature_level() >= feature::FOURTH);
     let problems = sites.filter_map(|site| {
         let reasons = blueprint::refusals(state, site.id);
-        let mut cause = reasons.iter().take(REASONS_SHOWN).copied().collect::<Vec<_>>().join("; ");
+        let mut cause = reasons.iter().take(REASONS_SHOWN).cloned().collect::<Vec<_>>().join("; ");
         if reasons.len() > REASONS_SHOWN {
             cause = format!("{cause}; and {} more", reasons.len() - REASONS_SHOWN);
         }

@@ -205,7 +205,7 @@ kinds! {
     Traefik = "traefik",
     /// A supervised database has no primary, or its standbys could not replace it.
     Database = "database",
-    /// A site declares something that is refused, or that a restriction of an operator overrules.
+    /// A site declares something that is refused, or that is in conflict with a restriction.
     Blueprint = "blueprint",
     /// The state of the cluster is full, or almost full.
     State = "state",

@@ -4,7 +4,7 @@ use super::{ClusterProblem, ProblemKind, Situation};
 use crate::{
     access::{ParsedRule, blocking_rule},
     cluster::observation::LocationDatabases,
-    model::traffic::PortKind,
+    model::{AccessSpec, traffic::PortKind},
     record::NodeRole,
     state::changes::Record as _,
 };
@@ -36,14 +36,15 @@ pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
     };
     let resources = state.resource_specs().filter(|(id, spec)| {
         spec.enabled
-            && spec.access.rules.iter().any(might_use)
+            && spec.access.rules.iter().chain(spec.access.rule_limits.iter().flatten()).any(might_use)
             && state.port_spec(*id, PortKind::Tls).is_none()
     });
     let problems = resources.filter_map(|(id, spec)| {
         let rules = spec.access.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
+        let limits = AccessSpec::parse_rule_limits(&spec.access.rule_limits).unwrap_or_default();
         let texts = (
             format!("{} refuses visitors from the internet", spec.full_domain),
-            blocking_rule(rules, &unknown)?,
+            [rules.collect()].into_iter().chain(limits).find_map(|list| blocking_rule(list, &unknown))?,
             "Add a location database to `dns.regions` in the configuration of each node, or remove the rule."
                 .to_owned(),
         );

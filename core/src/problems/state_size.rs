@@ -16,9 +16,10 @@ pub(super) fn nearly_full(situation: &Situation) -> Vec<ClusterProblem> {
         return Vec::new();
     }
     let is_full = size > STATE_MAX - COMMAND_MAX;
-    let summary = match is_full {
-        true => "the state of the cluster is full, so it accepts no new objects",
-        false => "the state of the cluster is almost full",
+    let summary = if is_full {
+        "the state of the cluster is full, so it accepts no new objects"
+    } else {
+        "the state of the cluster is almost full"
     };
     let mut cause = format!("it uses {} of {} MiB", size >> 20, STATE_MAX >> 20);
     let mut remedy = "Delete objects that you no longer need.".to_owned();

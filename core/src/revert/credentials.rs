@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use super::{Reseal, Wanted, narrow::narrow, sealed};
+use super::{Reseal, Wanted, sealed};
 use crate::{
     ClusterState,
     model::{Key, Secret, SiteSpec, Spec, UserSpec, ZoneSpec},
+    narrow::narrow,
 };
 
 /// Decides which parts of the wanted settings can be stored.
@@ -26,7 +27,7 @@ impl Filter<'_> {
         self.wanted.iter().filter_map(entry).collect()
     }
 
-    fn exists(&self, key: &Key) -> bool {
+    pub(super) fn exists(&self, key: &Key) -> bool {
         match self.wanted.get(key) {
             Some(spec) if !matches!(key, Key::Node(_)) => spec.is_some(),
             _ => self.now.spec(key).is_some(),
@@ -34,7 +35,7 @@ impl Filter<'_> {
     }
 
     /// Returns whether an entry of a list can refer to an object. A deleted user returns without access.
-    fn can_be_listed(&self, key: &Key) -> bool {
+    pub(super) fn can_be_listed(&self, key: &Key) -> bool {
         let is_deleted = |id| !(self.is_restore && self.now.user_set_aside(id).is_some());
         self.exists(key) && !matches!(key, Key::User(id) if self.now.spec(key).is_none() && is_deleted(*id))
     }

@@ -4,11 +4,10 @@
 
 mod certificates;
 mod credentials;
-pub(crate) mod narrow;
 mod offer;
-pub(crate) mod report;
+mod report;
 mod restore;
-mod rules;
+mod restrictions;
 mod sealed;
 mod undo;
 
@@ -23,6 +22,7 @@ use crate::{
     model::{Batch, InvalidSetting, Key, Spec},
     openings::{Opening, judge},
     record::Sealed,
+    state::kind_and_name,
 };
 
 /// Encrypts a secret of an earlier state with the active key-encryption key. `None`: its key is no longer available.
@@ -89,7 +89,7 @@ fn prepare(
         }
     }
     let after = now.preview(&batch, UNLIMITED).map_err(|refusal| match refusal {
-        Refusal::Batch(problem) => RevertError::Refused(problem.text(|key| report::name(key, now, then))),
+        Refusal::Batch(problem) => RevertError::Refused(problem.text(|key| kind_and_name(key, now, then))),
         other => RevertError::Refused(other.to_string()),
     })?;
     let judgement = judge(now, &after);

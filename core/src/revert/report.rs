@@ -7,29 +7,12 @@ use crate::{
     ClusterState, HostName, UserId,
     access::AccessKeyKind,
     model::{AccessSpec, Key, Spec},
-    state::{SpecChange, edits},
+    state::{SpecChange, edits, kind_and_name},
+    why::decision::Edit,
 };
 
 /// Maximum number of texts in a list. Further ones are only counted.
 const LISTED_MAX: usize = 1000;
-
-/// Returns the kind and the name of an object in one of two states.
-pub(crate) fn name(key: &Key, one: &ClusterState, other: &ClusterState) -> String {
-    let state = if one.spec(key).is_some() { one } else { other };
-    let name = match key {
-        Key::Resource(id) => state.resources().get(id).map(|resource| resource.host.to_string()),
-        Key::ApiKey(id) => state.api_keys().get(id).map(|key| format!("{} ({id})", key.name)),
-        Key::Role(_) | Key::Site(_) => {
-            state.owner(key).zip(state.name_of(key)).map(|(org, name)| format!("{org}/{name}"))
-        }
-        Key::Target(id) => {
-            let resource = state.targets().get(id).and_then(|target| state.resources().get(&target.resource));
-            state.name_of(key).zip(resource).map(|(url, resource)| format!("{url} of {}", resource.host))
-        }
-        _ => state.name_of(key),
-    };
-    name.map_or_else(|| key.to_string(), |name| format!("{} {name}", key.kind().as_str()))
-}
 
 fn listed(mut texts: impl Iterator<Item = String>) -> Vec<String> {
     let mut listed: Vec<String> = texts.by_ref().take(LISTED_MAX).collect();
@@ -38,7 +21,15 @@ fn listed(mut texts: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 fn fields(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -> String {
-    edits(change, before, after).iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    let describe = |edit: &Edit| match edit.field.split('.').next() {
+        // The cluster maintains these fields, and people don't know their names.
+        Some("origin") => "its site".to_owned(),
+        Some("blueprintWarnings" | "blueprintRefusals") => "warnings about blueprints".to_owned(),
+        _ => edit.to_string(),
+    };
+    let mut texts: Vec<String> = edits(change, before, after).iter().map(describe).collect();
+    texts.dedup();
+    texts.join(", ")
 }
 
 /// Describes the access to a deleted resource that returns. It might have been stricter at the time of its deletion.
@@ -55,8 +46,9 @@ pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
     let (known, kept) = (credentials(now), credentials(after));
     let ended = known.difference(&kept).map(|one| format!("delete {}", one.text(now)));
     let changed = now.spec_changes(after).map(|change| {
-        let name = name(change.key, now, after);
+        let name = kind_and_name(change.key, now, after);
         match (change.before, change.after) {
+            (_, Some(Spec::Restriction(spec))) => format!("set {name}: {}", spec.describe(after).join(", ")),
             (None, Some(Spec::Resource(spec))) => format!("create {name} ({})", earlier_access(&spec.access)),
             (None, _) => format!("create {name}"),
             (_, None) => format!("delete {name}"),
@@ -76,12 +68,12 @@ pub(super) fn withheld(
 ) -> Vec<String> {
     let settings = wanted.iter().filter_map(|(key, wanted)| {
         let (result, wanted) = (after.spec(key), wanted.as_ref().map(|spec| sealed::as_in(after, spec)));
-        let name = || name(key, after, then);
+        let name = || kind_and_name(key, after, then);
         match (result, wanted.as_ref()) {
-            (result, wanted) if result == wanted => None,
+            (result, wanted) if result == wanted || matches!(key, Key::Restriction(..)) => None,
             (_, Some(_)) if is_replaced(then, after, key) => {
                 let (own, holder) =
-                    (self::name(key, then, after), then.owner(key).map(|org| Key::Org(org.clone())));
+                    (kind_and_name(key, then, after), then.owner(key).map(|org| Key::Org(org.clone())));
                 let holder =
                     holder.filter(|org| is_replaced(then, after, org)).unwrap_or_else(|| key.clone());
                 Some(format!("create {own}: {holder} was deleted, and another one has its ID now"))
@@ -123,12 +115,12 @@ impl Credential<'_> {
     fn text(&self, state: &ClusterState) -> String {
         match self {
             Self::Account(id) => {
-                format!("password and second factor of {}", name(&Key::User(*id), state, state))
+                format!("password and second factor of {}", kind_and_name(&Key::User(*id), state, state))
             }
             Self::Access(id) => match state.accesses().keys.get(*id) {
                 Some(key) => {
                     let kind = if key.kind == AccessKeyKind::Link { "share link" } else { "access token" };
-                    format!("{kind} {id} of {}", name(&Key::Resource(key.resource), state, state))
+                    format!("{kind} {id} of {}", kind_and_name(&Key::Resource(key.resource), state, state))
                 }
                 None => format!("access key {id}"),
             },

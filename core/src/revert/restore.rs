@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Reseal, Reversal, RevertError, UNLIMITED, Wanted, credentials::Filter, is_replaced, narrow::narrow,
-    prepare, report, sealed,
+    Reseal, Reversal, RevertError, UNLIMITED, Wanted, credentials::Filter, is_replaced, prepare, report,
+    restrictions, sealed,
 };
 use crate::{
     Body, Cause, ClusterState, Command, Fence, Revision, UserId, feature,
     legacy::Catalog,
     model::{Key, ResourceSpec, Spec},
+    narrow::narrow,
     openings::Opening,
     state::STAGED_PART_MAX,
 };
@@ -27,6 +28,8 @@ pub fn restore(
     undone: Option<&ClusterState>,
     reseal: Reseal<'_>,
 ) -> Result<Reversal, RevertError> {
+    let converted = (now.feature_level() >= feature::FIFTH).then(|| then.with_converted_restrictions());
+    let then = converted.as_deref().unwrap_or(then);
     let earlier: Wanted = now
         .spec_changes(then)
         // API keys that were created since remain, like all credentials.
@@ -61,7 +64,8 @@ pub fn restore(
         };
         wanted.insert(key.clone(), spec.map(|spec| restricted(now, key, spec)));
     }
-    let mut allowed = Filter { now, wanted: &wanted, is_restore: true, reseal }.allowed();
+    let filter = Filter { now, wanted: &wanted, is_restore: true, reseal };
+    let mut allowed = filter.allowed();
     for spec in
         allowed.iter_mut().filter(|(key, _)| now.spec(key).is_none()).filter_map(|(_, spec)| spec.as_mut())
     {
@@ -69,10 +73,16 @@ pub fn restore(
             Arc::make_mut(user).memberships.retain(|org, _| !is_replaced(then, now, &Key::Org(org.clone())));
         }
     }
-    let mut prepared = prepare(now, then, &allowed, Some(then.revision()))?;
+    let prepare = |allowed: &Wanted| {
+        let derived = restrictions::derive(&filter, allowed, |name| {
+            Some(restrictions::restored(now, then, is_undone, name))
+        });
+        prepare(now, then, &derived, Some(then.revision()))
+    };
+    let mut prepared = prepare(&allowed)?;
     // If a name can't stay, for example because its domain is deleted, the opening remains, and callers warn about it.
     while keep_names(&mut allowed, now, &prepared.2, is_undone)
-        && let Ok(stricter) = prepare(now, then, &allowed, Some(then.revision()))
+        && let Ok(stricter) = prepare(&allowed)
     {
         prepared = stricter;
     }
@@ -88,14 +98,15 @@ pub fn restore(
     Ok(Reversal { bodies, after, changes, withheld, openings }.with_certificates(now, then, reseal))
 }
 
-/// Applies the restrictions of a host name to a site's resource that returns to it.
+/// Below feature level 5, applies the restrictions of a host name to a site's resource that returns to it.
 fn restricted(now: &ClusterState, key: &Key, spec: Spec) -> Spec {
     let Spec::Resource(earlier) = &spec else { return spec };
     let returns =
         now.get::<ResourceSpec>(key).is_none_or(|current| current.full_domain != earlier.full_domain);
-    let found = now.origin_of(earlier).and_then(|_| now.restriction(&earlier.org_id, &earlier.full_domain));
+    let found =
+        now.origin_of(earlier).and_then(|_| now.earlier_restriction(&earlier.org_id, &earlier.full_domain));
     let Some(restriction) = found.filter(|_| returns) else { return spec };
-    let mut served = Spec::from(restriction.apply(now, earlier).0);
+    let mut served = Spec::from(restriction.apply(now, earlier));
     match served.prepare(key, Some(&spec)) {
         Ok(()) => served,
         Err(_) => ResourceSpec { enabled: false, ..ResourceSpec::clone(earlier) }.into(),

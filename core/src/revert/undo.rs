@@ -5,12 +5,14 @@ use std::{fmt, sync::Arc};
 use serde_json::Value;
 
 use super::{
-    Reseal, Reversal, RevertError, Wanted, credentials::Filter, is_replaced, narrow::without_new_access,
-    prepare, report, sealed,
+    Reseal, Reversal, RevertError, Wanted, credentials::Filter, is_replaced, prepare, report, restrictions,
+    sealed,
 };
 use crate::{
-    ClusterState, Decision, Revision,
-    model::{Key, Kind, Spec, ZoneSpec},
+    Actor, ClusterState, Decision, Revision, feature,
+    model::{Key, Kind, RestrictionSpec, Spec, ZoneSpec},
+    narrow::without_new_access,
+    state::kind_and_name,
     why::decision::ChangeKind,
 };
 
@@ -54,13 +56,20 @@ pub fn undo(
     after: &ClusterState,
     reseal: Reseal<'_>,
 ) -> Result<Reversal, RevertError> {
+    let converted = (now.feature_level() >= feature::FIFTH)
+        .then(|| [before, after].map(ClusterState::with_converted_restrictions));
+    let (before, after) = converted.as_ref().map_or((before, after), |[before, after]| (&**before, &**after));
     let conflict = |key: &Key, field: String| {
         let (object, later) =
-            (report::name(key, now, after), later_change(now, after.revision(), key, &field));
+            (kind_and_name(key, now, after), later_change(now, after.revision(), key, &field));
         RevertError::Conflict(Box::new(Conflict { object, field, later }))
     };
     let mut earlier = Wanted::new();
-    for change in before.spec_changes(after) {
+    let decisions = after.decisions().since(before.revision());
+    let is_request = decisions.iter().any(|decision| matches!(decision.cause.actor, Actor::Connector(_)));
+    for change in
+        before.spec_changes(after).filter(|change| !is_request || change.key.kind() != Kind::Restriction)
+    {
         let key = change.key;
         if matches!(key, Key::Cluster | Key::Node(_))
             && [before, after, now].iter().any(|state| state.spec(key).is_none())
@@ -72,31 +81,36 @@ pub fn undo(
         }
         // A zone has settings only while one of them is set.
         let empty = (key.kind() == Kind::Zone).then(|| Spec::from(ZoneSpec::default()));
-        let [old, new, current] = [before, after, now]
-            .map(|state| state.spec(key).or(empty.as_ref()).map(|spec| sealed::as_in(now, spec)));
+        let [old, new, current] = [before, after, now].map(|state| match key {
+            Key::Restriction(org, host) => Some(RestrictionSpec::at(state, org, host).into()),
+            _ => state.spec(key).or(empty.as_ref()).map(|spec| sealed::as_in(now, spec)),
+        });
         let merged =
             revert(old.as_ref(), new.as_ref(), current.as_ref()).map_err(|field| conflict(key, field))?;
         if let Some(mut mixed) = merged.clone().filter(|_| merged != old && merged != current) {
             let checked = mixed.prepare(key, current.as_ref());
-            checked.map_err(|error| RevertError::Invalid(report::name(key, now, after), error))?;
+            checked.map_err(|error| RevertError::Invalid(kind_and_name(key, now, after), error))?;
         }
         if merged != current {
             earlier.insert(key.clone(), merged.filter(|merged| Some(merged) != empty.as_ref()));
         }
     }
-    let is_restore = after.decisions().since(before.revision()).iter().any(|decision| decision.is_restore());
+    let is_restore = decisions.iter().any(|decision| decision.is_restore());
     let mut wanted = earlier.clone();
     if !is_restore {
         wanted.iter_mut().for_each(|(key, spec)| remove_withdrawn_rights(spec.as_mut(), key, now));
     }
-    let allowed = Filter { now, wanted: &wanted, is_restore, reseal }.allowed();
+    let filter = Filter { now, wanted: &wanted, is_restore, reseal };
+    let allowed = restrictions::derive(&filter, &filter.allowed(), |name| {
+        restrictions::undone(now, before, is_request, name)
+    });
     let (batch, result, openings) = prepare(now, before, &allowed, is_restore.then_some(before.revision()))?;
     // A deletion can remove what depends on the object, and a public resource loses its users.
     let changes_provider = allowed.keys().any(|key| key.kind() == Kind::Provider);
     for change in now.spec_changes(&result) {
         let planned = allowed.get(change.key).map_or(change.before, Option::as_ref);
         let is_expected = match change.key {
-            Key::Issuer(_) => true,
+            Key::Issuer(_) | Key::Restriction(..) => true,
             Key::User(_) if changes_provider => true,
             _ => change.before.is_none() || planned == change.after,
         };

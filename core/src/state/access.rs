@@ -11,6 +11,8 @@ use crate::{
 
 /// Maximum number of rules of a resource. The edge compares each request with them.
 pub const ACCESS_RULES_MAX: usize = 100;
+/// Maximum number of rules in all rule limits of a resource. The edge checks them for each request.
+pub const RULE_LIMITS_MAX: usize = 1000;
 /// Maximum length of a rule, in bytes.
 pub const ACCESS_RULE_MAX: usize = 1000;
 /// Maximum number of users with Basic credentials per resource. Larger groups need accounts.

@@ -47,7 +47,7 @@ impl ClusterState {
         let ids = self.assign_ids(batch).map_err(Refusal::Batch)?;
         let changed = self.resolve(batch, &ids).and_then(|resolved| self.change_objects(&before, &resolved));
         changed.map_err(|problem| Refusal::Batch(with_temporary_ids(problem, &ids)))?;
-        let created = batch.changes().find(|operation| operation.expected.is_none());
+        let created = batch.main_changes().find(|operation| operation.expected.is_none());
         Ok(created.map(|operation| ids.get(&operation.key).unwrap_or(&operation.key).object()))
     }
 

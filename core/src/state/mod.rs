@@ -29,7 +29,7 @@ mod provider_links;
 mod recovery_proofs;
 mod relations;
 mod requests;
-mod restrictions;
+pub(crate) mod restrictions;
 mod rollover;
 mod set_aside;
 mod site_secrets;
@@ -45,11 +45,11 @@ use std::net::Ipv4Addr;
 pub(crate) use access::is_origin;
 pub use access::{
     ACCESS_KEYS_MAX, ACCESS_RULE_MAX, ACCESS_RULES_MAX, BASIC_USER_MAX, BASIC_USERS_MAX, ORIGINS_MAX,
-    RESOURCE_KEYS_MAX,
+    RESOURCE_KEYS_MAX, RULE_LIMITS_MAX,
 };
 pub use accounts::{ACCOUNT_LINKS_MAX, DEVICE_MAX, RECOVERY_CODES_MAX, SIGN_IN_LIST_MAX, USER_SESSIONS_MAX};
 pub use changes::settings::edits;
-pub(crate) use changes::url;
+pub(crate) use changes::{settings::kind_and_name, url};
 pub use decisions::{Decisions, PER_KIND_MAX, PER_TOPIC_MAX, RECENT_MAX};
 pub(crate) use identity::is_guest;
 pub use identity::{CLAIM_ROLES_MAX, GUESTS_MAX, PROVIDERS_MAX};
@@ -89,8 +89,11 @@ use crate::{
         CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
         TokenId, UserId,
     },
-    legacy::tables::{Routing, Traffic},
-    model::{Batch, Key, Restrictions, Spec, dns::Dns, routing::Proxies},
+    legacy::{
+        restriction::Restrictions,
+        tables::{Routing, Traffic},
+    },
+    model::{Batch, Key, Spec, dns::Dns, routing::Proxies},
     name::{DnsName, HostName, Slug},
     outcome::{Outcome, Refusal},
     problems::recorded::RecordedProblems,
@@ -161,7 +164,8 @@ pub struct ClusterState {
     alerts: OrdMap<Slug, ChannelProgress>,
     direct_names: OrdSet<HostName>,
     databases: OrdMap<Kind, Database>,
-    restrictions: OrdMap<Slug, Restrictions>,
+    /// The restrictions of feature level 4.
+    pub(crate) restrictions: OrdMap<Slug, Restrictions>,
     replaced_secrets: site_secrets::ReplacedSecrets,
     recovery_proofs: recovery_proofs::RecoveryProofs,
     /// Derived from the tables and `named_fields`.
@@ -409,6 +413,7 @@ impl ClusterState {
         next.update_specs(self);
         next.follow_site_secrets(self, command)?;
         next.follow_origins(self, command)?;
+        next.follow_earlier_restrictions(self, command)?;
         next.follow_restrictions(self, command)?;
         tenancy::check(self, &next, command)?;
         next.add_decision(command, self.changes_to(&next, &command.body));

@@ -119,7 +119,8 @@ impl ClusterState {
                 | Key::Mail
                 | Key::Postgres
                 | Key::Valkey
-                | Key::AlertChannel(_) => {}
+                | Key::AlertChannel(_)
+                | Key::Restriction(..) => {}
             }
         }
         found.add_users(&changed_users);

@@ -83,6 +83,7 @@ impl ClusterState {
                         return Err(Problem::new(key, "directory", fault));
                     }
                 }
+                (Key::Restriction(org, _), _) => self.check_org(key, "", org)?,
                 (_, Spec::AlertChannel(_)) => at_most(key, "", self.alerts.len(), ALERT_CHANNELS_MAX)?,
                 (_, Spec::Provider(spec)) => {
                     at_most(key, "", self.identity.providers.len(), PROVIDERS_MAX)?;

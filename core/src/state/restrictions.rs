@@ -1,22 +1,21 @@
-//! Records the restrictions that operators add to the resources of sites. This compares the states before and after a batch,
-//! so the route of the change does not matter.
+//! Reads restrictions, and removes from them what has ended. Batches contain all other changes, so `apply` infers no intent.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
-use super::{Applied, ClusterState, retain};
+use super::{ClusterState, SpecChange};
 use crate::{
-    command::{Body, Command},
+    command::Command,
     feature,
     id::{ResourceId, SiteId},
-    model::{
-        AccessSpec, Key, Origin, PortName, PortSpec, ResourceSpec, Restriction, Restrictions, rule_action,
-    },
+    model::{Key, Origin, ResourceSpec, RestrictionSpec, Spec},
     name::{HostName, Slug},
-    outcome::{Object, Refusal},
+    outcome::Refusal,
 };
 
 /// Maximum size of the restrictions of an organisation, in bytes. They outlast resources, so its other limits don't bound them.
 const ORG_BYTES_MAX: usize = 4 << 20;
+/// Bytes that each restriction counts for its name.
+const NAME_BYTES: usize = 256;
 
 impl ClusterState {
     /// Returns the origin of a resource that belongs to a site. One that a manifest has adopted does not.
@@ -28,56 +27,73 @@ impl ClusterState {
         spec.origin.as_ref().filter(|_| spec.manifest.is_none()).filter(is_same_org)
     }
 
-    /// Returns the stored restrictions of an organisation. The copy is cheap.
-    #[must_use]
-    pub fn restrictions_of(&self, org: &Slug) -> Restrictions {
-        self.restrictions.get(org).cloned().unwrap_or_default()
+    /// Returns the resource with this name, if it belongs to a site of the organisation.
+    pub(crate) fn site_resource(&self, org: &Slug, host: &HostName) -> Option<(ResourceId, &ResourceSpec)> {
+        let id = self.index.resource_at(host)?;
+        let spec = self.resource_spec(id).filter(|spec| spec.org_id == *org)?;
+        self.origin_of(spec).map(|_| (id, spec))
     }
 
     /// Returns the restrictions that apply if a site publishes a name.
     #[must_use]
-    pub fn restriction(&self, org: &Slug, host: &HostName) -> Option<Cow<'_, Restriction>> {
-        if self.feature_level >= feature::FOURTH {
-            return self.restrictions.get(org)?.get(host).map(Cow::Borrowed);
+    pub fn restriction(&self, org: &Slug, host: &HostName) -> Option<Cow<'_, RestrictionSpec>> {
+        if self.feature_level >= feature::FIFTH {
+            return self.get(&Key::Restriction(org.clone(), host.clone())).map(Cow::Borrowed);
         }
-        let id = self.index.resource_at(host)?;
-        let inferred = self.infer_restriction(id, self.resource_spec(id).filter(|spec| spec.org_id == *org)?);
-        (inferred != Restriction::default()).then_some(Cow::Owned(inferred))
+        let served = self.site_resource(org, host).map(|(_, spec)| spec);
+        Some(Cow::Owned(self.earlier_restriction(org, host)?.convert(served)))
     }
 
-    /// Returns the restrictions of a resource for which none were recorded, as far as its origin and the history show them.
-    fn infer_restriction(&self, id: ResourceId, spec: &ResourceSpec) -> Restriction {
-        let mut restriction = Restriction::default();
-        let Some(origin) = self.origin_of(spec) else { return restriction };
-        let is_by_operator = |fields: &[&str]| {
-            let latest = self.decisions.latest_edit(&Object::Resource(id), fields);
-            latest.is_some_and(|decision| decision.cause.actor.is_operator() && !decision.is_restore())
-        };
-        let mut declared = ResourceSpec { origin: spec.origin.clone(), ..spec.unrestricted() };
-        declared.enabled = spec.enabled || !origin.disabled_by_site;
-        let ports = origin.needs.ports.iter().filter_map(|port| PortName::try_from(port.clone()).ok());
-        declared.ports = ports.map(|port| (port, PortSpec::default())).collect();
-        let was_public =
-            origin.needs.without_login && !spec.access.rules.iter().any(|rule| rule_action(rule) == "allow");
-        let methods = [
-            "access.public",
-            "access.pin",
-            "access.password",
-            "access.basic",
-            "access.signIn",
-            "access.guests",
-        ];
-        if !was_public && !is_by_operator(&methods) {
-            declared.access.copy_methods(&spec.access);
+    /// Returns the names of an organisation that have stored restrictions, sorted.
+    pub fn restricted_names<'a>(&'a self, org: &'a Slug) -> impl Iterator<Item = &'a HostName> {
+        let earlier = self.restrictions.get(org).into_iter().flat_map(|all| all.keys());
+        earlier.chain(self.stored_restrictions().filter(move |(of, ..)| *of == org).map(|(_, host, _)| host))
+    }
+
+    /// Returns the restrictions of all organisations, with their sizes.
+    fn stored_restrictions(&self) -> impl Iterator<Item = (&Slug, &HostName, usize)> {
+        self.named_fields.range(Key::Valkey..).filter_map(|(key, json)| match key {
+            Key::Restriction(org, host) => Some((org, host, NAME_BYTES + json.len())),
+            _ => None,
+        })
+    }
+
+    /// Returns a state of an earlier feature level with its restrictions in the current form.
+    pub(crate) fn with_converted_restrictions(&self) -> Cow<'_, Self> {
+        if self.feature_level >= feature::FIFTH {
+            return Cow::Borrowed(self);
         }
-        if !is_by_operator(&["access.rules"]) {
-            declared.access.rules.clone_from(&spec.access.rules);
+        let mut next = Self { feature_level: feature::FIFTH, ..self.clone() };
+        next.convert_restrictions(self);
+        Cow::Owned(next)
+    }
+
+    fn convert_restrictions(&mut self, before: &Self) {
+        let stored =
+            before.restrictions.iter().flat_map(|(org, all)| all.keys().map(move |host| (org, host)));
+        let served = before.unusual_resources().map(|(_, spec)| (&spec.org_id, &spec.full_domain));
+        let converted =
+            stored.chain(served).collect::<BTreeSet<_>>().into_iter().filter_map(|(org, host)| {
+                let mut restriction = before.restriction(org, host)?.into_owned();
+                restriction.retain_people(|key| before.spec(key).is_some());
+                Some((Key::Restriction(org.clone(), host.clone()), restriction))
+            });
+        self.restrictions.clear();
+        self.store_restrictions(converted.collect());
+    }
+
+    fn store_restrictions(&mut self, all: Vec<(Key, RestrictionSpec)>) {
+        if all.is_empty() {
+            return;
         }
-        if !is_by_operator(&["maintenance"]) {
-            declared.maintenance.clone_from(&spec.maintenance);
+        let before = self.clone();
+        for (key, restriction) in all {
+            match restriction.into_stored() {
+                Some(spec) => self.write_named_fields(&key, &spec),
+                None => drop(self.named_fields.remove(&key)),
+            }
         }
-        restriction.record(&declared, spec);
-        restriction
+        self.update_specs(&before);
     }
 
     /// Completes a command that has changed the state `before`.
@@ -85,132 +101,61 @@ impl ClusterState {
     /// # Errors
     /// The restrictions of an organisation would exceed their limit.
     pub(super) fn follow_restrictions(&mut self, before: &Self, command: &Command) -> Result<(), Refusal> {
-        if self.feature_level < feature::FOURTH {
+        if before.feature_level < feature::FIFTH {
+            if self.feature_level >= feature::FIFTH {
+                self.convert_restrictions(before);
+            }
             return Ok(());
         }
-        if before.feature_level < feature::FOURTH {
-            for (id, spec) in before.unusual_resources() {
-                self.store_restriction(spec, before.infer_restriction(id, spec));
-            }
-        }
-        if !self.orgs.ptr_eq(&before.orgs) {
-            retain(&mut self.restrictions, |org, _| self.orgs.contains_key(org));
-        }
-        let (Body::Batch(batch), true) = (&command.body, command.cause.actor.is_operator()) else {
-            return Ok(());
-        };
-        // A resource that only loses a deleted user or role is not in the batch.
-        for key in batch.changes().map(|operation| &operation.key) {
-            let (Key::Resource(id), Some(new)) = (key, self.get::<ResourceSpec>(key).cloned()) else {
-                continue;
-            };
-            let known = |spec: &ResourceSpec| {
-                before.restriction(&spec.org_id, &spec.full_domain).map(Cow::into_owned)
-            };
-            let old = before.resource_spec(*id);
-            if self.origin_of(&new).is_none() {
-                // A site can get the name again, and must not get it with a password that was replaced in the meantime.
-                if let Some(mut restriction) = known(&new) {
-                    match old.filter(|old| old.full_domain == new.full_domain) {
-                        Some(old) => restriction.record(old, &new),
-                        None => restriction = handed_over(&new),
-                    }
-                    self.store_restriction(&new, restriction);
+        let (mut keys, mut orgs, mut reads_all) = (BTreeSet::new(), BTreeSet::new(), false);
+        for SpecChange { key, before: old, after: new } in before.spec_changes(self) {
+            match (key, old) {
+                (_, Some(Spec::Resource(old))) if old.origin.is_some() => {
+                    keys.extend([old.restriction_key()])
                 }
-                continue;
+                (Key::Restriction(org, _), _) => orgs.extend([org.clone()]),
+                (Key::Org(_) | Key::Role(_) | Key::User(_), _) => reads_all |= new.is_none(),
+                _ => {}
             }
-            let own = old.filter(|old| before.origin_of(old).is_some());
-            let restriction = match (own, own.and_then(known).or_else(|| known(&new))) {
-                (Some(old), found) if found.is_some() || batch.restores.is_none() => {
-                    let mut restriction = found.unwrap_or_default();
-                    let was_disabled = restriction.is_disabled;
-                    restriction.record(old, &new);
-                    // The earlier state can be one in which the site had disabled the resource.
-                    if batch.restores.is_some()
-                        && new.origin.as_ref().is_some_and(|origin| origin.disabled_by_site)
-                    {
-                        restriction.is_disabled = was_disabled;
-                    }
-                    restriction
-                }
-                (None, _) if old.is_some() => handed_over(&new),
-                // The settings that a restore brings back can be those of the site.
-                (old, found) => found.unwrap_or_else(|| {
-                    let (mut restriction, mut without) = (before.infer_restriction(*id, &new), new.clone());
-                    // In doubt, a `deny` rule that returns is an operator's.
-                    let returns = |rule: &String| old.is_some_and(|old| !old.access.rules.contains(rule));
-                    without.access.rules.retain(|rule| rule_action(rule) != "deny" || !returns(rule));
-                    restriction.record(&without, &new);
-                    restriction
-                }),
+        }
+        if reads_all {
+            keys.extend(
+                self.stored_restrictions().map(|(org, host, _)| Key::Restriction(org.clone(), host.clone())),
+            );
+        }
+        self.store_restrictions(keys.into_iter().filter_map(|key| self.without_ended(key)).collect());
+        // The limit must not delay a site's withdrawals. Its blueprints have their own.
+        for org in orgs.iter().filter(|_| command.cause.actor.is_operator()) {
+            let size = |state: &Self| {
+                state.stored_restrictions().filter(|(of, ..)| *of == org).map(|(.., size)| size).sum()
             };
-            self.store_restriction(&new, restriction);
-        }
-        self.check_restrictions(before)
-    }
-
-    fn store_restriction(&mut self, spec: &ResourceSpec, restriction: Restriction) {
-        match restriction == Restriction::default() {
-            true => drop(self.remove_restriction(&spec.org_id, &spec.full_domain)),
-            false => {
-                let of_org = self.restrictions.entry(spec.org_id.clone()).or_default();
-                of_org.insert(spec.full_domain.clone(), restriction);
-            }
-        }
-    }
-
-    fn remove_restriction(&mut self, org: &Slug, host: &HostName) -> Option<Restriction> {
-        let mut of_org = self.restrictions_of(org);
-        let removed = of_org.remove(host)?;
-        match of_org.is_empty() {
-            true => self.restrictions.remove(org),
-            false => self.restrictions.insert(org.clone(), of_org),
-        };
-        Some(removed)
-    }
-
-    fn check_restrictions(&self, before: &Self) -> Result<(), Refusal> {
-        for change in super::changes::differences(&before.restrictions, &self.restrictions) {
-            let [was, is]: [usize; 2] = [change.old, change.new]
-                .map(|all| all.into_iter().flat_map(Restrictions::values).map(Restriction::size).sum());
-            if is > was.max(ORG_BYTES_MAX) {
-                return Err(Refusal::Invalid(format!(
-                    "the restrictions of org {} would exceed {} MiB: lift those of unused names, see `pangolinctl access \
-                     restriction list`",
-                    change.key,
-                    ORG_BYTES_MAX >> 20
-                )));
-            }
+            check_size(org, size(before), size(self))?;
         }
         Ok(())
     }
 
-    pub(super) fn lift_restriction(&mut self, org: &Slug, host: &HostName) -> Applied {
-        let missing = || Refusal::Invalid(format!("{host} has no restrictions in org {org}"));
-        self.remove_restriction(org, host).ok_or_else(missing)?;
-        // Until its site enables it, the resource counts as disabled by the site. So an operator can disable it again.
-        if let Some(id) = self.index.resource_at(host)
-            && let Some(mut spec) =
-                self.resource_spec(id).filter(|spec| spec.org_id == *org && !spec.enabled).cloned()
-            && let Some(origin) = &mut spec.origin
-        {
-            origin.disabled_by_site = true;
-            self.write_named_fields(&Key::Resource(id), &spec.into());
+    /// Returns a restriction without what belonged to deleted objects, if that changes it.
+    fn without_ended(&self, key: Key) -> Option<(Key, RestrictionSpec)> {
+        let (Key::Restriction(org, host), Some(old)) = (&key, self.get::<RestrictionSpec>(&key)) else {
+            return None;
+        };
+        let mut new = if self.orgs.contains_key(org) { old.clone() } else { RestrictionSpec::default() };
+        new.retain_people(|key| self.spec(key).is_some());
+        if self.site_resource(org, host).is_none() {
+            new.end_declaration();
         }
-        Ok(None)
+        (new != *old).then_some((key, new))
     }
 }
 
-/// Returns the restrictions of a resource that an operator hands to a site: all of its protection.
-fn handed_over(spec: &ResourceSpec) -> Restriction {
-    let (mut open, mut restriction) = (spec.unrestricted(), Restriction::default());
-    // A resource for a port has no methods, but that is no decision about its name.
-    if !spec.ports.is_empty() && spec.access == AccessSpec::default() {
-        open.access = AccessSpec::default();
+/// Checks a change of the size of an organisation's restrictions.
+pub(crate) fn check_size(org: &Slug, was: usize, is: usize) -> Result<(), Refusal> {
+    if is <= was.max(ORG_BYTES_MAX) {
+        return Ok(());
     }
-    // An imported maintenance page can come from the site, which must be able to end it.
-    open.maintenance.clone_from(&spec.maintenance);
-    restriction.record(&open, spec);
-    restriction.handed_methods = std::mem::take(&mut restriction.own_methods);
-    restriction
+    Err(Refusal::Invalid(format!(
+        "the restrictions of org {org} would exceed {} MiB: lift those of unused names, see `pangolinctl access \
+         restriction list`",
+        ORG_BYTES_MAX >> 20
+    )))
 }

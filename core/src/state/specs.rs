@@ -165,7 +165,7 @@ impl ClusterState {
     #[must_use]
     pub fn owner<'a>(&'a self, key: &'a Key) -> Option<&'a Slug> {
         match key {
-            Key::Org(id) => Some(id),
+            Key::Org(id) | Key::Restriction(id, _) => Some(id),
             Key::Zone(name) => self.owner_of(name),
             Key::RecordSet(name, _) => self.owner_of(name),
             Key::Target(id) => Some(&self.resources.get(&self.targets.get(id)?.resource)?.org),
@@ -203,7 +203,7 @@ impl ClusterState {
     }
 
     /// Stores the fields of an object that the tables do not contain.
-    pub(super) fn write_named_fields(&mut self, key: &Key, spec: &Spec) {
+    pub(crate) fn write_named_fields(&mut self, key: &Key, spec: &Spec) {
         match key.kind().shape().named_part(&spec.without_defaults()) {
             Some(part) => self.named_fields.insert(key.clone(), part.to_string()),
             None => self.named_fields.remove(key),

@@ -254,6 +254,9 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         let rules: Vec<String> = rules.map(|(number, rule)| format!("{number} {rule}")).collect();
         text.push_str(&format!(", with these rules before: {}", rules.join("; ")));
     }
+    for list in &settings.rule_limits {
+        text.push_str(&format!(", limited by: {}", list.join("; ")));
+    }
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];
     history.fact(text, [history.edit(&Object::Resource(resource.id), &fields)])
 }

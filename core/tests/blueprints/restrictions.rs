@@ -1,9 +1,8 @@
 //! What an operator has closed stays closed, whatever a site declares.
 
 use pangolin_core::{
-    Body, ResourceId,
+    ResourceId,
     access::print_rule,
-    cluster::tunnels::TunnelsChange,
     model::Key,
     plan::serving_resource,
     revert::{restore, undo},
@@ -13,10 +12,10 @@ use super::{facts::host, *};
 
 const WEEK: Timestamp = Timestamp(NOW.0 + 7 * 86_400_000);
 const AT_WIKI: &str = "full-domain=wiki.apps.acme.example";
-const SSO: &str = "auth.sso-enabled=true";
+pub(super) const SSO: &str = "auth.sso-enabled=true";
 
 /// Lets the site `a` publish without a sign-in, and on a port.
-fn permissive(mut state: ClusterState) -> ClusterState {
+pub(super) fn permissive(mut state: ClusterState) -> ClusterState {
     edit(
         &mut state,
         Kind::Site,
@@ -27,7 +26,7 @@ fn permissive(mut state: ClusterState) -> ClusterState {
 }
 
 /// Returns the labels of rules such as `deny:/a allow:/b`.
-fn rules(list: &str) -> String {
+pub(super) fn rules(list: &str) -> String {
     let rule = |(at, rule): (usize, &str)| {
         let (action, path) = rule.split_once(':').expect("an action and a path");
         format!("rules[{at}].action={action} rules[{at}].match=path rules[{at}].value={path} ")
@@ -36,7 +35,7 @@ fn rules(list: &str) -> String {
 }
 
 /// Describes what visitors get under a name.
-fn served(state: &ClusterState, name: &str) -> String {
+pub(super) fn served(state: &ClusterState, name: &str) -> String {
     let Some(resource) = serving_resource(state, &host(&format!("{name}.apps.acme.example"))) else {
         return "nothing".to_owned();
     };
@@ -48,7 +47,7 @@ fn served(state: &ClusterState, name: &str) -> String {
     flags.chain(secrets).chain(rules).collect::<Vec<_>>().join(" ")
 }
 
-fn refusals(state: &ClusterState) -> String {
+pub(super) fn refusals(state: &ClusterState) -> String {
     blueprint::refusals(state, SiteId(find(state, Kind::Site, "a").id().expect("an ID"))).join("; ")
 }
 
@@ -58,18 +57,13 @@ fn withdraw(state: &mut ClusterState, now: Timestamp) {
     }
 }
 
-fn lift(state: &mut ClusterState, name: &str) {
-    let lifted = TunnelsChange::RestrictionLifted {
-        org: slug("acme"),
-        host: host(&format!("{name}.apps.acme.example")),
-    };
-    *state =
-        state.after(Body::Tunnels(Box::new(lifted)), Actor::Operator("root".to_owned())).expect("lifted");
-    assert_eq!(&ClusterState::decode(&state.encode().expect("encoded")).expect("decoded"), state);
+pub(super) fn lift(state: &mut ClusterState, name: &str) {
+    let batch = restriction::lift(state, &slug("acme"), &host(&format!("{name}.apps.acme.example")));
+    assert_eq!(request(state, batch.expect("valid")), "");
 }
 
 /// Applies a manifest with these resources.
-fn add_resources(state: &mut ClusterState, name: &str, resources: &Value) {
+pub(super) fn add_resources(state: &mut ClusterState, name: &str, resources: &Value) {
     let document = json!({ "version": 1, "manifest": name, "org": "acme", "resources": resources });
     let (manifest, root) = (Manifest::read(&document).expect("valid"), Principal::operator("root"));
     let plan = manifest::plan(state, &manifest, &root, PlanOptions::default(), &PlainHashes).expect("a plan");
@@ -77,61 +71,51 @@ fn add_resources(state: &mut ClusterState, name: &str, resources: &Value) {
 }
 
 #[test]
-fn the_stricter_settings_are_served_under_every_key_and_after_a_deletion() {
+fn during_an_upgrade_restrictions_act_as_in_the_last_release() {
     let (users, own_pin) = (json!({ "public": false, "signIn": { "members": true } }), "$argon2id$1$999999");
     let deny = |numbered: &[&str]| json!({ "rules": numbered });
-    // What the site declares first, the operator's change, what it declares then, what is served, and what is overruled.
-    for (first, access, then, expected, overruled) in [
-        (String::new(), users.clone(), String::new(), "users", "auth"),
-        (String::new(), users.clone(), PIN.to_owned(), "users", "auth"),
-        (String::new(), users.clone(), rules("allow:/a deny:/*"), "users pass:/a deny:/*", "auth, rules"),
-        (rules("pass:/a/b allow:/a/*"), users.clone(), rules("allow:/a/*"), "users pass:/a/*", "auth, rules"),
+    // What the site declares first, the operator's change, what it declares then, and what is served.
+    for (first, access, then, expected) in [
+        (String::new(), users.clone(), String::new(), "users"),
+        (String::new(), users.clone(), PIN.to_owned(), "users"),
+        (String::new(), users.clone(), rules("allow:/a deny:/*"), "users pass:/a deny:/*"),
+        (rules("pass:/a/b allow:/a/*"), users.clone(), rules("allow:/a/*"), "users pass:/a/*"),
         (
             rules("pass:/a/b allow:/a/*"),
             users.clone(),
             rules("pass:/a/b allow:/a/*"),
             "users pass:/a/b allow:/a/*",
-            "auth",
         ),
-        (String::new(), json!({ "public": false, "pin": own_pin }), PIN.to_owned(), "999999", "auth"),
-        (PIN.to_owned(), deny(&["1 allow path /x", "2 deny"]), PIN.to_owned(), "012345 pass:/x deny", ""),
-        (String::new(), json!({ "device": true }), PIN.to_owned(), "device 012345", ""),
-        (PIN.to_owned(), users.clone(), "auth.pincode=654321".to_owned(), "users 654321", ""),
-        (PIN.to_owned(), users, String::new(), "users", "auth"),
-        (format!("{PIN} {SSO}"), json!({ "pin": null }), format!("{PIN} {SSO}"), "users", "auth"),
-        (PIN.to_owned(), json!({ "requestsPerMinute": 5 }), String::new(), "public", ""),
-        (PIN.to_owned(), json!({ "public": true }), PIN.to_owned(), "012345", ""),
+        (String::new(), json!({ "public": false, "pin": own_pin }), PIN.to_owned(), "999999"),
+        (PIN.to_owned(), deny(&["1 allow path /x", "2 deny"]), PIN.to_owned(), "012345 pass:/x deny"),
+        (String::new(), json!({ "device": true }), PIN.to_owned(), "device 012345"),
+        (PIN.to_owned(), users.clone(), "auth.pincode=654321".to_owned(), "users 654321"),
+        (PIN.to_owned(), users, String::new(), "users"),
+        (format!("{PIN} {SSO}"), json!({ "pin": null }), format!("{PIN} {SSO}"), "users"),
+        (PIN.to_owned(), json!({ "requestsPerMinute": 5 }), String::new(), "public"),
+        (PIN.to_owned(), json!({ "public": true }), PIN.to_owned(), "012345"),
         (
             String::new(),
             deny(&["10 deny path /x"]),
             rules("allow:/* deny:/a"),
             "public deny:/x allow:/* deny:/a",
-            "",
         ),
-        (String::new(), deny(&["1 allow path /x", "2 deny"]), String::new(), "public allow:/x deny", ""),
+        (String::new(), deny(&["1 allow path /x", "2 deny"]), String::new(), "public allow:/x deny"),
         (
             rules("allow:/a"),
             deny(&["10 allow path /a", "20 deny path /x"]),
             rules("allow:/a deny:/b"),
             "public allow:/a deny:/x deny:/b",
-            "",
         ),
         (
             rules("allow:/a"),
             deny(&["10 allow path /a", "20 deny path /x"]),
             rules("allow:/*"),
             "public deny:/x allow:/*",
-            "",
         ),
-        (
-            rules("allow:/a deny:/*"),
-            deny(&["20 deny path /*"]),
-            rules("pass:/a deny:/*"),
-            "public deny:/*",
-            "rules",
-        ),
+        (rules("allow:/a deny:/*"), deny(&["20 deny path /*"]), rules("pass:/a deny:/*"), "public deny:/*"),
     ] {
-        let mut state = permissive(cluster());
+        let mut state = permissive(cluster_at(feature::FOURTH));
         labels(&mut state, "a", &[("wiki", &first)], &[]);
         // The API hashes PINs, so this can't use `edit`.
         let (key, mut batch) = (find(&state, Kind::Resource, "wiki"), Batch::default());
@@ -142,17 +126,12 @@ fn the_stricter_settings_are_served_under_every_key_and_after_a_deletion() {
             .iter()
             .for_each(|(name, value)| json["access"][name] = value.clone());
         put(&mut batch, &state, &key, &json);
-        commit(&mut state, batch).expect("accepted");
+        request(&mut state, batch);
 
         let check = |state: &mut ClusterState, key: &str, gone: &[&str]| {
             let containers = [(key, &*format!("{AT_WIKI} {then}")), ("other", "")];
             assert_eq!(labels(state, "a", &containers, gone).errors, [""; 0]);
             assert_eq!(served(state, "wiki"), expected, "{access}, then {then}");
-            let reason = refusals(state);
-            assert_eq!(
-                reason.split("overrules ").nth(1).map_or("", |rest| rest.split(':').next().unwrap_or("")),
-                overruled
-            );
             assert_eq!(
                 labels(state, "a", &containers, &[]).batch.changes().count(),
                 0,
@@ -180,8 +159,8 @@ fn an_undo_adds_a_restriction_and_an_operator_lifts_it() {
     }
     labels(&mut state, "a", &[("wiki", "")], &[]);
     assert_eq!(served(&state, "wiki"), "012345");
-    let restrictions = state.restrictions_of(&slug("acme"));
-    assert_eq!(restrictions[&host("wiki.apps.acme.example")].describe(), ["protected", "PIN"]);
+    let found = state.restriction(&slug("acme"), &host("wiki.apps.acme.example"));
+    assert_eq!(found.expect("stored").describe(&state), ["protected", "PIN"]);
     lift(&mut state, "wiki");
     labels(&mut state, "a", &[("wiki", "")], &[]);
     assert_eq!((served(&state, "wiki"), refusals(&state)), ("public".to_owned(), String::new()));
@@ -198,7 +177,7 @@ fn a_method_that_a_restore_removes_does_not_return() {
     assert_eq!(served(&state, "wiki"), "012345");
 }
 
-fn restore_to(state: &mut ClusterState, backup: &ClusterState) {
+pub(super) fn restore_to(state: &mut ClusterState, backup: &ClusterState) {
     for body in restore(state, backup, None, &|_| None).expect("prepared").bodies {
         *state = state.after(body, Actor::Operator("root".to_owned())).expect("restored");
     }
@@ -245,7 +224,7 @@ fn a_name_returns_to_its_site_with_the_latest_protection() {
         let mut json = state.spec(&key).expect("there").to_json();
         fields.as_object().expect("fields").iter().for_each(|(name, value)| json[name] = value.clone());
         put(&mut batch, state, &key, &json);
-        commit(state, batch).expect("accepted");
+        request(state, batch);
     };
     labels(&mut state, "a", &[("wiki", "")], &[]);
     change(&mut state, json!({ "access": { "pin": "$argon2id$1$111111" }, "middlewares": ["lock@file"] }));
@@ -319,7 +298,7 @@ fn a_disabled_name_stays_closed() {
         edit(&mut state, Kind::Resource, "wiki", &json!({ "enabled": true }));
         labels(&mut state, "a", &[("wiki", "")], &[]);
         assert_eq!(
-            (served(&state, "wiki"), state.restrictions_of(&slug("acme")).len()),
+            (served(&state, "wiki"), state.restricted_names(&slug("acme")).count()),
             ("public".to_owned(), 0)
         );
     }
@@ -353,7 +332,7 @@ fn the_maintenance_of_an_operator_stays_until_it_is_switched_off() {
         labels(&mut state, "a", &[("wiki", PIN)], &[]);
         edit(&mut state, Kind::Resource, "wiki", &json!({ "maintenance": { "enabled": is_on } }));
         labels(&mut state, "a", &[("wiki", PIN)], &[]);
-        let counts = [state.in_maintenance(NOW).count(), state.restrictions_of(&slug("acme")).len()];
+        let counts = [state.in_maintenance(NOW).count(), state.restricted_names(&slug("acme")).count()];
         assert_eq!(counts, [usize::from(is_on); 2]);
     }
 }
@@ -366,8 +345,9 @@ fn protection_from_before_the_upgrade_stays() {
     edit(&mut state, Kind::Resource, "wiki", &json!({ "access": { "public": false, "signIn": {} } }));
     edit(&mut state, Kind::Resource, "shop", &json!({ "access": { "rules": ["10 deny path /x"] } }));
     labels(&mut state, "a", &containers, &[]);
-    assert!(state.restrictions_of(&slug("acme")).is_empty());
-    facts::upgrade(&mut state, feature::FOURTH);
+    assert!(state.restricted_names(&slug("acme")).next().is_none());
+    assert_eq!(restriction::upgrade_notes(&state).len(), 2);
+    facts::upgrade(&mut state, feature::NEWEST);
     labels(&mut state, "a", &[("wiki", ""), ("shop", PIN), ("news", "")], &[]);
     assert_eq!(
         ["wiki", "shop", "news"].map(|name| served(&state, name)),
@@ -389,7 +369,7 @@ fn a_site_takes_no_name_from_a_restricted_wildcard() {
         }
         assert_eq!(served(&state, "pay"), expected);
         assert_eq!(
-            refusals(&state).contains("the restricted resource *.apps.acme.example serves"),
+            refusals(&state).contains("the protected resource *.apps.acme.example serves"),
             expected == "users"
         );
     }
@@ -422,8 +402,8 @@ fn a_protected_name_does_not_fall_to_a_public_wildcard() {
     withdraw(&mut state, WEEK);
     edit(&mut base, Kind::Site, "a", &json!({ "blueprints": { "domains": [] } }));
     withdraw(&mut base, NOW);
-    for state in [state, base] {
-        assert_eq!([served(&state, "wiki"), served(&state, "shop")], ["nothing"; 2]);
+    for (state, wiki) in [(state, "012345"), (base, "nothing")] {
+        assert_eq!([served(&state, "wiki"), served(&state, "shop")], [wiki, "nothing"]);
         assert!(blueprint::withdrawn(&state, WEEK).is_none());
     }
 }
@@ -448,15 +428,11 @@ fn imported_resources_are_handed_to_their_site_without_opening_them() {
     let site = |name: &str| SiteId(find(&state, Kind::Site, name).id().expect("an ID"));
     let (keys, mut batch) = (ids(&state, ["wiki", "shop", "git"]), Batch::default());
     for id in keys.iter().filter_map(Key::id).map(ResourceId) {
-        batch.put(
-            &state,
-            Key::Resource(id),
-            &blueprint::hand_over(&state, site("a"), id).expect("possible").into(),
-        );
+        blueprint::hand_over(&state, site("a"), id, &mut batch).expect("possible");
         let has_target = state.targets_of(id).next().is_some();
-        assert_eq!(blueprint::hand_over(&state, site("b"), id).is_err(), has_target);
+        assert_eq!(blueprint::hand_over(&state, site("b"), id, &mut Batch::default()).is_err(), has_target);
     }
-    commit(&mut state, batch).expect("accepted");
+    request(&mut state, batch);
 
     // Until the site declares them, nothing happens to them.
     let mut waiting = state.clone();
@@ -474,7 +450,8 @@ fn imported_resources_are_handed_to_their_site_without_opening_them() {
 
     let containers =
         [("docs", &*format!("{AT_WIKI} {SSO}")), ("shop", ""), ("git", "mode=tcp proxy-port=2222")];
-    assert_eq!(labels(&mut state, "a", &containers, &[]).errors, [""; 0]);
+    let errors = labels(&mut state, "a", &containers, &[]).errors;
+    assert!(matches!(&errors[..], [only] if only.contains("still works: PIN")), "{errors:?}");
     assert_eq!([served(&state, "wiki"), served(&state, "shop")], ["users", "999999"]);
     assert_eq!(ids(&state, ["docs", "shop", "git"]), keys);
     // Labels with `auth` control the methods that were handed over.

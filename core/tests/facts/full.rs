@@ -86,6 +86,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                     "graceSeconds": 5,
                 },
                 "blueprintWarnings": { "labels": ["wiki: missing field full-domain"] },
+                "blueprintRefusals": { "labels": { "count": 1, "waitingFor": ["open.full.example"] } },
             }),
         ),
         (
@@ -110,6 +111,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                     "pin": hash, "password": hash, "basic": { "ci": hash }, "guests": ["*@example.org"],
                     "signIn": { "members": true, "users": [user], "roles": [role], "secondFactor": true },
                     "rules": ["10 deny path /admin/*"], "origins": ["https://app.example"], "device": true,
+                    "ruleLimits": [["deny path /limited"]],
                     "isolatedGraceSeconds": null, "requestsPerMinute": 60, "clusterRequestsPerMinute": 90,
                 },
                 "ports": { "2053/udp": {

@@ -189,7 +189,7 @@ impl ClientConnection {
                 ),
             };
             if let Err(page) = checked {
-                // The connection might be older than the port or the middlewares. A new one takes the right way.
+                // The connection might be older than the port or the middlewares. A new one uses them.
                 if is_direct && host.name == *self.name {
                     self.activity.retire();
                 }

@@ -84,6 +84,9 @@ response! {
         /// Most requests per minute of one client at all nodes together; none = without a limit.
         #[serde(default)]
         cluster_requests_per_minute: Option<u32>,
+        /// Further lists of rules. Each is checked on its own, and can only make the result of `rules` stricter.
+        #[serde(default)]
+        rule_limits: Vec<Vec<String>>,
         /// The site or manifest that manages the resource, such as `site home, with labels`; none = only operators do.
         #[serde(default)]
         managed_by: Option<String>,

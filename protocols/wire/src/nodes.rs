@@ -54,6 +54,12 @@ response! {
         standbys: Vec<NodeId>,
     }
 
+    /// Response to `GET /cluster/upgrade`.
+    UpgradeNotes {
+        /// What to check, one text for each resource or organisation.
+        notes: Vec<String>,
+    }
+
     /// How far a rolling upgrade is.
     UpgradeProgress {
         /// When it started.

@@ -80,6 +80,9 @@ response! {
         full_domain: HostName,
         /// Whether the resource is enabled.
         resource_enabled: bool,
+        /// Whether this site manages the resource with its blueprint or labels.
+        #[serde(default)]
+        managed_by_site: bool,
     }
 
     /// Response to `GET /site/{siteId}/targets`.

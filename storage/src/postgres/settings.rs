@@ -40,6 +40,10 @@ fn key_columns(kind: Kind) -> Vec<Column> {
             Column::new("name", "text", "Name of the records."),
             Column::new("type", "text", "Type of the records, such as AAAA."),
         ],
+        Kind::Restriction => vec![
+            Column::new("org_id", "text", "The organisation.").references(&table_name(Kind::Org)),
+            Column::new("full_domain", "text", "The host name."),
+        ],
         _ => vec![Column::new("id", if kind.key(0).is_some() { "bigint" } else { "text" }, "ID.")],
     }
 }
@@ -49,6 +53,7 @@ fn key_values(key: &Key) -> Value {
     match (key, json!(key)) {
         (Key::Zone(name), _) => json!({ "name": name.to_string() }),
         (Key::RecordSet(name, kind), _) => json!({ "name": name.to_string(), "type": kind.to_string() }),
+        (Key::Restriction(org, host), _) => json!({ "org_id": org, "full_domain": host }),
         (_, Value::Object(variant)) => json!({ "id": variant.values().next() }),
         _ => json!({ "id": table_name(key.kind()) }),
     }

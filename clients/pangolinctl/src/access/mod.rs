@@ -32,7 +32,7 @@ pub(crate) enum Verb {
     /// Share links and access tokens that exist
     #[command(subcommand)]
     Key(keys::Key),
-    /// What operators have restricted for the names that sites publish with blueprints and labels
+    /// List or lift the restrictions of names that sites publish with blueprints and labels
     #[command(subcommand)]
     Restriction(restrictions::Verb),
 }

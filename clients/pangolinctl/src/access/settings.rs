@@ -265,6 +265,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
     session.show(&answer, |access: ResourceAccess| {
         let rules: Vec<String> =
             access.rules.iter().map(|(number, rule)| format!("{number} {rule}")).collect();
+        let limits: Vec<String> = access.rule_limits.iter().map(|list| list.join("; ")).collect();
         let grace =
             access.isolated_grace_seconds.map_or("unlimited".to_owned(), |seconds| format!("{seconds} s"));
         print::pairs([
@@ -278,6 +279,10 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("Basic users", list(&access.basic)),
             ("known device", if access.device { "required" } else { "-" }.to_owned()),
             ("rules", if rules.is_empty() { "-".to_owned() } else { rules.join(&format!("\n{:14}", "")) }),
+            (
+                "rule limits",
+                if limits.is_empty() { "-".to_owned() } else { limits.join(&format!("\n{:14}", "")) },
+            ),
             ("origins", list(&access.origins)),
             ("isolated for", grace),
             ("requests/min", or_dash(access.requests_per_minute)),

@@ -66,7 +66,8 @@ fn convert(bytes: &[u8], args: &Args, org: &Slug) -> Result<(Value, Vec<String>)
     let [document] = &documents[..] else { return Err("it must contain one YAML document".to_owned()) };
     let converted =
         blueprint::convert(document, Defaults { site: args.site.as_ref(), domain: args.domain.as_ref() })?;
-    let (mut resources, mut remarks, mut errors) = (Map::new(), converted.warnings, Vec::new());
+    let (mut resources, mut remarks, mut errors) =
+        (Map::new(), [converted.mistakes, converted.warnings].concat(), Vec::new());
     for (name, entry) in converted.resources {
         match entry {
             Ok(mut entry) => {

@@ -1,5 +1,6 @@
 //! `pangolinctl upgrade`: upgrades all nodes, one after the other, without an interruption.
 
+mod notes;
 mod order;
 mod run;
 
@@ -80,11 +81,15 @@ async fn plan(session: &Session) -> Result<(), Failure> {
     let mut answer = session.call(GetStatus).await?;
     let status: ClusterStatus = session.parse(&answer)?;
     let remaining = order::remaining_nodes(&status);
+    let notes = notes::read(session).await?;
     answer.data["plan"] = json!({
+        "notes": notes,
         "next": remaining.iter().map(|id| order::name(&status, *id)).collect::<Vec<_>>(),
         "obstacles": order::obstacles(&status, remaining.first().copied()),
     });
-    session.show(&answer, |status: ClusterStatus| describe(&status))
+    session.show(&answer, |status: ClusterStatus| {
+        notes.iter().fold(describe(&status), |text, note| text + "\nNote: " + note)
+    })
 }
 
 fn describe(status: &ClusterStatus) -> String {

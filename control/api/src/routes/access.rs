@@ -281,6 +281,7 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         device: settings.device,
         needs_second_factor: needs_second_factor(state, resource),
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
+        rule_limits: settings.rule_limits.clone(),
         managed_by: spec.and_then(|spec| blueprints::manager(state, spec)),
         restrictions: spec.map(|spec| blueprints::restrictions(state, spec)).unwrap_or_default(),
         warnings: warnings(state, resource),

@@ -11,6 +11,7 @@ use pangolin_core::{
         check_access,
         device::{ClientCertificate, ClientDevice},
     },
+    model::AccessSpec,
     model::traffic::{PortKind, PortRules},
     record::{Resource, User},
 };
@@ -57,7 +58,10 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     let policy = settings.policy(sign_in.as_ref()).map_err(ApiFailure::internal)?;
     let policy =
         AccessPolicy { mail: guests, second_factor: needs_second_factor(&call.state, resource), ..policy };
-    let policy = AccessPolicy { device: call.state.access_of(resource.id).device, ..policy };
+    let AccessSpec { device: needs_device, rule_limits, .. } = call.state.access_of(resource.id);
+    let rule_limits = AccessSpec::parse_rule_limits(rule_limits)
+        .map_err(|error| ApiFailure::internal(error.to_string()))?;
+    let policy = AccessPolicy { device: *needs_device, rule_limits, ..policy };
     let device = device.map(|id| used_device(&call, resource.id, &id)).transpose()?;
     let user = user.map(|email| user_of(&call, &resource.org, &email)).transpose()?;
     let roles = user.map(|user| roles_in(&call.state, user, &resource.org)).unwrap_or_default();
@@ -118,11 +122,10 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
 
 /// Explains a connection to the port `tls`, where only the address of the client counts.
 fn tls_explanation(rules: &PortRules, client: IpAddr) -> AccessExplanation {
-    let (result, words, reason) = match rules.admits(client) {
-        true => {
-            (AccessDecision::Allow, "has access", "the port tls allows this address, and checks nothing else")
-        }
-        false => (AccessDecision::Deny, "has no access", "the networks of the port tls exclude this address"),
+    let (result, words, reason) = if rules.admits(client) {
+        (AccessDecision::Allow, "has access", "the port tls allows this address, and checks nothing else")
+    } else {
+        (AccessDecision::Deny, "has no access", "the networks of the port tls exclude this address")
     };
     AccessExplanation {
         result,
@@ -177,9 +180,10 @@ fn used_device(call: &Call, resource: ResourceId, id: &str) -> Result<ClientDevi
 /// Looks up a share link or access token like the edge. Those that the caller can't see are treated as unknown.
 fn used_key(call: &Call, resource: ResourceId, id: &str) -> (AccessKeyKind, Pass) {
     let Ok(key) = call.view().access_key(id) else { return (AccessKeyKind::Token, Pass::Unknown) };
-    let pass = match key.resource == resource {
-        true => Pass::Known { until: key.until, has_uses: key.uses_left != Some(0) },
-        false => Pass::OtherResource,
+    let pass = if key.resource == resource {
+        Pass::Known { until: key.until, has_uses: key.uses_left != Some(0) }
+    } else {
+        Pass::OtherResource
     };
     (key.kind, pass)
 }
@@ -197,14 +201,12 @@ fn explanation(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessExpla
         Access::Wait => (AccessDecision::Wait, "has to wait"),
         Access::Unsure => (AccessDecision::Unsure, "gets an error because the node can't decide"),
     };
-    let rule = match found.reason {
-        Reason::Rule { priority, .. } => policy.rules.iter().find(|rule| rule.priority == priority),
-        Reason::Because(_) => None,
-    };
+    let rule = policy.rule(found.reason);
     let (uses_country, uses_asn) = rule.map(Rule::uses_location).unwrap_or_default();
     let rule = rule.map(Rule::to_string);
     let reason = match (&rule, found.reason) {
         (Some(rule), Reason::Rule { ambiguous: false, .. }) => format!("rule {rule}"),
+        (Some(rule), Reason::RuleLimit { .. }) => format!("rule {rule} in a rule limit"),
         (Some(rule), _) if uses_country && request.place.country.is_none() => {
             format!("rule {rule}, which might match: no database of this node has the country of the address")
         }

@@ -7,8 +7,9 @@ use pangolin_core::{
         account::{PlannedSignIn, needs_second_factor},
         ipv6_warning, rule_warnings, split_rule,
     },
+    lists::{listed, shortened},
     model::{AccessSpec, Key, traffic::PortKind},
-    openings::{self, Opening, OpeningKind, listed, one_factor_methods, shortened},
+    openings::{self, Opening, OpeningKind, one_factor_methods},
     record,
 };
 use pangolin_wire::{AccessMode, SetAccess};
@@ -99,9 +100,10 @@ pub(super) fn unprotected_ports(
 pub(super) fn blocked_by_second_factor(state: &ClusterState, resource: &record::Resource) -> Option<String> {
     let access = Some(state.access_of(resource.id)).filter(|_| needs_second_factor(state, resource))?;
     let (host, blocked) = (&resource.host, listed(one_factor_methods(access, access))?);
-    let advice = match access.sign_in.is_some() {
-        true => String::new(),
-        false => format!(". To give users access: pangolinctl access set {host} --sign-in"),
+    let advice = if access.sign_in.is_some() {
+        String::new()
+    } else {
+        format!(". To give users access: pangolinctl access set {host} --sign-in")
     };
     Some(format!("{host} requires a second factor, so these give no access: {blocked}{advice}"))
 }

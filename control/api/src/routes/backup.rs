@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Cause, Revision, feature,
+    Cause, ClusterState, Revision, feature,
+    lists::shortened,
     model::Kind,
-    openings::{Opening, OpeningKind, judge, shortened},
+    openings::{Opening, OpeningKind, judge},
+    restriction::site_warnings,
 };
 use pangolin_raft::ProposeError;
 use pangolin_wire::{
@@ -86,7 +88,8 @@ async fn restore(call: CallTo<PostRestore>) -> Reply<PostRestore> {
     };
     let after = call.latest().await;
     let (before, later) = (call.state.clone(), after.clone());
-    let warnings = without_blocking(move || Ok(warnings(judge(&before, &later).openings))).await?;
+    let warnings =
+        without_blocking(move || Ok(warnings([&before, &later], judge(&before, &later).openings))).await?;
     Ok(ApiResponse::new(after.revision(), message, restored).with_warnings(warnings))
 }
 
@@ -147,22 +150,27 @@ async fn prepare_undo(
 }
 
 fn effect(at: Revision, message: String, prepared: PreparedReversal) -> ApiResponse<RevertedChanges> {
-    let PreparedReversal { revision, reversal, .. } = prepared;
-    let warnings = warnings(reversal.openings);
+    let PreparedReversal { revision, reversal, now } = prepared;
+    let warnings = warnings([&now, &reversal.after], reversal.openings);
     let effect =
         RevertedChanges { revision: Some(revision), changes: reversal.changes, withheld: reversal.withheld };
     ApiResponse::new(at, message, effect).with_warnings(warnings)
 }
 
 /// These requests name nothing. But users and sites return without rights and credentials, and a name includes its targets.
-fn warnings(openings: Vec<Opening>) -> Vec<String> {
+fn warnings([before, after]: [&ClusterState; 2], openings: Vec<Opening>) -> Vec<String> {
     let published = openings.iter().filter(|opening| matches!(opening.kind, OpeningKind::Published { .. }));
     let published: BTreeSet<_> = published.map(|opening| opening.host.clone()).collect();
-    judging::warnings(openings, |opening| match opening.kind {
+    let is_disabled =
+        |host: &pangolin_core::HostName| after.resource_for(host).is_some_and(|resource| !resource.enabled);
+    let opened = judging::warnings(openings, |opening| match opening.kind {
         OpeningKind::Created(_) => matches!(opening.key.kind(), Kind::User | Kind::Site),
-        OpeningKind::Target(_) => published.contains(&opening.host),
+        OpeningKind::Target(_) => {
+            published.contains(&opening.host) || opening.host.as_ref().is_some_and(is_disabled)
+        }
         _ => false,
-    })
+    });
+    [opened, shortened(site_warnings(before, after))].concat()
 }
 
 async fn new_key(call: CallTo<PostRecoveryKey>) -> Reply<PostRecoveryKey> {

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Body, ClusterState, ResourceId, SiteId, blueprint,
+    Body, ClusterState, HostName, ResourceId, SiteId, Slug, blueprint,
     cluster::tunnels::TunnelsChange,
     feature,
+    lists::listed,
     model::{Batch, BlueprintSource, Key, ResourceSpec},
-    openings::listed,
+    restriction,
 };
 use pangolin_raft::ProposeError;
 use pangolin_wire::{
@@ -30,18 +31,17 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn list(call: CallTo<GetRestrictions>) -> Reply<GetRestrictions> {
     let GetRestrictions(org) = call.path();
-    let all = call.state.restrictions_of(&org);
     let (hosts, pagination) = call.list(
-        all.iter(),
-        |(host, _)| host.to_string(),
-        |(host, restriction)| HostRestrictions {
+        call.state.restricted_names(&org).collect::<Vec<_>>().into_iter(),
+        |host| host.to_string(),
+        |host| HostRestrictions {
             full_domain: host.clone(),
             resource_id: call
                 .state
                 .resource_for(host)
                 .filter(|one| one.host == *host && one.org == org)
                 .map(|one| one.id),
-            restrictions: restriction.describe(),
+            restrictions: describe(&call.state, &org, host),
         },
     )?;
     let message = format!("restrictions of org {org}");
@@ -65,13 +65,33 @@ async fn lift(call: CallTo<DeleteRestrictions>) -> Reply<DeleteRestrictions> {
             .hint("Use a host name from `pangolinctl access restriction list`.")
     };
     call.check_removal(|view| view.state.restriction(&org, &host).map(drop).ok_or_else(missing))?;
-    let lifted = call.state.restriction(&org, &host).and_then(|found| listed(found.describe()));
-    let lifted = lifted.map(|texts| format!(" ({texts})")).unwrap_or_default();
-    let message =
-        format!("the restrictions of {host} are lifted{lifted}: its site can publish it as it declares it");
-    let changed =
-        call.propose(Body::Tunnels(Box::new(TunnelsChange::RestrictionLifted { org, host }))).await?;
-    Ok(ApiResponse::without_data(changed.revision, message))
+    let lifted =
+        listed(describe(&call.state, &org, &host)).map(|texts| format!(" ({texts})")).unwrap_or_default();
+    let is_provisional = call.state.restriction(&org, &host).is_some_and(|found| found.declared.provisional);
+    let changed = if call.state.feature_level() >= feature::FIFTH {
+        let key = Key::Restriction(org.clone(), host.clone());
+        call.propose_from_latest(&key, |state| Ok(restriction::lift(state, &org, &host)?)).await?
+    } else {
+        let change = TunnelsChange::RestrictionLifted { org: org.clone(), host: host.clone() };
+        call.propose(Body::Tunnels(Box::new(change))).await?
+    };
+    let mut warnings = call.take_warnings(|_| false);
+    let state = &changed.state;
+    let resource =
+        state.resource_for(&host).filter(|one| one.host == host).and_then(|one| state.resource_spec(one.id));
+    let site = resource.and_then(|spec| state.origin_of(spec)).map(|origin| SiteId(origin.site));
+    if is_provisional || site.is_none_or(|site| !blueprint::refusals(state, site).is_empty()) {
+        warnings.push(format!(
+            "the next blueprint or labels of its site can open more, and can make {host} public. A Newt sends its file only \
+             when it starts, and when the file changes"
+        ));
+    }
+    let message = format!("the restrictions of {host} are lifted{lifted}");
+    Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warnings))
+}
+
+fn describe(state: &ClusterState, org: &Slug, host: &HostName) -> Vec<String> {
+    state.restriction(org, host).map(|found| found.describe(state)).unwrap_or_default()
 }
 
 async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
@@ -84,17 +104,21 @@ async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
     };
     let others: BTreeSet<ResourceId> =
         state.targets_at(site).map(|target| target.resource).filter(in_manifest).collect();
-    let (mut batch, mut hosts, mut warnings) = (Batch::default(), Vec::new(), Vec::new());
+    let (mut batch, mut handed, mut warnings) = (Batch::default(), Vec::new(), Vec::new());
     for id in named.union(&others) {
-        match blueprint::hand_over(state, site, *id) {
-            Ok(spec) => {
-                hosts.push(spec.full_domain.clone());
-                batch.put(state, Key::Resource(*id), &spec.into());
-            }
+        match blueprint::hand_over(state, site, *id, &mut batch) {
+            Ok(()) => handed.extend(state.resource_spec(*id)),
             Err(reason) if named.contains(id) => return Err(ApiFailure::invalid(reason).field("resourceIds")),
             Err(reason) => warnings.push(format!("not handed over: {reason}")),
         }
     }
+    let hosts: Vec<HostName> = handed.iter().map(|spec| spec.full_domain.clone()).collect();
+    let with_port = handed.iter().filter(|spec| !spec.ports.is_empty()).map(|spec| &spec.full_domain);
+    warnings.extend(listed(with_port).map(|hosts| {
+        format!(
+            "a site names the resource of a port after its key: to keep {hosts}, declare it as full-domain"
+        )
+    }));
     if hosts.is_empty() && state.outcome_of(call.request_id()).is_none() {
         let reason = warnings
             .first()
@@ -121,7 +145,7 @@ pub(super) fn manager(state: &ClusterState, spec: &ResourceSpec) -> Option<Strin
     };
     let site = state.name_of(&Key::Site(SiteId(origin.site)))?;
     let source = match origin.source {
-        _ if origin.needs.host.is_none() => "which has not declared it yet",
+        _ if origin.is_undeclared() => "which has not declared it yet",
         BlueprintSource::Labels => "with labels",
         BlueprintSource::File | BlueprintSource::Provisioning => "with a blueprint",
     };
@@ -130,6 +154,5 @@ pub(super) fn manager(state: &ClusterState, spec: &ResourceSpec) -> Option<Strin
 
 /// Describes the restrictions that apply to a resource of a site.
 pub(super) fn restrictions(state: &ClusterState, spec: &ResourceSpec) -> Vec<String> {
-    let found = state.origin_of(spec).and_then(|_| state.restriction(&spec.org_id, &spec.full_domain));
-    found.map(|restriction| restriction.describe()).unwrap_or_default()
+    state.origin_of(spec).map(|_| describe(state, &spec.org_id, &spec.full_domain)).unwrap_or_default()
 }

@@ -4,14 +4,15 @@ use pangolin_core::{
     Body, Object,
     command::UpgradeChange,
     model::{ClusterSpec, Key},
+    restriction::upgrade_notes,
 };
 use pangolin_raft::ServerState;
 use pangolin_wire::{
     Autopilot, Checkpoint, Disband, Health, Issuer, Leave, Settings, TransferLeader, TransferredLeader,
-    UpdateAutopilot, UpgradeAction,
+    UpdateAutopilot, UpgradeAction, UpgradeNotes,
     endpoints::{
-        GetAutopilot, GetHealth, GetInternalIssuer, GetSettings, GetStatus, PostAutopilot, PostDisband,
-        PostLeaderTransfer, PostLeave, PostUpgrade,
+        GetAutopilot, GetHealth, GetInternalIssuer, GetSettings, GetStatus, GetUpgradeNotes, PostAutopilot,
+        PostDisband, PostLeaderTransfer, PostLeave, PostUpgrade,
     },
 };
 
@@ -22,6 +23,7 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
     settings::assign,
+    settings::without_blocking,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -35,6 +37,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(disband);
     routes.add(transfer);
     routes.add(upgrade);
+    routes.add(show_upgrade_notes);
 }
 
 /// Reports that this node responds. Load balancers and health checks have no credentials.
@@ -118,6 +121,12 @@ async fn leave(call: CallTo<PostLeave>) -> Reply<PostLeave> {
     Ok(ApiResponse::without_data(call.app.cluster.state().revision(), format!("{who} has left the cluster")))
 }
 
+async fn show_upgrade_notes(call: CallTo<GetUpgradeNotes>) -> Reply<GetUpgradeNotes> {
+    let state = call.state.clone();
+    let notes = without_blocking(move || Ok(upgrade_notes(&state))).await?;
+    Ok(ApiResponse::new(call.state.revision(), "what to check for an upgrade", UpgradeNotes { notes }))
+}
+
 /// One step of a rolling upgrade. `pangolinctl upgrade run` sends the steps.
 async fn upgrade(call: CallTo<PostUpgrade>) -> Reply<PostUpgrade> {
     let (change, message) = match call.body()? {
@@ -130,10 +139,14 @@ async fn upgrade(call: CallTo<PostUpgrade>) -> Reply<PostUpgrade> {
             (UpgradeChange::NodeDone(node_id), format!("upgrade of node {node_id} finished"))
         }
         UpgradeAction::Finish => {
+            // Afterwards, sites replace the settings that the notes are about.
+            let state = call.state.clone();
+            let notes = without_blocking(move || Ok(upgrade_notes(&state))).await?;
             call.app.node.finish_upgrade(call.cause()).await?;
             let level = call.app.cluster.state().feature_level();
             let message = format!("upgrade finished, feature level {level}");
-            return Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message));
+            return Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message)
+                .with_more_warnings(notes));
         }
     };
     let changed = call.propose(Body::Upgrade(change)).await?;

@@ -84,7 +84,7 @@ fn shared_secrets(state: &ClusterState, id: UserId) -> Option<String> {
         let access = state.access_of(resource.id);
         !access.public && (access.pin.is_some() || access.password.is_some() || !access.basic.is_empty())
     });
-    let hosts = pangolin_core::openings::listed(shared.map(|resource| &resource.host))?;
+    let hosts = pangolin_core::lists::listed(shared.map(|resource| &resource.host))?;
     Some(format!(
         "these applications also accept a PIN or a password that people share: {hosts}. If {} knows it, replace it with \
          `pangolinctl access set`",
@@ -248,7 +248,7 @@ pub(super) fn ended_tokens_of_others(
     });
     let holders: BTreeSet<&String> =
         ended.filter_map(|token| Some(&before.users().get(&token.user)?.email)).collect();
-    let (holders, email) = (pangolin_core::openings::listed(holders)?, &before.users().get(&creator)?.email);
+    let (holders, email) = (pangolin_core::lists::listed(holders)?, &before.users().get(&creator)?.email);
     Some(format!("the personal tokens that {email} has created for these people have ended: {holders}"))
 }
 

@@ -187,7 +187,9 @@ async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     }
     let change = |resource: &mut ResourceSpec| {
         assign(&mut resource.name, &name);
-        assign(&mut resource.enabled, &enabled);
+        if let Some(enabled) = enabled {
+            resource.set_enabled(enabled);
+        }
         assign(&mut resource.request_log, &request_log);
         assign(&mut resource.compression, &compression);
         assign(&mut resource.middlewares, &middlewares);

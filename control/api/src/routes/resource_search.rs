@@ -185,7 +185,7 @@ fn access_settings(state: &ClusterState, resource: &Resource) -> Vec<String> {
         ("password", access.password.is_some()),
         ("basic", !access.basic.is_empty()),
         ("device", access.device),
-        ("rules", !access.rules.is_empty()),
+        ("rules", access.has_rules()),
         ("tls", state.port_spec(resource.id, PortKind::Tls).is_some()),
     ];
     settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()).collect()

@@ -78,9 +78,12 @@ async fn change<T>(call: &Call, key: &Key, wanted: &SettingsChange<T>) -> Result
         return Err(ApiFailure::invalid("nothing to change: set at least one field"));
     }
     let merge = |before: &Spec| {
-        let after = before.merged(&wanted.to_json())?;
+        let mut after = before.merged(&wanted.to_json())?;
         check_fields_of_cluster(before, &after)?;
         check_users(call, before, &after)?;
+        if let (Spec::Resource(spec), Some(enabled)) = (&mut after, wanted.to_json()["enabled"].as_bool()) {
+            std::sync::Arc::make_mut(spec).set_enabled(enabled);
+        }
         Ok(after)
     };
     call.change_settings(key, merge).await
@@ -99,6 +102,9 @@ fn check_fields_of_cluster(before: &Spec, after: &Spec) -> Result<(), ApiFailure
                 .any(|(source, texts)| old.blueprint_warnings.get(source) != Some(texts)) =>
         {
             ("blueprintWarnings", "omit the field")
+        }
+        (Spec::Site(old), Spec::Site(new)) if new.blueprint_refusals != old.blueprint_refusals => {
+            ("blueprintRefusals", "omit the field")
         }
         _ => return Ok(()),
     };

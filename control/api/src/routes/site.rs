@@ -173,9 +173,6 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         since: connector.since.into(),
     });
     let allowed = pangolin_core::blueprint::permission(state, site.id);
-    let mut warnings =
-        state.site_spec(site.id).map(|spec| spec.blueprint_warnings.clone()).unwrap_or_default();
-    warnings.retain(|source, _| (source == pangolin_core::blueprint::NO_PERMISSION) == allowed.is_none());
     let placement = state.placements().get(&site.id);
     Site {
         site_id: site.id,
@@ -193,6 +190,6 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         local: local.map(|nodes| nodes.iter().copied().collect()),
         region: state.site_spec(site.id).and_then(|spec| spec.region.clone()),
         blueprints: allowed.cloned(),
-        blueprint_warnings: warnings,
+        blueprint_warnings: pangolin_core::blueprint::warnings(state, site.id),
     }
 }

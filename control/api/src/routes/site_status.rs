@@ -111,6 +111,10 @@ async fn targets(call: CallTo<GetSiteTargets>) -> Reply<GetSiteTargets> {
             resource_nice_id: resource.nice_id.clone(),
             full_domain: resource.host.clone(),
             resource_enabled: resource.enabled,
+            managed_by_site: state
+                .resource_spec(resource.id)
+                .and_then(|spec| state.origin_of(spec))
+                .is_some_and(|origin| origin.site == site.0),
         },
     )?;
     let list = SiteTargetList { targets, pagination };

@@ -2,9 +2,9 @@
 
 use pangolin_core::{
     ClusterState, Object, Slug, UserId,
+    lists::listed,
     model::{Key, UserSpec},
     name::without_layout_controls,
-    openings::listed,
     record,
 };
 use pangolin_wire::{

@@ -58,7 +58,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, OK, 403, 403, 403, 403, 403, 401],
         "GetStatus GetSettings GetAutopilot GetTokens GetProxies GetNodes GetNode GetJournal GetBackups GetKeyring GetUsers
         GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
-        GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
+        GetUpgradeNotes GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetAlertChannels GetAccountLinks GetDevices GetUserDevices GetRequestRetention
         GetControlAliases
         GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover",

@@ -43,6 +43,8 @@ async fn each_route_adds_a_restriction_to_a_resource_that_was_handed_over() {
     ] {
         key.ok(&server, &line, body).await;
         assert_eq!(key.ok(&server, &show, Value::Null).await["restrictions"], expected, "{line}");
+        let warnings = key.ok(&server, &show, Value::Null).await["warnings"].to_string();
+        assert_eq!(warnings.contains("visitors with IPv6"), line.ends_with("/rule"));
         let listed = key.ok(&server, "GET /org/lab/restrictions", Value::Null).await;
         assert_eq!(
             listed["hosts"],
@@ -50,7 +52,6 @@ async fn each_route_adds_a_restriction_to_a_resource_that_was_handed_over() {
         );
         key.ok(&server, lift, Value::Null).await;
     }
-    assert!(key.ok(&server, &show, Value::Null).await["warnings"].to_string().contains("visitors with IPv6"));
     assert!(
         server
             .ok("GET /events", Value::Null)

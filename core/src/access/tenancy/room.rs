@@ -58,12 +58,13 @@ pub fn state_limit(state: &ClusterState, body: &Body) -> Option<usize> {
         return Some(STATE_MAX);
     }
     let Body::Batch(batch) = body else { return None };
-    let growth = batch.changes().map(|operation| match (&operation.action, state.spec(&operation.key)) {
-        (model::Action::Put { settings, .. }, Some(known)) => {
-            settings.len().saturating_sub(known.without_defaults().to_string().len())
-        }
-        _ => 0,
-    });
+    let growth =
+        batch.main_changes().map(|operation| match (&operation.action, state.spec(&operation.key)) {
+            (model::Action::Put { settings, .. }, Some(known)) => {
+                settings.len().saturating_sub(known.without_defaults().to_string().len())
+            }
+            _ => 0,
+        });
     match growth.fold((0, 0), |(most, sum), one| (one.max(most), sum + one)) {
         (0, _) => None,
         (..=SWITCH_MAX, _) => Some(STATE_MAX_FOR_SWITCHES),
@@ -100,7 +101,7 @@ fn adds(body: &Body) -> bool {
                 TunnelsChange::ProvisioningKeyCreated { .. } | TunnelsChange::SiteProvisioned { .. }
             )
         }
-        Body::Batch(batch) => batch.changes().any(|operation| operation.expected.is_none()),
+        Body::Batch(batch) => batch.main_changes().any(|operation| operation.expected.is_none()),
         Body::Routing(change) => change.adds(),
         Body::Access(change) => change.adds(),
         Body::Account(change) => change.adds(),

@@ -23,7 +23,8 @@ pub(crate) fn measure(long: &mut LongObjects, key: &Key, spec: Option<&Spec>) {
         let units = (spec.without_defaults().to_string().len() / UNIT) as u64;
         units.saturating_sub(parts(spec).saturating_sub(1))
     };
-    match spec.map_or(0, excess) {
+    // Restrictions have their own limit.
+    match spec.filter(|_| !matches!(key, Key::Restriction(..))).map_or(0, excess) {
         0 => long.remove(key),
         excess => long.insert(key.clone(), excess),
     };

@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-use super::{Changes, Record};
+use super::{Changes, Edits, Record};
 use crate::{
+    feature,
     model::{FieldChange, Form, Key, Shape, Spec},
     state::{ClusterState, SpecChange},
     why::decision::{Change, ChangeKind, EDITS_MAX, Edit, Subject, VALUE_MAX, cut},
@@ -14,6 +15,10 @@ impl Changes<'_> {
         let (before, after) = (self.before, self.after);
         for change in before.spec_changes(after) {
             let SpecChange { key, before: old, after: new } = change;
+            if let Key::Restriction(..) = key {
+                self.restriction(change);
+                continue;
+            }
             let prefix = prefix(key);
             let exists = old.is_some() && new.is_some();
             // Nodes that join or leave are reported already.
@@ -38,6 +43,19 @@ impl Changes<'_> {
             }
         }
     }
+
+    /// Only notes that the changes of operators differ. The change of the resource shows the effect.
+    fn restriction(&mut self, SpecChange { key, before, after }: SpecChange<'_>) {
+        let is_same = matches!((before, after), (Some(Spec::Restriction(old)), Some(Spec::Restriction(new))) if old.has_same_changes(new));
+        if is_same || self.before.feature_level < feature::FIFTH {
+            return;
+        }
+        let field = key.to_string();
+        let what = Edits::default().flag(&field, before.is_some(), after.is_some()).into_change();
+        let replaced = Edit { field, before: String::new(), after: String::new() };
+        let subject = subject(key, if after.is_some() { self.after } else { self.before });
+        self.push(subject, what.unwrap_or_else(|| ChangeKind::Edited(vec![replaced])));
+    }
 }
 
 /// Returns the name in front of the fields of an object that is only a part of its subject.
@@ -61,7 +79,7 @@ fn subject(key: &Key, state: &ClusterState) -> Subject {
     }
     let subject = match key {
         Key::Node(id) => of(state.nodes.get(id), state),
-        Key::Org(id) => of(state.orgs.get(id), state),
+        Key::Org(id) | Key::Restriction(id, _) => of(state.orgs.get(id), state),
         Key::Role(id) => of(state.roles.get(id), state),
         Key::User(id) => of(state.users.get(id), state),
         Key::ApiKey(id) => of(state.api_keys.get(id), state),
@@ -170,4 +188,22 @@ fn texts(before: Value, after: Value) -> (String, String) {
         _ => (old, new),
     };
     (cut(&old, VALUE_MAX), cut(&new, VALUE_MAX))
+}
+
+/// Returns the kind and the name of an object in one of two states.
+pub(crate) fn kind_and_name(key: &Key, one: &ClusterState, other: &ClusterState) -> String {
+    let state = if one.spec(key).is_some() { one } else { other };
+    let name = match key {
+        Key::Resource(id) => state.resources().get(id).map(|resource| resource.host.to_string()),
+        Key::ApiKey(id) => state.api_keys().get(id).map(|key| format!("{} ({id})", key.name)),
+        Key::Role(_) | Key::Site(_) => {
+            state.owner(key).zip(state.name_of(key)).map(|(org, name)| format!("{org}/{name}"))
+        }
+        Key::Target(id) => {
+            let resource = state.targets().get(id).and_then(|target| state.resources().get(&target.resource));
+            state.name_of(key).zip(resource).map(|(url, resource)| format!("{url} of {}", resource.host))
+        }
+        _ => state.name_of(key),
+    };
+    name.map_or_else(|| key.to_string(), |name| format!("{} {name}", key.kind().as_str()))
 }

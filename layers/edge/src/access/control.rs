@@ -100,6 +100,7 @@ mod tests {
             keys: Arc::default(),
             sign_in: None,
             guests: Arc::default(),
+            rule_limits: Vec::new(),
             cluster_requests_per_minute: None,
             devices: Default::default(),
         }

@@ -184,7 +184,7 @@ fn own_refusal(status: StatusCode) -> Option<&'static str> {
 fn rule_of(reason: Reason) -> Option<u32> {
     match reason {
         Reason::Rule { priority, .. } => Some(priority),
-        Reason::Because(_) => None,
+        Reason::RuleLimit { .. } | Reason::Because(_) => None,
     }
 }
 
@@ -275,7 +275,9 @@ async fn check(
         // Anyone can sign in, unless a rule denies it.
         let decision = match (&result.access, result.reason) {
             (Access::Refuse, _) => Decision::Refused(Refused::INVALID),
-            (Access::Deny, Reason::Rule { .. }) => Decision::Refused(denied(&facts, result.reason)),
+            (Access::Deny, Reason::Rule { .. } | Reason::RuleLimit { .. }) => {
+                Decision::Refused(denied(&facts, result.reason))
+            }
             _ => Decision::Own(proof.visit),
         };
         return (decision, result.reason);

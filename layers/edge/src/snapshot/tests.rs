@@ -133,6 +133,7 @@ fn plan_of(resources: &[Option<(&str, u16, bool)>]) -> EdgePlan {
             keys: Arc::default(),
             sign_in: None,
             guests: Arc::default(),
+            rule_limits: Vec::new(),
             cluster_requests_per_minute: None,
             devices: Default::default(),
         });

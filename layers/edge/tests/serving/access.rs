@@ -222,6 +222,7 @@ pub(crate) async fn lab(settings: AccessSettings) -> (Lab, Target) {
         keys: Arc::new(keys),
         sign_in: None,
         guests,
+        rule_limits: Vec::new(),
         cluster_requests_per_minute: None,
         devices: Default::default(),
     };

@@ -9,7 +9,7 @@ use crate::{
     KeyringStatus, LastJoinCheck, Leave, Node, NodeConditionList, NodeList, ProxyList, PublishService,
     PublishedService, RemoveProxy, ReplaceNode, RestoreCatalog, RestoredCatalog, RevertedChanges,
     SetCapacity, Settings, TokenList, TransferLeader, TransferredLeader, TrustProxy, UndoChange,
-    UpdateAutopilot, UpdateNode, UpgradeAction, VerifiedBackups,
+    UpdateAutopilot, UpdateNode, UpgradeAction, UpgradeNotes, VerifiedBackups,
 };
 
 endpoints! {
@@ -43,6 +43,9 @@ endpoints! {
     /// Credentials with an expiry that were created at a later time end.
     PostTimeReset = POST "/cluster/time/reset"
         { permission: Administrator, response: 200 (), waits_for_postgres: false, recent_sign_in: true }
+    /// List the resources whose access an upgrade can change, and the organisations above their limit.
+    GetUpgradeNotes = GET "/cluster/upgrade"
+        { permission: Administrator, response: 200 UpgradeNotes }
     /// Record one step of a rolling upgrade.
     PostUpgrade = POST "/cluster/upgrade"
         { permission: Administrator, body: UpgradeAction, response: 200 (), waits_for_postgres: false }

@@ -196,7 +196,9 @@ impl Import {
                 }
                 let text = format!(
                     "if it sends labels or a blueprint, they have no effect until you run `pangolinctl site blueprints {name} \
-                     --allow DOMAIN --org {org}` and `pangolinctl site hand-over {name} --manifest {MANIFEST} --org {org}`"
+                     --allow DOMAIN --org {org}` and `pangolinctl site hand-over {name} --manifest {MANIFEST} --org {org}`. \
+                     Add to the first command what they use: `--without-login` for public resources and rules that allow, `--role ROLE` \
+                     for each role, and `--port PORT/tcp` or `--port PORT/udp` for each port"
                 );
                 self.report.add(Section::Changed, format!("site {org}/{name}"), text);
                 self.put(&org, "sites", name.as_str(), site);

@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use pangolin_core::{
     ClusterState, Slug,
+    lists::shortened,
     manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
     model::{Batch, Kind},
-    openings::{Opening, OpeningKind, judge, shortened},
+    openings::{Opening, OpeningKind, judge},
     record::Digest,
+    restriction::site_warnings,
     why::{Actors, decision::Decision},
 };
 use pangolin_wire::{
@@ -207,9 +209,14 @@ impl Request<'_> {
         }
         let unchecked = self.call.check_new_ports(state, &after, true).await?;
         let before = state.clone();
-        let opened =
-            without_blocking(move || Ok(judging::warnings(judge(&before, &after).openings, is_named)))
-                .await?;
+        let opened = without_blocking(move || {
+            Ok([
+                judging::warnings(judge(&before, &after).openings, is_named),
+                shortened(site_warnings(&before, &after)),
+            ]
+            .concat())
+        })
+        .await?;
         let message = format!("manifest {}: nothing was changed, because this is a dry run", self.name);
         let response = ApiResponse::new(state.revision(), message, applied(true, tag, changes)).with_tag(tag);
         Ok(response.with_more_warnings([opened, shortened(warnings), unchecked].concat()))

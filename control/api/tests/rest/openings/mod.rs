@@ -3,6 +3,7 @@
 mod model;
 mod requests;
 mod site;
+mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet};
 

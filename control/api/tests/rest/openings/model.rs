@@ -29,8 +29,8 @@ pub(super) struct Visit {
     pub(super) place: String,
     /// What the visitor knows, or the user with the number of factors.
     pub(super) visitor: &'static str,
-    client: usize,
-    path: &'static str,
+    pub(super) client: usize,
+    pub(super) path: &'static str,
 }
 
 /// The visits that reach a target, with its resource.

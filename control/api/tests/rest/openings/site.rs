@@ -46,6 +46,17 @@ impl Lab {
             .expect("applied");
     }
 
+    /// Applies what a site declares, and returns whether that has changed anything.
+    pub(super) async fn declare(&self, request: Request<'_>) -> bool {
+        let Some(outcome) = blueprint::plan(&self.server.cluster.state(), request, &PlainHashes) else {
+            return false;
+        };
+        let (cause, has_changes) =
+            (Cause::new(Actor::Connector(request.site), "test"), outcome.batch.changes().next().is_some());
+        self.commit(Proposal { cause, ..proposal(Body::Batch(Box::new(outcome.batch))) }).await;
+        has_changes
+    }
+
     /// Publishes up to two resources, or withdraws them like the leader. Returns a description.
     pub(super) async fn change_as_site(&self, site: SiteId, dice: &mut Dice) -> String {
         let (state, source) =
@@ -87,10 +98,7 @@ impl Lab {
             .filter(|_| dice.below(2) == 0)
             .collect();
         let request = Request { site, source, input, gone: &gone, now: state.time() };
-        if let Some(outcome) = blueprint::plan(&state, request, &PlainHashes) {
-            let cause = Cause::new(Actor::Connector(site), "test");
-            self.commit(Proposal { cause, ..proposal(Body::Batch(Box::new(outcome.batch))) }).await;
-        }
+        self.declare(request).await;
         let state = self.server.cluster.state();
         if let Some(batch) = blueprint::withdrawn(&state, state.time()) {
             let cause = Cause::new(Actor::Leader(pangolin_core::NodeId(1)), "test");

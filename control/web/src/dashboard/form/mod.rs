@@ -111,6 +111,12 @@ impl ChangeForm {
         self
     }
 
+    /// Announces the recent sign-in for a change that always gives access, although its endpoint does not.
+    pub(super) fn giving_access(mut self) -> Self {
+        self.declaration.options.recent_sign_in = true;
+        self
+    }
+
     /// Sets what is shown between the heading and the fields.
     pub(super) fn introduction(self, introduction: Markup) -> Self {
         Self { introduction, ..self }

@@ -13,7 +13,7 @@ use super::Access;
 use crate::dashboard::{
     api::invalid,
     form::{ChangeForm, CommandLine, Done, file},
-    pages::{people::lifetime, resources::manifest_note},
+    pages::{people::lifetime, resources::manager_note},
 };
 
 /// The names of roles. Commands and files use them instead of IDs.
@@ -64,7 +64,7 @@ impl Access {
         if self.passes_tls() {
             form = form.warning("The port tls is open, so access settings don't apply to HTTPS. To enforce them, close the port.");
         }
-        form.introduction(manifest_note(&self.spec))
+        form.introduction(manager_note(&self.spec))
             .if_match(self.tag.clone())
             .notice("Access saved")
             .question(move |fields| question(&for_question.2, for_question.0(fields).ok()?, &unknown))

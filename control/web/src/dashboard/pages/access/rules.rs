@@ -11,7 +11,7 @@ use crate::dashboard::{
     content::PageError,
     context::PageContext,
     form::{ChangeForm, Field, Prepared},
-    pages::resources::manifest_note,
+    pages::resources::manager_note,
     routes::Routes,
 };
 
@@ -66,7 +66,13 @@ pub(super) fn show(access: &Access) -> Markup {
     });
     let empty = "No rules. They deny or allow requests by network, country, path, method, time or device.";
     let aside = html! { span.links { span { "the first match applies" } (access.action("rules/new", "Add a rule", "")) } };
-    section("Rules", aside, table("rules", ["Applies to", "Action|whole", "Actions|actions"], rows, empty))
+    let content = html! {
+        (table("rules", ["Applies to", "Action|whole", "Actions|actions"], rows, empty))
+        @for list in &access.settings.rule_limits {
+            p.soft { "This limit is checked, too, and the stricter result applies: " span.code { (list.join("; ")) } }
+        }
+    };
+    section("Rules", aside, content)
 }
 
 /// Returns the request for the fields of a rule. `former` is its current number.
@@ -92,7 +98,7 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
     let examples = html! { dl.facts.once { @for (name, example) in EXAMPLES { dt { (name) } dd { code { (example) } } } } };
     let mut form = access
         .change_with(title, RoleNames::new(), move |fields| request(fields, former))
-        .introduction(html! { (manifest_note(&access.spec)) details.once { summary { "Examples of conditions" } (examples) } })
+        .introduction(html! { (manager_note(&access.spec)) details.once { summary { "Examples of conditions" } (examples) } })
         .fields([
             Field::text("conditions", "Conditions")
                 .value(conditions)

@@ -64,7 +64,10 @@ fn groups(settings: &ResourceAccess, org: &str, has_key: bool) -> Vec<String> {
 
 /// Returns the summary of the settings. `has_key`: a share link or access token has not expired.
 pub(in crate::dashboard) fn sentence(settings: &ResourceAccess, org: &str, has_key: bool) -> String {
-    let has_rule = |action: &str| settings.rules.values().any(|rule| rule.starts_with(action));
+    let has_rule = |action: &str| {
+        let limits = settings.rule_limits.iter().flatten().filter(|_| action != "allow");
+        settings.rules.values().chain(limits).any(|rule| rule.starts_with(action))
+    };
     let (is_public, groups) = (settings.access == AccessMode::Public, groups(settings, org, has_key));
     let who = match (is_public, settings.device) {
         (true, false) => "Public: anyone can open it".to_owned(),

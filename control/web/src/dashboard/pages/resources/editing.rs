@@ -14,13 +14,18 @@ use crate::dashboard::{
     form::{ChangeForm, CommandLine, file::Object},
 };
 
-/// Says that `apply` can revert a change, if the resource belongs to a manifest.
-pub(in crate::dashboard) fn manifest_note(spec: &ResourceSpec) -> Markup {
+/// Says who can revert a change, if the resource belongs to a manifest or to a site.
+pub(in crate::dashboard) fn manager_note(spec: &ResourceSpec) -> Markup {
     html! {
         @if let Some(name) = &spec.manifest {
             p.note.warn {
                 "This resource belongs to the manifest " b { (name) } ". The next " code { "apply" }
                 " can revert this change, so also make it in your files."
+            }
+        } @else if spec.origin.is_some() {
+            p.note {
+                "A site manages this resource. Your protection stays, but its next blueprint or labels can revert changes of "
+                "names, targets and headers, and a removal."
             }
         }
     }
@@ -53,7 +58,7 @@ impl Edited {
         ChangeForm::new(title, endpoint)
             .below("Resources", "/resources")
             .below(self.resource.full_domain.as_str(), path(&self.resource))
-            .introduction(manifest_note(&self.spec))
+            .introduction(manager_note(&self.spec))
             .file(move |ctx, body| {
                 let (object, edit) = (object.clone(), edit.clone());
                 async move { object.change(&ctx, |entry| edit(entry, &body)).await }

@@ -17,7 +17,7 @@ mod targets;
 use std::future::ready;
 
 pub(in crate::dashboard) use choices::readable_orgs;
-pub(in crate::dashboard) use editing::manifest_note;
+pub(in crate::dashboard) use editing::manager_note;
 use maud::{Markup, html};
 use pangolin_core::{ResourceId, model::ResourceSpec};
 use pangolin_wire::{

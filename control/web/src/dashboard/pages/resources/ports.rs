@@ -109,7 +109,7 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                 false => form.warning("The port only works after you add a target with tcp:// or udp://."),
             };
             let access = &edited.spec.access;
-            let is_restricted = !access.public || access.device || !access.rules.is_empty();
+            let is_restricted = !access.public || access.device || access.has_rules();
             let form = match is_restricted && !passes_tls(&edited.resource) {
                 true => form.warning(format!(
                     "If you open the port tls, HTTPS connections to {} skip its sign-in, device check and access rules.",

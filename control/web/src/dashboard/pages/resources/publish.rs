@@ -58,6 +58,7 @@ pub(in crate::dashboard) async fn publish_form(ctx: PageContext) -> Prepared {
         ("public", "Everyone on the internet"),
     ];
     let form = ChangeForm::new("Publish a resource", &PutApplication(first))
+        .giving_access()
         .introduction(introduction)
         .fields([
             host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required()),
@@ -160,6 +161,7 @@ pub(super) async fn create_form(ctx: PageContext) -> Prepared {
             .map_err(|_| invalid("org", "choose an organisation"))
     };
     Ok(ChangeForm::new("Create a resource without a target", &PutResource(first.clone()))
+        .giving_access()
         .below("Resources", "/resources")
         .introduction(introduction)
         .fixed(json!({ "org": first }))

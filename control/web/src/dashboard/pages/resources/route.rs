@@ -129,7 +129,10 @@ async fn certificate(ctx: &PageContext, resource: &Resource, summary: &ResourceS
 
 fn access_step(resource: &Resource, access: &ResourceAccess, has_key: bool) -> Markup {
     let link = Some(("Access settings", format!("{}/access", path(resource))));
-    let is_restricted = access.access == AccessMode::Protected || access.device || !access.rules.is_empty();
+    let is_restricted = access.access == AccessMode::Protected
+        || access.device
+        || !access.rules.is_empty()
+        || !access.rule_limits.is_empty();
     if passes_tls(resource) {
         let tone = if is_restricted { Tone::Warning } else { Tone::Good };
         let content =

@@ -178,9 +178,11 @@ pub(super) async fn add(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
     let (id, host) = (edited.resource.resource_id, &edited.resource.full_domain);
     let site = site_field(&ctx, std::slice::from_ref(&edited.resource.org_id)).await?;
-    let form = edited.form("Add a target", &PutTarget(id), |entry, body| {
-        file::push(&mut entry["targets"], file_entry(&split_site(&body["site"]).1.into(), body, None));
-    });
+    let form = edited
+        .form("Add a target", &PutTarget(id), |entry, body| {
+            file::push(&mut entry["targets"], file_entry(&split_site(&body["site"]).1.into(), body, None));
+        })
+        .giving_access();
     let form = match edited.spec.access.public {
         true => form.warning(format!("{host} is public, so anyone can use this service.")),
         false => form.consequence(format!("Visitors with access to {host} can use this service.")),

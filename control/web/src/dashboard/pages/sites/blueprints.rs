@@ -4,7 +4,9 @@ use maud::{Markup, html};
 use pangolin_core::{HostName, Slug};
 use pangolin_wire::{
     Site,
-    endpoints::{DeleteRestrictions, GetRestrictions, GetSiteTargets, PageQuery, PostSiteHandOver},
+    endpoints::{
+        DeleteRestrictions, GetResource, GetRestrictions, GetSiteTargets, PageQuery, PostSiteHandOver,
+    },
 };
 
 use super::{below_site, find};
@@ -51,12 +53,23 @@ pub(super) async fn restrictions(ctx: &PageContext, site: &Site) -> Markup {
 
 async fn lift(ctx: PageContext) -> Prepared {
     let (org, host): (Slug, HostName) = (ctx.parameter("org")?, ctx.parameter("host")?);
+    let all = ctx.get_with(GetRestrictions(org.clone()), PageQuery::default()).await?.hosts;
+    let found = all.into_iter().find(|one| one.full_domain == host);
+    let (name, back) = match found.as_ref().and_then(|found| found.resource_id) {
+        Some(id) => {
+            (host.to_string(), format!("/resources/{org}/{}/access", ctx.get(GetResource(id)).await?.nice_id))
+        }
+        None => ("Sites".to_owned(), "/sites".to_owned()),
+    };
     let form = ChangeForm::new(
         format!("Lift the restrictions of {host}"),
         &DeleteRestrictions(org.clone(), host.clone()),
     )
-    .below("Sites", "/sites")
-    .warning("Its site then publishes it as it declares it. This can make it public.")
+    .below(name, back)
+    .introduction(
+        html! { @if let Some(found) = found { p { "This removes: " (found.restrictions.join(", ")) "." } } },
+    )
+    .warning("It is then served as its site declares it. This can make it public.")
     .button("Lift the restrictions")
     .dangerous()
     .notice("Restrictions lifted");
@@ -66,11 +79,25 @@ async fn lift(ctx: PageContext) -> Prepared {
 async fn hand_over(ctx: PageContext) -> Prepared {
     let site = find(&ctx).await?.0.site;
     let targets = ctx.get_with(GetSiteTargets(site.site_id), PageQuery::default()).await?.targets;
-    let resources: std::collections::BTreeMap<_, _> =
-        targets.into_iter().map(|row| (row.target.resource_id, row.full_domain.to_string())).collect();
+    let resources: std::collections::BTreeMap<_, _> = targets
+        .into_iter()
+        .filter(|row| !row.managed_by_site)
+        .map(|row| (row.full_domain.to_string(), row.target.resource_id))
+        .collect();
+    let chosen: Vec<_> = resources.values().copied().filter(|_| ctx.filter("all").is_some()).collect();
     let form = ChangeForm::new(format!("Hand resources to {}", site.name), &PostSiteHandOver(site.site_id))
-        .introduction(html! { p.soft { "The site then manages them with its blueprint or its labels." } })
-        .fields([Field::checks("resourceIds", "Resources", resources).required()])
+        .introduction(html! { p.soft {
+            "The site then manages them with its blueprint or its labels. "
+            @if resources.is_empty() { "It already manages all resources with a target in it." }
+            @else { a href={ (ctx.path()) "?all=1" } { "Select all" } }
+        } })
+        .fields([Field::checks(
+            "resourceIds",
+            "Resources",
+            resources.into_iter().map(|(host, id)| (id, host)),
+        )
+        .value(chosen)
+        .required()])
         .consequence(
             "They stay published, and keep their protection until you lift it. They leave their manifest.",
         )

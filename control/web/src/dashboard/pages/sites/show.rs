@@ -9,7 +9,9 @@ use pangolin_wire::{
 
 use super::{blueprints, find, map, path, site_state};
 use crate::dashboard::{
-    components::{PAGE_SIZE, Tone, crumbs, facts, node, offset, pager, section, state, table, time, title},
+    components::{
+        PAGE_SIZE, Tone, crumbs, facts, node, offset, pager, section, state, table, time, title, with_code,
+    },
     content::{Content, PageError, Shown},
     context::PageContext,
     pages::{events, overview},
@@ -80,7 +82,7 @@ async fn show(ctx: PageContext) -> Shown {
             div {
                 (section("Last 24 hours", "", outages(&status)))
                 (section("Traffic", "", traffic))
-                (section("Details", "", details(&status)))
+                (section("Details", "", details(&status, &problems)))
             }
         }
         @if can_change { (section("Manage this site", "", tasks(&ctx, &status))) }
@@ -179,7 +181,7 @@ fn outages(status: &SiteSummary) -> Markup {
     }
 }
 
-fn details(status: &SiteSummary) -> Markup {
+fn details(status: &SiteSummary, problems: &[Problem]) -> Markup {
     let site = &status.site;
     let connector = site.connector.as_ref().filter(|_| site.local.is_none());
     let mut addresses = status.connector_addresses.iter().map(ToString::to_string);
@@ -197,7 +199,11 @@ fn details(status: &SiteSummary) -> Markup {
             ("Can publish", optional(site.blueprints.as_ref().map(ToString::to_string))),
             (
                 "Blueprint warnings",
-                html! { @for (source, texts) in &site.blueprint_warnings { @for text in texts { p { (source) ": " (text) } } } },
+                html! { @for (source, texts) in &site.blueprint_warnings {
+                    @for text in texts.iter().filter(|text| !problems.iter().any(|shown| shown.cause.contains(*text))) {
+                        p { (source) ": " (with_code(text)) }
+                    }
+                } },
             ),
             ("Connector", optional(version)),
             ("Connects from", optional(active)),

@@ -1,12 +1,13 @@
 //! Limits the earlier settings of an object, so that they give no access that its current settings refuse.
 //!
-//! The decision stands at each field, see [`Restore`](crate::model::Restore). This file has the fields without a simple order.
+//! Each field declares what a restore does with it, see [`Restore`](crate::model::Restore). This file has the fields without a simple order.
+
+mod rules;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use ipnet::IpNet;
 
-use super::rules;
 use crate::{
     ClusterState, UserId,
     access::{identity::ANY_DOMAIN, includes_guest},
@@ -14,6 +15,7 @@ use crate::{
         AccessSpec, MailSpec, PortSpec, ProviderSpec, ResourceSpec, SiteSpec, Spec, TargetSpec, UsersSpec,
         traffic::{NETWORKS_MAX, PortKind},
     },
+    state::RULE_LIMITS_MAX,
 };
 
 /// Returns the settings `then` without the access that was withdrawn in `now`. `state` is the current state.
@@ -131,6 +133,12 @@ fn port(port: &mut PortSpec, now: &PortSpec) {
 
 fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId) -> bool) {
     access.rules = rules::merge(&access.rules, &now.rules, now.public && !now.device);
+    let added: Vec<_> =
+        now.rule_limits.iter().filter(|list| !access.rule_limits.contains(list)).cloned().collect();
+    access.rule_limits.extend(added);
+    if access.rule_limits.iter().flatten().count() > RULE_LIMITS_MAX {
+        access.rule_limits.clone_from(&now.rule_limits);
+    }
     if access.public && !now.public {
         // Everyone had access, so all current methods remain.
         let AccessSpec { pin, password, basic, sign_in, guests, origins, .. } = now.clone();

@@ -1,0 +1,35 @@
+//! What to check before and after an upgrade.
+
+use pangolin_wire::{
+    Org, Site, UpgradeNotes,
+    endpoints::{GetOrgs, GetSites, GetUpgradeNotes},
+};
+
+use crate::{failure::Failure, names, session::Session, site_blueprints::resources_of_sites};
+
+pub(super) async fn read(session: &Session) -> Result<Vec<String>, Failure> {
+    match session.call(GetUpgradeNotes).await {
+        Ok(answer) => Ok(session.parse::<UpgradeNotes>(&answer)?.notes),
+        Err(failure) if failure.is("not_found") || failure.is("method_not_allowed") => {
+            at_earlier_version(session).await
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// An earlier version can't tell which of its sites' resources are affected, so this names all.
+async fn at_earlier_version(session: &Session) -> Result<Vec<String>, Failure> {
+    let mut notes = Vec::new();
+    for Org { org_id: org, .. } in names::entries(session, GetOrgs, "orgs").await? {
+        let sites: Vec<Site> = names::entries(session, GetSites(org.clone()), "sites").await?;
+        if sites.iter().any(|site| site.blueprints.is_some()) {
+            notes.extend(resources_of_sites(session, org.clone()).await?.into_iter().map(|(host, _)| {
+                format!(
+                    "access to {host} can change if an operator has set it, because a site manages it. Compare `pangolinctl \
+                     access show {host} --org {org}` before and after"
+                )
+            }));
+        }
+    }
+    Ok(notes)
+}
