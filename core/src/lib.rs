@@ -18,6 +18,7 @@ pub mod cluster;
 pub mod codec;
 pub mod command;
 pub mod database;
+pub mod dns_provider;
 pub mod error_text;
 pub mod feature;
 #[cfg(any(test, fuzzing))]
