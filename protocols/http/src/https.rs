@@ -24,6 +24,7 @@ pub(crate) const RESPONSE_MAX: usize = 512 * 1024;
 pub struct HttpsClient {
     tls: Arc<ClientConfig>,
     user_agent: String,
+    response_max: usize,
 }
 
 /// Why there is no response.
@@ -63,7 +64,13 @@ impl HttpsClient {
         }
         let tls = tls::config_with_verifier(Verifier::trusting(Arc::new(trusted), given));
         let tls = tls.map_err(|error| setup(format!("can't set up TLS: {error}")))?;
-        Ok(Self { tls: Arc::new(tls), user_agent })
+        Ok(Self { tls: Arc::new(tls), user_agent, response_max: RESPONSE_MAX })
+    }
+
+    /// Sets the maximum size of a response in bytes, for services that return long lists.
+    #[must_use]
+    pub fn with_response_max(self, response_max: usize) -> Self {
+        Self { response_max, ..self }
     }
 
     /// Sends a request to an `https` URL, and returns the response with any status.
@@ -97,7 +104,7 @@ impl HttpsClient {
         head.headers.insert(header::USER_AGENT, field(&self.user_agent)?);
         let path = head.uri.path_and_query().cloned();
         head.uri = path.unwrap_or(PathAndQuery::from_static("/")).into();
-        crate::send(stream, Request::from_parts(head, body), RESPONSE_MAX)
+        crate::send(stream, Request::from_parts(head, body), self.response_max)
             .await
             .map_err(|error| error_text(&error))
     }

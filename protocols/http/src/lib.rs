@@ -12,4 +12,4 @@ pub mod tls;
 pub use backoff::Backoff;
 pub use exchange::{BoxConnection, Connection, ExchangeError, send, send_for_head};
 pub use https::{HttpsClient, HttpsError};
-pub use plain::send_plain;
+pub use plain::{send_plain, send_plain_with_max};

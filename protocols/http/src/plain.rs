@@ -12,6 +12,17 @@ use crate::{HttpsError, https::RESPONSE_MAX};
 /// # Errors
 /// See [`HttpsError`].
 pub async fn send_plain(request: Request<Bytes>) -> Result<Response<Bytes>, HttpsError> {
+    send_plain_with_max(request, RESPONSE_MAX).await
+}
+
+/// Like [`send_plain`], with another maximum size of the response in bytes.
+///
+/// # Errors
+/// See [`HttpsError`].
+pub async fn send_plain_with_max(
+    request: Request<Bytes>,
+    response_max: usize,
+) -> Result<Response<Bytes>, HttpsError> {
     let (mut head, body) = request.into_parts();
     let invalid = || HttpsError::Setup("invalid URL: it must start with http://".to_owned());
     let authority = head.uri.authority().filter(|_| head.uri.scheme_str() == Some("http"));
@@ -23,6 +34,6 @@ pub async fn send_plain(request: Request<Bytes>) -> Result<Response<Bytes>, Http
     head.headers.insert(header::HOST, authority.as_str().parse().map_err(|_| invalid())?);
     let path = head.uri.path_and_query().cloned();
     head.uri = path.unwrap_or(PathAndQuery::from_static("/")).into();
-    let response = crate::send(Box::new(stream), Request::from_parts(head, body), RESPONSE_MAX).await;
+    let response = crate::send(Box::new(stream), Request::from_parts(head, body), response_max).await;
     response.map_err(|error| unreachable(error_text(&error)))
 }
