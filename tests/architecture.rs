@@ -17,6 +17,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("pangolin-tunnel", &["pangolin-core", "pangolin-http", "pangolin-peer"]),
     ("pangolin-edge", &["pangolin-core", "pangolin-http", "pangolin-peer"]),
     ("pangolin-acme", &["pangolin-http"]),
+    ("pangolin-dns-providers", &["pangolin-core", "pangolin-http"]),
     ("pangolin-identity", &["pangolin-core", "pangolin-http"]),
     (
         "pangolin-pages",
@@ -216,7 +217,8 @@ fn one_program_contains_all_integration_tests_of_a_crate() {
 /// The commands that changed settings before batches existed. They can't be private, because the log contains them.
 const EARLIER_COMMANDS: &str = "legacy::commands legacy::object legacy::tables legacy_tables Body::Catalog( Body::Object \
     Body::Traffic Body::Routing Body::LimitsSet AutopilotChanged RecordAdded RecordRemoved RecordsImported PolicySet RegionSet \
-    SecondarySet CapacitySet AccessChange::Set Change::AccessSet RulesSet ProviderSet ProviderRemoved MailSet IssuerSet IssuerRemoved";
+    SecondarySet CapacitySet AccessChange::Set Change::AccessSet RulesSet Change::ProviderSet ProviderRemoved MailSet \
+    IssuerSet IssuerRemoved";
 
 #[test]
 fn only_core_uses_earlier_commands_and_tables() {

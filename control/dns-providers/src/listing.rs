@@ -1,0 +1,119 @@
+//! The result of a read, with the IDs and exact spellings that the next write needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pangolin_core::{
+    dns_provider::{ProviderRecords, ProviderSet, RecordUpdate, SetChange},
+    name::HostName,
+    record::RecordKind,
+};
+
+use crate::spelling::{Escapes, format_value, parse_name, parse_value};
+
+/// One item of a provider's list: a record, or several of one set.
+pub(crate) struct Entry<T> {
+    pub(crate) ttl: u32,
+    /// The values as the provider has returned them.
+    pub(crate) spellings: Vec<String>,
+    pub(crate) is_indirect: bool,
+    /// The data that only this provider needs.
+    pub(crate) details: T,
+}
+
+/// The entries at the requested names.
+#[derive(Default)]
+pub(crate) struct Listing<T> {
+    names: BTreeSet<HostName>,
+    escapes: Escapes,
+    sets: BTreeMap<(HostName, RecordKind), Vec<Entry<T>>>,
+}
+
+impl<T> Listing<T> {
+    pub(crate) fn new(names: &BTreeSet<HostName>, escapes: Escapes) -> Self {
+        Self { names: names.clone(), escapes, sets: BTreeMap::new() }
+    }
+
+    /// Adds an entry, unless it has another name or type.
+    pub(crate) fn add(&mut self, name: &str, kind: &str, entry: Entry<T>) {
+        let kind = match kind {
+            "A" => RecordKind::A,
+            "AAAA" => RecordKind::Aaaa,
+            "TXT" => RecordKind::Txt,
+            "CNAME" => RecordKind::Cname,
+            _ => return,
+        };
+        if let Some(name) = parse_name(name).filter(|name| self.names.contains(name)) {
+            self.sets.entry((name, kind)).or_default().push(entry);
+        }
+    }
+
+    pub(crate) fn records(&self) -> ProviderRecords {
+        let mut records = ProviderRecords::new();
+        for (key, entries) in &self.sets {
+            for entry in entries.iter().filter(|entry| !entry.spellings.is_empty()) {
+                let set: &mut ProviderSet = records.entry(key.clone()).or_default();
+                set.ttl = set.ttl.max(entry.ttl);
+                set.is_indirect |= entry.is_indirect;
+                set.values.extend(entry.spellings.iter().map(|text| parse_value(key.1, text, self.escapes)));
+            }
+        }
+        records
+    }
+
+    /// Returns the entries of the set before a change.
+    pub(crate) fn entries(&self, change: &SetChange) -> &[Entry<T>] {
+        self.sets.get(&(change.name.clone(), change.kind)).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the values after a change. Those that stay keep their spelling, so foreign records remain identical.
+    pub(crate) fn wanted(&self, change: &SetChange) -> BTreeSet<String> {
+        let (mut wanted, mut missing) = (BTreeSet::new(), change.after.values.clone());
+        for text in self.entries(change).iter().flat_map(|entry| &entry.spellings) {
+            let value = parse_value(change.kind, text, self.escapes);
+            if change.after.values.contains(&value) {
+                missing.remove(&value);
+                wanted.insert(text.clone());
+            }
+        }
+        wanted.extend(missing.iter().map(|value| format_value(change.kind, value, self.escapes)));
+        wanted
+    }
+}
+
+/// The order of changes in a write that is not atomic.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    /// A new value of the marker, and sets of addresses that remain or are new.
+    Addresses,
+    /// A TXT record hides a wildcard above it, so it needs the addresses for as long as it exists.
+    Texts,
+    /// Whole sets that are deleted.
+    Deletions,
+}
+
+/// Returns the marker and the other changes in a safe order. A CNAME record excludes all other records,
+/// so it is deleted directly before the first set that replaces it.
+pub(crate) fn in_phases(update: &RecordUpdate) -> Vec<(Phase, &SetChange)> {
+    let phase = |change: &SetChange| match change.kind {
+        RecordKind::Txt => Phase::Texts,
+        _ if change.after.values.is_empty() => Phase::Deletions,
+        _ => Phase::Addresses,
+    };
+    let (aliases, others): (Vec<_>, Vec<_>) =
+        update.changes.iter().partition(|change| change.kind == RecordKind::Cname);
+    let mut ordered: Vec<_> = others.into_iter().map(|change| (phase(change), change)).collect();
+    ordered.sort_by_key(|(phase, _)| *phase);
+    // A marker exists from before the first change until after the last one.
+    if update.marker.after.values.is_empty() {
+        ordered.push((Phase::Deletions, &update.marker));
+    } else {
+        ordered.insert(0, (Phase::Addresses, &update.marker));
+    }
+    for alias in aliases {
+        match ordered.iter().position(|(_, change)| change.name == alias.name) {
+            Some(index) => ordered.insert(index, (ordered[index].0, alias)),
+            None => ordered.push((Phase::Deletions, alias)),
+        }
+    }
+    ordered
+}

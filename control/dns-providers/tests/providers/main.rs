@@ -1,0 +1,9 @@
+//! Tests with stand-ins on loopback that follow the published descriptions of the APIs.
+#![allow(clippy::unwrap_used)]
+
+#[macro_use]
+mod conformance;
+
+mod cloudflare;
+mod settings;
+mod stand_in;
