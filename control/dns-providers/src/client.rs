@@ -25,6 +25,7 @@ pub struct Client {
 
 enum Provider {
     Cloudflare(crate::cloudflare::Cloudflare),
+    Route53(crate::route53::Route53),
 }
 
 impl Client {
@@ -76,6 +77,7 @@ impl Client {
         let http = &mut self.transport;
         let result = match provider {
             Provider::Cloudflare(provider) => provider.write(http, update).await,
+            Provider::Route53(provider) => provider.write(http, update).await,
         };
         result.map_err(|error| self.redact(error))
     }
@@ -86,11 +88,13 @@ impl Client {
             Some(provider) => provider,
             None => match self.api {
                 Api::Cloudflare => Provider::Cloudflare(crate::cloudflare::find(http, zone).await?),
+                Api::Route53 => Provider::Route53(crate::route53::find(http, zone).await?),
                 _ => return Err(ProviderError::Failed("unsupported provider".into())),
             },
         };
         match self.provider.insert(provider) {
             Provider::Cloudflare(provider) => provider.read(http, zone, names).await,
+            Provider::Route53(provider) => provider.read(http, zone, names).await,
         }
     }
 

@@ -22,6 +22,8 @@ pub fn responses(bytes: &[u8]) {
     for (status, body) in [(200, bytes), (200, b"[]"), (400, bytes), (429, bytes)] {
         let response = Response { status, headers: headers.clone(), body: body.to_vec().into() };
         let _ = crate::cloudflare::Cloudflare::default().add_page(&response, &mut BTreeSet::new());
+        let _ = crate::route53::parse_zone_id(&response, &zone);
+        let _ = crate::route53::Route53::default().add_page(&response, &zone);
     }
     let text = String::from_utf8_lossy(bytes);
     let message = printable(&text, "secret");

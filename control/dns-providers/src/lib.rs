@@ -16,6 +16,7 @@ mod cloudflare;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod listing;
+mod route53;
 mod settings;
 mod sigv4;
 mod spelling;

@@ -5,5 +5,6 @@
 mod conformance;
 
 mod cloudflare;
+mod route53;
 mod settings;
 mod stand_in;

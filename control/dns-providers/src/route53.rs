@@ -1,0 +1,202 @@
+//! Amazon Route 53. One atomic batch deletes and creates sets. It fails unless each deleted set has its earlier values.
+
+use std::collections::BTreeSet;
+
+use http::Method;
+use pangolin_core::{
+    dns_provider::{ProviderError, ProviderRecords, RecordUpdate, SetChange},
+    name::HostName,
+};
+use quick_xml::{
+    Reader,
+    escape::{escape, unescape},
+    events::Event,
+};
+
+use crate::{
+    Result,
+    listing::{Entry, Listing},
+    spelling::{Escapes, parse_name, url_encode, zone_candidates},
+    transport::{
+        PAGES_MAX, Response, Transport, failed, incomplete_list, invalid_response, no_zone, too_many_pages,
+    },
+};
+
+const NAMESPACE: &str = "https://route53.amazonaws.com/doc/2013-04-01/";
+/// Parts of the messages for a failed condition. All invalid batches have the same error code.
+const CONFLICTS: [&str; 3] =
+    ["but it was not found", "do not match the current values", "but it already exists"];
+
+/// A hosted zone.
+#[derive(Default)]
+pub(crate) struct Route53 {
+    sets_path: String,
+    /// Each entry has its XML, because a deletion must repeat all fields of aliases and routing policies.
+    listing: Listing<String>,
+}
+
+/// Finds the public hosted zone that contains `zone`.
+pub(crate) async fn find(http: &mut Transport, zone: &HostName) -> Result<Route53> {
+    for name in zone_candidates(zone) {
+        let response = http.get(&format!("/hostedzonesbyname?dnsname={name}")).await?;
+        if let Some(id) = parse_zone_id(&response, &name)? {
+            return Ok(Route53 { sets_path: format!("/hostedzone/{id}/rrset"), listing: Listing::default() });
+        }
+    }
+    Err(no_zone(zone))
+}
+
+pub(crate) fn parse_zone_id(response: &Response, name: &HostName) -> Result<Option<String>> {
+    let page = parse(response, "ListHostedZonesByNameResponse")?;
+    let is_wanted = |text: &String| parse_name(text).as_ref() == Some(name);
+    if texts(page, "NextDNSName")?.iter().any(is_wanted) {
+        return Err(incomplete_list());
+    }
+    let mut ids = Vec::new();
+    for zone in elements(page, "HostedZone")? {
+        if is_wanted(&text(zone, "Name")?) && texts(zone, "PrivateZone")? != ["true"] {
+            ids.push(url_encode(text(zone, "Id")?.trim_start_matches("/hostedzone/")));
+        }
+    }
+    if ids.len() > 1 {
+        return Err(failed(format!(
+            "several public hosted zones have the name {name}: delete the unused ones"
+        )));
+    }
+    Ok(ids.pop())
+}
+
+impl Route53 {
+    pub(crate) async fn read(
+        &mut self,
+        http: &mut Transport,
+        zone: &HostName,
+        names: &BTreeSet<HostName>,
+    ) -> Result<ProviderRecords> {
+        self.listing = Listing::new(names, Escapes::Octal);
+        let mut query = format!("name={zone}.");
+        for _ in 0..PAGES_MAX {
+            let response = http.get(&format!("{}?{query}", self.sets_path)).await?;
+            match self.add_page(&response, zone)? {
+                Some(next) => query = next,
+                None => return Ok(self.listing.records()),
+            }
+        }
+        Err(too_many_pages())
+    }
+
+    /// Returns the query for the next page, if that has names in `zone`.
+    pub(crate) fn add_page(&mut self, response: &Response, zone: &HostName) -> Result<Option<String>> {
+        let page = parse(response, "ListResourceRecordSetsResponse")?;
+        for set in elements(element(page, "ResourceRecordSets")?, "ResourceRecordSet")? {
+            let alias = texts(set, "DNSName")?;
+            let entry = Entry {
+                ttl: texts(set, "TTL")?.pop().map_or(Ok(0), |ttl| ttl.parse()).map_err(invalid_response)?,
+                is_indirect: !alias.is_empty()
+                    || set.contains("<SetIdentifier>")
+                    || set.contains("<TrafficPolicyInstanceId>"),
+                spellings: [alias, texts(set, "Value")?, texts(set, "TrafficPolicyInstanceId")?].concat(),
+                details: set.to_owned(),
+            };
+            self.listing.add(&text(set, "Name")?, &text(set, "Type")?, entry);
+        }
+        if !text(page, "IsTruncated")?.parse::<bool>().map_err(invalid_response)? {
+            return Ok(None);
+        }
+        // The list is sorted by reversed labels, so the names in a zone are adjacent.
+        let name = text(page, "NextRecordName")?;
+        if !format!(".{}", name.trim_end_matches('.')).ends_with(&format!(".{zone}")) {
+            return Ok(None);
+        }
+        let mut query =
+            format!("name={}&type={}", url_encode(&name), url_encode(&text(page, "NextRecordType")?));
+        query.extend(
+            texts(page, "NextRecordIdentifier")?.pop().map(|id| format!("&identifier={}", url_encode(&id))),
+        );
+        Ok(Some(query))
+    }
+
+    pub(crate) async fn write(&self, http: &mut Transport, update: &RecordUpdate) -> Result<()> {
+        let action =
+            |action, set: &str| tag("Change", &(tag("Action", action) + &tag("ResourceRecordSet", set)));
+        let (mut deletions, mut creations) = (String::new(), String::new());
+        for change in update.changes.iter().chain([&update.marker]) {
+            deletions.extend(self.listing.entries(change).iter().map(|old| action("DELETE", &old.details)));
+            if !change.after.values.is_empty() {
+                creations += &action("CREATE", &self.wanted_set(change));
+            }
+        }
+        if deletions.is_empty() && creations.is_empty() {
+            return Ok(());
+        }
+        let batch = tag("ChangeBatch", &tag("Changes", &(deletions + &creations)));
+        let root = "ChangeResourceRecordSetsRequest";
+        let body = format!("<{root} xmlns=\"{NAMESPACE}\">{batch}</{root}>");
+        let response = http.send(Method::POST, &format!("{}/", self.sets_path), body).await?;
+        parse(&response, "ChangeResourceRecordSetsResponse").map(drop)
+    }
+
+    fn wanted_set(&self, change: &SetChange) -> String {
+        let values = self.listing.wanted(change).into_iter();
+        let records: String =
+            values.map(|value| tag("ResourceRecord", &tag("Value", &escape(value)))).collect();
+        let (name, kind, ttl) = (&change.name, change.kind, change.after.ttl);
+        format!("<Name>{name}.</Name><Type>{kind}</Type><TTL>{ttl}</TTL>{}", tag("ResourceRecords", &records))
+    }
+}
+
+/// Returns the content of the root element of a successful response.
+fn parse<'a>(response: &'a Response, root: &str) -> Result<&'a str> {
+    let xml = str::from_utf8(&response.body).unwrap_or_default();
+    if response.status == 200 {
+        return element(xml, root);
+    }
+    let message = text(xml, "Message").unwrap_or_else(|_| response.message());
+    Err(match text(xml, "Code").as_deref() {
+        Ok("Throttling" | "ThrottlingException" | "PriorRequestNotComplete") if response.status == 400 => {
+            ProviderError::RateLimited(None)
+        }
+        _ if response.status == 400 && CONFLICTS.iter().any(|part| message.contains(part)) => {
+            ProviderError::Changed
+        }
+        _ => response.error(&message),
+    })
+}
+
+fn tag(name: &str, content: &str) -> String {
+    format!("<{name}>{content}</{name}>")
+}
+
+/// Returns the XML in each element with this name, at any depth. An element without an end is an error.
+fn elements<'a>(xml: &'a str, name: &str) -> Result<Vec<&'a str>> {
+    // The positions of the reader do not count a byte order mark.
+    let xml = xml.trim_start_matches('\u{feff}');
+    let (mut reader, mut found) = (Reader::from_str(xml), Vec::new());
+    loop {
+        match reader.read_event().map_err(invalid_response)? {
+            Event::Start(start) if start.name().as_ref() == name.as_bytes() => {
+                let span = reader.read_to_end(start.name()).map_err(invalid_response)?;
+                found.push(xml.get(span.start as usize..span.end as usize).ok_or_else(incomplete_list)?);
+            }
+            Event::Empty(empty) if empty.name().as_ref() == name.as_bytes() => found.push(""),
+            Event::Eof => return Ok(found),
+            _ => {}
+        }
+    }
+}
+
+fn element<'a>(xml: &'a str, name: &str) -> Result<&'a str> {
+    elements(xml, name)?.first().copied().ok_or_else(|| invalid_response(format!("missing element {name}")))
+}
+
+fn texts(xml: &str, name: &str) -> Result<Vec<String>> {
+    elements(xml, name)?.into_iter().map(decode).collect()
+}
+
+fn text(xml: &str, name: &str) -> Result<String> {
+    decode(element(xml, name)?)
+}
+
+fn decode(xml: &str) -> Result<String> {
+    Ok(unescape(xml.trim()).map_err(invalid_response)?.into_owned())
+}
