@@ -26,6 +26,7 @@ pub struct Client {
 enum Provider {
     Cloudflare(crate::cloudflare::Cloudflare),
     Route53(crate::route53::Route53),
+    Hetzner(crate::hetzner::Hetzner),
 }
 
 impl Client {
@@ -78,6 +79,7 @@ impl Client {
         let result = match provider {
             Provider::Cloudflare(provider) => provider.write(http, update).await,
             Provider::Route53(provider) => provider.write(http, update).await,
+            Provider::Hetzner(provider) => provider.write(http, update).await,
         };
         result.map_err(|error| self.redact(error))
     }
@@ -89,12 +91,14 @@ impl Client {
             None => match self.api {
                 Api::Cloudflare => Provider::Cloudflare(crate::cloudflare::find(http, zone).await?),
                 Api::Route53 => Provider::Route53(crate::route53::find(http, zone).await?),
+                Api::Hetzner => Provider::Hetzner(crate::hetzner::find(http, zone).await?),
                 _ => return Err(ProviderError::Failed("unsupported provider".into())),
             },
         };
         match self.provider.insert(provider) {
             Provider::Cloudflare(provider) => provider.read(http, zone, names).await,
             Provider::Route53(provider) => provider.read(http, zone, names).await,
+            Provider::Hetzner(provider) => provider.read(http, names).await,
         }
     }
 

@@ -24,6 +24,8 @@ pub fn responses(bytes: &[u8]) {
         let _ = crate::cloudflare::Cloudflare::default().add_page(&response, &mut BTreeSet::new());
         let _ = crate::route53::parse_zone_id(&response, &zone);
         let _ = crate::route53::Route53::default().add_page(&response, &zone);
+        let _ = crate::hetzner::Hetzner::new(zone.clone(), 60).add_page(&response, &mut 0);
+        let _ = crate::hetzner::running_action(&response);
     }
     let text = String::from_utf8_lossy(bytes);
     let message = printable(&text, "secret");

@@ -15,6 +15,7 @@ mod client;
 mod cloudflare;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+mod hetzner;
 mod listing;
 mod route53;
 mod settings;

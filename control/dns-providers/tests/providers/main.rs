@@ -5,6 +5,7 @@
 mod conformance;
 
 mod cloudflare;
+mod hetzner;
 mod route53;
 mod settings;
 mod stand_in;
