@@ -27,6 +27,7 @@ enum Provider {
     Cloudflare(crate::cloudflare::Cloudflare),
     Route53(crate::route53::Route53),
     Hetzner(crate::hetzner::Hetzner),
+    Desec(crate::desec::Desec),
 }
 
 impl Client {
@@ -80,6 +81,7 @@ impl Client {
             Provider::Cloudflare(provider) => provider.write(http, update).await,
             Provider::Route53(provider) => provider.write(http, update).await,
             Provider::Hetzner(provider) => provider.write(http, update).await,
+            Provider::Desec(provider) => provider.write(http, update).await,
         };
         result.map_err(|error| self.redact(error))
     }
@@ -92,6 +94,7 @@ impl Client {
                 Api::Cloudflare => Provider::Cloudflare(crate::cloudflare::find(http, zone).await?),
                 Api::Route53 => Provider::Route53(crate::route53::find(http, zone).await?),
                 Api::Hetzner => Provider::Hetzner(crate::hetzner::find(http, zone).await?),
+                Api::Desec => Provider::Desec(crate::desec::find(http, zone).await?),
                 _ => return Err(ProviderError::Failed("unsupported provider".into())),
             },
         };
@@ -99,6 +102,7 @@ impl Client {
             Provider::Cloudflare(provider) => provider.read(http, zone, names).await,
             Provider::Route53(provider) => provider.read(http, zone, names).await,
             Provider::Hetzner(provider) => provider.read(http, names).await,
+            Provider::Desec(provider) => provider.read(http, names).await,
         }
     }
 

@@ -13,6 +13,7 @@
 
 mod client;
 mod cloudflare;
+mod desec;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod hetzner;

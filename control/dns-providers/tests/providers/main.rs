@@ -5,6 +5,7 @@
 mod conformance;
 
 mod cloudflare;
+mod desec;
 mod hetzner;
 mod route53;
 mod settings;
