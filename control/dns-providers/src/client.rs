@@ -28,6 +28,7 @@ enum Provider {
     Route53(crate::route53::Route53),
     Hetzner(crate::hetzner::Hetzner),
     Desec(crate::desec::Desec),
+    Webhook(crate::webhook::Webhook),
 }
 
 impl Client {
@@ -82,6 +83,7 @@ impl Client {
             Provider::Route53(provider) => provider.write(http, update).await,
             Provider::Hetzner(provider) => provider.write(http, update).await,
             Provider::Desec(provider) => provider.write(http, update).await,
+            Provider::Webhook(provider) => provider.write(http, update).await,
         };
         result.map_err(|error| self.redact(error))
     }
@@ -95,7 +97,7 @@ impl Client {
                 Api::Route53 => Provider::Route53(crate::route53::find(http, zone).await?),
                 Api::Hetzner => Provider::Hetzner(crate::hetzner::find(http, zone).await?),
                 Api::Desec => Provider::Desec(crate::desec::find(http, zone).await?),
-                _ => return Err(ProviderError::Failed("unsupported provider".into())),
+                Api::Webhook => Provider::Webhook(crate::webhook::find(http, zone).await?),
             },
         };
         match self.provider.insert(provider) {
@@ -103,6 +105,7 @@ impl Client {
             Provider::Route53(provider) => provider.read(http, zone, names).await,
             Provider::Hetzner(provider) => provider.read(http, names).await,
             Provider::Desec(provider) => provider.read(http, names).await,
+            Provider::Webhook(provider) => provider.read(http, names).await,
         }
     }
 

@@ -27,6 +27,7 @@ pub fn responses(bytes: &[u8]) {
         let _ = crate::hetzner::Hetzner::new(zone.clone(), 60).add_page(&response, &mut 0);
         let _ = crate::hetzner::running_action(&response);
         let _ = crate::desec::Desec::new(zone.clone(), 60).add_page(&response);
+        let _ = crate::webhook::Webhook::default().parse_list(&response, &[zone.clone()].into());
     }
     let text = String::from_utf8_lossy(bytes);
     let message = printable(&text, "secret");

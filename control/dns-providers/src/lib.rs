@@ -23,6 +23,7 @@ mod settings;
 mod sigv4;
 mod spelling;
 mod transport;
+mod webhook;
 
 pub use client::Client;
 pub use settings::{Api, Settings};

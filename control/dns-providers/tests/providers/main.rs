@@ -10,3 +10,4 @@ mod hetzner;
 mod route53;
 mod settings;
 mod stand_in;
+mod webhook;
