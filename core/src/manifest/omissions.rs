@@ -37,6 +37,8 @@ pub fn omissions(
             Spec::Target(target) => is_exported(&Key::Resource(target.resource_id)),
             // Other manifests, or the files of other organisations, contain them.
             Spec::Domain(_) | Spec::RecordSet(_) | Spec::Site(_) | Spec::Resource(_) => is_exported(key),
+            // They are counted below, also at earlier feature levels.
+            Spec::Restriction(_) => false,
             // `apply` creates it with the organisation.
             Spec::Role(role) if role.administrators && role.name == ADMINISTRATORS => false,
             _ => {

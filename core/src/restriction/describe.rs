@@ -54,6 +54,9 @@ impl RestrictionSpec {
         let people =
             added.grants.keys().filter(|grant| grant.key().is_some() || matches!(grant, Grant::Guest(_)));
         texts.extend(people.map(|grant| format!("added {}", name(state, grant))));
+        let limit = limits.grants.iter().filter(|limit| !limit.contains(&Grant::Members)).flatten();
+        let people = limit.filter(|grant| grant.key().is_some() && !added.grants.contains_key(grant));
+        texts.extend(names(state, people).map(|people| format!("the site can admit only {people}")));
         texts.extend(words(&[
             (limits.second_factor, "second factor"),
             (limits.device, "known device"),
@@ -94,7 +97,7 @@ impl RestrictionSpec {
         let (host, lift) = (&served.full_domain, lift_command(&served.org_id, &served.full_domain));
         let opens = if self.declared.public { ", which makes it public" } else { "" };
         Some(format!(
-            "{host}: {effect}. A restriction refuses its new `auth`: replace the method with `pangolinctl access set`, or run {lift}{opens}"
+            "{host}: {effect}. A restriction refuses its new `auth`: use `pangolinctl access set` to add a method and remove the earlier one, or run {lift}{opens}"
         ))
     }
 

@@ -27,7 +27,7 @@ pub fn upgrade_notes(state: &ClusterState) -> Vec<String> {
                 "can change: a node of version 0.3 lets its site remove what an operator has set".to_owned()
             }
             found => format!(
-                "can change: the next declaration of its site can end {}",
+                "can change as soon as the upgrade is finished: unless its site declares it, this ends: {}",
                 doubtful(state, spec, &*found?)?
             ),
         };
@@ -49,8 +49,10 @@ fn doubtful(state: &ClusterState, spec: &ResourceSpec, restriction: &Restriction
         return None;
     }
     let members = added.grants.keys().filter(|grant| **grant == Grant::Members && !declared.public);
-    let people =
-        declared.grants.keys().filter(|grant| restriction.requires_method() && !grant.needs_secret());
+    let people = declared
+        .grants
+        .keys()
+        .filter(|grant| restriction.requires_method() && !grant.needs_secret() && **grant != Grant::SignIn);
     let rules = ListedRule::parse_all(&declared.rules).into_iter().filter(ListedRule::admits);
     listed(
         names(state, people.chain(members))

@@ -39,6 +39,14 @@ pub(super) fn differences(
         let all = names(state, grants.keys()).unwrap_or_else(|| "no method".to_owned());
         texts.push(format!("with the declaration of its site, {host} has: {all}{why}"));
     }
+    let (was, declared) = (old.grants(), &restriction.declared.grants);
+    let taken =
+        restriction.added.grants.keys().filter(|grant| {
+            grant.key().is_some() && declared.contains_key(grant) && !was.contains_key(grant)
+        });
+    texts.extend(names(state, taken).map(|people| {
+        format!("the access of {people} to {host} is now yours: it stays if the site withdraws it. To let the site decide, run {lift}")
+    }));
     let [asked, rules] =
         [wanted, served].map(|access| ListedRule::parse_all(&without_numbers(&access.rules)));
     if asked != rules {
@@ -77,6 +85,7 @@ pub(super) fn differences(
 pub fn site_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
     let (mut texts, mut freed) = (Vec::new(), BTreeMap::<&Slug, Vec<&HostName>>::new());
     let mut reverted = BTreeMap::<ResourceId, BTreeSet<String>>::new();
+    let (mut returned, mut orphaned) = (Vec::new(), Vec::new());
     for SpecChange { key, before: old, after: new } in before.spec_changes(after) {
         match (key, old.or(new)) {
             (_, Some(Spec::Target(target))) => {
@@ -87,14 +96,23 @@ pub fn site_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String>
                 if new.is_none_or(|new| new.full_domain != *host) && after.resource_at(host).is_none() {
                     freed.entry(&spec.org_id).or_default().push(host);
                 }
+                if new.is_some()
+                    && active_site(after, spec).is_some()
+                    && names_deleted_person([before, after], spec)
+                {
+                    orphaned.push(host);
+                }
                 match (active_site(after, spec), new) {
                     (Some(_), Some(new)) => reverted.entry(*id).or_default().extend(reverted_fields([before, after], spec, new)),
-                    (Some(site), None) => texts.push(format!(
+                    (Some(site), None) if after.resource_at(host).is_none() => texts.push(format!(
                         "site {site} publishes {host} again if its next blueprint or labels declare it. To keep a name closed, \
                          disable its resource instead"
                     )),
-                    (None, _) => {}
+                    _ => {}
                 }
+            }
+            (_, Some(Spec::Resource(spec))) if spec.enabled && active_site(after, spec).is_some() => {
+                returned.push(&spec.full_domain)
             }
             _ => {}
         }
@@ -107,8 +125,21 @@ pub fn site_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String>
              there, or {ADOPT}"
         ))
     }));
+    texts.extend(listed(returned).map(|hosts| {
+        format!("these have an earlier declaration of their site, with any access that it has withdrawn since: {hosts}. Restart its \
+                 connector, so that it sends the current one")
+    }));
+    texts.extend(listed(orphaned).map(|hosts| {
+        format!("a site names the deleted user or role for {hosts}: remove the name there. Until then, its next declaration disables \
+                 the resource, and other changes in the same file are not applied")
+    }));
     texts.extend(freed.into_iter().flat_map(|(org, hosts)| waiting_sites(after, org, &hosts)));
     texts
+}
+
+fn names_deleted_person([before, after]: [&ClusterState; 2], spec: &ResourceSpec) -> bool {
+    let declared = RestrictionSpec::at(before, &spec.org_id, &spec.full_domain).declared;
+    declared.grants.keys().filter_map(Grant::key).any(|key| after.spec(&key).is_none())
 }
 
 /// Returns the name of the site that manages a resource, if it can publish.

@@ -168,7 +168,19 @@ fn run(level: FeatureLevel, story: &str) {
             "adopt" => warnings = edit(&mut state, Kind::Resource, "wiki", &json!({ "origin": null })),
             "also" => warnings = set_access(&mut state, words),
             "backup" => backup = state.clone(),
-            "restore" => restore_to(&mut state, &backup),
+            "restore" => {
+                restore_to(&mut state, &backup);
+                warnings = restriction::site_warnings(&before, &state).join("; ");
+            }
+            "shows" => assert!(
+                state
+                    .restriction(&slug("acme"), &host(WIKI))
+                    .expect(story)
+                    .describe(&state)
+                    .concat()
+                    .contains(words),
+                "{story}"
+            ),
             "undo" => {
                 for body in undo(&state, &change[0], &change[1], &|_| None).expect(story).bodies {
                     state = state.after(body, Actor::Operator("root".to_owned())).expect("undone");
@@ -211,6 +223,9 @@ fn a_person_or_secret_ends_when_its_author_withdraws_it() {
         "site public; set 111111; delete; warns publishes; site public; = 111111; set public; quiet; unrestricted",
         "site 111111; set public; warns protects it again; site 111111; = /a /b /c; site 222222; = 222222; unrestricted",
         "site ann bob 111111 allow:/a; set ann bob 111111 allow:/a rate; adopt; delete; site ann 222222; = ann 222222",
+        "site ann bob; set ann; shows admit only user ann@example.com; set ann bob; warns is now yours",
+        "site ann bob; delete-user bob; warns remove the name there",
+        "site ann bob; backup; site ann; delete; restore; warns Restart its connector; site ann; = ann",
         "site ann; set ann cy; site public; delete-user cy; site public; =",
         "hand-over ann bob; = ann bob; site ann cy; = ann; set ann cy; site bob; = bob cy",
     ] {
