@@ -10,6 +10,7 @@ pub mod connectors;
 pub mod context;
 mod control_host;
 pub mod databases;
+mod dns_provider;
 pub mod durable;
 pub mod export;
 #[cfg(any(test, fuzzing))]

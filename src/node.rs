@@ -386,6 +386,10 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
             Alerts { ctx: ctx.clone(), keys: keyring.clone() }.run(shutdown.clone()),
         );
         peers.serve(Service::Connection, Arc::new(ConnectionTester(keyring.clone())));
+        peers.serve(
+            Service::DnsProvider,
+            Arc::new(crate::admin::dns_providers::ProviderTester(keyring.clone())),
+        );
         peers.serve_joins(Arc::new(JoinHandler { keyring, backend: backend.clone() }));
     }
     // Not before the log has been read: a node that responds to probes counts as working.

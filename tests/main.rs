@@ -13,6 +13,7 @@ mod cases;
 mod copies;
 mod datagrams;
 mod dns;
+mod dns_providers;
 mod hosts;
 mod http3;
 mod import;

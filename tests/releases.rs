@@ -105,6 +105,9 @@ pub(crate) async fn start_release(options: Options) -> (Cluster, PathBuf, Featur
 /// Returns the responses of the release by path.
 fn objects(release: &Path) -> Map<String, Value> {
     let text = std::fs::read_to_string(release.join("objects.json")).expect("read");
+    // The suggested addresses have a shorter TTL now, except those of name servers.
+    let text =
+        text.replace(". 3600 IN A ", ". 300 IN A ").replace("n1.demo.test. 300 ", "n1.demo.test. 3600 ");
     // Names of people no longer contain this character.
     serde_json::from_str(&text.replace(r"\u202e", "")).expect("JSON")
 }

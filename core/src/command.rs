@@ -19,6 +19,7 @@ use crate::{
     certificates::CertificatesChange,
     cluster::{keyring::KeyringChange, node_authority::AuthorityChange, tunnels::TunnelsChange},
     database::DatabaseChange,
+    dns_provider::ProviderChange,
     feature::{self, FeatureLevel},
     id::{CertificateId, Epoch, NodeId, RequestId, Revision, SiteId, TokenId, UserId},
     legacy::{
@@ -323,6 +324,8 @@ pub enum Body {
         /// The time of the nodes' clocks.
         to: Timestamp,
     },
+    /// The leader is about to change the records at a DNS provider or has done so, or an operator has started the connection.
+    DnsProvider(Box<ProviderChange>),
 }
 
 impl Body {
@@ -387,6 +390,7 @@ impl Body {
             Self::Devices(change) => change.name(),
             Self::Problems(_) => "Problems",
             Self::Alerts(_) => "Alerts",
+            Self::DnsProvider(_) => "DnsProvider",
             Self::Database(_) => "Database",
             Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
             Self::TimeReset { .. } => "TimeReset",
@@ -413,7 +417,7 @@ impl Body {
             Self::People(_) | Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => {
                 feature::THIRD
             }
-            Self::RecoveryKeyCreated { .. } | Self::TimeReset { .. } => feature::FIFTH,
+            Self::RecoveryKeyCreated { .. } | Self::TimeReset { .. } | Self::DnsProvider(_) => feature::FIFTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

@@ -221,7 +221,7 @@ fn the_parent_is_compared_with_the_nodes() {
         ),
         (ParentAnswer::Alias(host("parked.else.test")), Missing, &[NS1, A1, NS2, A2], &[]),
         (addresses(&[1, 2]), Direct, &[], &[]),
-        (addresses(&[1]), Differs, &["demo.test. 3600 IN A 192.0.2.2"], &[]),
+        (addresses(&[1]), Differs, &["demo.test. 300 IN A 192.0.2.2"], &[]),
     ];
     let mut lab = Lab::new();
     for (answer, state, add, remove) in cases {
@@ -246,9 +246,9 @@ fn commands_print_the_addresses_of_a_node_only_for_the_zone_that_contains_its_na
     ];
     assert_eq!(records.lines().map(str::trim).collect::<Vec<_>>(), expected);
     let records = address_records(&[host("a.test")], &addresses);
-    let expected = ["a.test. 3600 IN A 192.0.2.2", "a.test. 3600 IN AAAA 2001:db8::2"];
+    let expected = ["a.test. 300 IN A 192.0.2.2", "a.test. 300 IN AAAA 2001:db8::2"];
     assert_eq!(records.lines().map(str::trim).take(2).collect::<Vec<_>>(), expected);
-    assert!(records.contains("*.a.test. 3600 IN A 192.0.2.2"), "{records}");
+    assert!(records.contains("*.a.test. 300 IN A 192.0.2.2"), "{records}");
 }
 
 #[test]

@@ -31,6 +31,7 @@ use pangolin_core::{
     codec,
     command::{LineageBegun, UpgradeChange},
     database::DatabaseChange,
+    dns_provider::{ProviderChange, ProviderProgress},
     id::{ClientId, SessionId},
     legacy::{
         commands::{CatalogChange, LimitsSet, RoutingChange, TrafficChange},
@@ -102,6 +103,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::Database(_)
         | Body::RecoveryKeyCreated { .. }
         | Body::TimeReset { .. }
+        | Body::DnsProvider(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -162,7 +164,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 146;
+const VARIANTS: usize = 147;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -238,6 +240,9 @@ fn all_commands() -> Vec<Command> {
     list.push(command(at, Body::Tunnels(Box::new(lifted))));
     list.push(command(at, Body::RecoveryKeyCreated { key: RecoveryPublic([8; 32]), proof: Digest([9; 32]) }));
     list.push(command(at, Body::TimeReset { to: Timestamp(5) }));
+    let change =
+        ProviderChange { zone: host("demo.test"), is_start: true, progress: ProviderProgress::default() };
+    list.push(command(at, Body::DnsProvider(Box::new(change))));
     list
 }
 
@@ -348,6 +353,9 @@ fn batches() -> Vec<Body> {
     let (empty, mut all, mut one) = (ClusterState::default(), Batch::default(), Batch::default());
     for (key, mut json) in facts::full::objects(&mut all) {
         // Version 0.3 has recorded this batch.
+        if matches!(key, Key::DnsProvider(_)) {
+            continue;
+        }
         let level = |name: &str| key.kind().shape().field(name).and_then(|field| field.level);
         json.as_object_mut().expect("settings").retain(|name, _| level(name) <= Some(FeatureLevel(3)));
         json.get_mut("access").and_then(|access| access.as_object_mut()?.remove("ruleLimits"));

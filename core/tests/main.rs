@@ -9,6 +9,7 @@ mod blueprints;
 mod database;
 mod delegation;
 mod devices;
+mod dns_providers;
 mod facts;
 mod golden;
 mod keyring;

@@ -19,6 +19,7 @@ use pangolin_core::{
     certificates::untrusted,
     cluster::{decide::remarks, observation::ConnectorSeen},
     database::{Kind, Reports, operation::Operation},
+    dns_provider::{self, ProviderError, ProviderRecords},
     id::SessionId,
     model::{AlertChannelSpec, Connection, traffic::PortKind},
     problems::{self, ClusterProblem, ProblemKind, summary::Overview},
@@ -146,6 +147,7 @@ impl ApiBackend {
         notes.extend(dropped::warnings(&state, seen, now).into_values());
         notes.extend(location_remarks(&state, seen, now));
         // Without a delegation, a database of places would have no effect.
+        notes.extend(problems::provider_notes(&situation));
         match problems::failover_note(&situation) {
             Some(note) => notes.push(note),
             None => notes.extend(nearest_remarks(&state, seen, now)),
@@ -361,6 +363,20 @@ impl NodePort for ApiBackend {
 
     fn check_ports(&self, ports: Vec<PortKind>, is_dry_run: bool) -> BoxFuture<'_, PortFindings> {
         Box::pin(self.check_ports_everywhere(ports, is_dry_run))
+    }
+
+    fn read_dns_provider<'a>(
+        &'a self,
+        connection: dns_provider::Connection<'a>,
+    ) -> BoxFuture<'a, Result<(ProviderRecords, Vec<String>), ApiFailure>> {
+        Box::pin(self.read_everywhere(connection))
+    }
+
+    fn leave_dns_provider<'a>(
+        &'a self,
+        connection: dns_provider::Connection<'a>,
+    ) -> BoxFuture<'a, Result<(), ProviderError>> {
+        Box::pin(self.write_without_marker(connection))
     }
 
     fn send_test_alert(

@@ -3,6 +3,7 @@
 mod alerts;
 pub mod backend;
 mod certificates;
+pub mod dns_providers;
 mod durable_data;
 mod join_tokens;
 mod keyring;

@@ -34,7 +34,7 @@ impl Handler for ConnectionTester {
     }
 }
 
-fn data_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
+pub(super) fn data_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
     state.nodes().values().filter(|node| node.spec.role == NodeRole::Data)
 }
 

@@ -274,8 +274,9 @@ fn records_step(zone: &HostName, config: &Config) -> String {
 
 {addresses}
 
-   Or delegate the zone with the following records instead. The nodes then remove a failed host
-   from DNS, and get wildcard certificates. This also needs port 53, TCP and UDP:
+   Or let the cluster write them: `sudo pangolinctl dns provider connect {zone} PROVIDER`.
+   It then removes a failed host from DNS, and gets wildcard certificates. It also does so if you
+   delegate the zone with the following records instead, which needs port 53, TCP and UDP:
 
 {delegation}"
     )
@@ -360,7 +361,7 @@ fn restore(host: &Host, options: &Init, from: &Path) -> anyhow::Result<()> {
     let start = if is_started {
         let client = runtime.block_on(service::start(config))?;
         say("The node runs.");
-        if let Some(records) = runtime.block_on(own_records(&client, config)) {
+        if let Some((Some(records), _)) = runtime.block_on(own_records(&client, config)) {
             remark(&format!(
                 "\nYour DNS provider needs these records instead of those of the lost hosts:\n\n{records}\n"
             ));

@@ -122,19 +122,29 @@ pub(crate) fn join(options: &Join) -> anyhow::Result<()> {
     let client = runtime.block_on(service::start(&host.config))?;
     say(&format!("The node {name} runs. `sudo pangolinctl status` shows the cluster."));
     if is_name_server {
-        match runtime.block_on(own_records(&client, &host.config)) {
-            Some(records) => remark(&format!(
+        let Some((records, advice)) = runtime.block_on(own_records(&client, &host.config)) else {
+            remark(CHECK_DELEGATION);
+            return Ok(());
+        };
+        remark(&match records {
+            Some(records) => format!(
                 "\nAdd these records at your DNS provider, and keep those of the other nodes. Without them, visitors can't use\n\
                  this node when the others fail:\n\n{records}"
-            )),
-            None => remark(CHECK_DELEGATION),
-        }
+            ),
+            None => {
+                "`sudo pangolinctl dns check ZONE` shows whether DNS sends visitors to this node.".to_owned()
+            }
+        });
+        advice.inspect(|advice| remark(&format!("\n{advice}")));
     }
     Ok(())
 }
 
-/// Returns the records that the parent zones need for this node. None if the node does not return its zones.
-pub(super) async fn own_records(client: &Client, config: &Config) -> Option<String> {
+/// Returns the records that the parent zones need for this node, and the advice about failover. None if the node does not return its zones.
+pub(super) async fn own_records(
+    client: &Client,
+    config: &Config,
+) -> Option<(Option<String>, Option<String>)> {
     let status: ClusterStatus = client.get("/cluster/status").await.ok()?;
     let end = Instant::now() + DELEGATION_PATIENCE;
     let mut zones = all_zones(client).await?;
@@ -145,7 +155,8 @@ pub(super) async fn own_records(client: &Client, config: &Config) -> Option<Stri
         tokio::time::sleep(PAUSE).await;
         zones = all_zones(client).await?;
     }
-    Zone::records_for_node(&zones, &status.zone, &config.name, &config.public_addresses)
+    let records = Zone::records_for_node(&zones, &status.zone, &config.name, &config.public_addresses);
+    Some((records, Zone::failover_advice(&zones)))
 }
 
 async fn all_zones(client: &Client) -> Option<Vec<Zone>> {

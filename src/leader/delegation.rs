@@ -77,6 +77,11 @@ impl DelegationWatch {
         self.resolvers.as_ref().map(|_| self.answers.borrow().clone())
     }
 
+    /// Returns the resolvers of this node.
+    pub(super) fn resolvers(&self) -> Resolvers {
+        Resolvers::new(self.resolvers.clone().unwrap_or_default())
+    }
+
     /// Changes with the answers.
     pub(super) fn changes(&self) -> watch::Receiver<Arc<ParentAnswers>> {
         self.answers.subscribe()
@@ -237,6 +242,8 @@ impl Schedule {
             DelegationState::Unknown if now.duration_since(self.answered) < ANSWER_LIFETIME => SLOW,
             DelegationState::Unknown => RELAXED,
             DelegationState::Correct => usual,
+            // The leader repairs these records when their answers change.
+            DelegationState::Direct if !lacks_record() && state.dns_provider(zone).is_some() => usual,
             // Each round sends several queries, for which some providers charge.
             DelegationState::Direct if !lacks_record() && !is_recent => RELAXED,
             DelegationState::Direct if !lacks_record() => usual,

@@ -4,6 +4,7 @@ mod blueprints;
 mod certificates;
 pub mod delegation;
 mod distance;
+mod dns_providers;
 mod issuance;
 mod keyring;
 mod members;
@@ -108,6 +109,7 @@ impl LeaderTasks {
                     self.issuance_loop(keyring),
                     self.keyring_loop(keyring),
                     Box::pin(self.blueprints_loop()),
+                    Box::pin(self.dns_providers_loop(keyring)),
                 );
             }
             // A witness is the leader only until a data node can replace it.

@@ -100,6 +100,42 @@ test('the first domain creates an organisation, and its page follows the A recor
   await look(page, 'check');
 });
 
+test('a DNS provider is tested, connected and disconnected', async t => {
+  const [port, secret, config] = [await freePort('127.0.0.1'), btoa('only for this test'), path.join(own.directory, 'knot.conf')];
+  const sections = [
+    `server:\n  listen: 127.0.0.1@${port}\n  rundir: ${own.directory}`,
+    `database:\n  storage: ${own.directory}`,
+    `key:\n  - id: edge\n    algorithm: hmac-sha256\n    secret: ${secret}`,
+    'acl:\n  - id: edge\n    key: edge\n    action: update',
+    `zone:\n  - domain: hosted.test\n    storage: ${own.directory}\n    acl: edge\n`,
+  ];
+  fs.writeFileSync(config, sections.join('\n'));
+  fs.writeFileSync(path.join(own.directory, 'hosted.test.zone'), '@ 60 SOA ns.test. hostmaster 1 3600 600 86400 60\n@ 60 NS ns.test.\n');
+  const knot = new Daemon(path.join(own.directory, 'knot.log'), '/usr/sbin/knotd', ['-c', config]).spawn();
+  t.after(() => knot.stop());
+  const dig = name => succeed('dig', ['+short', '-p', port, '@127.0.0.1', name]);
+  await until('Knot', async () => (await dig('hosted.test')) === '');
+
+  const page = await openOwn();
+  await submit(page, '/dns/new', { Domain: 'hosted.test' });
+  await page.getByRole('link', { name: 'Connect the DNS provider' }).click();
+  await look(page, 'provider-form');
+  const [form, fields] = ['/dns/hosted.test/provider/connect', { provider: 'rfc2136', server: `127.0.0.1:${port}`, token: `edge:${secret}` }];
+  assert.match((await submit(page, form, { ...fields, token: 'edge:d3Jvbmc=' }, { fails: true })).error, /refuses the token/);
+  await submit(page, form, { ...fields, dryRun: true });
+  assert.match(await page.locator('main').innerText(), /Nothing was changed yet[^]*add \*\.hosted\.test A/);
+  assert.equal(await dig('wiki.hosted.test'), '');
+  const { command } = await submit(page, form, fields);
+  assert.equal(command, `pangolinctl dns provider connect hosted.test rfc2136 --server 127.0.0.1:${port}`);
+  assert.equal(await dig('wiki.hosted.test'), `${own.nodes[0].address}\n`);
+  assert.match(await visit(page, '/dns/hosted.test'), /keeps the records at rfc2136/);
+  await look(page, 'provider');
+  await submit(page, '/dns/hosted.test/provider/resume');
+  await submit(page, '/dns/hosted.test/provider/disconnect');
+  assert.deepEqual((await api('GET', '/dns/providers')).providers, []);
+  await submit(page, '/dns/hosted.test/remove', { 'Type hosted.test to confirm': 'hosted.test' });
+});
+
 test('records are added, edited, imported, found and removed without JavaScript', async () => {
   const page = await openOwn({ javaScript: false });
   assert.match((await submit(page, '/dns/new', { Domain: 'mail.test' })).file, /mail\.test/);

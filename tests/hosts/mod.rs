@@ -174,3 +174,12 @@ pub(crate) async fn wait_for_archive(client: &Client) -> String {
         sleep(Duration::from_millis(50)).await;
     }
 }
+
+/// Configures all nodes to query only this server.
+pub(crate) fn use_resolver(cluster: &Cluster, server: std::net::SocketAddr) {
+    for node in &cluster.nodes {
+        let text = std::fs::read_to_string(node.config()).expect("read");
+        let text = text.replace("[dns]\n", &format!("[dns]\nresolvers = [\"{server}\"]\n"));
+        std::fs::write(node.config(), text).expect("written");
+    }
+}

@@ -53,11 +53,7 @@ pub(super) fn records(node: &Node) -> [String; 2] {
 /// Starts nodes that query only this server.
 pub(super) async fn start_cluster(nodes: u8, parent: &DnsProcess) -> Cluster {
     let mut cluster = Cluster::prepare(hosts::stable_leader_options(nodes)).expect("configuration files");
-    for node in &cluster.nodes {
-        let text = std::fs::read_to_string(node.config()).expect("read");
-        let text = text.replace("[dns]\n", &format!("[dns]\nresolvers = [\"{}\"]\n", parent.address));
-        std::fs::write(node.config(), text).expect("written");
-    }
+    hosts::use_resolver(&cluster, parent.address);
     cluster.init().await.expect("the first node");
     for position in 1..cluster.nodes.len() {
         cluster.join(position).await.expect("joined");

@@ -78,7 +78,7 @@ async fn a_follower_proves_a_name_and_the_next_leader_finishes_the_order() {
     assert_eq!((lab.proxy.finalized(), lab.pebble.counts().issued), (2, 2), "one order for each name");
     let lost = &lab.cluster.nodes[leader];
     let problem = wait_for_problem(&lab.cluster.nodes[first], "DNS still sends visitors of demo.test").await;
-    assert!(problem.remedy.contains(&format!("`*.demo.test. 3600 IN A {}`", lost.address)), "{problem:?}");
+    assert!(problem.remedy.contains(&format!("`*.demo.test. 300 IN A {}`", lost.address)), "{problem:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -124,13 +124,16 @@ async fn whenever_the_leader_dies_the_next_one_finishes_the_order_once() {
     if skipped() {
         return;
     }
-    let mut lab = Lab::start(3, Behaviour::default()).await;
+    kill_in_each_step(&mut Lab::start(3, Behaviour::default()).await).await;
+}
+
+pub(super) async fn kill_in_each_step(lab: &mut Lab) {
     let mut generation =
         lab.zone_certificate().await.and_then(|certificate| certificate.generation).unwrap_or(0);
     let (mut slowest, mut requests) = (Duration::ZERO, 0);
     let slowdown = Slowdown::watch();
     for (earlier, point) in KillPoint::all().enumerate() {
-        let (leader, frozen) = start_order(&mut lab, point, &mut requests).await;
+        let (leader, frozen) = start_order(lab, point, &mut requests).await;
         lab.cluster.nodes[leader].kill();
         let died = Instant::now();
         if let Some(frozen) = frozen {

@@ -14,6 +14,7 @@ mod lab;
 mod lifecycle;
 mod pebble;
 mod profiles;
+mod provider;
 mod proxy;
 mod resolver;
 mod secondary;

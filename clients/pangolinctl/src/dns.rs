@@ -2,6 +2,7 @@
 
 mod check;
 mod import;
+mod provider;
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -87,6 +88,9 @@ pub(crate) enum Verb {
     /// Assign client networks to regions, for the answer policy "nearest"
     #[command(subcommand)]
     Region(RegionVerb),
+    /// Let the cluster keep the records of a zone at your DNS provider
+    #[command(subcommand)]
+    Provider(provider::Verb),
     /// Sign zones with DNSSEC
     #[command(subcommand)]
     Dnssec(DnssecVerb),
@@ -297,6 +301,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 print::pairs([("nearest node", if enabled { "on" } else { "off" }.to_owned())])
             })
         }
+        Verb::Provider(verb) => provider::run(session, verb).await,
         Verb::Region(verb) => region(session, verb).await,
         Verb::Dnssec(verb) => dnssec(session, verb).await,
         Verb::Secondary(verb) => secondary(session, verb).await,

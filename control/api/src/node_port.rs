@@ -12,6 +12,7 @@ use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
     cluster::observation::ConnectorSeen,
     database::{Kind, Reports, operation::Operation},
+    dns_provider::{self, ProviderError, ProviderRecords},
     id::SessionId,
     model::{AlertChannelSpec, Connection, traffic::PortKind},
     problems::summary::Overview,
@@ -173,6 +174,22 @@ pub trait NodePort: Send + Sync + 'static {
     /// Asks all data nodes whether other programs use these ports, before they are opened.
     fn check_ports(&self, _ports: Vec<PortKind>, _is_dry_run: bool) -> BoxFuture<'_, PortFindings> {
         Box::pin(async { PortFindings::default() })
+    }
+
+    /// Reads the records at a DNS provider, and tests the access from every data node. Also returns warnings.
+    fn read_dns_provider<'a>(
+        &'a self,
+        _connection: dns_provider::Connection<'a>,
+    ) -> BoxFuture<'a, Result<(ProviderRecords, Vec<String>), ApiFailure>> {
+        Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node uses no DNS providers")) })
+    }
+
+    /// Writes the wanted values at a DNS provider a last time, and deletes the marker.
+    fn leave_dns_provider<'a>(
+        &'a self,
+        _connection: dns_provider::Connection<'a>,
+    ) -> BoxFuture<'a, Result<(), ProviderError>> {
+        Box::pin(async { Err(ProviderError::Failed("this node uses no DNS providers".to_owned())) })
     }
 
     /// Sends a test alert to a channel. Returns the name of this node.

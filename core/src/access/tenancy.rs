@@ -358,6 +358,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::LimitsSet(_)
         | Body::Problems(_)
         | Body::Alerts(_)
+        | Body::DnsProvider(_)
         | Body::Database(_)
         | Body::NodeAuthority(_) => Ok(()),
     }

@@ -13,7 +13,7 @@ use std::{
 pub use compare::{Comparison, DelegationState, Delegations, Validation};
 pub(crate) use direct::WAITING_MAX;
 pub(crate) use records::address_record;
-pub use records::{address_records, node_records, own_addresses};
+pub use records::{ADDRESS_TTL, address_records, node_records, own_addresses};
 use serde::{Deserialize, Serialize};
 
 use crate::{name::HostName, time::Timestamp};

@@ -55,6 +55,9 @@ pub enum ProviderError {
     /// The marker has another value, so nothing was written.
     #[error("the records have changed since they were read")]
     Changed,
+    /// The marker names another cluster, so nothing was sent.
+    #[error("another cluster writes these records, for example a restored copy of this one")]
+    Claimed,
     /// There was no complete and successful response. A write might still take effect.
     #[error("{0}")]
     Failed(String),

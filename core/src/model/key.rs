@@ -91,6 +91,8 @@ keys! {
     AlertChannel(Slug) = "alert channel",
     /// The changes of operators to a name that the sites of an organisation publish.
     Restriction(Slug, HostName) = "restriction",
+    /// The connection to the DNS provider of a zone.
+    DnsProvider(HostName) = "DNS provider",
 }
 
 impl Kind {
@@ -149,6 +151,7 @@ impl Key {
             Self::Issuer(name) => Object::Issuer(name),
             Self::Cluster
             | Self::Zone(_)
+            | Self::DnsProvider(_)
             | Self::Provider(_)
             | Self::Mail
             | Self::Postgres
@@ -190,6 +193,7 @@ impl fmt::Display for Key {
             }
             (Self::ApiKey(id), _) => write!(f, "{kind} {id}"),
             (Self::Restriction(_, host), _) => write!(f, "restrictions of {host}"),
+            (Self::DnsProvider(zone), _) => write!(f, "{kind} of {zone}"),
             (Self::Zone(name), _) => write!(f, "{kind} {name}"),
             (Self::RecordSet(name, record), _) => write!(f, "{kind} {name} {record}"),
             _ => f.write_str(kind),

@@ -15,6 +15,7 @@ mod blueprint;
 mod branding;
 mod cluster;
 pub mod dns;
+mod dns_provider;
 mod domain;
 mod grant;
 mod invalid;
@@ -48,6 +49,7 @@ pub use blueprint::{
 };
 pub use branding::{LOGO_MAX, Logo, Operator};
 pub use cluster::{CapacitySpec, ClusterSpec};
+pub use dns_provider::{DNS_PROVIDERS_MAX, DnsApi, DnsProviderSpec};
 pub use domain::{DomainSpec, RecordSetSpec, ZoneSpec};
 pub use grant::{Grant, Grants};
 pub use invalid::InvalidSetting;

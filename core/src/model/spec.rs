@@ -8,9 +8,9 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    AlertChannelSpec, ApiKeySpec, CapacitySpec, ClusterSpec, DomainSpec, FieldChange, InvalidSetting,
-    IssuerSpec, Key, Kind, MailSpec, OrgSpec, PostgresSpec, ProviderSpec, RecordSetSpec, ResourceSpec,
-    RestrictionSpec, RoleSpec, Shape, SiteSpec, TargetSpec, UserSpec, ValkeySpec, ZoneSpec,
+    AlertChannelSpec, ApiKeySpec, CapacitySpec, ClusterSpec, DnsProviderSpec, DomainSpec, FieldChange,
+    InvalidSetting, IssuerSpec, Key, Kind, MailSpec, OrgSpec, PostgresSpec, ProviderSpec, RecordSetSpec,
+    ResourceSpec, RestrictionSpec, RoleSpec, Shape, SiteSpec, TargetSpec, UserSpec, ValkeySpec, ZoneSpec,
 };
 use crate::{feature::FeatureLevel, name::Slug, record::Digest};
 
@@ -147,6 +147,7 @@ specs! {
     Valkey(ValkeySpec),
     AlertChannel(AlertChannelSpec),
     Restriction(RestrictionSpec),
+    DnsProvider(DnsProviderSpec),
 }
 
 fn read<T: DeserializeOwned>(json: &Value) -> Result<T, InvalidSetting> {

@@ -24,6 +24,7 @@ impl Judge<'_> {
             | Key::Zone(_)
             | Key::RecordSet(..)
             | Key::Issuer(_)
+            | Key::DnsProvider(_)
             | Key::Mail
             | Key::Postgres
             | Key::Valkey

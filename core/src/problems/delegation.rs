@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ClusterProblem, ProblemKind, Severity, Situation, list_in_words};
+use super::{
+    ClusterProblem, ProblemKind, Severity, Situation, dns_providers::explains_records, list_in_words,
+};
 use crate::{
     cluster::delegation::{Comparison, DelegationState, Delegations, ParentAnswer, address_record},
     name::HostName,
@@ -45,6 +47,12 @@ pub(super) fn zones(situation: &Situation) -> Vec<ClusterProblem> {
 
 fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName) -> Option<ClusterProblem> {
     let Comparison { state, cause, add, remove } = delegations.compare(zone);
+    if state != DelegationState::Missing
+        && !delegations.is_delegated(zone)
+        && explains_records(situation, zone)
+    {
+        return None;
+    }
     // The status of certificates finds a missing delegation by the name of the zone.
     let (key, summary) = match state {
         DelegationState::Missing => (zone.to_string(), format!("{zone} is not delegated")),
@@ -119,9 +127,15 @@ fn lost_addresses(
     let add = if is_unreachable { ", and add the addresses of the other nodes" } else { "" };
     let texts = (
         format!("DNS still sends visitors of {zone} to {names}"),
-        format!(
-            "{zone} is not delegated, so the cluster can't remove nodes that don't respond from its records"
-        ),
+        match situation.state.provider_above(zone) {
+            Some(_) => {
+                "the cluster has not removed nodes that don't respond: see `pangolinctl dns provider list`"
+                    .to_owned()
+            }
+            None => format!(
+                "{zone} is not delegated, so the cluster can't remove nodes that don't respond from its records"
+            ),
+        },
         format!("Start {names}. Or, at your DNS provider, remove {}{add}.", quoted(&remove)),
     );
     let problem =
@@ -134,13 +148,16 @@ fn lost_addresses(
 pub fn failover_note(situation: &Situation) -> Option<String> {
     let answers = situation.seen.delegations(situation.now);
     let delegations = Delegations::new(&situation.state, &answers);
-    let direct = delegations.zones().filter(|zone| delegations.uses_addresses(zone));
+    let direct = delegations.zones().filter(|zone| {
+        delegations.uses_addresses(zone)
+            && !situation.state.provider_above(zone).is_some_and(|one| one.has_failover())
+    });
     let zones: Vec<String> = direct.take(ZONES_NAMED).map(ToString::to_string).collect();
     (delegations.name_servers().len() > 1 && !zones.is_empty()).then(|| {
         format!(
-            "without a delegation of {}, the address of a failed or drained node stays in DNS until you remove it. Some \
-             visitors then wait or get errors, and certificate orders can fail. Visitors also don't get the nearest node. `pangolinctl dns check` prints the records \
-             for a delegation",
+            "failover needs a person: without a delegation of {}, the address of a failed or drained node stays in DNS until \
+             you remove it. Some visitors then wait for minutes, and certificate orders can fail. Run `pangolinctl dns provider \
+             connect`, or delegate the zone with the records of `pangolinctl dns check`",
             list_in_words(&zones)
         )
     })

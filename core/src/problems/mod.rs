@@ -10,6 +10,7 @@ mod certificates;
 mod clocks;
 mod databases;
 mod delegation;
+mod dns_providers;
 mod nodes;
 mod outdated;
 pub mod recorded;
@@ -29,6 +30,7 @@ use std::{
 
 pub use clocks::CLOCK_DIFFERENCE_MAX;
 pub use delegation::failover_note;
+pub use dns_providers::provider_notes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -211,6 +213,8 @@ kinds! {
     State = "state",
     /// A resource refuses visitors, because no node can evaluate one of its rules.
     Rule = "rule",
+    /// The leader can't keep the records of a zone at its DNS provider.
+    DnsProvider = "dns_provider",
 }
 
 impl ProblemKind {
@@ -302,6 +306,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         clocks::wrong_clocks,
         clocks::cluster_time,
         delegation::zones,
+        dns_providers::connections,
         certificates::certificates,
         certificates::accounts,
         applications::sites_and_applications,

@@ -53,6 +53,8 @@ pub fn restore(
             _ if is_replaced(then, now, key) || is_replaced(now, then, key) => continue,
             // A deletion would end the links between accounts and the provider, which no restore could undo.
             (Key::Provider(_), None, _) | (Key::Provider(_), _, None) => continue,
+            // The records would no longer follow the nodes.
+            (Key::DnsProvider(_), None, _) => continue,
             (Key::User(id), None, _) if stays(*id) => continue,
             (Key::User(_), Some(Spec::User(user)), None) if keeps_address(&user.email) => continue,
             (_, Some(spec), Some((own, current)))

@@ -143,6 +143,7 @@ impl ClusterState {
             self.write_named_fields(key, spec);
         }
         self.follow_alert_channels(before, resolved);
+        self.follow_dns_providers(resolved);
         self.check_relations(before, resolved)?;
         self.remove_dependents(resolved);
         // A restore lists all record sets itself, and version 0.2 keeps them.

@@ -7,6 +7,7 @@ mod accounts;
 mod databases;
 mod devices;
 mod dns;
+mod dns_providers;
 mod issuance;
 mod keyring;
 mod problems;
@@ -87,6 +88,7 @@ impl ClusterState {
         changes.devices();
         changes.problems();
         changes.databases();
+        changes.dns_providers();
         changes.found
     }
 

@@ -94,4 +94,5 @@ sections! {
     80 restrictions
     81 replaced_secrets
     82 recovery_proofs
+    83 dns_providers
 }

@@ -64,17 +64,21 @@ impl ClusterState {
         let password = self.identity.mail.as_ref().and_then(|mail| mail.credentials.as_ref());
         found.extend(password.map(|(_, password)| (SealedPlace::MailServer, password)));
         let channels = self.alerts.keys().cloned().map(Key::AlertChannel);
+        let providers = self.dns_providers.keys().cloned().map(Key::DnsProvider);
         let passwords =
-            [Key::Postgres, Key::Valkey, Key::Mail].into_iter().chain(channels).filter_map(|key| {
-                let password = match self.spec(&key)? {
-                    Spec::Postgres(spec) => &spec.password,
-                    Spec::Valkey(spec) => &spec.password,
-                    Spec::AlertChannel(spec) => &spec.webhook,
-                    Spec::Mail(spec) => &spec.oauth.as_ref()?.refresh_token,
-                    _ => return None,
-                };
-                Some((SealedPlace::Password(key), &password.as_ref()?.0))
-            });
+            [Key::Postgres, Key::Valkey, Key::Mail].into_iter().chain(channels).chain(providers).filter_map(
+                |key| {
+                    let password = match self.spec(&key)? {
+                        Spec::Postgres(spec) => &spec.password,
+                        Spec::Valkey(spec) => &spec.password,
+                        Spec::AlertChannel(spec) => &spec.webhook,
+                        Spec::DnsProvider(spec) => &spec.token,
+                        Spec::Mail(spec) => &spec.oauth.as_ref()?.refresh_token,
+                        _ => return None,
+                    };
+                    Some((SealedPlace::Password(key), &password.as_ref()?.0))
+                },
+            );
         found.extend(passwords);
         let tokens = self.people.refresh_tokens.iter();
         found.extend(tokens.map(|((user, id), known)| (SealedPlace::RefreshToken(*user, *id), &known.token)));
@@ -88,6 +92,7 @@ impl ClusterState {
             Spec::Postgres(spec) => Arc::make_mut(spec).password.as_mut(),
             Spec::Valkey(spec) => Arc::make_mut(spec).password.as_mut(),
             Spec::AlertChannel(spec) => Arc::make_mut(spec).webhook.as_mut(),
+            Spec::DnsProvider(spec) => Arc::make_mut(spec).token.as_mut(),
             Spec::Mail(spec) => {
                 Arc::make_mut(spec).oauth.as_mut().and_then(|oauth| oauth.refresh_token.as_mut())
             }

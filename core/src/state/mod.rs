@@ -13,6 +13,7 @@ mod databases;
 mod decisions;
 mod devices;
 pub(crate) mod dns;
+mod dns_providers;
 mod encoding;
 pub(crate) mod identity;
 mod index;
@@ -84,6 +85,7 @@ use crate::{
     codec::CodecError,
     command::{Actor, Body, Cause, Command, Fence},
     database::{Database, Kind},
+    dns_provider::ProviderProgress,
     feature::{self, FeatureLevel},
     id::{
         CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
@@ -168,6 +170,7 @@ pub struct ClusterState {
     pub(crate) restrictions: OrdMap<Slug, Restrictions>,
     replaced_secrets: site_secrets::ReplacedSecrets,
     recovery_proofs: recovery_proofs::RecoveryProofs,
+    dns_providers: OrdMap<HostName, ProviderProgress>,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -530,6 +533,7 @@ impl ClusterState {
                 self.problems.apply(change, self.revision, self.time);
                 Ok(None)
             }
+            Body::DnsProvider(change) => self.change_dns_provider(change),
             Body::Alerts(change) => self.change_alerts(change),
             Body::Database(change) => self.change_database(change),
             Body::Batch(batch) => self.apply_batch(batch),

@@ -79,6 +79,7 @@ impl ClusterState {
             devices: _,
             problems: _,
             alerts: _,
+            dns_providers: _,
             databases: _,
             restrictions: _,
             replaced_secrets: _,
@@ -116,6 +117,7 @@ impl ClusterState {
                 | Key::Role(_)
                 | Key::ApiKey(_)
                 | Key::Provider(_)
+                | Key::DnsProvider(_)
                 | Key::Mail
                 | Key::Postgres
                 | Key::Valkey

@@ -7,8 +7,8 @@ use crate::{
     certificates::ISSUERS_MAX,
     id::{ResourceId, RoleId},
     model::{
-        ALERT_CHANNELS_MAX, Fault, Key, Kind, PortName, Problem, ResourceSpec, Spec, ZoneSpec,
-        dns::SECONDARIES_MAX, routing::PATHS_MAX, traffic::PortKind,
+        ALERT_CHANNELS_MAX, DNS_PROVIDERS_MAX, Fault, Key, Kind, PortName, Problem, ResourceSpec, Spec,
+        ZoneSpec, dns::SECONDARIES_MAX, routing::PATHS_MAX, traffic::PortKind,
     },
     name::{DnsName, HostName, Slug},
     plan::apexes,
@@ -84,6 +84,7 @@ impl ClusterState {
                     }
                 }
                 (Key::Restriction(org, _), _) => self.check_org(key, "", org)?,
+                (_, Spec::DnsProvider(_)) => at_most(key, "", self.dns_providers.len(), DNS_PROVIDERS_MAX)?,
                 (_, Spec::AlertChannel(_)) => at_most(key, "", self.alerts.len(), ALERT_CHANNELS_MAX)?,
                 (_, Spec::Provider(spec)) => {
                     at_most(key, "", self.identity.providers.len(), PROVIDERS_MAX)?;

@@ -143,19 +143,19 @@ fn problems_name_the_address_records_to_change() {
     assert_eq!(lab.settle(), ["*.demo.test", CONTROL]);
     let problem = lab.only_problem();
     assert_eq!((problem.severity, &problem.fails[..]), (Severity::Critical, &[ResourceId(4)][..]));
-    assert!(problem.remedy.contains(&format!("`{application}. 3600 IN A 192.0.2.2`")), "{problem}");
+    assert!(problem.remedy.contains(&format!("`{application}. 300 IN A 192.0.2.2`")), "{problem}");
 
     lab.answer_all(&addresses(&[1, 9]));
     lab.settle();
     lab.issue_all();
     let problem = lab.only_problem();
-    let expected = "add `*.demo.test. 3600 IN A 192.0.2.2`, and remove `*.demo.test. 3600 IN A 192.0.2.9`";
+    let expected = "add `*.demo.test. 300 IN A 192.0.2.2`, and remove `*.demo.test. 3600 IN A 192.0.2.9`";
     assert!(problem.remedy.contains(expected), "{problem}");
 
     lab.answer_all(&ParentAnswer::Missing);
     let problem = lab.only_problem();
     assert_eq!(problem.severity, Severity::Critical);
-    assert!(problem.remedy.contains("`*.demo.test. 3600 IN A 192.0.2.1`"), "{problem}");
+    assert!(problem.remedy.contains("`*.demo.test. 300 IN A 192.0.2.1`"), "{problem}");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn a_wildcard_can_be_an_alias_in_a_domain_with_other_name_servers() {
     }
     assert_eq!(lab.settle().len(), 3);
     let found = Delegations::new(&lab.state, &lab.answers).compare(&host("demo.test"));
-    assert_eq!(found.add, ["home.dynamic.test. 3600 IN A 192.0.2.2"]);
+    assert_eq!(found.add, ["home.dynamic.test. 300 IN A 192.0.2.2"]);
 }
 
 #[test]

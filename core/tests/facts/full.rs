@@ -191,6 +191,14 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             Key::AlertChannel(slug("ops")),
             json!({ "format": "mail", "severity": "warning", "recipients": ["ops@example.com"] }),
         ),
+        (
+            Key::DnsProvider(host("demo.test")),
+            json!({ "provider": "rfc2136", "server": "192.0.2.53", "token": sealed(), "ttl": 60 }),
+        ),
+        (
+            Key::DnsProvider(host("shop.test")),
+            json!({ "provider": "webhook", "url": "http://localhost:8888", "roots": ["AQID"], "ttl": 30, "keep": ["shop.test"] }),
+        ),
     ]
 }
 

@@ -84,7 +84,7 @@ pub(crate) async fn query_udp(server: SocketAddr, query: &[u8]) -> Result<ReplyM
 pub(crate) async fn query_tcp(server: SocketAddr, query: &[u8]) -> Result<ReplyMessage, String> {
     let exchange = async {
         let mut stream = TcpStream::connect(server).await?;
-        // Fits: the query has only one question.
+        // Fits: a query has only one question, and an update has a limit.
         let framed = [&(query.len() as u16).to_be_bytes(), query].concat();
         stream.write_all(&framed).await?;
         let mut reply = vec![0; usize::from(stream.read_u16().await?)];

@@ -185,11 +185,15 @@ pub fn replies(bytes: &[u8]) {
         counted[..counts.len()].copy_from_slice(counts);
         [&query[..2], &[flags, 0, 0, 1], &counted, question, records].concat()
     };
+    drop(crate::update::parse_key(&String::from_utf8_lossy(bytes)));
     // As it is, as an answer, and as a response to NOTIFY.
     for reply in [bytes.to_vec(), of_query(0x84), of_query(0xa4)] {
         if let Some(reply) = exchange::matching_reply(&query, reply.clone()) {
             exchange::parsed_records(&reply).for_each(|(_, data)| drop(data.to_string()));
             ds_records(&reply).for_each(drop);
+            for (_, kind) in crate::update::KINDS {
+                drop(crate::update::answered_set(&reply, &host("z.test"), kind));
+            }
             drop(parent::read_reply(&"z.test".parse().expect("a name"), &reply));
         }
         // Invalid replies return an error, which is fine.

@@ -20,9 +20,10 @@
 //! | `parent`, `resolvers` | what the parent of a zone answers, and finding its servers |
 //! | `limit` | response rate limiting |
 //! | `ask`, `external`, `exchange` | queries to other servers |
+//! | `update` | changing records at another primary server |
 //! | `server`, `bind`, `udp`, `tcp` | sockets, threads and shutdown |
 //!
-//! Not supported by design: recursion, dynamic updates and zones of other primaries. The records and their order are
+//! The server does not support recursion, dynamic updates and zones of other primaries. The records and their order are
 //! decided in `pangolin_core::plan`.
 
 mod answer;
@@ -60,6 +61,7 @@ mod tcp;
 mod tcp_slots;
 mod transfer;
 mod udp;
+mod update;
 mod wire_set;
 mod zonefile;
 
@@ -78,4 +80,5 @@ pub use resolvers::Resolvers;
 pub use server::{DnsServer, DnsTask, Open, Secret};
 pub use sign::{Signers, ZoneSigner, delegation_signer, new_zone_key};
 pub use store::Store;
+pub use update::UpdateClient;
 pub use zonefile::{Imported, print_zone, read_value, read_zone};

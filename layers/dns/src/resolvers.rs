@@ -80,6 +80,24 @@ impl Resolvers {
         Err("no parent zone has name servers".to_owned())
     }
 
+    /// Returns one address for every name server of the zone that contains a name.
+    ///
+    /// # Errors
+    /// As for [`Self::parent_servers`].
+    pub async fn all_servers(&self, name: &HostName) -> Result<Vec<SocketAddr>, String> {
+        for zone in std::iter::successors(Some(name.clone()), HostName::parent) {
+            let Lookup { servers, authority, .. } = self.lookup(&zone, Rtype::NS).await?;
+            let mut found = Vec::from_iter(authority.filter(|_| !servers.is_empty()));
+            for server in servers.into_iter().filter(|_| authority.is_none()) {
+                found.extend(self.reachable([(server, BTreeSet::new())].into()).await?);
+            }
+            if !found.is_empty() {
+                return Ok(found);
+            }
+        }
+        Err(format!("no zone above {name} has name servers"))
+    }
+
     /// Returns one address for each of some servers. Resolves the names of those without addresses.
     pub(crate) async fn reachable(
         &self,

@@ -111,7 +111,7 @@ fn aliases_at_the_parent_are_checked() {
 
 #[test]
 fn address_records_replace_a_delegation() {
-    let records = ["shop.test. 3600 IN A 127.0.0.1", "*.shop.test. 3600 IN A 127.0.0.1"];
+    let records = ["shop.test. 300 IN A 127.0.0.1", "*.shop.test. 300 IN A 127.0.0.1"];
     let set = |name, addresses: &[&str]| (name, 60, addresses.iter().copied().map(a).collect::<Vec<_>>());
     let (apex, wildcard) = (set("shop.test", &["127.0.0.1"]), set("*.shop.test", &["127.0.0.1"]));
     // Records of the parent, and the expected problems.

@@ -16,4 +16,5 @@ mod resolver;
 mod secondary;
 mod server;
 mod signed;
+mod update;
 mod zone;

@@ -44,11 +44,13 @@ pub enum Service {
     Comparison = 16,
     /// Has no handler. The refusal shows that the program still runs.
     Presence = 17,
+    /// Tests of the access to a DNS provider.
+    DnsProvider = 18,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -66,6 +68,7 @@ impl Service {
         Self::Databases,
         Self::Comparison,
         Self::Presence,
+        Self::DnsProvider,
     ];
 
     /// The service with this number.

@@ -71,6 +71,12 @@ response! {
         remove: Vec<String>,
         /// Whether the parent has A or AAAA records with addresses of nodes, instead of a delegation.
         uses_addresses: bool,
+        /// Whether the leader keeps these addresses at the DNS provider.
+        #[serde(default)]
+        has_provider: bool,
+        /// Whether there are several data nodes, and only a person can remove a lost one from the records.
+        #[serde(default)]
+        needs_person: bool,
         /// The A and AAAA records of the zone and its wildcard that can replace the delegation.
         address_records: Vec<String>,
     }
@@ -223,6 +229,23 @@ impl Zone {
         self.delegation.as_ref().is_some_and(|delegation| delegation.state == state.as_str())
     }
 
+    /// Returns the warning for a further node if no delegation and no DNS provider is known for some zones.
+    #[must_use]
+    pub fn failover_advice(zones: &[Self]) -> Option<String> {
+        let is_delegated =
+            |zone: &Self| zone.is(DelegationState::Correct) || zone.is(DelegationState::Differs);
+        let fixed = zones.iter().filter(|zone| {
+            zone.delegation
+                .as_ref()
+                .is_none_or(|found| !found.has_provider && (found.uses_addresses || !is_delegated(zone)))
+        });
+        let zones = pangolin_core::lists::listed(fixed.map(|zone| &zone.zone))?;
+        Some(format!(
+            "With A records for {zones}, failover needs a person: a lost node stays in DNS until you remove it.\nRun `pangolinctl dns \
+             provider connect`, or delegate the zone."
+        ))
+    }
+
     /// Returns the records for a node in the parents of `zones`, as indented lines. `own_zone` is the zone of the cluster.
     /// If no record of a zone is known to point to a node, both ways are listed. `None` if no parent needs any.
     #[must_use]
@@ -233,7 +256,9 @@ impl Zone {
         addresses: &[std::net::IpAddr],
     ) -> Option<String> {
         let (mut delegated, mut direct, mut undecided) = (Vec::new(), Vec::new(), Vec::new());
-        for zone in zones {
+        for zone in
+            zones.iter().filter(|zone| !zone.delegation.as_ref().is_some_and(|found| found.has_provider))
+        {
             if zone.delegation.as_ref().is_some_and(|delegation| delegation.uses_addresses) {
                 direct.push(zone.zone.clone());
             } else if zone.is(DelegationState::Correct) || zone.is(DelegationState::Differs) {

@@ -20,6 +20,7 @@ mod credential;
 mod databases;
 mod device;
 mod dns;
+mod dns_providers;
 pub mod endpoints;
 mod envelope;
 mod identity;
@@ -69,6 +70,7 @@ pub use credential::{
 pub use databases::*;
 pub use device::*;
 pub use dns::*;
+pub use dns_providers::*;
 pub use envelope::{Code, Envelope, Failure, PAGE_MAX, Pagination};
 pub use identity::*;
 pub use import::*;

@@ -12,7 +12,7 @@ printed_records() {
 
 # address_records ADDRESS: the records of README.md.
 address_records() {
-    printf '%s 3600 IN A %s\n' lab.example.com. "$1" '*.lab.example.com.' "$1"
+    printf '%s 300 IN A %s\n' lab.example.com. "$1" '*.lab.example.com.' "$1"
 }
 
 # enter_records: replaces the records in example.com by those in the standard input.

@@ -39,7 +39,8 @@ pub(super) async fn wait_until_transferred(
         }
         let (servers, unknown) = external_servers(zone, &zones, &nodes).await;
         problems.extend(unknown);
-        let waiting = servers.iter().map(|(address, server)| wait_for(*address, server, &wanted));
+        let waiting =
+            servers.iter().map(|(address, server)| wait_for(*address, server, &wanted, TRANSFER_TIMEOUT));
         for problem in join_all(waiting).await {
             problems.extend(problem?);
         }
@@ -48,21 +49,22 @@ pub(super) async fn wait_until_transferred(
 }
 
 /// Waits for one server. Returns the problem if it does not answer.
-async fn wait_for(
+pub(super) async fn wait_for(
     address: SocketAddr,
     server: &str,
     wanted: &[&(HostName, String)],
+    limit: Duration,
 ) -> Result<Option<String>, String> {
     let start = Instant::now();
     let mut last_answer = start;
     loop {
         match first_missing(address, wanted).await {
             Ok(None) => return Ok(None),
-            Ok(Some(name)) if start.elapsed() >= TRANSFER_TIMEOUT => {
+            Ok(Some(name)) if start.elapsed() >= limit => {
                 return Err(format!(
                     "after {} s the name server {server} does not return the challenge record at {name}; the validation \
                      was not started. Check why it does not transfer the zone, or remove it from the zone",
-                    TRANSFER_TIMEOUT.as_secs()
+                    limit.as_secs()
                 ));
             }
             Ok(Some(_)) => last_answer = Instant::now(),

@@ -6,6 +6,7 @@
 mod account_keys;
 mod external;
 mod failure;
+mod provider;
 mod published;
 mod registration;
 mod renewal;

@@ -5,13 +5,14 @@ use std::time::Duration;
 use pangolin_core::{
     ClusterState, HostName, NodeId, Timestamp,
     certificates::{Challenge, Order},
+    cluster::delegation::Delegations,
     plan::challenge_names,
     record::{AdminState, Node, NodeHealth, NodeRole},
 };
 use pangolin_peer::Service;
 use tokio::time::{Instant, sleep};
 
-use super::external::wait_until_transferred;
+use super::{external::wait_until_transferred, provider::wait_at_provider};
 use crate::{
     clock,
     leader::LeaderTasks,
@@ -28,8 +29,19 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Retries until every running name server returns all challenge records of an order, over UDP and TCP. Returns the problems of
 /// name servers outside of the cluster that do not answer.
-pub(super) async fn wait_until_published(leader: &LeaderTasks, order: &Order) -> Result<Vec<String>, String> {
-    let state = leader.ctx.cluster.state();
+pub(super) async fn wait_until_published(
+    leader: &LeaderTasks,
+    names: &[HostName],
+    order: &Order,
+) -> Result<Vec<String>, String> {
+    let (state, answers) = (leader.ctx.cluster.state(), leader.delegation.answers().unwrap_or_default());
+    let provider =
+        Delegations::new(&state, &answers).provider_for_proofs(names).map(|provider| provider.zone.clone());
+    if let Some(zone) = provider.filter(|_| order.challenges.iter().any(|challenge| !challenge.is_for_edge()))
+    {
+        drop(state);
+        return wait_at_provider(leader, &zone, order).await;
+    }
     // The nodes come last, because they can fail while the others are slow.
     let problems = match order.challenges.iter().any(Challenge::is_for_edge) {
         true => Vec::new(),

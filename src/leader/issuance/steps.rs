@@ -245,7 +245,7 @@ impl OrderTask<'_> {
 
     async fn trigger(&self) -> Result<(), StepError> {
         let (_, order) = self.here()?;
-        let waited = published::wait_until_published(self.leader, order).await;
+        let waited = published::wait_until_published(self.leader, &self.task.names, order).await;
         let problems = waited.map_err(StepError::NotPublished)?.join("; ");
         let reason = match order.challenges.len() {
             0 => "the issuer already accepts all names".to_owned(),

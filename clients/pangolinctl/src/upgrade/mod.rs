@@ -1,5 +1,6 @@
 //! `pangolinctl upgrade`: upgrades all nodes, one after the other, without an interruption.
 
+mod dns_providers;
 mod notes;
 mod order;
 mod run;
@@ -43,7 +44,7 @@ pub(crate) struct Run {
     /// Command that restarts the node, if the --replace command does not
     #[arg(long, value_name = "COMMAND", env = "PANGOLIN_UPGRADE_RESTART")]
     pub(crate) restart: Option<String>,
-    /// Time that clients have to switch from a drained node to another [default: the TTL of the cluster's DNS answers]
+    /// Time that clients have to switch from a drained node to another [default: the TTL of the DNS records]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) drain_time: Option<Duration>,
     /// Maximum time until an upgraded node is back in service

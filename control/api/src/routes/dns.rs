@@ -361,7 +361,11 @@ fn render_delegation(delegations: &Delegations<'_>, zone: &HostName) -> ZoneDele
     let Comparison { state, cause, add, remove } = delegations.compare(zone);
     let (uses_addresses, address_records) =
         (delegations.uses_addresses(zone), delegations.address_records(zone));
+    let has_provider = !delegations.is_delegated(zone)
+        && delegations.state().provider_above(zone).is_some_and(|one| one.has_failover());
     ZoneDelegation {
+        has_provider,
+        needs_person: uses_addresses && !has_provider && delegations.name_servers().len() > 1,
         state: state.as_str().to_owned(),
         reason: cause,
         add,

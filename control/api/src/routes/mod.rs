@@ -16,6 +16,7 @@ mod credentials;
 mod databases;
 mod device;
 mod dns;
+mod dns_providers;
 mod domain;
 mod identity;
 mod import;
@@ -107,6 +108,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         blueprints::routes,
         account::routes,
         alerts::routes,
+        dns_providers::routes,
         device::routes,
         identity::routes,
         import::routes,

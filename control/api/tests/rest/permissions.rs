@@ -58,7 +58,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, OK, 403, 403, 403, 403, 403, 401],
         "GetStatus GetSettings GetAutopilot GetTokens GetProxies GetNodes GetNode GetJournal GetBackups GetKeyring GetUsers
         GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
-        GetUpgradeNotes GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
+        GetUpgradeNotes GetDnsProviders GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetAlertChannels GetAccountLinks GetDevices GetUserDevices GetRequestRetention
         GetControlAliases
         GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover",
@@ -72,7 +72,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PutAdministratorLink DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser PutIdentityProvider
         DeleteIdentityProvider PutMailServer DeleteMailServer PostMailTest PostSecondary PostRegion PutTransferKey
         DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
-        PutImportedUser PostControlAliases PostTimeReset
+        PutImportedUser PostControlAliases PostTimeReset PutDnsProvider PostDnsProviderResume DeleteDnsProvider
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
         PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PostNearestNode
         PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause PostDatabaseResume PostDatabaseRebuild
@@ -83,7 +83,7 @@ const CASES: &[([u16; 8], &str)] = &[
 
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
-    PutImportedUser DeleteRestrictions PostSiteHandOver
+    PutImportedUser DeleteRestrictions PostSiteHandOver PutDnsProvider PostDnsProviderResume
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
     PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove

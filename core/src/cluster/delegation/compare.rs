@@ -8,10 +8,11 @@ use std::{
 
 use super::{
     DelegationSeen, ParentAnswer, ParentAnswers,
-    records::{address_record, name_record, own_addresses, written},
+    records::{glue_record, name_record, own_addresses, written},
 };
 use crate::{
     certificates::{Source, validated_name},
+    dns_provider::Connection,
     model::{Key, ZoneSpec},
     name::HostName,
     plan::{CHALLENGE_LABEL, apexes, challenge_names, name_server_nodes},
@@ -146,13 +147,30 @@ impl<'a> Delegations<'a> {
     }
 
     /// Returns the state with which the answers are compared.
-    pub(crate) fn state(&self) -> &'a ClusterState {
+    #[must_use]
+    pub fn state(&self) -> &'a ClusterState {
         self.state
     }
 
     /// Returns whether an authority can find the TXT records for a certificate. Its last name decides.
     #[must_use]
     pub fn dns_validation(&self, names: &[HostName]) -> Validation<'a> {
+        let provider = self.provider_for_proofs(names).zip(names.last());
+        match provider.filter(|(provider, name)| provider.supplies_certificate(&validated_name(name))) {
+            Some((provider, _)) => Validation::Possible(provider.progress.since),
+            None => self.validation_at_nodes(names),
+        }
+    }
+
+    /// Returns the DNS provider at which authorities look for the proofs of a certificate, instead of the nodes.
+    #[must_use]
+    pub fn provider_for_proofs(&self, names: &[HostName]) -> Option<Connection<'a>> {
+        self.state
+            .provider_for_proofs(names)
+            .filter(|_| !matches!(self.validation_at_nodes(names), Validation::Possible(_)))
+    }
+
+    fn validation_at_nodes(&self, names: &[HostName]) -> Validation<'a> {
         let Some(name) = names.last().map(validated_name) else { return Validation::Unknown };
         match self.validation_in_zone(&name) {
             impossible @ Validation::Impossible(..) => self.validation_by_alias(&name).unwrap_or(impossible),
@@ -191,7 +209,8 @@ impl<'a> Delegations<'a> {
     }
 
     /// Returns whether the parent names a server of the cluster for a zone.
-    pub(crate) fn is_delegated(&self, zone: &HostName) -> bool {
+    #[must_use]
+    pub fn is_delegated(&self, zone: &HostName) -> bool {
         matches!(self.answer(zone), Some(ParentAnswer::Servers(servers)) if self.any_serves(zone, servers))
     }
 
@@ -310,7 +329,7 @@ impl<'a> Delegations<'a> {
         let (mut lacking, mut foreign) = (Vec::new(), Vec::new());
         let glue = |name: &HostName, addresses: Vec<&IpAddr>| -> Vec<String> {
             let needed = addresses.into_iter().filter(|_| name.is_within(zone));
-            needed.map(|address| address_record(name, *address)).collect()
+            needed.map(|address| glue_record(name, *address)).collect()
         };
         for (name, addresses) in &self.servers {
             match found.get(name) {

@@ -145,7 +145,12 @@ impl<'a> Delegations<'a> {
         let (mut lacking, mut foreign) = (BTreeSet::new(), BTreeSet::new());
         let records = self.direct_records(zone);
         // Operators remove the records of nodes that are down or drained.
-        let resting = self.state.nodes().values().filter(|node| !node.in_service());
+        let listed = self.state.provider_above(zone).filter(|one| one.works()).map(|one| &one.progress.nodes);
+        let resting = self
+            .state
+            .nodes()
+            .values()
+            .filter(|node| !node.in_service() || listed.is_some_and(|all| !all.contains(&node.id)));
         let resting: BTreeSet<&IpAddr> = resting.flat_map(|node| &node.spec.public_addresses).collect();
         for (name, found) in &records {
             let absent = self.name_servers().values().filter(|node| node.is_disjoint(found)).flatten();

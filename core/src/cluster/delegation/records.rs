@@ -9,6 +9,8 @@ use crate::{
     state::ClusterState,
 };
 
+/// The TTL of the addresses that operators enter at their DNS provider. After a failure, it delays their correction.
+pub const ADDRESS_TTL: u32 = 300;
 /// Most zones for which [`node_records`] lists the records. More would not fit on a screen.
 const ZONES_SHOWN: usize = 10;
 
@@ -17,10 +19,19 @@ pub(super) fn name_record(owner: &HostName, kind: RecordKind, target: &HostName)
     format!("{owner}. {NAME_SERVER_TTL} IN {kind} {target}.")
 }
 
-/// Returns an A or AAAA record as a line of a zone file.
+/// Returns an A or AAAA record for visitors as a line of a zone file.
 pub(crate) fn address_record(owner: &HostName, address: IpAddr) -> String {
+    address_line(owner, ADDRESS_TTL, address)
+}
+
+/// Returns the A or AAAA record of a name server.
+pub(super) fn glue_record(server: &HostName, address: IpAddr) -> String {
+    address_line(server, NAME_SERVER_TTL, address)
+}
+
+fn address_line(owner: &HostName, ttl: u32, address: IpAddr) -> String {
     let kind = if address.is_ipv4() { RecordKind::A } else { RecordKind::Aaaa };
-    format!("{owner}. {NAME_SERVER_TTL} IN {kind} {address}")
+    format!("{owner}. {ttl} IN {kind} {address}")
 }
 
 /// Returns the records that make a node a name server of `zones`, as indented lines. `own_zone` is the zone of the cluster,
@@ -34,7 +45,7 @@ pub fn node_records(own_zone: &HostName, zones: &[HostName], node: &Slug, addres
     for zone in zones.iter().take(ZONES_SHOWN) {
         lines.push(name_record(zone, RecordKind::Ns, &server));
         if server.is_within(zone) {
-            lines.extend(addresses.iter().map(|address| address_record(&server, *address)));
+            lines.extend(addresses.iter().map(|address| glue_record(&server, *address)));
         }
     }
     if zones.len() > ZONES_SHOWN {

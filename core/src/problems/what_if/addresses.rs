@@ -97,10 +97,15 @@ impl<'a> Resolver<'a> {
             let Some(zone) = self.zone_of(name) else { break };
             self.used.insert(zone);
             if let Some(addresses) = self.provider_addresses(zone, name) {
-                self.unchecked.insert(format!(
+                let has_failover =
+                    self.situation.state.provider_above(zone).is_some_and(|one| one.has_failover());
+                let voters =
+                    self.running.iter().filter(|node| self.situation.voters.contains(&node.id)).count();
+                let keeps_majority = voters.saturating_sub(1) > self.situation.voters.len() / 2;
+                self.unchecked.extend((!has_failover || !keeps_majority).then(|| format!(
                     "whether visitors of {zone} try another address. Without a delegation, the address of a lost node \
                      stays in DNS: browsers usually wait and try the next one, but other programs can fail"
-                ));
+                )));
                 let cause = Cause::ParentRecord(zone.clone());
                 needs.extend(of_families(|is_v6| self.fixed(host, &cause, &addresses, is_v6, port)));
                 return needs;

@@ -210,11 +210,14 @@ impl<'a> Dependencies<'a> {
     pub fn forecast(&self, loss: &Loss) -> Forecast {
         let lost = self.situation.nodes_of(loss);
         let changes_stop = self.changes_stop(&lost, matches!(loss, Loss::Removal(_)));
-        let outages = match loss {
+        let mut outages = match loss {
             Loss::Site(site) => self.without_site(*site, false),
             Loss::Connector(site) => self.without_site(*site, true),
             _ => self.without_nodes(&lost, changes_stop.is_none()),
         };
+        if changes_stop.is_none() && matches!(loss, Loss::Node(_) | Loss::Region(_)) {
+            self.add_provider_delays(&lost, &mut outages);
+        }
         let down = outages.iter().filter(|((effect, _), _)| *effect == Effect::Down);
         let down: BTreeSet<&Affected> = down.flat_map(|(_, names)| names).collect();
         let is_down = |name: &Affected| down.contains(name) || down.contains(&Affected::whole(&name.name));
@@ -224,6 +227,26 @@ impl<'a> Dependencies<'a> {
             (!names.is_empty()).then(|| Outage { effect: *effect, risk: risk.clone(), names })
         });
         Forecast { outages: outages.collect(), changes_stop }
+    }
+
+    /// Adds the names whose visitors get a lost address until the leader has removed it at their DNS provider.
+    fn add_provider_delays(&self, lost: &Nodes, outages: &mut Outages) {
+        for name in &self.working {
+            let provider = self.situation.state.provider_above(name);
+            let Some(provider) =
+                provider.filter(|one| one.has_failover() && !one.progress.nodes.is_disjoint(lost))
+            else {
+                continue;
+            };
+            let minutes = ((provider.failover_time().as_secs() + 30) / 60).max(2);
+            let reason = format!(
+                "for about {minutes} minutes, some visitors of {} still get a lost address",
+                provider.zone
+            );
+            let risk =
+                Risk::new(reason, "The leader removes it at your DNS provider. A delegation is faster.");
+            outages.entry((Effect::Degraded, risk)).or_default().insert(Affected::whole(name));
+        }
     }
 
     fn changes_stop(&self, lost: &Nodes, is_removal: bool) -> Option<Risk> {

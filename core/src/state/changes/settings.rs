@@ -65,6 +65,7 @@ fn prefix(key: &Key) -> Option<String> {
         Key::RecordSet(_, kind) => kind.to_string(),
         Key::Issuer(name) => format!("issuers.{name}"),
         Key::Provider(name) => format!("providers.{name}"),
+        Key::DnsProvider(zone) => format!("dnsProviders.{zone}"),
         Key::Mail => "mail".to_owned(),
         Key::Postgres => "postgres".to_owned(),
         Key::Valkey => "valkey".to_owned(),
@@ -94,6 +95,7 @@ fn subject(key: &Key, state: &ClusterState) -> Subject {
         Key::Cluster
         | Key::Issuer(_)
         | Key::Provider(_)
+        | Key::DnsProvider(_)
         | Key::Mail
         | Key::Postgres
         | Key::Valkey

@@ -8,7 +8,9 @@ use std::{
 use domain::{base::Rtype, rdata::AllRecordData};
 use pangolin_core::{name::HostName, plan::ZonePlan};
 
-use super::{ALIASES_MAX, Checked, Delegation, PORT, SUGGESTED_TTL, addresses_at, resolve_addresses};
+use pangolin_core::cluster::delegation::ADDRESS_TTL;
+
+use super::{ALIASES_MAX, Checked, Delegation, PORT, addresses_at, resolve_addresses};
 use crate::{
     exchange::{parsed_records, send_query},
     resolvers::addresses_of,
@@ -55,7 +57,7 @@ impl<'a> Nodes<'a> {
     pub(super) fn records(&self) -> Vec<String> {
         let record = |prefix: &str, address: &IpAddr| {
             let kind = if address.is_ipv4() { "A" } else { "AAAA" };
-            format!("{prefix}{}. {SUGGESTED_TTL} IN {kind} {address}", self.zone.apex)
+            format!("{prefix}{}. {ADDRESS_TTL} IN {kind} {address}", self.zone.apex)
         };
         self.all.iter().flat_map(|address| [record("", address), record("*.", address)]).collect()
     }

@@ -1,6 +1,8 @@
 //! Runs our server and other DNS servers, and sends queries to them.
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
+pub(crate) mod primary;
+
 use std::{
     net::{Ipv4Addr, SocketAddr, UdpSocket},
     path::Path,

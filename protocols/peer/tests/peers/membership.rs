@@ -90,6 +90,7 @@ async fn a_witness_can_use_only_the_services_that_it_needs() {
         Service::Journal,
         Service::Txt,
         Service::Connection,
+        Service::DnsProvider,
         Service::Bus,
     ] {
         let error = request(witness, data, service).await.unwrap_err();

@@ -6,9 +6,10 @@ use super::{
     DnsQuery, OffsetQuery, StopSigningQuery, ZoneCheckQuery, declaration::endpoints, parameter::query,
 };
 use crate::{
-    AddRecord, CreateTransferKey, DnsReply, DomainStatusList, EndRollover, ImportRecords, ImportedRecords,
-    NearestNode, NewTransferKey, RecordSet, RecordSetList, RegionRuleList, RemoveRecord, ReplaceRecords,
-    SetNearestNode, SetRegion, SetSecondary, TransferKeyList, Zone, ZoneCheck, ZoneFile, ZoneList,
+    AddRecord, ConnectDnsProvider, CreateTransferKey, DnsProviderChanges, DnsProviderList, DnsReply,
+    DomainStatusList, EndRollover, ImportRecords, ImportedRecords, NearestNode, NewTransferKey, RecordSet,
+    RecordSetList, RegionRuleList, RemoveRecord, ReplaceRecords, ResumeDnsProvider, SetNearestNode,
+    SetRegion, SetSecondary, TransferKeyList, Zone, ZoneCheck, ZoneFile, ZoneList,
 };
 
 /// JSON needs more bytes than the zone file, for example for quotation marks and line ends.
@@ -44,6 +45,19 @@ query! {
 }
 
 endpoints! {
+    /// List the zones whose records the leader keeps at their DNS provider.
+    GetDnsProviders = GET "/dns/providers" { permission: Administrator, response: 200 DnsProviderList }
+    /// Connect the DNS provider of a zone without a delegation, or replace all settings of the connection.
+    PutDnsProvider(zone: HostName) = PUT "/dns/zone/{zone}/provider" {
+        permission: Administrator, body: ConnectDnsProvider, response: 200 DnsProviderChanges, secret_body: true,
+        recent_sign_in: true
+    }
+    /// Continue a paused connection, or take the records from another cluster.
+    PostDnsProviderResume(zone: HostName) = POST "/dns/zone/{zone}/provider/resume"
+        { permission: Administrator, body: ResumeDnsProvider, response: 200 DnsProviderChanges, recent_sign_in: true }
+    /// Delete the connection and its token. The provider keeps the addresses of all data nodes.
+    DeleteDnsProvider(zone: HostName) = DELETE "/dns/zone/{zone}/provider"
+        { permission: Administrator, response: 200 () }
     /// Add a record.
     PutRecord = PUT "/dns/record" { permission: AnyKey, body: AddRecord, response: 201 Option<RecordSet> }
     /// Replace all records of a name and type at once.

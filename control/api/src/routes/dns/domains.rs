@@ -71,6 +71,8 @@ fn visible_delegation<'a>(
             add: Vec::new(),
             remove: Vec::new(),
             uses_addresses: false,
+            has_provider: false,
+            needs_person: false,
             address_records: Vec::new(),
         },
     };

@@ -143,6 +143,7 @@ pub(super) const OPEN_NOTHING: &str = "
     PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PostMaintenance PostTargetShare
     DeleteAccessKey DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest
+    PutDnsProvider PostDnsProviderResume DeleteDnsProvider
     PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PutPostgres DeletePostgres PutValkey DeleteValkey
     PutCertificate DeleteCertificate PostCertificateRenew PostCertificateRevoke PutIssuer DeleteIssuer PostIssuerAccountKey
     PutRecord PostRecord PostRecordRemove PostZoneImport PutSigning DeleteSigning PutRollover PostRollover PostRegion

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use pangolin_core::HostName;
 use pangolin_wire::{DomainStatus, endpoints::GetZoneCheck};
 
-use super::{find_zone, path, status};
+use super::{find_zone, path, provider, status};
 use crate::dashboard::{
     components::{Tone, copy, crumbs, record, section, state, table, title, with_code},
     content::{Content, Shown},
@@ -20,12 +20,13 @@ pub(super) fn routes(routes: &mut Routes) {
 /// The records to copy for a domain, and the state of its delegation, kept up to date. It shows the result of the leader's watch,
 /// and sends no queries.
 pub(in crate::dashboard) async fn delegation(ctx: &PageContext, name: &HostName) -> Markup {
-    show(ctx, name, status(ctx, name.clone()).await.ok().as_ref())
+    show(ctx, name, status(ctx, name.clone()).await.ok().as_ref()).await
 }
 
 pub(super) fn state_of(domain: &DomainStatus) -> Markup {
     let (tone, word) = match domain.delegation.state.as_str() {
         "correct" => (Tone::Good, "delegated"),
+        "direct" if domain.delegation.has_provider => (Tone::Good, "via its provider"),
         "direct" if domain.delegation.uses_addresses => (Tone::Good, "via A records"),
         "direct" => (Tone::Good, "via other records"),
         "differs" => (Tone::Warning, "records differ"),
@@ -36,7 +37,7 @@ pub(super) fn state_of(domain: &DomainStatus) -> Markup {
     state(tone, word, None)
 }
 
-pub(super) fn show(ctx: &PageContext, name: &HostName, domain: Option<&DomainStatus>) -> Markup {
+pub(super) async fn show(ctx: &PageContext, name: &HostName, domain: Option<&DomainStatus>) -> Markup {
     html! {
         .stack id={ "live-delegation-" (name) } {
             @if let Some(domain) = domain {
@@ -46,7 +47,8 @@ pub(super) fn show(ctx: &PageContext, name: &HostName, domain: Option<&DomainSta
                         " " a href={ (path(&domain.zone)) "/check" } { "Check now" span.hidden { ": " (domain.zone) } }
                     }
                 }
-                (instructions(domain))
+                (provider::show(ctx, domain).await)
+                @if !domain.delegation.has_provider { (instructions(domain)) }
             } @else { p.soft { "The delegation of " (name) " can't be shown." } }
         }
     }

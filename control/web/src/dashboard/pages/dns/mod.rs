@@ -2,6 +2,7 @@
 
 mod delegation;
 mod domains;
+mod provider;
 mod query;
 mod records;
 mod regions;
@@ -32,6 +33,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/dns/{zone}", show);
     delegation::routes(routes);
     domains::routes(routes);
+    provider::routes(routes);
     query::routes(routes);
     records::routes(routes);
     regions::routes(routes);
@@ -139,7 +141,7 @@ async fn show(ctx: PageContext) -> Shown {
     let main = html! {
         (crumbs(&[("DNS", "/dns")]))
         (title(domain.name.as_str(), summary, buttons))
-        (section("At your DNS provider", "", delegation::show(&ctx, &domain.name, Some(&domain))))
+        (section("At your DNS provider", "", delegation::show(&ctx, &domain.name, Some(&domain)).await))
         (records::list(&ctx, &domain).await?)
         @if is_zone { (signing::show(&ctx, &domain)) (transfers::secondaries(&ctx, &domain)) }
     };

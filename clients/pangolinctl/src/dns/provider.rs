@@ -1,0 +1,178 @@
+//! `pangolinctl dns provider`: lets the leader keep the records of a zone at its DNS provider.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use pangolin_core::{HostName, model::DnsApi, typed::host_name};
+use pangolin_wire::{
+    ConnectDnsProvider, DnsProviderChanges, DnsProviderList, ResumeDnsProvider,
+    endpoints::{DeleteDnsProvider, Endpoint, GetDnsProviders, PostDnsProviderResume, PutDnsProvider},
+};
+
+use crate::{
+    cert::pem,
+    confirm::{Confirmation, is_interactive},
+    failure::Failure,
+    print::{self, cell, or_dash},
+    secret,
+    session::Session,
+};
+
+/// Time for the tests from all nodes, and for the first write.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Verb {
+    /// Connect the provider of a zone, or replace all settings of the connection
+    Connect(Connect),
+    /// List the zones with their state, records and failover time
+    List,
+    /// Continue after a restore, or take the records from another cluster
+    Resume(Start),
+    /// Delete the connection. The provider keeps the addresses of all data nodes
+    Disconnect {
+        /// Zone
+        #[arg(value_parser = host_name)]
+        zone: HostName,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Start {
+    /// Zone or domain without a delegation, such as lab.example.com
+    #[arg(value_parser = host_name)]
+    zone: HostName,
+    /// Delete the other addresses or the alias of this name. Can be repeated
+    #[arg(long, value_name = "NAME", value_parser = record_name)]
+    replace: Vec<HostName>,
+    /// Only test the access, and list the changes
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Connect {
+    #[command(flatten)]
+    start: Start,
+    /// cloudflare, rfc2136, route53, hetzner, desec or webhook
+    #[arg(value_parser = api)]
+    provider: DnsApi,
+    /// Read the token from this file, or - for standard input. For route53: ID:SECRET. For rfc2136: a TSIG key
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Primary name server, for rfc2136
+    #[arg(long, value_name = "HOST[:PORT]")]
+    server: Option<String>,
+    /// Address of the API, if it is not the usual one
+    #[arg(long)]
+    url: Option<String>,
+    /// Trust the certificates in this file for the API
+    #[arg(long, value_name = "FILE")]
+    roots: Option<PathBuf>,
+    /// Time to live of the records [default: 60]
+    #[arg(long, value_name = "SECONDS")]
+    ttl: Option<u32>,
+    /// Leave the addresses of the zone or of its wildcard as they are. Can be repeated
+    #[arg(long, value_name = "NAME", value_parser = record_name)]
+    keep: Vec<HostName>,
+}
+
+fn record_name(text: &str) -> Result<HostName, String> {
+    text.parse().or_else(|_| host_name(text)).map_err(|error| error.to_string())
+}
+
+fn api(text: &str) -> Result<DnsApi, String> {
+    let found = DnsApi::ALL.into_iter().find(|api| api.to_string().eq_ignore_ascii_case(text.trim()));
+    found.ok_or_else(|| format!("use one of {}", print::list(&DnsApi::ALL)))
+}
+
+pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
+    match verb {
+        Verb::Connect(args) => connect(session, args).await,
+        Verb::List => session.show(&session.call(GetDnsProviders).await?, |list| describe(&list)),
+        Verb::Resume(start) => {
+            let body =
+                |dry_run| ResumeDnsProvider { replace: start.replace.iter().cloned().collect(), dry_run };
+            start.send(session, PostDnsProviderResume, body).await
+        }
+        Verb::Disconnect { zone, confirmation } => {
+            confirmation.confirm(&format!("The records of {zone} will no longer follow the nodes."))?;
+            session.done(&session.request(DeleteDnsProvider(zone), &(), &(), Some(TIMEOUT)).await?)
+        }
+    }
+}
+
+async fn connect(session: &Session, args: Connect) -> Result<(), Failure> {
+    let Connect { start, provider, token_file, server, url, roots, ttl, keep } = args;
+    let token = match token_file {
+        Some(file) => Some(secret::read_file(&file)?),
+        None if provider == DnsApi::Webhook => None,
+        None if is_interactive() => Some(secret::ask(&format!("Token for {provider}: "))?),
+        None => return Err(Failure::usage("missing token: use --token-file FILE")),
+    };
+    let (roots, keep, replace) = (
+        roots.as_ref().map(pem).transpose()?,
+        keep.into_iter().collect(),
+        start.replace.iter().cloned().collect(),
+    );
+    let request =
+        ConnectDnsProvider { provider, token, server, url, roots, ttl, keep, replace, dry_run: false };
+    start.send(session, PutDnsProvider, |dry_run| ConnectDnsProvider { dry_run, ..request.clone() }).await
+}
+
+impl Start {
+    /// Sends a request. In a terminal, it first shows the changes of a dry run, and asks.
+    async fn send<E: Endpoint<Query = ()>>(
+        &self,
+        session: &Session,
+        endpoint: fn(HostName) -> E,
+        body: impl Fn(bool) -> E::Body,
+    ) -> Result<(), Failure> {
+        let send = async |is_dry_run| {
+            session.request(endpoint(self.zone.clone()), &(), &body(is_dry_run), Some(TIMEOUT)).await
+        };
+        let text = |message: &str, found: DnsProviderChanges| {
+            format!("{message}:\n  {}", found.changes.join("\n  "))
+        };
+        if self.dry_run || self.confirmation.is_given() {
+            let answer = send(self.dry_run).await?;
+            return session.show(&answer, |found| text(&answer.message, found));
+        }
+        if !self.confirmation.is_possible() {
+            return Err(Failure::usage("missing confirmation: this changes records at the provider")
+                .hint("To confirm, add --yes. To list the changes, add --dry-run."));
+        }
+        let preview = send(true).await?;
+        print::remark(&text(&preview.message, session.parse(&preview)?));
+        self.confirmation.confirm("This will make these changes.")?;
+        session.done(&send(false).await?)
+    }
+}
+
+fn describe(DnsProviderList { providers }: &DnsProviderList) -> String {
+    let rows = providers.iter().map(|one| {
+        [
+            cell(&one.zone),
+            cell(&one.provider),
+            print::state(&one.state, one.state == "current"),
+            cell(or_dash(one.written_at.map(print::moment))),
+            cell(
+                one.failover_seconds
+                    .map_or_else(|| "needs a person".to_owned(), |seconds| format!("{seconds} s")),
+            ),
+        ]
+    });
+    let mut lines = vec![print::table(["ZONE", "PROVIDER", "STATE", "LAST WRITE", "FAILOVER"], rows)];
+    for one in providers {
+        lines.push(String::new());
+        lines.extend(one.records.iter().cloned());
+        lines.extend(one.foreign_records.iter().map(|record| format!("{record} (not the cluster's)")));
+        lines.extend(one.keep.iter().map(|name| format!("{name} is left as it is")));
+        lines.extend(one.error.iter().map(|error| format!("{}: {error}", one.zone)));
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,233 @@
+//! Connections to the DNS providers of zones.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use pangolin_core::{
+    Body, ClusterState, HostName, RequestId,
+    cluster::{delegation::Delegations, keyring::SealedPlace},
+    dns_provider::{Connection, Foreign, ProviderChange, ProviderProgress},
+    feature,
+    id::ClientId,
+    lists::listed,
+    model::{DnsProviderSpec, Key, Settings as _},
+};
+use pangolin_raft::ProposeError;
+use pangolin_wire::{
+    Code, ConnectDnsProvider, DnsProvider, DnsProviderChanges, DnsProviderList, ResumeDnsProvider,
+    endpoints::{DeleteDnsProvider, GetDnsProviders, PostDnsProviderResume, PutDnsProvider},
+    random_id,
+};
+use uuid::Uuid;
+
+use super::identity::{encrypt, roots};
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+};
+
+/// The TTL of records, in seconds, unless the operator chooses another one. Most providers allow no less.
+const TTL: u32 = 60;
+/// Longest token or key file, in bytes.
+const TOKEN_MAX: usize = 4096;
+/// How long a request waits for the leader's first write. Only a write shows whether the token permits it.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list);
+    routes.add(connect);
+    routes.add(resume);
+    routes.add(disconnect);
+}
+
+fn records(progress: &ProviderProgress) -> Vec<String> {
+    progress.wanted().map(|(name, kind, value)| format!("{name} {kind} {value}")).collect()
+}
+
+fn render(connection: Connection<'_>) -> DnsProvider {
+    let Connection { zone, spec, progress, .. } = connection;
+    let state = match (&progress.failure, progress.is_confirmed) {
+        _ if connection.is_paused() => "paused",
+        (Some(_), _) => "failing",
+        (None, true) => "current",
+        (None, false) => "writing",
+    };
+    DnsProvider {
+        zone: zone.clone(),
+        provider: spec.provider.to_string(),
+        server: spec.server.clone().or_else(|| spec.url.clone()),
+        state: state.to_owned(),
+        error: progress.failure.as_ref().map(|failure| failure.reason.clone()),
+        records: records(progress),
+        foreign_records: progress.foreign.clone(),
+        keep: spec.keep.clone(),
+        node_ids: progress.confirmed_nodes.clone(),
+        written_at: progress.written_at.map(Into::into),
+        cache_seconds: connection.cache_time().as_secs(),
+        failover_seconds: connection.has_failover().then(|| connection.failover_time().as_secs()),
+    }
+}
+
+async fn list(call: CallTo<GetDnsProviders>) -> Reply<GetDnsProviders> {
+    let providers = call.state.dns_providers().map(render).collect();
+    Ok(ApiResponse::new(call.state.revision(), "DNS providers", DnsProviderList { providers }))
+}
+
+fn find<'a>(state: &'a ClusterState, zone: &HostName) -> Result<Connection<'a>, ApiFailure> {
+    state.dns_provider(zone).ok_or_else(|| {
+        ApiFailure::new(Code::NotFound, format!("{zone} has no DNS provider"))
+            .hint("See `pangolinctl dns provider list`.")
+    })
+}
+
+fn check_zone(call: &Call, state: &ClusterState, zone: &HostName) -> Result<(), ApiFailure> {
+    let (needed, committed) = (feature::FIFTH, state.feature_level());
+    if committed < needed {
+        return Err(ProposeError::Level { what: "a DNS provider", needed, committed }.into());
+    }
+    let mut zones = state
+        .domains()
+        .values()
+        .map(|domain| &domain.name)
+        .chain(state.settings().map(|settings| &settings.zone));
+    if !zones.any(|known| known == zone) {
+        return Err(ApiFailure::new(Code::NotFound, format!("there is no zone or domain {zone}"))
+            .hint("See `pangolinctl dns zones`."));
+    }
+    let situation = call.app.node.situation();
+    let answers = situation.seen.delegations(situation.now);
+    let delegations = Delegations::new(state, &answers);
+    match delegations.zone_of(zone).filter(|above| delegations.is_delegated(above)) {
+        Some(above) => Err(ApiFailure::new(
+            Code::Conflict,
+            format!("{above} is delegated to the nodes, so it needs no DNS provider"),
+        )),
+        None => Ok(()),
+    }
+}
+
+async fn connect(call: CallTo<PutDnsProvider>) -> Reply<PutDnsProvider> {
+    let PutDnsProvider(zone) = call.path();
+    let ConnectDnsProvider { provider, token, server, url, roots: pem, ttl, keep, replace, dry_run } =
+        call.body()?;
+    let (key, state) = (Key::DnsProvider(zone.clone()), call.latest().await);
+    check_zone(&call, &state, &zone)?;
+    if token.as_ref().is_some_and(|token| token.len() > TOKEN_MAX) {
+        return Err(ApiFailure::invalid(format!("the token is longer than {TOKEN_MAX} bytes, the limit"))
+            .field("token"));
+    }
+    let token =
+        token.map(|token| encrypt(&call, &SealedPlace::Password(key.clone()), token.trim())).transpose()?;
+    let roots = pem.as_deref().map(roots).transpose()?.unwrap_or_default();
+    let mut spec = DnsProviderSpec { provider, server, url, token, roots, ttl: ttl.unwrap_or(TTL), keep };
+    spec.prepare(&key, None)?;
+    let progress = &state.dns_provider(&zone).map(|known| known.progress.clone()).unwrap_or_default();
+    start(&call, Connection { state: &state, zone: &zone, spec: &spec, progress }, &replace, dry_run).await
+}
+
+async fn resume(call: CallTo<PostDnsProviderResume>) -> Reply<PostDnsProviderResume> {
+    let (PostDnsProviderResume(zone), ResumeDnsProvider { mut replace, dry_run }) =
+        (call.path(), call.body()?);
+    let state = call.latest().await;
+    let connection = find(&state, &zone)?;
+    replace.extend(connection.marker_name());
+    start(&call, connection, &replace, dry_run).await
+}
+
+fn refuse(marker: &HostName, foreign: &[Foreign]) -> ApiFailure {
+    let names: BTreeSet<&HostName> = foreign.iter().map(|one| &one.name).collect();
+    let advice = names.into_iter().map(|name| {
+        if name == marker {
+            format!("Another cluster has connected this zone: to stop it, add --replace {name}.")
+        } else {
+            format!("To delete those of {name}, add --replace '{name}'. To leave this name out, connect with --keep '{name}'.")
+        }
+    });
+    let text = format!(
+        "the provider has other records: {}; nothing was changed",
+        listed(foreign).unwrap_or_default()
+    );
+    ApiFailure::new(Code::Conflict, text).hint(advice.collect::<Vec<_>>().join(" "))
+}
+
+/// Stores the settings, and lets the leader write with a new claim.
+async fn start(
+    call: &Call,
+    known: Connection<'_>,
+    replace: &BTreeSet<HostName>,
+    is_dry_run: bool,
+) -> Result<ApiResponse<DnsProviderChanges>, ApiFailure> {
+    let Connection { state, zone, spec, .. } = known;
+    let marker = known
+        .marker_name()
+        .ok_or_else(|| ApiFailure::invalid(format!("the name {zone} is too long for a marker below it")))?;
+    if let Some(name) =
+        replace.iter().find(|name| !known.names().contains(*name) || spec.keep.contains(*name))
+    {
+        return Err(ApiFailure::invalid(format!(
+            "the cluster does not write {name}, so it can't replace it"
+        ))
+        .field("replace"));
+    }
+    let (found, mut warnings) = call.app.node.read_dns_provider(known).await?;
+    let progress = known.start(&found, replace, random_id(), call.app.cluster.time_of_most());
+    let progress = progress.map_err(|foreign| refuse(&marker, &foreign))?;
+    let mut changes = Connection { progress: &progress, ..known }.compare(&found).describe();
+    changes.push(format!("write {marker} TXT, which stops any other cluster that uses these records"));
+    if is_dry_run {
+        let message = format!("changes at the DNS provider of {zone}");
+        return Ok(ApiResponse::new(state.revision(), message, DnsProviderChanges { changes })
+            .with_warnings(warnings));
+    }
+    call.replace(&Key::DnsProvider(zone.clone()), |_| Ok(Some(spec.clone().into()))).await?;
+    let request = RequestId { client: ClientId(Uuid::new_v4().into_bytes()), serial: 1 };
+    let change = ProviderChange { zone: zone.clone(), is_start: true, progress };
+    let changed = call.propose_judged(request, Body::DnsProvider(Box::new(change))).await?;
+    warnings.extend(wait_for_write(call, zone).await);
+    let message = format!("the cluster keeps the records of {zone} at {}", spec.provider);
+    Ok(ApiResponse::new(changed.revision, message, DnsProviderChanges { changes }).with_warnings(warnings))
+}
+
+/// Returns a warning unless the leader's first write succeeds soon.
+async fn wait_for_write(call: &Call, zone: &HostName) -> Option<String> {
+    let mut states = call.app.cluster.watch();
+    let has_result = |one: Connection<'_>| one.progress.is_confirmed || one.progress.failure.is_some();
+    drop(
+        tokio::time::timeout(
+            WRITE_TIMEOUT,
+            states.wait_for(|state| state.dns_provider(zone).is_none_or(has_result)),
+        )
+        .await,
+    );
+    let state = call.app.cluster.state();
+    let progress = state.dns_provider(zone).filter(|one| !one.progress.is_confirmed)?.progress;
+    let reason = progress.failure.as_ref().map_or("the provider is slow", |failure| &failure.reason);
+    Some(format!(
+        "the records are not written yet: {reason}. The leader tries again: see `pangolinctl dns provider list`"
+    ))
+}
+
+async fn disconnect(call: CallTo<DeleteDnsProvider>) -> Reply<DeleteDnsProvider> {
+    let (DeleteDnsProvider(zone), state) = (call.path(), call.latest().await);
+    let changed =
+        call.replace(&Key::DnsProvider(zone.clone()), |state| find(state, &zone).map(|_| None)).await?;
+    let mut warnings = vec![format!("failover of {zone} now needs a person, unless you delegate the zone")];
+    if let Some(known) = state.dns_provider(&zone) {
+        let progress = &known.intend_to_leave(call.app.cluster.time_of_most());
+        if known.is_paused() {
+            warnings.push(
+                "the connection was paused, so the records at the provider were not changed".to_owned(),
+            );
+        } else if let Err(error) = call.app.node.leave_dns_provider(Connection { progress, ..known }).await {
+            let marker = known.marker_name().map(|name| format!("{name} TXT"));
+            let remaining = listed(marker.into_iter().chain(records(known.progress))).unwrap_or_default();
+            warnings.push(format!(
+                "the records were not cleaned up: {error}. Check these at the provider: {remaining}"
+            ));
+        }
+    }
+    Ok(ApiResponse::without_data(changed.revision, format!("DNS provider of {zone} disconnected"))
+        .with_warnings(warnings))
+}

@@ -1,0 +1,206 @@
+//! Which records the leader wants at a DNS provider, and when it sends requests.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use pangolin_core::{
+    Body, ClusterState, NodeId, Outcome, Timestamp,
+    dns_provider::{
+        Connection, FailureKind, ProviderChange, ProviderError, ProviderFailure, ProviderProgress,
+        ProviderRecords, ProviderSet, Schedule,
+    },
+    model::{Batch, Key},
+    record::{
+        NodeHealth::{self, Down, Up},
+        RecordKind::{self, A, Cname, Txt},
+    },
+};
+use serde_json::json;
+
+use crate::facts::{command, full, host};
+
+const ZONE: &str = "demo.test";
+const BOTH: [&str; 2] = ["192.0.2.1", "192.0.2.2"];
+
+fn at(seconds: u64) -> Timestamp {
+    Timestamp(1_800_000_000_000) + Duration::from_secs(seconds)
+}
+
+/// Two nodes, and the records at their provider.
+struct Lab {
+    state: ClusterState,
+    records: ProviderRecords,
+    second: u64,
+    writes: usize,
+}
+
+impl Lab {
+    fn new() -> Self {
+        let mut lab =
+            Self { state: full::small_cluster(), records: ProviderRecords::new(), second: 0, writes: 0 };
+        let mut batch = Batch::default();
+        full::put(
+            &mut batch,
+            &lab.state,
+            &Key::DnsProvider(host(ZONE)),
+            &json!({ "provider": "webhook", "ttl": 60 }),
+        );
+        lab.apply(Body::Batch(Box::new(batch)));
+        (0..2).for_each(|node| lab.mark(node, Up));
+        lab
+    }
+
+    fn connected() -> Self {
+        let mut lab = Self::new();
+        lab.start(&[]).expect("no other records");
+        lab
+    }
+
+    fn apply(&mut self, body: Body) {
+        let outcome = self.state.apply(self.state.revision().index + 1, &command(at(self.second).0, body));
+        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    }
+
+    fn mark(&mut self, position: usize, verdict: NodeHealth) {
+        let node: NodeId = *self.state.nodes().keys().nth(position).expect("a node");
+        self.apply(Body::NodeVerdict { node, verdict });
+    }
+
+    fn connection(&self) -> Connection<'_> {
+        self.state.dns_provider(&host(ZONE)).expect("a connection")
+    }
+
+    fn commit(&mut self, is_start: bool, progress: ProviderProgress) {
+        if progress != *self.connection().progress {
+            self.apply(Body::DnsProvider(Box::new(ProviderChange { zone: host(ZONE), is_start, progress })));
+        }
+    }
+
+    fn start(&mut self, replace: &[&str]) -> Result<(), String> {
+        let replace = replace.iter().map(|name| host(name)).collect();
+        let started = self.connection().start(&self.records, &replace, "own".to_owned(), at(self.second));
+        self.commit(true, started.map_err(|foreign| foreign[0].to_string())?);
+        self.pass(0);
+        Ok(())
+    }
+
+    /// Does the leader's work after this time. Returns the addresses of the zone.
+    fn pass(&mut self, seconds: u64) -> Vec<String> {
+        self.second += seconds;
+        self.commit(false, self.connection().intend(&BTreeSet::new(), at(self.second)));
+        let changes = self.connection().compare(&self.records).changes;
+        if let Some((update, next)) = self.connection().update(&self.records, changes, at(self.second)) {
+            self.commit(false, next);
+            self.records.extend(
+                update
+                    .changes
+                    .into_iter()
+                    .chain([update.marker])
+                    .map(|one| ((one.name, one.kind), one.after)),
+            );
+            self.writes += 1;
+        }
+        self.commit(false, self.connection().confirm(&self.records).expect("the wanted records"));
+        self.set(ZONE, A).values.iter().cloned().collect()
+    }
+
+    fn set(&mut self, name: &str, kind: RecordKind) -> &mut ProviderSet {
+        self.records.entry((host(name), kind)).or_default()
+    }
+}
+
+#[test]
+fn records_of_others_prevent_the_start_unless_they_are_replaced() {
+    for (name, kind, value, is_indirect) in [
+        (ZONE, A, "198.51.100.7", false),
+        (ZONE, A, BOTH[0], true),
+        ("*.demo.test", Cname, "cdn.test", false),
+        ("_pangolin.demo.test", Txt, "other:1:1", false),
+    ] {
+        let mut lab = Lab::new();
+        let set = ProviderSet { ttl: 300, values: [value.to_owned()].into(), is_indirect };
+        *lab.set(name, kind) = set.clone();
+        assert!(lab.start(&[]).expect_err(value).starts_with(&format!("{name} {kind} {value}")));
+        assert!(lab.connection().is_paused());
+        lab.start(&[name]).expect("replaced");
+        assert_eq!(lab.pass(1), BOTH);
+        assert!(
+            lab.set(name, kind).values != set.values && !lab.set(name, kind).is_indirect && lab.writes == 1
+        );
+    }
+}
+
+#[test]
+fn a_node_leaves_after_ten_seconds_and_returns_after_a_minute_or_when_it_is_needed() {
+    let mut lab = Lab::connected();
+    for (mark, seconds, expected) in [
+        (Some((1, Down)), 9, &BOTH[..]),
+        (None, 1, &BOTH[..1]),
+        (Some((1, Up)), 59, &BOTH[..1]),
+        (None, 1, &BOTH),
+        (Some((1, Down)), 10, &BOTH[..1]),
+        (Some((1, Up)), 100, &BOTH[..1]),
+        (Some((0, Down)), 0, &BOTH),
+        (None, 10, &BOTH[1..]),
+        (Some((1, Down)), 600, &BOTH),
+    ] {
+        mark.into_iter().for_each(|(node, verdict)| lab.mark(node, verdict));
+        assert_eq!(lab.pass(seconds), expected, "at second {}", lab.second);
+    }
+}
+
+#[test]
+fn a_node_that_fails_every_ninety_seconds_causes_few_writes_in_a_day() {
+    let mut lab = Lab::connected();
+    while lab.second < 86_400 {
+        for (verdict, steps) in [(Down, 1), (Up, 5)] {
+            lab.mark(1, verdict);
+            (0..steps).for_each(|_| assert_eq!(lab.pass(15)[0], BOTH[0]));
+        }
+    }
+    assert_eq!(lab.writes, 4);
+}
+
+#[test]
+fn own_values_are_repaired_and_others_stay() {
+    let mut lab = Lab::connected();
+    lab.mark(1, Down);
+    lab.pass(10);
+    lab.set(ZONE, A).values = [BOTH[1], "198.51.100.7"].map(str::to_owned).into();
+    assert_eq!(lab.pass(30), [BOTH[0], "198.51.100.7"]);
+    assert_eq!(lab.connection().progress.foreign, ["demo.test A 198.51.100.7"]);
+    lab.set("_pangolin.demo.test", Txt).values = ["other:1:1".to_owned()].into();
+    assert!(lab.connection().compare(&lab.records).is_claimed);
+}
+
+/// Returns the seconds of all reads within some time, while the wanted values don't change.
+fn reads(end: u64, mut result: impl FnMut(&mut Schedule, Timestamp)) -> Vec<u64> {
+    let mut schedule = Schedule::new(at(0), Duration::ZERO);
+    (0..end)
+        .filter(|second| {
+            schedule.is_due(at(*second), true).then(|| result(&mut schedule, at(*second))).is_some()
+        })
+        .collect()
+}
+
+#[test]
+fn reads_follow_a_new_term_failures_and_requested_pauses() {
+    assert_eq!(reads(800, |schedule, now| schedule.succeed(now, false)), [0, 5, 35, 120, 420, 720]);
+    assert_eq!(
+        reads(1200, |schedule, now| schedule.fail(now, Duration::ZERO)),
+        [0, 2, 6, 14, 30, 62, 126, 254, 510, 810, 1110]
+    );
+    assert_eq!(reads(1200, |schedule, now| schedule.fail(now, Duration::from_secs(500))), [0, 500, 1000]);
+    let with_second_writer = reads(1100, |schedule, now| {
+        schedule.succeed(now, true);
+        schedule.notice_change(now);
+    });
+    assert_eq!(with_second_writer, [0, 1, 2, 5, 35, 120, 420, 720, 1020]);
+}
+
+#[test]
+fn a_failure_needs_an_operator_after_five_minutes() {
+    let error = ProviderError::Failed("no response".to_owned());
+    let first = ProviderFailure::of(&error, None, at(0));
+    let kinds = [299, 300].map(|second| ProviderFailure::of(&error, Some(&first), at(second)).kind);
+    assert_eq!(kinds, [FailureKind::Short, FailureKind::Lasting]);
+}

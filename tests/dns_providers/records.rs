@@ -1,0 +1,169 @@
+//! Addresses at Knot, with dynamic updates.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use pangolin_chaos::cluster::{Cluster, START_TIMEOUT};
+use pangolin_core::problems::Severity;
+use tokio::time::sleep;
+
+use super::{connect, ctl, ctl_ok, leader, wait_for_problem, watch_name, within};
+use crate::{
+    engine::{DnsProcess, is_installed, primary::SECRET},
+    hosts,
+};
+
+const MARKER: &str = "_pangolin.demo.test.";
+
+struct Lab {
+    cluster: Cluster,
+    knot: DnsProcess,
+    recovery_key: String,
+}
+
+impl Lab {
+    /// Starts some nodes, and prepares two more hosts.
+    async fn start(nodes: u8) -> Option<Self> {
+        let others: Vec<_> = (0..1000).map(|n| format!("other{n}.demo TXT {n}")).collect();
+        let knot = is_installed("knotd").then(|| DnsProcess::knot(&others.join("\n")))?;
+        let (mut cluster, recovery_key) = hosts::prepare_cluster(nodes + 2, |_, _| String::new());
+        hosts::use_resolver(&cluster, knot.address);
+        cluster.nodes[0].start_ready().await.expect("the node starts");
+        for position in 1..nodes {
+            cluster.join(position.into()).await.expect("joined");
+        }
+        hosts::wait_for("all nodes vote", || async {
+            (cluster.status().await.ok()?.quorum.voters_up == usize::from(nodes)).then_some(())
+        })
+        .await;
+        Some(Self { cluster, knot, recovery_key })
+    }
+
+    async fn connect(&self, options: &str, nodes: &[usize]) -> String {
+        let output = connect(&self.cluster, &self.knot, &format!("--yes {options}"));
+        assert!(output.success, "{output:?}");
+        self.expect(5, nodes).await;
+        output.stdout
+    }
+
+    /// Waits until both names have the addresses of these nodes, and checks the other records.
+    async fn expect(&self, seconds: u64, nodes: &[usize]) {
+        let of_node = |node: &usize| {
+            ["", "*."].map(|label| format!("{label}demo.test. 60 IN A {}", self.cluster.nodes[*node].address))
+        };
+        let expected: BTreeSet<_> = nodes.iter().flat_map(of_node).collect();
+        within(seconds, &format!("{expected:?}"), || {
+            self.knot.records("demo.test. 60 IN A 127.") == expected
+        })
+        .await;
+        assert_eq!(
+            self.knot.records("other"),
+            (0..1000).map(|n| format!("other{n}.demo.test. 60 IN TXT \"{n}\"")).collect()
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_records_follow_the_nodes_from_connect_to_disconnect() {
+    let Some(mut lab) = Lab::start(3).await else { return };
+    lab.knot.update("add demo 300 A 192.0.2.9\nadd *.demo 300 CNAME cdn.test.");
+    let (before, refused) = (lab.knot.records(""), connect(&lab.cluster, &lab.knot, "--yes"));
+    assert!(
+        refused.code == Some(1)
+            && refused.stderr.contains("A 192.0.2.9")
+            && refused.stderr.contains("CNAME cdn.test"),
+        "{refused:?}"
+    );
+    let replace = "--replace demo.test --replace *.demo.test";
+    assert!(
+        connect(&lab.cluster, &lab.knot, &format!("--dry-run {replace}"))
+            .stdout
+            .contains("add *.demo.test A")
+    );
+    assert_eq!(lab.knot.records(""), before);
+    assert!(lab.connect(replace, &[0, 1, 2]).await.contains("remove demo.test A 192.0.2.9"));
+    let empty_answer = watch_name(lab.knot.address, "wiki.demo.test");
+    let status = ctl(&lab.cluster, "status");
+    assert!((status.stdout + &status.stderr).contains("failover of demo.test takes up to 76 s"));
+
+    ctl_ok(&lab.cluster, "keyring rotate");
+    ctl_ok(&lab.cluster, "node drain n2");
+    lab.expect(5, &[0, 2]).await;
+    ctl_ok(&lab.cluster, "node undrain n2");
+    lab.expect(5, &[0, 1, 2]).await;
+    let lost = leader(&lab.cluster).await;
+    lab.cluster.nodes[lost].kill();
+    lab.expect(20, &[(lost + 1) % 3, (lost + 2) % 3]).await;
+
+    let outputs = ["dns provider list --json", "export", "events", "dns provider disconnect demo.test --yes"]
+        .map(|line| ctl_ok(&lab.cluster, line));
+    lab.expect(1, &[0, 1, 2]).await;
+    assert!(lab.knot.records(MARKER).is_empty() && !empty_answer.is_finished());
+    let logs = lab.cluster.nodes[..3].iter().map(|node| std::fs::read_to_string(node.log()).expect("read"));
+    assert!(!logs.chain(outputs).any(|text| text.contains(SECRET)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_copy_writes_only_after_resume_and_then_the_original_stops() {
+    let Some(mut lab) = Lab::start(1).await else { return };
+    lab.connect("", &[0]).await;
+    let backup = hosts::back_up(&lab.cluster.nodes[0].client().with_deadline(hosts::TIMEOUT)).await;
+    let (file, before) =
+        (lab.cluster.nodes[0].state_dir().join("backups").join(backup.name), lab.knot.records(""));
+    lab.cluster.nodes[0].kill();
+    let (is_restored, output) =
+        hosts::restore_on_second_host(&mut lab.cluster, &file, &lab.recovery_key).await;
+    assert!(is_restored, "{output}");
+    wait_for_problem(&lab.cluster.nodes[1], "is paused").await;
+    assert_eq!(lab.knot.records(""), before);
+    ctl_ok(&lab.cluster, "dns provider resume demo.test --yes");
+    lab.expect(5, &[1]).await;
+
+    let before = lab.knot.records("");
+    lab.cluster.nodes[0].start_ready().await.expect("the original starts");
+    assert_eq!(wait_for_problem(&lab.cluster.nodes[0], "another cluster").await.severity, Severity::Critical);
+    assert!(ctl_ok(&lab.cluster, "dns provider disconnect demo.test --yes").contains("another cluster"));
+    assert_eq!(lab.knot.records(""), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for minutes"]
+async fn outages_new_members_and_changes_of_others_lead_to_the_right_records() {
+    let Some(mut lab) = Lab::start(3).await else { return };
+    lab.connect("", &[0, 1, 2]).await;
+    let (first, empty_answer) = (leader(&lab.cluster).await, watch_name(lab.knot.address, "wiki.demo.test"));
+    let ([second, third], marker) = ([1, 2].map(|offset| (first + offset) % 3), lab.knot.records(MARKER));
+    lab.cluster.nodes[third].kill();
+    sleep(Duration::from_secs(5)).await;
+    lab.cluster.nodes[third].start_ready().await.expect("it runs");
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(lab.knot.records(MARKER), marker, "a restart causes no write");
+    for (lost, other) in [(second, first), (first, second)] {
+        lab.cluster.nodes[lost].kill();
+        lab.expect(20, &[other, third]).await;
+        lab.cluster.nodes[lost].start_ready().await.expect("it runs");
+        lab.expect(75, &[0, 1, 2]).await;
+    }
+
+    lab.cluster.join(3).await.expect("joined");
+    lab.expect(5, &[0, 1, 2, 3]).await;
+    lab.cluster.nodes[3].terminate(START_TIMEOUT).expect("it stops");
+    lab.cluster.nodes[3].address = lab.cluster.nodes[4].address;
+    lab.cluster.nodes[3].write_config(&lab.cluster.options).expect("written");
+    lab.cluster.nodes[3].start_ready().await.expect("it runs");
+    lab.expect(5, &[0, 1, 2, 4]).await;
+    ctl_ok(&lab.cluster, "node remove n4 --yes");
+    lab.expect(5, &[0, 1, 2]).await;
+
+    // The reads that follow a new term are over by then.
+    sleep(Duration::from_secs(50)).await;
+    lab.knot.update(&format!("del *.demo A {}\nadd demo 60 A 192.0.2.9", lab.cluster.nodes[0].address));
+    lab.expect(30, &[0, 1, 2]).await;
+    wait_for_problem(&lab.cluster.nodes[0], "demo.test A 192.0.2.9").await;
+    assert_eq!(lab.knot.records("192.0.2.9").len(), 1);
+
+    let (last, before) = (leader(&lab.cluster).await, lab.knot.records(""));
+    [1, 2].into_iter().for_each(|offset| lab.cluster.nodes[(last + offset) % 3].kill());
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(lab.knot.records(""), before, "a node without a majority sends no write");
+    assert!(!empty_answer.is_finished());
+}

@@ -1,0 +1,129 @@
+//! Failures of a provider without conditional writes: a stand-in for a webhook of external-dns.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use pangolin_chaos::cluster::Cluster;
+use pangolin_wire::Health;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::{net::TcpListener, time::sleep};
+use warp::{Filter as _, http::Response, path::FullPath};
+
+use super::{ctl_ok, leader, wait_for_problem, within};
+use crate::hosts;
+
+/// The pause that the provider requests with the status 429.
+const RETRY_AFTER: u64 = 7;
+/// As a status: there is no response.
+const SILENCE: u16 = 0;
+
+#[derive(Default)]
+struct Provider {
+    endpoints: Vec<Value>,
+    requests: Vec<Instant>,
+    /// The status of all responses. Their body is a cut list.
+    fault: Option<u16>,
+}
+
+impl Provider {
+    fn respond(&mut self, path: &str, body: &[u8]) -> (u16, String) {
+        self.requests.push(Instant::now());
+        match (self.fault, path, serde_json::from_slice::<Value>(body)) {
+            (Some(status), ..) => (status, "[".to_owned()),
+            (_, "/records", Err(_)) => (200, json!(self.endpoints).to_string()),
+            (_, "/records", Ok(changes)) => {
+                let listed = |name: &str| changes[name].as_array().cloned().unwrap_or_default();
+                for old in ["delete", "updateOld"].map(listed).concat() {
+                    self.endpoints
+                        .retain(|own| ["dnsName", "recordType"].iter().any(|field| own[field] != old[field]));
+                }
+                self.endpoints.extend(["create", "updateNew"].map(listed).concat());
+                (204, String::new())
+            }
+            (.., body) => (200, body.unwrap_or_else(|_| json!({})).to_string()),
+        }
+    }
+
+    fn addresses(&self) -> usize {
+        self.endpoints
+            .iter()
+            .filter(|one| one["recordType"] == "A")
+            .filter_map(|one| one["targets"].as_array())
+            .flatten()
+            .count()
+    }
+}
+
+async fn start(nodes: u8) -> (Cluster, Arc<Mutex<Provider>>) {
+    let cluster = Cluster::start(hosts::stable_leader_options(nodes)).await.expect("a cluster");
+    let (listener, provider) =
+        (TcpListener::bind("127.0.0.1:0").await.expect("a port"), Arc::<Mutex<Provider>>::default());
+    let (address, shared) = (listener.local_addr().expect("an address"), provider.clone());
+    let routes = warp::path::full().and(warp::body::bytes()).then(move |path: FullPath, body: Bytes| {
+        let (status, body) = shared.lock().respond(path.as_str(), &body);
+        async move {
+            if status == SILENCE {
+                std::future::pending::<()>().await;
+            }
+            let response = Response::builder().status(status);
+            if status == 429 { response.header("retry-after", RETRY_AFTER) } else { response }.body(body)
+        }
+    });
+    tokio::spawn(warp::serve(routes).incoming(listener).run());
+    ctl_ok(&cluster, &format!("dns provider connect demo.test webhook --url http://{address} --yes"));
+    within(5, "all addresses", || provider.lock().addresses() == 2 * usize::from(nodes)).await;
+    (cluster, provider)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_request_follows_a_disconnect_and_its_undo_until_resume() {
+    let (cluster, provider) = start(1).await;
+    ctl_ok(&cluster, "dns provider disconnect demo.test --yes");
+    let requests = provider.lock().requests.len();
+    let last = cluster.nodes[0].client().get::<Health>("/health").await.expect("health").revision.index;
+    let is_undone = |index| super::ctl(&cluster, &format!("undo {index} --yes")).success;
+    assert!((last - 3..=last).rev().any(is_undone));
+    wait_for_problem(&cluster.nodes[0], "is paused").await;
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(provider.lock().requests.len(), requests);
+    ctl_ok(&cluster, "dns provider resume demo.test --yes");
+    within(5, "addresses and the marker", || provider.lock().endpoints.len() == 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for minutes"]
+async fn failures_delete_nothing_and_a_late_write_is_repaired() {
+    let (mut cluster, provider) = start(3).await;
+    let (lost, before) = (leader(&cluster).await, provider.lock().endpoints.clone());
+    let other = (lost + 1) % 3;
+    cluster.nodes[lost].kill();
+    within(30, "the removal", || provider.lock().addresses() == 4).await;
+    sleep(Duration::from_secs(5)).await;
+    provider.lock().endpoints = before;
+    within(40, "the repair of the old leader's write", || provider.lock().addresses() == 4).await;
+    sleep(Duration::from_secs(1)).await;
+
+    for (status, cause) in
+        [(401, "refuses the token"), (429, "limits"), (500, "500"), (200, "invalid"), (SILENCE, "failing")]
+    {
+        provider.lock().fault = Some(status);
+        provider.lock().requests.clear();
+        ctl_ok(&cluster, &format!("node drain {}", cluster.nodes[other].name));
+        within(40, cause, || ctl_ok(&cluster, "dns provider list").contains(cause)).await;
+        if status == 401 {
+            wait_for_problem(&cluster.nodes[other], cause).await;
+        }
+        assert_eq!(provider.lock().addresses(), 4);
+        provider.lock().fault = None;
+        within(60, "the drain", || provider.lock().addresses() == 2).await;
+        let requests = provider.lock().requests.clone();
+        assert!(status != 429 || (requests[1] - requests[0]).as_secs() >= RETRY_AFTER);
+        ctl_ok(&cluster, &format!("node undrain {}", cluster.nodes[other].name));
+        within(5, "the return", || provider.lock().addresses() == 4).await;
+        within(5, "its confirmation", || ctl_ok(&cluster, "dns provider list").contains("current")).await;
+    }
+}

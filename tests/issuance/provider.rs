@@ -1,0 +1,56 @@
+//! Wildcard certificates for a zone whose records the leader keeps at Knot.
+
+use super::{
+    delegation::start_cluster,
+    kills::kill_in_each_step,
+    lab::{Lab, TIMEOUT, skipped},
+    pebble::Behaviour,
+    proxy::{AcmeRequest, Blocked},
+};
+use crate::{
+    dns_providers::{connect, watch_name, within},
+    engine::{DnsProcess, is_installed},
+    hosts,
+};
+
+async fn start() -> Option<(Lab, DnsProcess)> {
+    let knot = (!skipped() && is_installed("knotd")).then(|| DnsProcess::knot(""))?;
+    let mut lab = Lab::with_cluster(start_cluster(3, &knot).await, Behaviour::without_nonce_errors()).await;
+    lab.pebble.use_resolver(knot.address);
+    let output = connect(&lab.cluster, &knot, "--yes");
+    assert!(output.success, "{output:?}");
+    Some((lab, knot))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proof_below_the_zone_hides_no_name_and_the_next_leader_removes_it() {
+    let Some((mut lab, knot)) = start().await else { return };
+    lab.use_pebble();
+    assert!(lab.wait_for_certificate(1).await.names[0].is_wildcard());
+    let empty_answers = ["apps.demo.test", "x.apps.demo.test"].map(|name| watch_name(knot.address, name));
+
+    lab.proxy.block_next(AcmeRequest::Challenge, Blocked::Request);
+    lab.ctl_ok(&["org", "create", "lab"]);
+    lab.ctl_ok(&["domain", "create", "apps.demo.test"]);
+    lab.ctl_ok(&["resource", "create", "x.apps.demo.test"]);
+    assert!(lab.proxy.wait_for_blocked(1, TIMEOUT).await, "{}", lab.pebble.tail());
+    assert_eq!(knot.records("_acme-challenge.apps.demo.test").len(), 2);
+    let status = hosts::wait_for_leader(&lab.cluster, 0).await;
+    let leader =
+        lab.cluster.position(&status, status.leader.as_ref().expect("a leader").node_id).expect("a node");
+    lab.cluster.nodes[leader].kill();
+    lab.wait_until_served("x.apps.demo.test").await;
+    within(60, "no proof remains", || knot.records("_acme-challenge").is_empty()).await;
+    assert_eq!(lab.pebble.counts().orders, 2);
+    assert!(!empty_answers.iter().any(|task| task.is_finished()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for minutes"]
+async fn whenever_the_leader_dies_the_next_one_finishes_the_order_at_the_provider() {
+    let Some((mut lab, knot)) = start().await else { return };
+    let empty_answer = watch_name(knot.address, "x.apps.demo.test");
+    kill_in_each_step(&mut lab).await;
+    within(60, "no proof remains", || knot.records("_acme-challenge").is_empty()).await;
+    assert!(!empty_answer.is_finished());
+}
