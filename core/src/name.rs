@@ -245,6 +245,14 @@ impl FromStr for HostName {
 }
 
 impl HostName {
+    /// Returns whether this looks like a complete name on the internet. Many words are top-level domains, so `db.prod` does not.
+    #[must_use]
+    pub fn looks_complete(&self) -> bool {
+        let Some((rest, top)) = self.as_str().rsplit_once('.') else { return false };
+        let is_known = psl::suffix(self.as_str().as_bytes()).is_some_and(|suffix| suffix.is_known());
+        is_known && (rest.contains('.') || ["com", "net", "org"].contains(&top))
+    }
+
     /// Returns the name without its first label, or `None` if there is only one.
     #[must_use]
     pub fn parent(&self) -> Option<Self> {

@@ -1,6 +1,7 @@
 //! What follows from the answers of parent zones: problems, records to change, and the times of certificate orders.
 
 mod direct;
+mod hidden;
 
 use std::time::Duration;
 
@@ -264,8 +265,8 @@ fn the_first_order_waits_for_the_delegation() {
     lab.fail(Duration::from_secs(60));
     assert_eq!(lab.wake(), Some(START + Duration::from_secs(60)));
     lab.now = START + Duration::from_secs(60);
-    assert_eq!((lab.task(), lab.wake()), (None, Some(START + HOUR)), "`cert renew` causes one order");
-    lab.now = START + HOUR;
+    assert_eq!((lab.task(), lab.wake()), (None, Some(START + DAY)), "`cert renew` causes one order");
+    lab.now = START + DAY;
     lab.fail(DAY);
 
     lab.now = lab.now + Duration::from_secs(300);
@@ -288,7 +289,7 @@ fn orders_before_the_delegation_leave_room_in_the_rate_limits() {
             hours.push(hour);
         }
     }
-    assert_eq!(hours, [1, 2, 35, 69, 103]);
+    assert_eq!(hours, [1, 25, 49, 73, 103]);
     lab.answer("demo.test", both_nodes());
     lab.renew();
     lab.order(order_steps());
@@ -312,10 +313,15 @@ fn a_renewal_does_not_wait_for_the_delegation_and_is_repeated_before_the_expiry(
         (lab.now, attempts) = (next, attempts + 1);
     }
     assert!((10..40).contains(&attempts), "{attempts}");
-    for hour in 0..48 {
-        lab.now = end + HOUR * hour;
+    for day in 1..48 {
+        lab.now = end + DAY * day - HOUR;
+        assert_eq!(lab.task(), None, "after the expiry, one order a day");
+        lab.now = end + DAY * day;
         lab.fail(HOUR);
     }
+    lab.now = lab.now + Duration::from_secs(60);
+    lab.answer("demo.test", both_nodes());
+    assert_eq!(lab.task().map(|task| task.step), Some(Step::StartAfterDelegation));
     lab.renew();
     lab.order(Vec::new());
 }

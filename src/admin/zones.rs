@@ -9,7 +9,10 @@ use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, DnsPort, NewKey, ZoneRecords};
 use pangolin_core::{
     ClusterState, HostName, RequestId,
-    cluster::{delegation::ParentAnswers, rollover::ParentRecords},
+    cluster::{
+        delegation::{DelegationState, Delegations, ParentAnswers},
+        rollover::ParentRecords,
+    },
     plan::{ZonePlan, challenge_names, dns_of},
     record::{RecordData, RecordKind},
 };
@@ -123,9 +126,41 @@ fn internal(error: impl std::fmt::Display) -> ApiFailure {
     ApiFailure::internal(error.to_string())
 }
 
+/// Replaces a failed check if the leader knows more: the names lead to a proxy of the cluster, or only resolvers can be queried.
+fn with_leader_findings(
+    checked: Checked,
+    state: &ClusterState,
+    answers: &ParentAnswers,
+    zone: &HostName,
+) -> Checked {
+    let delegations = Delegations::new(state, answers);
+    let found = delegations.compare(zone);
+    if checked.bad.is_empty() || checked.uses_addresses || found.state != DelegationState::Direct {
+        return checked;
+    }
+    let is_unanswered = checked.bad.iter().any(|line| line.starts_with("the parent's server"));
+    let good = match answers.iter().find(|(name, seen)| seen.is_proxied() && name.is_within(zone)) {
+        Some((name, _)) => {
+            format!("{name} reaches the cluster through a proxy; `pangolinctl status` lists names that don't")
+        }
+        None if is_unanswered && delegations.uses_addresses(zone) => {
+            format!(
+                "this node can't query the parent's servers, but the leader has found that {}",
+                found.cause
+            )
+        }
+        None => return checked,
+    };
+    Checked { good: vec![good], bad: Vec::new(), uses_addresses: true, ..checked }
+}
+
 impl DnsPort for Zones {
     fn read_value(&self, zone: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, ApiFailure> {
         pangolin_dns::read_value(zone, kind, value).map_err(|error| invalid(&error))
+    }
+
+    fn value_warnings(&self, zone: &HostName, kind: RecordKind, value: &str) -> Vec<String> {
+        pangolin_dns::value_warnings(zone, kind, value)
     }
 
     fn read_zone(&self, zone: &HostName, text: &str) -> Result<ZoneRecords, ApiFailure> {
@@ -174,6 +209,10 @@ impl DnsPort for Zones {
                 self.listening(&state, ip)
             })
             .await;
+            let checked = match parent {
+                None => with_leader_findings(checked, &state, &self.parent_answers(), &zone),
+                Some(_) => checked,
+            };
             let Checked { good, bad, enter, uses_addresses, address_records } = checked;
             Ok(ZoneCheck { good, bad, enter, uses_addresses, address_records })
         })

@@ -1,5 +1,8 @@
 //! Watches the parents of the cluster's zones: queries them, and reports their answers to all nodes.
 
+mod query;
+mod token;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
@@ -11,20 +14,18 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use pangolin_core::{
     ClusterState, HostName, Revision, Timestamp,
     cluster::delegation::{
-        DelegationSeen, DelegationState, Delegations, ParentAnswer, ParentAnswers, Validation, own_addresses,
+        DelegationSeen, DelegationState, Delegations, ParentAnswer, ParentAnswers, Validation,
     },
     codec,
-    plan::{CHALLENGE_LABEL, served_below},
+    plan::CHALLENGE_LABEL,
 };
-use pangolin_dns::{Resolvers, follow_answer, query_parent};
+use pangolin_dns::Resolvers;
 use tokio::{sync::watch, time::sleep};
 use tracing::info;
 
+use self::{query::query_zone, token::TokenChecks};
 use super::LeaderTasks;
-use crate::{
-    clock,
-    config::{Config, is_private},
-};
+use crate::{clock, config::Config};
 
 /// How often results are collected, and queries are started.
 const TICK: Duration = Duration::from_secs(1);
@@ -104,8 +105,8 @@ struct Schedule {
     changed: Instant,
 }
 
-/// The answers for a zone and for names within it, each with the addresses to which it leads.
-type Found = (HostName, Vec<(HostName, ParentAnswer, BTreeSet<IpAddr>)>);
+/// The answers for a zone and for names within it. They get their times when they are stored.
+type Found = (HostName, Vec<(HostName, DelegationSeen)>);
 
 /// The zones that are watched.
 #[derive(Debug, Default)]
@@ -154,14 +155,16 @@ impl Watched {
     fn store(&mut self, state: &ClusterState, results: &[Found], now: Instant, time: Timestamp) {
         for (zone, found) in results {
             let Some(schedule) = self.zones.get_mut(zone) else { continue };
-            if found.first().is_some_and(|(_, answer, _)| !is_unknown(answer)) {
+            if found.first().is_some_and(|(_, seen)| !is_unknown(&seen.found)) {
                 schedule.answered = now;
             }
             let has_expired = now.duration_since(schedule.answered) >= ANSWER_LIFETIME;
-            for (name, answer, resolved) in found {
-                let known = self.answers.get(name);
+            for (name, seen) in found {
+                let (known, answer) = (self.answers.get(name), &seen.found);
                 let remains = |known: &DelegationSeen| {
-                    (known.found == *answer && known.resolved == *resolved)
+                    (known.found == *answer && known.resolved == seen.resolved && known.token == seen.token)
+                        // CDNs change their addresses often. Each new answer would end the delay of a failed order.
+                        || (known.is_proxied() && seen.is_proxied())
                         || (is_unknown(answer) && (!has_expired || is_unknown(&known.found)))
                 };
                 if known.is_some_and(remains) {
@@ -172,10 +175,7 @@ impl Watched {
                 }
                 // The latest time decides between the reports of two leaders, also if their clocks differ.
                 let at = known.map_or(time, |known| time.max(known.at + Duration::from_millis(1)));
-                Arc::make_mut(&mut self.answers).insert(
-                    name.clone(),
-                    DelegationSeen { at, found: answer.clone(), resolved: resolved.clone() },
-                );
+                Arc::make_mut(&mut self.answers).insert(name.clone(), DelegationSeen { at, ..seen.clone() });
                 schedule.changed = now;
                 // The answers decide which nested domains are watched.
                 self.revision = None;
@@ -261,66 +261,12 @@ fn is_unknown(answer: &ParentAnswer) -> bool {
     matches!(answer, ParentAnswer::Unknown(_))
 }
 
-/// Returns why the answers of these servers say nothing about the internet: they have an internal copy of the parent zone.
-fn internal_copy(servers: &[SocketAddr], nodes: impl IntoIterator<Item = IpAddr>) -> Option<String> {
-    let server = servers.iter().map(SocketAddr::ip).find(|address| is_private(*address))?;
-    nodes.into_iter().any(|address| !is_private(address)).then(|| {
-        format!("the parent's server {server} has a private address: set `dns.resolvers` to public resolvers")
-    })
-}
-
-/// Queries the parent of a zone, and for names within it unless it names servers of the cluster.
-async fn query_zone(
-    resolvers: &Resolvers,
-    state: Arc<ClusterState>,
-    known: Arc<ParentAnswers>,
-    (zone, challenges): (HostName, Vec<HostName>),
-) -> Found {
-    let own = |name: &HostName| own_addresses(&state, name);
-    // For a nested domain, the queries also start above its zone. Otherwise, resolvers would cache that the zone is missing.
-    let apex = served_below(&state, &zone).unwrap_or(&zone).clone();
-    if resolvers.are_default()
-        && let Ok(servers) = resolvers.parent_servers(&apex).await
-        && let Some(reason) = internal_copy(
-            &servers,
-            state.nodes().values().flat_map(|node| node.spec.public_addresses.clone()),
-        )
-    {
-        return (zone.clone(), vec![(zone, ParentAnswer::Unknown(reason), BTreeSet::new())]);
-    }
-    let mut found = Vec::new();
-    for name in [vec![zone.clone()], challenges].concat() {
-        let known = known.get(&name);
-        let answer = query_parent(resolvers, (&apex, &name), known.map(|seen| &seen.found), &own).await;
-        let is_last = match &answer {
-            ParentAnswer::Unknown(_) => true,
-            ParentAnswer::Servers(servers) => {
-                name == zone && servers.keys().any(|server| own(server).is_some())
-            }
-            _ => false,
-        };
-        let has_node = |servers: &BTreeMap<_, BTreeSet<IpAddr>>| {
-            let mut addresses = state.nodes().values().flat_map(|node| &node.spec.public_addresses);
-            addresses.any(|address| servers.values().any(|listed| listed.contains(address)))
-        };
-        let resolved = match &answer {
-            _ if is_last || is_challenge(&name) => BTreeSet::new(),
-            ParentAnswer::Servers(servers) if has_node(servers) => BTreeSet::new(),
-            _ => (follow_answer(resolvers, &name, &answer).await)
-                .unwrap_or_else(|_| known.map(|seen| seen.resolved.clone()).unwrap_or_default()),
-        };
-        found.push((name, answer, resolved));
-        if is_last {
-            break;
-        }
-    }
-    (zone, found)
-}
-
 /// Returns the answers that fit into a report. Short ones come first, so that one parent can't displace the others.
 fn reported(answers: &ParentAnswers) -> ParentAnswers {
-    let size =
-        |entry: &(&HostName, &DelegationSeen)| codec::encode(entry).map_or(REPORTED_MAX, |bytes| bytes.len());
+    let size = |entry: &(&HostName, &DelegationSeen)| {
+        let token = entry.1.token.as_ref().map(|token| (entry.0, token));
+        codec::encode(&(entry, token)).map_or(REPORTED_MAX, |bytes| bytes.len())
+    };
     let mut entries: Vec<_> = answers.iter().map(|entry| (size(&entry), entry)).collect();
     entries.sort_by_key(|(size, _)| *size);
     let mut total = 0;
@@ -335,6 +281,7 @@ impl LeaderTasks {
     /// Runs until it is dropped, unless the watch is off.
     pub(super) async fn delegation_loop(&self) {
         let Some(resolvers) = self.delegation.resolvers.clone().map(Resolvers::new) else { return };
+        let tokens = TokenChecks::default();
         let inherited = self.ctx.reports.snapshot().delegations(clock::steady());
         let mut watched = Watched { answers: Arc::new(inherited), ..Watched::default() };
         let (mut running, mut results) = (FuturesUnordered::new(), Vec::new());
@@ -349,7 +296,7 @@ impl LeaderTasks {
                 self.delegation.answers.send_replace(watched.answers.clone());
             }
             for zone in watched.start(STARTS_MAX.min(RUNNING_MAX.saturating_sub(running.len())), now) {
-                running.push(query_zone(&resolvers, state.clone(), watched.answers.clone(), zone));
+                running.push(query_zone(&resolvers, &tokens, state.clone(), watched.answers.clone(), zone));
             }
             drop(state);
             let mut tick = std::pin::pin!(self.ctx.peers.beat(TICK));

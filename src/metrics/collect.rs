@@ -194,16 +194,29 @@ fn certificates(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::
     let (state, now) = (snapshot.state, snapshot.now);
     let of =
         |certificate: &Certificate| certificate.names.first().map(ToString::to_string).unwrap_or_default();
-    let known: Vec<(String, String, f64)> = state
+    let known: Vec<(String, String, f64, f64)> = state
         .certificates()
         .values()
-        .map(|c| (c.id.to_string(), of(c), seconds(c.not_after) - seconds(now)))
+        .map(|c| {
+            (
+                c.id.to_string(),
+                of(c),
+                seconds(c.not_after) - seconds(now),
+                seconds(c.not_after) - seconds(c.not_before),
+            )
+        })
         .collect();
     page.gauges(
         "pangolin_certificate_remaining_seconds",
         "Time until a certificate expires; negative if it has expired.",
         &["certificate", "name"],
-        known.iter().map(|(id, name, left)| (vec![&**id, &**name], *left)).collect(),
+        known.iter().map(|(id, name, left, _)| (vec![&**id, &**name], *left)).collect(),
+    )?;
+    page.gauges(
+        "pangolin_certificate_lifetime_seconds",
+        "Time for which a certificate is valid in total.",
+        &["certificate", "name"],
+        known.iter().map(|(id, name, _, lifetime)| (vec![&**id, &**name], *lifetime)).collect(),
     )?;
     let mut names: Vec<_> = state.certificates().values().map(|c| c.names.clone()).collect();
     names.extend(certificates_wanted(state));

@@ -137,6 +137,7 @@ impl Layers {
         for problem in self.edge.apply(revision, &plan.edge, &open) {
             warn!(%revision, %problem, "failed to apply the plan to the edge");
         }
+        self.edge.set_cluster(self.ctx.cluster.state().cluster().map(|cluster| cluster.id));
         super::proofs::apply(&self.edge, &plan.edge.proofs, &self.keyring.now());
         self.edge_plan.store(Arc::new(plan.edge.clone()));
         self.reached.send_replace(revision);

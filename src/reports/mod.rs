@@ -174,7 +174,11 @@ impl Handler for ReportHandler {
 
 /// Decodes a report, also one of another version: new versions only append fields.
 fn decode(body: &[u8]) -> Result<Report, String> {
-    codec::decode_grown(body, REPORT_MAX).map_err(|error| error.to_string())
+    let mut report: Report = codec::decode_grown(body, REPORT_MAX).map_err(|error| error.to_string())?;
+    for (name, seen) in &mut report.delegations {
+        seen.token = report.test_tokens.get(name).cloned();
+    }
+    Ok(report)
 }
 
 /// See [`crate::fuzz`].

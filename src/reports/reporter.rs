@@ -74,6 +74,7 @@ impl Reporter {
             // Results of connectors take precedence.
             let mut known = checked.borrow_and_update().clone();
             known.extend(targets.borrow_and_update().iter().map(|(id, health)| (*id, *health)));
+            let delegations = self.ctx.findings.delegations.borrow().clone();
             let report = Report {
                 at: clock::steady(),
                 clock: clock::now(),
@@ -102,12 +103,16 @@ impl Reporter {
                 public_ports: self.ctx.findings.public_ports.borrow().clone(),
                 port_checks: self.ctx.findings.port_checks.borrow().clone(),
                 backup_errors: self.ctx.findings.backup_errors.borrow().clone(),
-                delegations: self.ctx.findings.delegations.borrow().clone(),
                 alert_errors: self.ctx.findings.alert_errors.borrow().clone(),
                 account_errors: self.ctx.findings.account_errors.borrow().clone(),
                 traefik: self.ctx.findings.traefik.borrow().clone(),
                 has_lost_entries: self.ctx.cluster.rollback().borrow().loss.is_some(),
                 forked_nodes: self.ctx.cluster.forked_nodes(),
+                test_tokens: delegations
+                    .iter()
+                    .filter_map(|(name, seen)| Some((name.clone(), seen.token.clone()?)))
+                    .collect(),
+                delegations,
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);

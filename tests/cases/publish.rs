@@ -173,3 +173,45 @@ async fn a_service_on_a_node_is_published_but_no_other_port() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_names_unlikely_records_and_those_that_hide_an_application() {
+    let cluster = Cluster::start(crate::hosts::stable_leader_options(1)).await.expect("a cluster");
+    for words in [["org", "create", "demo"], ["domain", "create", "demo.test"]] {
+        assert!(pangolinctl(&cluster, 0, &words).success, "{words:?}");
+    }
+    let mut site = Site::publish(&cluster, "barn", "barn", None).await.expect("a site");
+    site.wait_for_tunnels(&cluster, START_TIMEOUT).await.expect("tunnels");
+    let run = |line: &str| {
+        let output = pangolinctl(&cluster, 0, &line.split(' ').collect::<Vec<_>>());
+        assert!(output.success, "{line}: {output:?}");
+        output.stdout + &output.stderr
+    };
+    let file = cluster.dir().join("old.zone");
+    let zone = "wiki CNAME tunnel.example.com.\n_sip._tls.@ SRV 100 1 443 sip.example.com.\n@ MX 20 mx.example.net\ndb CNAME db.prod\n";
+    std::fs::write(&file, zone).expect("written");
+    let notes = run(&format!("dns record import demo.test {}", file.display()));
+    assert!(notes.contains("only @ alone") && notes.contains("means mx.example.net.demo.test."), "{notes}");
+    assert!(!notes.contains("db.prod") && !notes.contains("tunnel"), "{notes}");
+    assert!(run("dns record add demo.test MX 30 mx2.example.net").contains("has no dot at its end"));
+
+    let publish = format!(
+        "publish wiki.demo.test --site barn --public --to http://{}",
+        start_rejecting_application().await
+    );
+    let (commands, remove) =
+        ([&*publish, "status", "why wiki.demo.test"], "dns record remove wiki.demo.test CNAME");
+    for text in commands.map(run) {
+        assert!(
+            text.contains(remove)
+                && text.contains("CNAME tunnel.example.com")
+                && !text.contains("DNS answers"),
+            "{text}"
+        );
+    }
+    run(&format!("{remove} --yes"));
+    wait_for("no hidden name", || async {
+        commands.map(run).iter().all(|text| !text.contains(remove)).then_some(())
+    })
+    .await;
+}

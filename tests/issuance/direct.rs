@@ -14,20 +14,20 @@ use crate::{
     hosts,
 };
 
-const CONTROL: &str = "control.demo.test";
+pub(super) const CONTROL: &str = "control.demo.test";
 
 fn wildcard<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<String> {
     nodes.into_iter().map(|node| format!("*.demo.test. 60 IN A {}", node.address)).collect()
 }
 
-fn publish(lab: &Lab, name: &str) {
+pub(super) fn publish(lab: &Lab, name: &str) {
     let domain = name.split_once('.').expect("a domain").1;
     lab.ctl(&["org", "create", "lab"]);
     lab.ctl(&["domain", "create", domain]);
     lab.ctl_ok(&["resource", "create", name]);
 }
 
-async fn wait_for_own_certificate(lab: &Lab, name: &str) {
+pub(super) async fn wait_for_own_certificate(lab: &Lab, name: &str) {
     hosts::wait_for(name, || async {
         let certificate = lab.certificates().await.into_iter().find(|it| it.names[0].as_str() == name)?;
         (certificate.issuer? == "pebble" && certificate.state == CertificateStatus::Valid).then_some(())

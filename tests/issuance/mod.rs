@@ -12,6 +12,7 @@ mod fallback;
 mod kills;
 mod lab;
 mod lifecycle;
+mod obstacles;
 mod pebble;
 mod profiles;
 mod provider;

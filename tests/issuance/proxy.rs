@@ -75,6 +75,8 @@ struct ProxyState {
     block_next: Option<(AcmeRequest, Blocked)>,
     /// New orders are rejected because of a rate limit.
     limited: bool,
+    /// New orders for this name are rejected, with this link in the message.
+    paused: Option<(String, String)>,
     /// Renewal information is available: the first certificate is due now, later ones are not.
     renewal_info: bool,
     /// Number of requests that were not blocked on the way to Pebble.
@@ -195,6 +197,11 @@ impl AcmeProxy {
     pub(crate) async fn wait_for_blocked(&self, count: usize, limit: Duration) -> bool {
         let mut blocked = self.blocked.subscribe();
         tokio::time::timeout(limit, blocked.wait_for(|blocked| *blocked >= count)).await.is_ok()
+    }
+
+    /// Rejects orders for a name, as Let's Encrypt does after too many failures.
+    pub(crate) fn pause_name(&self, name: &str, link: &str) {
+        self.state().paused = Some((name.to_owned(), link.to_owned()));
     }
 
     pub(crate) fn set_limited(&self, limited: bool) {
@@ -356,10 +363,20 @@ impl Handler {
                 json!({ "type": "urn:ietf:params:acme:error:unauthorized", "detail": "another account" });
             return Some(json_response(StatusCode::FORBIDDEN, &problem));
         }
+        if let Some((name, link)) = &state.paused
+            && kind == AcmeRequest::NewOrder
+            && payload(body)["identifiers"][0]["value"] == **name
+        {
+            let detail = format!(
+                "Your account can't request certificates for {name} and possibly others. Please visit: {link}"
+            );
+            let problem = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": detail });
+            return Some(json_response(StatusCode::TOO_MANY_REQUESTS, &problem));
+        }
         if kind == AcmeRequest::NewOrder && state.limited {
             let problem = json!({
                 "type": "urn:ietf:params:acme:error:rateLimited",
-                "detail": "too many certificates already issued for this exact set of names",
+                "detail": "too many certificates already issued for this account",
             });
             let mut response = json_response(StatusCode::TOO_MANY_REQUESTS, &problem);
             response.headers_mut().insert(header::RETRY_AFTER, "3600".parse().expect("a header"));

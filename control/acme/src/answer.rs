@@ -9,8 +9,8 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::error::Problem;
 
-/// Maximum length of a text from the authority, in bytes.
-const TEXT_MAX: usize = 400;
+/// Maximum length of a text from the authority, in bytes. The message about a paused name ends with a long link.
+const TEXT_MAX: usize = 1000;
 /// Maximum length of the token of a challenge, in bytes.
 const TOKEN_MAX: usize = 200;
 /// Prefix of problem types (RFC 8555 §6.7).

@@ -39,6 +39,11 @@ pub trait DnsPort: Send + Sync {
     /// Parses a value, as operators write it.
     fn read_value(&self, zone: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, ApiFailure>;
 
+    /// Returns warnings about a value that is valid, but probably not intended.
+    fn value_warnings(&self, _zone: &HostName, _kind: RecordKind, _value: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Parses a zone file.
     fn read_zone(&self, zone: &HostName, text: &str) -> Result<ZoneRecords, ApiFailure>;
 

@@ -6,10 +6,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use sha2::{Digest as _, Sha256};
+
 use super::{CertificatesChange, RenewalState, Source, validated_name};
 use crate::{
     cluster::delegation::{Delegations, Validation},
     feature,
+    id::ClusterId,
     name::HostName,
     plan::served_below,
     record::{Certificate, Method, Resource},
@@ -22,6 +25,16 @@ pub(crate) const DIRECT_CHANGE_MAX: usize = 1000;
 /// A certificate stays for this time after it was issued, also without its resource. Let's Encrypt issues only five for the
 /// same name in a week.
 const KEPT: Duration = Duration::from_secs(7 * 86_400);
+
+/// An HTTP-01 token that every node answers at any time. The leader fetches it to find out whether a proxy forwards challenges.
+pub const TEST_TOKEN: &str = "pangolin-test";
+
+/// Returns the answer to [`TEST_TOKEN`]. It depends on the host, because a proxy must not change that in a challenge.
+#[must_use]
+pub fn test_answer(cluster: ClusterId, host: &str) -> String {
+    let digest = Sha256::digest(format!("{TEST_TOKEN} {cluster} {host}"));
+    digest.iter().fold(format!("{TEST_TOKEN}."), |text, byte| format!("{text}{byte:02x}"))
+}
 
 /// A way to prove the control of a name (RFC 8555 §8, RFC 8737).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,13 +60,15 @@ impl ProofMethod {
 }
 
 /// Returns the methods for the next validation of a certificate, the preferred one first. Visitors need port 443 anyway, so
-/// it is tried first. After each failure, the other port is preferred.
+/// it is tried first. After each failure, the other port is preferred. Most proxies end TLS, so they forward only HTTP-01.
 #[must_use]
 pub fn proof_methods(delegations: &Delegations<'_>, renewal: &RenewalState) -> &'static [ProofMethod] {
     let by_dns = matches!(delegations.dns_validation(&renewal.names), Validation::Possible(_));
     if by_dns || !is_direct(delegations.state(), &renewal.names) {
         &[ProofMethod::Dns]
-    } else if renewal.failures.is_multiple_of(2) {
+    } else if renewal.failures.is_multiple_of(2)
+        && !renewal.names.iter().any(|name| delegations.might_be_proxied(name))
+    {
         &[ProofMethod::TlsAlpn, ProofMethod::Http]
     } else {
         &[ProofMethod::Http, ProofMethod::TlsAlpn]
@@ -164,7 +179,7 @@ pub fn direct_names_change(delegations: &Delegations<'_>, now: Timestamp) -> Opt
     let mut added: Vec<HostName> = Vec::new();
     if domains.iter().any(|domain| can_order && !delegations.is_delegated(domain)) {
         let answered = delegations.waiting_names().into_values().flatten();
-        let found = answered.filter(|name| delegations.leads_to_nodes(name).is_some());
+        let found = answered.filter(|name| delegations.reaches_cluster(name).is_some());
         added.extend(found.filter(|name| is_blocked(name)).cloned());
         let with_names: BTreeSet<HostName> = added.iter().map(base).collect();
         let uses_addresses =

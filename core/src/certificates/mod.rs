@@ -32,7 +32,9 @@ pub use budget::order_planned;
 pub(crate) use budget::{buckets, validated_name, zones};
 pub use change::{CertificatesChange, OrderStep};
 pub(crate) use direct::{CoveredNames, DIRECT_CHANGE_MAX, is_direct, published_names, uses_certificate};
-pub use direct::{ProofMethod, direct_names_change, is_fallback, proof_methods, served_certificate};
+pub use direct::{
+    ProofMethod, TEST_TOKEN, direct_names_change, is_fallback, proof_methods, served_certificate, test_answer,
+};
 pub(crate) use next::ends_soon;
 pub use next::{Step, Task, account_keys_due, next_wake, renew_at, tasks};
 pub use rate::{Bucket, Rate, Rates};
@@ -52,6 +54,8 @@ pub const ISSUERS_MAX: usize = 8;
 pub const URL_MAX: usize = 2048;
 /// Maximum length of a stored problem, in bytes. The text can come from the issuer.
 pub const DETAIL_MAX: usize = 512;
+/// The same for a rate limit, from feature level 5 on. The text can end with a long link that ends the limit.
+pub const LIMIT_DETAIL_MAX: usize = 1024;
 
 /// A public certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

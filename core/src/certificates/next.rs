@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     CoveredNames, Issuance, Issuer, Order, Phase, RenewalState, Source, budget, certificates_wanted,
-    first::{FirstOrder, first_order},
+    first::{FirstOrder, first_order, repeated_order},
     is_direct, is_fallback, retry,
     turns::{chosen_issuer, held_until, other_issuer},
 };
@@ -191,9 +191,20 @@ fn next_task(
         return (None, None);
     }
     let is_first = certificate.is_none_or(|certificate| !issuance.sources.contains_key(&certificate.id));
-    let delegations = context.delegations.as_ref().filter(|_| is_first);
-    let first =
-        delegations.map_or(FirstOrder::AsUsual, |known| first_order(known.validation(names), renewal, now));
+    let has_expired = certificate.is_some_and(|certificate| certificate.not_after <= now);
+    let first = match (&context.delegations, renewal) {
+        (Some(known), _) if is_first => first_order(known.validation(names), renewal, now),
+        (Some(known), Some(renewal)) if renewal.failures > 0 && (has_expired || is_direct(state, names)) => {
+            match repeated_order(known.validation(names), renewal, now) {
+                // The state refuses to restart the renewal of an imported certificate.
+                FirstOrder::Now if issuance.sources.get(&renewal.id) == Some(&Source::Imported) => {
+                    FirstOrder::AsUsual
+                }
+                order => order,
+            }
+        }
+        _ => FirstOrder::AsUsual,
+    };
     if let Some(renewal) = renewal {
         if renewal.parked {
             return (None, None);

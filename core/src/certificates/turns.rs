@@ -19,8 +19,9 @@ const DELAY_MIN: Duration = Duration::from_secs(10);
 /// Longest delays in seconds after the first failed validations of a direct name. The other port might be open, or somebody
 /// is opening the firewall. They leave one of Let's Encrypt's five failures an hour for `cert renew`.
 const DIRECT_DELAYS_S: [u64; 7] = [10, 60, 180, 720, 720, 720, 720];
-/// Longest delay after a public certificate has expired.
-const EXPIRED_DELAY_MAX: Duration = Duration::from_secs(3600);
+/// Longest delay just after a public certificate has expired. It then grows to a day, because Let's Encrypt pauses a name
+/// that keeps failing more often.
+const EXPIRED_DELAY: Duration = Duration::from_secs(3600);
 
 /// Returns the end of an issuer's pause, or `None` if it is not paused.
 pub(super) fn held_until(issuance: &Issuance, directory: &str, now: Timestamp) -> Option<Timestamp> {
@@ -49,10 +50,28 @@ pub fn chosen_issuer<'a>(
     if !is_urgent(issuance, certificate, now) {
         return issuance.issuers.first().filter(open);
     }
+    if let Some(issuer) = renewal.and_then(|renewal| issuer_after_limit(issuance, renewal, now)) {
+        return Some(issuer);
+    }
     let turn = renewal.map_or(0, |renewal| renewal.failures / FALLBACK_AFTER);
     let count = issuance.issuers.len();
     let first = usize::try_from(turn).unwrap_or(0).checked_rem(count)?;
     issuance.issuers.iter().cycle().skip(first).take(count).find(open)
+}
+
+/// Returns the issuer that continues an order whose first failure was a rate limit. A limit for a name pauses no issuer.
+fn issuer_after_limit<'a>(
+    issuance: &'a Issuance,
+    renewal: &RenewalState,
+    now: Timestamp,
+) -> Option<&'a Issuer> {
+    let is_limited = renewal.problem.as_ref()?.kind == ProblemKind::RateLimited;
+    let order = renewal.order.as_ref().filter(|_| is_limited && renewal.failures == 1)?;
+    // A move ends the delay, so the order then stays at its new issuer.
+    let must_move = renewal.not_before > now;
+    let mut open =
+        issuance.issuers.iter().filter(|issuer| held_until(issuance, &issuer.directory, now).is_none());
+    open.find(|issuer| (issuer.directory != order.directory) == must_move)
 }
 
 /// Returns the issuer to which an order moves immediately, because it is the other issuer's turn and the current one
@@ -124,7 +143,9 @@ pub fn again_at(state: &ClusterState, renewal: &RenewalState, now: Timestamp) ->
         }
     };
     let planned = match certificate.filter(|certificate| issuance.sources.contains_key(&certificate.id)) {
-        Some(Certificate { not_after, .. }) if *not_after <= now => planned.min(now + EXPIRED_DELAY_MAX),
+        Some(Certificate { not_after, .. }) if *not_after <= now => {
+            planned.min(now + (now.since(*not_after) / LIFETIME_DIVISOR).max(EXPIRED_DELAY))
+        }
         Some(Certificate { not_after, .. }) => {
             planned.min(now + (not_after.since(now) / LIFETIME_DIVISOR).max(DELAY_MIN))
         }

@@ -22,6 +22,9 @@ use crate::{name::HostName, time::Timestamp};
 /// certificate, and for `_acme-challenge` names.
 pub type ParentAnswers = BTreeMap<HostName, DelegationSeen>;
 
+/// Whether the leader got the test token through a name that leads to another host, or why not.
+pub type TokenResult = Result<(), String>;
+
 /// The result of a query to the parent of a zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelegationSeen {
@@ -31,13 +34,22 @@ pub struct DelegationSeen {
     pub found: ParentAnswer,
     /// The addresses that resolvers get by following an alias, or from servers outside of the cluster.
     pub resolved: BTreeSet<IpAddr>,
+    /// The result of the test token. Reports contain it in a separate field, which earlier versions ignore.
+    #[serde(skip)]
+    pub token: Option<TokenResult>,
 }
 
 impl DelegationSeen {
     /// Returns an answer that was not followed further.
     #[must_use]
     pub fn new(at: Timestamp, found: ParentAnswer) -> Self {
-        Self { at, found, resolved: BTreeSet::new() }
+        Self { at, found, resolved: BTreeSet::new(), token: None }
+    }
+
+    /// Returns whether the name leads to another host that forwards challenges to the cluster.
+    #[must_use]
+    pub fn is_proxied(&self) -> bool {
+        self.token == Some(Ok(()))
     }
 
     /// Returns the addresses that servers outside of the cluster return for the name.

@@ -14,7 +14,7 @@ use crate::{
     certificates::Issuer,
     cluster::{
         agreement::StateHash,
-        delegation::{DelegationSeen, ParentAnswers},
+        delegation::{DelegationSeen, ParentAnswers, TokenResult},
     },
     feature::FeatureLevel,
     id::{NodeId, Revision, SiteId, TargetId},
@@ -186,6 +186,8 @@ pub struct Report {
     pub has_lost_entries: bool,
     /// The nodes that have committed another history than this one.
     pub forked_nodes: BTreeSet<NodeId>,
+    /// The [`DelegationSeen::token`] of the names in `delegations`.
+    pub test_tokens: BTreeMap<HostName, TokenResult>,
 }
 
 /// Why a target fails.

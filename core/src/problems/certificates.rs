@@ -161,6 +161,14 @@ fn problem(
     let last_problem = renewal.and_then(|renewal| renewal.problem.as_ref());
     let has_failed_validation =
         last_problem.is_some_and(|problem| problem.kind == crate::certificates::ProblemKind::Unproved);
+    let query_error = delegations
+        .query_error(name)
+        .filter(|_| has_failed_validation && !is_direct(state, &certificate.names));
+    let query_error = query_error.map_or_else(String::new, |reason| {
+        format!(
+            "the leader can't query the DNS records ({reason}), so it uses DNS-01, which needs a delegation; "
+        )
+    });
     let (cause, remedy) = match concern {
         Concern::ImportedEndsSoon => (
             format!(
@@ -170,10 +178,12 @@ fn problem(
             "Import the next one with `pangolinctl cert import`.".to_owned(),
         ),
         _ => (
-            status_of(state, &certificate.names, renewal, Some(certificate), now).reason,
+            query_error + &status_of(state, &certificate.names, renewal, Some(certificate), now).reason,
             format!(
                 "{} `pangolinctl cert renew {id}` then orders the certificate immediately.",
                 match is_direct(state, &certificate.names) && has_failed_validation {
+                    true if delegations.might_be_proxied(name) =>
+                        "Check that your proxy forwards /.well-known/acme-challenge/ for all clients.",
                     true =>
                         "Check that each address of the name belongs to a running node, with port 443 or 80 open.",
                     false => "Correct the cause.",
@@ -243,7 +253,17 @@ fn without_address(delegations: &Delegations<'_>, name: &HostName, summary: Stri
         "At your DNS provider, add {}, and remove other records of this name. A wildcard record also works.",
         quoted(&delegations.records_for(name))
     );
-    (summary, format!("the DNS records of {name} don't lead to a node"), remedy)
+    let cause = format!("the DNS records of {name} don't lead to a node");
+    match delegations.token_error(name) {
+        None => (summary, cause, remedy),
+        Some(reason) => (
+            summary,
+            format!("{cause}, and the test token did not arrive through them: {reason}"),
+            format!(
+                "{remedy} A CDN or load balancer must forward http://{name}/.well-known/acme-challenge/ to the nodes."
+            ),
+        ),
+    }
 }
 
 /// Returns the texts for a name that resolvers find, but whose challenge they don't, because `zone` is not delegated.

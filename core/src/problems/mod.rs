@@ -11,6 +11,7 @@ mod clocks;
 mod databases;
 mod delegation;
 mod dns_providers;
+mod hidden_names;
 mod nodes;
 mod outdated;
 pub mod recorded;
@@ -31,6 +32,8 @@ use std::{
 pub use clocks::CLOCK_DIFFERENCE_MAX;
 pub use delegation::failover_note;
 pub use dns_providers::provider_notes;
+pub use hidden_names::hidden_name_id;
+pub(crate) use hidden_names::hiding_records;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -309,6 +312,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         dns_providers::connections,
         certificates::certificates,
         certificates::accounts,
+        hidden_names::records,
         applications::sites_and_applications,
         applications::unused_ports,
         blueprints::refusals,

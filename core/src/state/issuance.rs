@@ -5,11 +5,12 @@
 
 use crate::{
     certificates::{
-        Bucket, CertificatesChange, Challenge, DETAIL_MAX, DIRECT_CHANGE_MAX, Hold, Issuance, Order,
-        OrderStep, Phase, Problem, ProblemKind, RenewalState, Revocation, Source, URL_MAX, Window, buckets,
-        give_back, is_direct, take, validated_name, zones,
+        Bucket, CertificatesChange, Challenge, DETAIL_MAX, DIRECT_CHANGE_MAX, Hold, Issuance,
+        LIMIT_DETAIL_MAX, Order, OrderStep, Phase, Problem, ProblemKind, RenewalState, Revocation, Source,
+        URL_MAX, Window, buckets, give_back, is_direct, take, validated_name, zones,
     },
     command::CertificateIssued,
+    feature,
     id::{CertificateId, Revision},
     name::HostName,
     outcome::{Object, Refusal},
@@ -330,7 +331,8 @@ impl ClusterState {
         let Some(order) = renewal.order.clone() else {
             return Err(Refusal::NotFound(Object::Certificate(id)));
         };
-        let detail = cut(&problem.detail, DETAIL_MAX);
+        let is_long = problem.kind == ProblemKind::RateLimited && self.feature_level >= feature::FIFTH;
+        let detail = cut(&problem.detail, if is_long { LIMIT_DETAIL_MAX } else { DETAIL_MAX });
         renewal.failures = renewal.failures.saturating_add(1);
         renewal.not_before = again_at;
         renewal.parked = park;

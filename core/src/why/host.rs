@@ -14,6 +14,7 @@ use crate::{
     name::HostName,
     outcome::Object,
     plan::{Serving, addresses_of, nodes_in_order, served_below},
+    problems::hiding_records,
     record::{Method, Node, NodeRole, RecordKind, RecordSet, Resource, Target},
     state::url,
     why::decision::Decision,
@@ -49,7 +50,20 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
     if (control || enabled) && !is_hidden {
         match provider(history, name) {
             Some(fact) => facts.push(fact),
-            None => facts.extend(addresses(history, resource, &kinds)),
+            None => match hiding_records(state, name) {
+                Some((records, commands)) => {
+                    let text = format!(
+                        "DNS leads to another host with {records}. Unless that is your proxy, run {commands}"
+                    );
+                    facts.push(history.fact(text, []));
+                    // An address record leaves the other address family to the nodes.
+                    if kinds.iter().any(|kind| matches!(kind, RecordKind::A | RecordKind::Aaaa)) {
+                        facts.extend(addresses(history, resource, &kinds));
+                    }
+                }
+                None if kinds.contains(&RecordKind::Cname) => {}
+                None => facts.extend(addresses(history, resource, &kinds)),
+            },
         }
     }
     if let Some(resource) = resource.filter(|resource| resource.enabled) {

@@ -212,3 +212,78 @@ fn a_closed_firewall_delays_the_first_certificate_only_by_minutes() {
         renewal.problem = Some(Problem { kind: ProblemKind::Unproved, detail: String::new(), at: lab.now });
     }
 }
+
+#[test]
+fn a_name_behind_a_proxy_uses_http_after_the_test_token_has_arrived() {
+    let mut lab = Lab::with_wildcard();
+    let name = host(&lab.application());
+    let set = |lab: &mut Lab, name, result| lab.answers.get_mut(&name).expect("watched").token = Some(result);
+    lab.answer_all(&addresses(&[9]));
+    set(&mut lab, host(CONTROL), Ok(()));
+    set(&mut lab, name.clone(), Err("status 403".to_owned()));
+    assert_eq!(lab.settle(), ["*.demo.test", CONTROL]);
+    assert!(lab.only_problem().cause.ends_with("status 403"));
+    set(&mut lab, name.clone(), Ok(()));
+    lab.settle();
+    lab.issue_all();
+    assert_eq!(lab.problems(), []);
+    // Most names are not watched while they have a certificate.
+    lab.answers.remove(&name);
+    for renewal in lab.state.issuance().renewals.values() {
+        assert_eq!(proof_methods(&Delegations::new(&lab.state, &lab.answers), renewal)[0], ProofMethod::Http);
+    }
+}
+
+#[test]
+fn a_name_that_always_fails_stays_far_from_the_pause_of_the_authority() {
+    // Whether it had a certificate, the address to which it leads; the orders in 200 days.
+    for (was_issued, address, expected) in
+        [(false, 9, 150..=200), (true, 9, 150..=200), (false, 1, 150..=220), (true, 1, 150..=270)]
+    {
+        let mut lab = Lab::with_wildcard();
+        lab.apply(Body::Catalog(Box::new(CatalogChange::ResourceRemoved(ResourceId(4)))));
+        lab.change(C::IssuersSet(vec![Issuer { rates: Rates::default(), ..issuer() }]));
+        lab.settle();
+        if was_issued {
+            lab.issue_all();
+        }
+        lab.answer(CONTROL, addresses(&[address]));
+        lab.now = START + DAY * 70;
+        let mut orders = 0;
+        while lab.now < START + DAY * 270 {
+            if lab.task().is_some() {
+                let renewal = lab.state.issuance().renewal_of(&[host(CONTROL)]);
+                lab.fail(renewal.map_or(HOUR, |it| again_at(&lab.state, it, lab.now).since(lab.now)));
+                orders += 1;
+            }
+            lab.now = lab.wake().expect("another attempt");
+        }
+        assert!(expected.contains(&orders), "{was_issued} {address}: {orders}");
+    }
+}
+
+#[test]
+fn a_failed_query_explains_a_failed_validation() {
+    let mut lab = Lab::new();
+    lab.answer("demo.test", ParentAnswer::Unknown("192.0.2.53 did not answer".to_owned()));
+    lab.fail(HOUR);
+    assert!(lab.only_problem().cause.contains("192.0.2.53 did not answer"));
+}
+
+#[test]
+fn the_long_message_of_a_limit_is_kept_only_from_level_5_on() {
+    for (level, is_kept) in [(feature::FOURTH, false), (feature::FIFTH, true)] {
+        let mut lab = Lab::new();
+        facts::upgrade(&mut lab.state, level);
+        lab.answer("demo.test", both_nodes());
+        let problem = Problem { kind: ProblemKind::RateLimited, detail: "x".repeat(700), at: START };
+        lab.order(vec![OrderStep::Failed {
+            problem,
+            again_at: START + HOUR,
+            hold_until: None,
+            give_up: false,
+            park: false,
+        }]);
+        assert_eq!(lab.only_problem().cause.contains(&"x".repeat(700)), is_kept);
+    }
+}

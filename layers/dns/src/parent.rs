@@ -13,7 +13,7 @@ use pangolin_core::{cluster::delegation::ParentAnswer, name::HostName};
 
 use crate::{
     exchange::{ReplyMessage, parsed_records, send_query},
-    resolvers::{Resolvers, addresses_of, name_servers},
+    resolvers::{Resolvers, addresses_of, answered_addresses, name_servers},
 };
 
 /// Most referrals that are followed. There is one for each zone between the name and the parent that resolvers know.
@@ -73,6 +73,38 @@ pub async fn follow_answer(
         }
         ParentAnswer::Unknown(_) | ParentAnswer::Missing | ParentAnswer::Addresses(_) => Ok(BTreeSet::new()),
     }
+}
+
+/// Replaces [`query_parent`] and [`follow_answer`] on a host that can query only its resolvers. Returns `None` if they fail, or
+/// if the name is delegated to the cluster: then they have the cluster's own records, and not those of the parent.
+pub async fn query_resolvers(
+    resolvers: &Resolvers,
+    (zone, name): (&HostName, &HostName),
+    own: OwnAddresses<'_>,
+) -> Option<(ParentAnswer, BTreeSet<IpAddr>)> {
+    let mut first = None;
+    let mut next = Some(name.clone());
+    while let Some(at) = next.filter(|at| at.is_within(zone)) {
+        let reply = resolvers.recursive_reply(&at, Rtype::NS).await?;
+        if name_servers(&reply, &at).iter().any(|server| own(server).is_some_and(|own| !own.is_empty())) {
+            return None;
+        }
+        first.get_or_insert(reply);
+        next = at.parent();
+    }
+    let mut addresses = BTreeSet::new();
+    for kind in [Rtype::A, Rtype::AAAA] {
+        addresses.extend(answered_addresses(&resolvers.recursive_reply(name, kind).await?));
+    }
+    Some(match read_reply(name, &first?) {
+        Ok(Reply::Final(alias)) => (alias, addresses),
+        Ok(Reply::Zone { servers, .. }) => {
+            let query = Query { resolvers, name, known: None, own };
+            (ParentAnswer::Servers(query.with_addresses(servers, true).await.ok()?), addresses)
+        }
+        _ if addresses.is_empty() => (ParentAnswer::Missing, addresses),
+        _ => (ParentAnswer::Addresses(addresses), BTreeSet::new()),
+    })
 }
 
 async fn ask_addresses(server: SocketAddr, name: &HostName) -> Result<BTreeSet<IpAddr>, String> {

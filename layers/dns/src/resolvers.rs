@@ -124,6 +124,22 @@ impl Resolvers {
         Ok(addresses)
     }
 
+    fn all(&self) -> Vec<SocketAddr> {
+        if self.configured.is_empty() { system_resolvers() } else { self.configured.clone() }
+    }
+
+    /// Returns the first reply that a resolver has from other servers. Its own data says nothing about the internet.
+    pub(crate) async fn recursive_reply(&self, name: &HostName, kind: Rtype) -> Option<ReplyMessage> {
+        for resolver in self.all() {
+            let Ok(reply) = send_query(resolver, name.as_str(), kind, true).await else { continue };
+            let header = reply.header();
+            if header.ra() && !header.aa() && matches!(header.rcode(), Rcode::NOERROR | Rcode::NXDOMAIN) {
+                return Some(reply);
+            }
+        }
+        None
+    }
+
     async fn lookup(&self, name: &HostName, kind: Rtype) -> Result<Lookup, String> {
         let key = (name.clone(), kind);
         let known = self.cache.lock().get(&key).filter(|known| known.at.elapsed() < CACHE_LIFETIME).cloned();
@@ -131,8 +147,7 @@ impl Resolvers {
             return Ok(known);
         }
         let mut error = format!("{RESOLV_CONF} contains no resolver");
-        for resolver in if self.configured.is_empty() { system_resolvers() } else { self.configured.clone() }
-        {
+        for resolver in self.all() {
             let reply = send_query(resolver, name.as_str(), kind, true).await;
             match reply.and_then(|reply| read_lookup(name, resolver, &reply)) {
                 Ok(lookup) => {
@@ -180,7 +195,7 @@ pub(crate) fn addresses_of(reply: &ReplyMessage, name: &HostName) -> BTreeSet<Ip
 }
 
 /// Returns the addresses in the answer section, which can be at the end of a chain of aliases.
-fn answered_addresses(reply: &ReplyMessage) -> BTreeSet<IpAddr> {
+pub(crate) fn answered_addresses(reply: &ReplyMessage) -> BTreeSet<IpAddr> {
     let answers = parsed_records(reply).take(reply.header_counts().ancount().into());
     first_addresses(answers.map(|(_, data)| data))
 }

@@ -90,6 +90,15 @@ pub fn read_value(zone: &HostName, kind: RecordKind, value: &str) -> Result<Reco
     values::read(kind, &entry.tokens, &mut NameReader::new(zone)).map_err(refuse)
 }
 
+/// Returns warnings about names in a value that are valid, but probably not intended.
+#[must_use]
+pub fn value_warnings(zone: &HostName, kind: RecordKind, value: &str) -> Vec<String> {
+    let mut names = NameReader::new(zone);
+    let entry = Entries::new(value).next().and_then(Result::ok).filter(|_| kind != RecordKind::Txt);
+    let is_valid = entry.is_some_and(|entry| values::read(kind, &entry.tokens, &mut names).is_ok());
+    if is_valid { names.warnings } else { Vec::new() }
+}
+
 /// A list with a maximum number of lines. Further lines are only counted.
 #[derive(Default)]
 struct MessageList {

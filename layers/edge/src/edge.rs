@@ -279,13 +279,18 @@ impl Edge {
 
     /// Replaces the answers to challenges of certificate authorities, by host name.
     pub fn set_proofs(&self, proofs: BTreeMap<String, Proof>) {
-        self.0.context.proofs.0.store(Arc::new(proofs));
+        self.0.context.proofs.open.store(Arc::new(proofs));
+    }
+
+    /// Makes the edge answer the test token of this cluster.
+    pub fn set_cluster(&self, cluster: Option<pangolin_core::ClusterId>) {
+        self.0.context.proofs.cluster.store(cluster.map(Arc::new));
     }
 
     /// Returns the answers that the edge serves for a name.
     #[must_use]
     pub fn proof(&self, name: &pangolin_core::HostName) -> Option<Proof> {
-        self.0.context.proofs.0.load().get(name.as_str()).cloned()
+        self.0.context.proofs.open.load().get(name.as_str()).cloned()
     }
 
     /// Returns the counts for the limits of requests that apply to the whole cluster.

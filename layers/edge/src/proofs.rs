@@ -2,8 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderValue, Method, Request, Response, header};
+use pangolin_core::{
+    ClusterId,
+    certificates::{TEST_TOKEN, test_answer},
+};
 use rustls::{
     ServerConfig,
     server::{ClientHello, NoServerSessionStorage},
@@ -26,15 +30,23 @@ pub struct Proof {
     pub certificate: Arc<CertifiedKey>,
 }
 
-/// The proofs that an edge serves, by lower-case host name.
+/// The proofs that an edge serves.
 #[derive(Debug, Default)]
-pub(crate) struct Proofs(pub(crate) ArcSwap<BTreeMap<String, Proof>>);
+pub(crate) struct Proofs {
+    /// Those of open challenges, by lower-case host name.
+    pub(crate) open: ArcSwap<BTreeMap<String, Proof>>,
+    /// The cluster, from which the answer to the test token follows.
+    pub(crate) cluster: ArcSwapOption<ClusterId>,
+}
 
 impl Proofs {
-    /// Returns the response to an open challenge. Other requests for this path belong to the application.
+    /// Returns the response to an open challenge or the test token. Other requests for this path belong to the application.
     pub(crate) fn respond<B>(&self, request: &Request<B>, host: &str) -> Option<Response<EdgeBody>> {
         let token = request.uri().path().strip_prefix(PATH)?;
-        let answer = self.0.load().get(host)?.key_authorization.clone();
+        let answer = match token {
+            TEST_TOKEN => test_answer(*self.cluster.load_full()?, host),
+            _ => self.open.load().get(host)?.key_authorization.clone(),
+        };
         if !matches!(*request.method(), Method::GET | Method::HEAD) || answer.split_once('.')?.0 != token {
             return None;
         }
@@ -48,7 +60,7 @@ impl Proofs {
     /// Returns the settings for the handshake of an authority that validates a name. `usual` are those for visitors.
     pub(crate) fn tls(&self, hello: &ClientHello<'_>, usual: &ServerConfig) -> Option<Arc<ServerConfig>> {
         let name = hello.alpn()?.eq([PROTOCOL]).then(|| hello.server_name())??.to_ascii_lowercase();
-        let certificate = Arc::clone(&self.0.load().get(&name)?.certificate);
+        let certificate = Arc::clone(&self.open.load().get(&name)?.certificate);
         // Without the tickets of visitors, so that every handshake contains the certificate.
         let mut config = ServerConfig::builder_with_provider(Arc::clone(usual.crypto_provider()))
             .with_safe_default_protocol_versions()

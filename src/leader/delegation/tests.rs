@@ -1,6 +1,6 @@
 //! Tests of the schedule and the reports of the watch.
 
-use super::*;
+use super::{query::internal_copy, *};
 
 fn zone() -> HostName {
     "lab.test".parse().expect("a name")
@@ -34,7 +34,7 @@ fn a_failed_query_replaces_an_answer_only_after_ten_minutes() {
         assert!(watched.start(1, now).is_empty(), "its query is still open");
         watched.store(
             &state,
-            &[(zone(), vec![(zone(), answer, BTreeSet::new())])],
+            &[(zone(), vec![(zone(), DelegationSeen::new(Timestamp(0), answer))])],
             now,
             Timestamp(seconds * 1000),
         );

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pangolin_acme::{AcmeError, Problem};
 use pangolin_core::{
-    ClusterState, Timestamp,
+    ClusterState, HostName, Timestamp,
     certificates::{self, OrderStep, Phase, ProblemKind, RenewalState, again_at, may_give_up},
 };
 
@@ -14,8 +14,7 @@ use super::retries::RequestError;
 const HOLD: Duration = Duration::from_secs(3600);
 /// Longest pause of one certificate, also if the response contains a longer one.
 const WAIT_MAX: Duration = Duration::from_secs(7 * 86_400);
-/// Longest pause of all other certificates. Issuers don't say whether a limit is for the account or for a name. Limits for
-/// accounts end within minutes, limits for names last for days.
+/// Longest pause of all other certificates. Limits for accounts end within minutes, limits for names last for days.
 const HOLD_MAX: Duration = Duration::from_secs(3600);
 /// Pause of an issuer that rejects the account while there are other issuers. Short enough that a correction by an operator
 /// takes effect soon.
@@ -153,10 +152,19 @@ fn refused(
     match kind {
         _ if is_limited && (problem.status >= 429 || kind == "rateLimited") => {
             let wait = problem.retry_after.unwrap_or(HOLD).min(WAIT_MAX);
+            let is_repeated =
+                renewal.problem.as_ref().is_some_and(|last| last.kind == ProblemKind::RateLimited);
+            let ends_soon = problem.retry_after.is_some_and(|wait| wait <= HOLD_MAX);
+            // If a lasting limit is for the account, the next refusal of another order pauses the issuer again.
+            let is_for_all = !is_about_names(&problem.detail, &renewal.names) && (ends_soon || !is_repeated);
             OrderStep::Failed {
                 problem: certificates::Problem { kind: ProblemKind::RateLimited, detail: text, at: now },
-                again_at: now + wait,
-                hold_until: Some(now + wait.min(HOLD_MAX)),
+                again_at: if problem.retry_after.is_some() {
+                    now + wait
+                } else {
+                    options.again_at.max(now + wait)
+                },
+                hold_until: is_for_all.then(|| now + wait.min(HOLD_MAX)),
                 give_up: false,
                 park: false,
             }
@@ -177,6 +185,15 @@ fn refused(
         _ if problem.status >= 500 => step(ProblemKind::Unreachable, text, false),
         _ => step(ProblemKind::Other, text, placed),
     }
+}
+
+/// Whether the message of a rate limit is about the names of an order, or their domain. ACME has no field for this.
+fn is_about_names(message: &str, names: &[HostName]) -> bool {
+    // Links are single words, because the authority can be in the same domain.
+    let words =
+        message.split_whitespace().map(|word| word.trim_matches(|c: char| !c.is_ascii_alphanumeric()));
+    let mut named = words.filter(|word| word.contains('.')).filter_map(|word| word.parse::<HostName>().ok());
+    message.contains("exact set of") || named.any(|named| names.iter().any(|name| name.is_within(&named)))
 }
 
 /// The issuer no longer knows the order or account. Starts again, without a pause for the first attempts.
@@ -268,6 +285,32 @@ mod tests {
             if kind == Forgotten {
                 assert_eq!(again_at, now, "the next attempt is immediate");
             }
+        }
+    }
+
+    #[test]
+    fn a_limit_for_a_name_delays_only_its_order() {
+        let options = RetryOptions { again_at: NOW + Duration::from_secs(6000), ..one_issuer() };
+        // Message, `Retry-After`, whether the last failure was a limit, too; delay, whether the issuer is paused.
+        for (detail, retry_after, is_repeated, delay, is_paused) in [
+            ("no certificates for a.shop.test and possibly others", None, false, 6000, false),
+            ("too many certificates for \"shop.test\".", Some(90), false, 90, false),
+            ("too many for this exact set of identifiers", Some(90), false, 90, false),
+            ("too many orders, see https://shop.test/limits", Some(90), true, 90, true),
+            ("too many test orders", None, false, 6000, true),
+            ("too many test orders", None, true, 6000, false),
+        ] {
+            let last =
+                certificates::Problem { kind: ProblemKind::RateLimited, detail: String::new(), at: NOW };
+            let names = vec!["a.shop.test".parse().expect("a name")];
+            let renewal =
+                RenewalState { names, problem: is_repeated.then_some(last), ..renewal(Phase::KeyReady) };
+            let retry_after = retry_after.map(Duration::from_secs);
+            let problem =
+                Problem { status: 429, kind: String::new(), detail: detail.to_owned(), retry_after };
+            let step = step_after_failure(&AcmeError::Refused(problem).into(), &renewal, options, NOW);
+            let Ok(OrderStep::Failed { again_at, hold_until, .. }) = step else { panic!("{step:?}") };
+            assert_eq!((again_at.since(NOW).as_secs(), hold_until.is_some()), (delay, is_paused), "{detail}");
         }
     }
 

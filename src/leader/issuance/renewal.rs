@@ -46,6 +46,8 @@ impl LeaderTasks {
                 Source::Imported => None,
             });
             let due: Vec<(&Certificate, &String)> = from_issuer
+                // RFC 9773 §4.3 forbids requests about expired certificates.
+                .filter(|(c, _)| c.not_after > now)
                 .filter(|(c, directory)| !retries.must_wait(&state, now, directory, &(c.id, c.generation)))
                 .take(ASKED_AT_ONCE)
                 .collect();

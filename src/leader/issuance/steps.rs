@@ -119,8 +119,21 @@ impl OrderTask<'_> {
 
     async fn move_order(&self, reason: &str, step: OrderStep) -> Result<(), String> {
         let (renewal, order) = self.order()?;
-        let (id, generation, attempt) = (renewal.id, renewal.generation, order.attempt);
-        self.commit(reason, CertificatesChange::OrderMoved { id, generation, attempt, step }).await
+        let (id, attempt) = (renewal.id, order.attempt);
+        let change =
+            |generation| CertificatesChange::OrderMoved { id, generation, attempt, step: step.clone() };
+        let result = self.commit(reason, change(renewal.generation)).await;
+        // The state refuses the result if an internal certificate has used the generation during the step. Repeating the
+        // step would place a second order.
+        let state = self.leader.ctx.cluster.state();
+        let is_unmoved =
+            |current: &&RenewalState| current.order == renewal.order && current.failures == renewal.failures;
+        match state.issuance().renewals.get(&id).filter(is_unmoved) {
+            Some(current) if current.generation != renewal.generation => {
+                self.commit(reason, change(current.generation)).await
+            }
+            _ => result,
+        }
     }
 
     async fn moved(&self, reason: &str, step: OrderStep) -> Result<(), StepError> {

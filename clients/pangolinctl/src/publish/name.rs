@@ -2,10 +2,12 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use pangolin_core::{HostName, certificates::CertificateStatus, cluster::delegation::DelegationState};
+use pangolin_core::{
+    HostName, certificates::CertificateStatus, cluster::delegation::DelegationState, problems::hidden_name_id,
+};
 use pangolin_wire::{
-    Certificate, CertificateIssuer, Zone,
-    endpoints::{GetCertificates, GetIssuers, GetZones},
+    Certificate, CertificateIssuer, ProblemList, Zone,
+    endpoints::{GetCertificates, GetIssuers, GetProblems, GetZones},
 };
 use tokio::{net::lookup_host, time::Instant};
 
@@ -27,6 +29,9 @@ enum Resolution {
 
 /// Returns what visitors will notice although the application answers. Waits for a certificate that is about to be issued.
 pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Option<String>, Failure> {
+    if let Some(warning) = hiding_record(check).await {
+        return Ok(Some(warning));
+    }
     let nodes: Vec<IpAddr> = check.places.iter().flat_map(|place| &place.addresses).copied().collect();
     let host = &check.published.resource.full_domain;
     let patience = match resolve(check, &nodes).await {
@@ -73,6 +78,14 @@ pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Opt
     }
 }
 
+/// Names the record in the cluster's own DNS that leads the name to another host, and the command that removes it.
+async fn hiding_record(check: &Check<'_>) -> Option<String> {
+    let list: ProblemList = check.session.parse(&check.session.call(GetProblems).await.ok()?).ok()?;
+    let id = hidden_name_id(&check.published.resource.full_domain);
+    let problem = list.problems.into_iter().find(|problem| problem.id == id)?;
+    Some(format!("{}: {}. {}", problem.summary, problem.cause, problem.remedy))
+}
+
 async fn resolve(check: &Check<'_>, nodes: &[IpAddr]) -> Resolution {
     let host = &check.published.resource.full_domain;
     let zones: Vec<Zone> = names::entries(check.session, GetZones, "zones").await.unwrap_or_default();
@@ -109,9 +122,12 @@ fn missing_record(host: &HostName, domain: &HostName, other: Option<IpAddr>, nod
         all => format!("the records {}", all.join(", ")),
     };
     let because = other.map(|other| format!(", because it points to {other}")).unwrap_or_default();
+    let proxy = other
+        .map(|other| format!(". If {other} is your CDN or load balancer, keep the records"))
+        .unwrap_or_default();
     format!(
         "visitors can't find {host} yet{because}: create {records} at your DNS provider, or delegate the domain \
-         (`pangolinctl dns check {domain}`)"
+         (`pangolinctl dns check {domain}`){proxy}"
     )
 }
 

@@ -139,7 +139,9 @@ async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
         let _: HostName =
             name.as_str().parse().map_err(|error| ApiFailure::invalid(format!("{error}")).field("name"))?;
     }
-    let data = call.read_value(&call.zone_of(&name)?, kind, &value)?;
+    let zone = call.zone_of(&name)?;
+    let data = call.read_value(&zone, kind, &value)?;
+    let warnings = call.app.node.dns().value_warnings(&zone, kind, &value);
     let change = |set: &mut record::RecordSet| {
         let data = set.known_form(data.clone());
         if !set.data.contains(&data) {
@@ -153,7 +155,8 @@ async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
     let changed = call.change_records((&name, kind), change).await?;
     let set = changed.state.record_sets().get(&(name.clone(), kind));
     let set = set.map(|set| render_set(&name, kind, set));
-    Ok(ApiResponse::new(changed.revision, format!("{kind} record of {name} added"), set))
+    Ok(ApiResponse::new(changed.revision, format!("{kind} record of {name} added"), set)
+        .with_warnings(warnings))
 }
 
 async fn replace_records(call: CallTo<PostRecord>) -> Reply<PostRecord> {
@@ -165,6 +168,8 @@ async fn replace_records(call: CallTo<PostRecord>) -> Reply<PostRecord> {
     }
     let read =
         |value: &String| call.read_value(&zone, kind, value).map_err(|failure| failure.field("values"));
+    let warnings: Vec<String> =
+        values.iter().flat_map(|value| call.app.node.dns().value_warnings(&zone, kind, value)).collect();
     let values = values.iter().map(read).collect::<Result<Vec<_>, _>>()?;
     let change = |set: &mut record::RecordSet| {
         if set.data.is_empty() {
@@ -177,7 +182,8 @@ async fn replace_records(call: CallTo<PostRecord>) -> Reply<PostRecord> {
         Ok(())
     };
     let changed = call.change_records((&name, kind), change).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("{kind} records of {name} replaced")))
+    Ok(ApiResponse::without_data(changed.revision, format!("{kind} records of {name} replaced"))
+        .with_warnings(warnings))
 }
 
 async fn remove_record(call: CallTo<PostRecordRemove>) -> Reply<PostRecordRemove> {

@@ -5,7 +5,7 @@ use pangolin_core::{
     certificates::{CertificateStatus, certificate_status, is_fallback, served_certificate},
     model::MaintenanceSpec,
     problems::{
-        ClusterProblem, ProblemKind, Severity,
+        ClusterProblem, ProblemKind, Severity, hidden_name_id,
         recorded::ProblemRecord,
         summary::{ApplicationState, Effects, sentence},
     },
@@ -129,6 +129,7 @@ fn concerns_name(problem: &ClusterProblem, name: &HostName) -> bool {
         (Object::Certificate(_), _) => problem.subject.name.parse::<HostName>().is_ok_and(|known| {
             known == *name || known.covers(name) || name.parent().is_some_and(|parent| parent == known)
         }),
+        _ if problem.id == hidden_name_id(name) => true,
         (_, ProblemKind::Delegation) => problem
             .id
             .split(':')

@@ -35,10 +35,40 @@ impl<'a> Delegations<'a> {
         (!seen.addresses().is_disjoint(&self.addresses)).then_some(since)
     }
 
-    /// Returns whether the provider was asked for a name, and its records lead to no node.
+    /// Like [`Self::leads_to_nodes`], but a proxy that has forwarded the test token also counts.
+    pub(crate) fn reaches_cluster(&self, name: &HostName) -> Option<Timestamp> {
+        let proxied = self.answers.get(name).filter(|seen| seen.is_proxied());
+        self.leads_to_nodes(name).or(proxied.map(|seen| seen.at))
+    }
+
+    /// Returns whether a name leads to another host. For a name that is not watched, the others in its zone decide.
+    pub(crate) fn might_be_proxied(&self, name: &HostName) -> bool {
+        match self.answers.get(name) {
+            Some(seen) => seen.token.is_some(),
+            None => self
+                .answers
+                .iter()
+                .any(|(other, seen)| seen.is_proxied() && self.zone_of(other) == self.zone_of(name)),
+        }
+    }
+
+    /// Returns why the leader did not get the test token through a name.
+    pub(crate) fn token_error(&self, name: &HostName) -> Option<&'a String> {
+        self.answers.get(name)?.token.as_ref()?.as_ref().err()
+    }
+
+    /// Returns why the leader can't query the records of a name's zone.
+    pub(crate) fn query_error(&self, name: &HostName) -> Option<&'a String> {
+        match self.answer(self.zone_of(name)?)? {
+            ParentAnswer::Unknown(reason) => Some(reason),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the provider was asked for a name, and its records lead neither to a node nor to a proxy of the cluster.
     pub(crate) fn leads_elsewhere(&self, name: &HostName) -> bool {
         self.answer(name).is_some_and(|found| !matches!(found, ParentAnswer::Unknown(_)))
-            && self.leads_to_nodes(name).is_none()
+            && self.reaches_cluster(name).is_none()
     }
 
     /// Returns whether it is certain that authorities can't find the TXT records for a name.
@@ -55,7 +85,7 @@ impl<'a> Delegations<'a> {
             (Validation::Impossible(..), [name])
                 if is_direct(self.state, names) && !self.leads_elsewhere(name) =>
             {
-                self.leads_to_nodes(name).map_or(Validation::Unknown, Validation::Possible)
+                self.reaches_cluster(name).map_or(Validation::Unknown, Validation::Possible)
             }
             (validation, _) => validation,
         }
@@ -121,7 +151,7 @@ impl<'a> Delegations<'a> {
         let is_inside = |name: &&HostName| name.is_within(zone) && self.zone_of(name) == Some(zone);
         let mut names =
             self.answers.keys().filter(is_inside).filter(|name| !name.as_str().starts_with(CHALLENGE_LABEL));
-        names.any(|name| self.leads_to_nodes(name).is_some())
+        names.any(|name| self.reaches_cluster(name).is_some())
     }
 
     /// Returns the records that lead a name to all nodes.

@@ -46,6 +46,10 @@ impl<'a> NameReader<'a> {
         if token.is("@") {
             return self.origin.clone();
         }
+        if text.split('.').any(|label| label == "@") {
+            self.warnings
+                .push(format!("{} contains @ as a character: only @ alone means the zone", excerpt(text)));
+        }
         let escapes = |before: &str| before.bytes().rev().take_while(|byte| *byte == b'\\').count();
         if text.strip_suffix('.').is_some_and(|before| escapes(before) % 2 == 0) {
             return (*text).to_owned();
@@ -55,9 +59,23 @@ impl<'a> NameReader<'a> {
         }
         let absolute = format!("{text}.{}", self.origin);
         if text.parse::<DnsName>().is_ok_and(|name| name.is_within(self.zone)) {
-            self.warnings.push(format!("{} has no dot at its end, so it means {absolute}", excerpt(text)));
+            self.note_missing_dot(text, &absolute);
         }
         absolute
+    }
+
+    /// Like [`Self::absolute`], for a name in a value, which is often in another domain.
+    fn target(&mut self, token: &Token<'_>) -> String {
+        let (text, absolute) = (token.text, self.absolute(token));
+        let is_foreign = |name: HostName| name.looks_complete() && !name.is_within(self.zone);
+        if !text.ends_with('.') && self.origin != "." && text.parse().is_ok_and(is_foreign) {
+            self.note_missing_dot(text, &absolute);
+        }
+        absolute
+    }
+
+    fn note_missing_dot(&mut self, text: &str, absolute: &str) {
+        self.warnings.push(format!("{} has no dot at its end, so it means {absolute}", excerpt(text)));
     }
 
     /// Reads the owner name of a record.
@@ -67,7 +85,7 @@ impl<'a> NameReader<'a> {
 
     /// Reads a host name in a value. Returns `None` for the root.
     pub(super) fn host(&mut self, token: &Token<'_>) -> Result<Option<HostName>, String> {
-        let absolute = self.absolute(token);
+        let absolute = self.target(token);
         if absolute == "." {
             return Ok(None);
         }
@@ -76,7 +94,7 @@ impl<'a> NameReader<'a> {
 
     /// Reads any name into wire form. Keeps upper and lower case.
     pub(super) fn wire(&mut self, token: &Token<'_>) -> Result<Vec<u8>, String> {
-        let absolute = self.absolute(token);
+        let absolute = self.target(token);
         let name: Name<Vec<u8>> = escape_non_ascii(&absolute)
             .parse()
             .map_err(|error| format!("{} is not a DNS name: {error}", excerpt(&absolute)))?;

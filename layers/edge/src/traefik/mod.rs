@@ -106,7 +106,7 @@ impl Traefik {
     /// Returns the address of Traefik if a connection belongs to it.
     pub(crate) fn address_for(&self, context: &EdgeContext, hello: &ClientHello) -> Option<SocketAddr> {
         let (name, snapshot) = (hello.name.as_deref()?, context.snapshot.load());
-        let is_own_challenge = hello.is_challenge && context.proofs.0.load().contains_key(name);
+        let is_own_challenge = hello.is_challenge && context.proofs.open.load().contains_key(name);
         let is_chosen = snapshot.middlewares_of(name).is_some() || self.has_host(&snapshot, name);
         self.link.address.filter(|_| is_chosen && !is_own_challenge)
     }
