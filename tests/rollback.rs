@@ -199,6 +199,7 @@ async fn two_rolled_back_nodes_continue_with_the_state_of_the_third() {
 }
 
 /// Returns whether this process has its own network namespace. If not, it runs the test again in one.
+#[expect(clippy::print_stdout, reason = "reports a skipped test")]
 fn is_in_own_network() -> bool {
     const MARK: &str = "PANGOLIN_TEST_OWN_NETWORK";
     let works = |command: &mut Command| command.status().is_ok_and(|status| status.success());
@@ -207,7 +208,7 @@ fn is_in_own_network() -> bool {
         return true;
     }
     if !works(Command::new("unshare").args(["--net", "nft", "list", "tables"])) {
-        eprintln!("skipped: this test needs root and nft");
+        println!("skipped: this test needs root and nft");
         return false;
     }
     let mut again = Command::new("unshare");

@@ -1,9 +1,14 @@
 //! Which records the leader wants at a DNS provider, and when it sends requests.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use pangolin_core::{
-    Body, ClusterState, NodeId, Outcome, Timestamp,
+    Body, ClusterState, HostName, NodeId, Outcome, Timestamp,
+    certificates::{CertificatesChange as C, OrderStep, Problem, ProblemKind},
+    cluster::delegation::{Delegations, ParentAnswers, Validation},
     dns_provider::{
         Connection, FailureKind, ProviderChange, ProviderError, ProviderFailure, ProviderProgress,
         ProviderRecords, ProviderSet, Schedule,
@@ -16,13 +21,18 @@ use pangolin_core::{
 };
 use serde_json::json;
 
-use crate::facts::{command, full, host};
+use crate::facts::{self, DIRECTORY, command, full, host};
 
 const ZONE: &str = "demo.test";
+const PROOF: &str = "_acme-challenge.apps.demo.test";
 const BOTH: [&str; 2] = ["192.0.2.1", "192.0.2.2"];
 
 fn at(seconds: u64) -> Timestamp {
     Timestamp(1_800_000_000_000) + Duration::from_secs(seconds)
+}
+
+fn names(domain: &str) -> Vec<HostName> {
+    vec![host(&format!("*.{domain}")), host(domain)]
 }
 
 /// Two nodes, and the records at their provider.
@@ -37,16 +47,67 @@ impl Lab {
     fn new() -> Self {
         let mut lab =
             Self { state: full::small_cluster(), records: ProviderRecords::new(), second: 0, writes: 0 };
+        lab.add_connection(ZONE);
+        (0..2).for_each(|node| lab.mark(node, Up));
+        lab.change(C::IssuersSet(vec![facts::issuer()]));
+        lab
+    }
+
+    fn add_connection(&mut self, zone: &str) {
         let mut batch = Batch::default();
         full::put(
             &mut batch,
-            &lab.state,
-            &Key::DnsProvider(host(ZONE)),
+            &self.state,
+            &Key::DnsProvider(host(zone)),
             &json!({ "provider": "webhook", "ttl": 60 }),
         );
-        lab.apply(Body::Batch(Box::new(batch)));
-        (0..2).for_each(|node| lab.mark(node, Up));
-        lab
+        self.apply(Body::Batch(Box::new(batch)));
+    }
+
+    fn change(&mut self, change: C) {
+        self.apply(Body::Certificates(Box::new(change)));
+    }
+
+    /// Starts the order of a wildcard certificate, with one proof.
+    fn order(&mut self, domain: &str) {
+        let generation =
+            self.state.issuance().renewal_of(&names(domain)).map_or(1, |renewal| renewal.generation);
+        self.change(C::OrderPlanned {
+            names: names(domain),
+            generation,
+            directory: DIRECTORY.to_owned(),
+            replaces: false,
+        });
+        for mut step in facts::order_steps().into_iter().take(3) {
+            if let OrderStep::TxtPublished(challenges) = &mut step {
+                challenges.truncate(1);
+                challenges[0].name = host(domain);
+            }
+            self.step(domain, step);
+        }
+    }
+
+    fn fail(&mut self, domain: &str) {
+        let problem =
+            Problem { kind: ProblemKind::Unproved, detail: "no TXT record".to_owned(), at: at(self.second) };
+        self.step(
+            domain,
+            OrderStep::Failed { again_at: problem.at, problem, hold_until: None, give_up: true, park: false },
+        );
+    }
+
+    fn step(&mut self, domain: &str, step: OrderStep) {
+        let renewal = self.state.issuance().renewal_of(&names(domain)).expect("a renewal");
+        let attempt = renewal.order.as_ref().expect("an order").attempt;
+        self.change(C::OrderMoved { id: renewal.id, generation: renewal.generation, attempt, step });
+        self.pass(1);
+    }
+
+    fn uses_dns(&self, domain: &str) -> bool {
+        matches!(
+            Delegations::new(&self.state, &ParentAnswers::new()).dns_validation(&names(domain)),
+            Validation::Possible(_)
+        )
     }
 
     fn connected() -> Self {
@@ -77,7 +138,8 @@ impl Lab {
 
     fn start(&mut self, replace: &[&str]) -> Result<(), String> {
         let replace = replace.iter().map(|name| host(name)).collect();
-        let started = self.connection().start(&self.records, &replace, "own".to_owned(), at(self.second));
+        let started =
+            self.connection().start(&self.records, &replace, format!("own{}", self.writes), at(self.second));
         self.commit(true, started.map_err(|foreign| foreign[0].to_string())?);
         self.pass(0);
         Ok(())
@@ -99,7 +161,10 @@ impl Lab {
             );
             self.writes += 1;
         }
-        self.commit(false, self.connection().confirm(&self.records).expect("the wanted records"));
+        self.commit(
+            false,
+            self.connection().confirm(&self.records, &BTreeMap::new()).expect("the wanted records"),
+        );
         self.set(ZONE, A).values.iter().cloned().collect()
     }
 
@@ -170,6 +235,77 @@ fn own_values_are_repaired_and_others_stay() {
     assert_eq!(lab.connection().progress.foreign, ["demo.test A 198.51.100.7"]);
     lab.set("_pangolin.demo.test", Txt).values = ["other:1:1".to_owned()].into();
     assert!(lab.connection().compare(&lab.records).is_claimed);
+}
+
+#[test]
+fn a_proxy_ends_the_failover_and_a_late_write_with_the_earlier_claim_does_not() {
+    let mut lab = Lab::connected();
+    let marker = lab.set("_pangolin.demo.test", Txt).clone();
+    lab.start(&[]).expect("connected again");
+    *lab.set("_pangolin.demo.test", Txt) = marker;
+    assert!(!lab.connection().compare(&lab.records).is_claimed);
+    lab.set(ZONE, A).is_indirect = true;
+    lab.mark(1, Down);
+    assert_eq!(lab.pass(10), BOTH);
+    assert!(!lab.connection().has_failover() && lab.connection().progress.confirmed_nodes.len() == 2);
+}
+
+#[test]
+fn the_addresses_for_a_proof_end_after_it_unless_they_existed_before() {
+    let mut lab = Lab::connected();
+    lab.set("apps.demo.test", A).values = [BOTH[0].to_owned()].into();
+    let counts = |lab: &mut Lab| {
+        [(PROOF, Txt), ("*.apps.demo.test", A), ("apps.demo.test", A)]
+            .map(|(name, kind)| lab.set(name, kind).values.len())
+    };
+    lab.order("apps.demo.test");
+    assert_eq!(counts(&mut lab), [1, 2, 1]);
+    lab.fail("apps.demo.test");
+    assert_eq!(counts(&mut lab), [0, 2, 1]);
+    lab.pass(150);
+    assert_eq!(counts(&mut lab), [0, 0, 1]);
+    lab.pass(150);
+    assert_eq!(lab.connection().names().len(), 3);
+}
+
+#[test]
+fn a_connection_below_the_zone_takes_its_names() {
+    let mut lab = Lab::connected();
+    lab.order("apps.demo.test");
+    lab.add_connection("apps.demo.test");
+    (0..3).for_each(|_| drop(lab.pass(150)));
+    assert_eq!((lab.set("*.apps.demo.test", A).values.len(), lab.connection().names().len()), (2, 3));
+}
+
+#[test]
+fn a_proof_replaces_no_alias_and_hides_no_wildcard_and_pauses_after_three_failures() {
+    for (other, domain) in [(PROOF, "apps.demo.test"), ("*.apps.demo.test", "x.apps.demo.test")] {
+        let (mut lab, proof) = (Lab::connected(), format!("_acme-challenge.{domain}"));
+        lab.set(other, Cname).values = ["cdn.test".to_owned()].into();
+        for _ in 0..3 {
+            assert!(lab.uses_dns(domain));
+            lab.order(domain);
+            assert!(lab.connection().proof_error(&host(&proof)).expect(other).contains(other));
+            assert!(
+                lab.set(&proof, Txt).values.is_empty() && lab.set("x.apps.demo.test", A).values.is_empty()
+            );
+            lab.fail(domain);
+        }
+        assert!(!lab.uses_dns(domain) && lab.uses_dns(ZONE) && lab.connection().has_failover());
+        lab.pass(86_400);
+        assert!(lab.uses_dns(domain));
+    }
+}
+
+#[test]
+fn many_orders_use_a_limited_number_of_names_and_leave_room_for_the_zone() {
+    let mut lab = Lab::connected();
+    (0..20).for_each(|n| lab.order(&format!("d{n}.demo.test")));
+    lab.order(ZONE);
+    assert_eq!(
+        (lab.connection().names().len(), lab.set("_acme-challenge.demo.test", Txt).values.len()),
+        (40, 1)
+    );
 }
 
 /// Returns the seconds of all reads within some time, while the wanted values don't change.

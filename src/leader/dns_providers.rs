@@ -1,7 +1,10 @@
 //! Keeps the records of zones at their DNS providers. Each write follows a commit in this term, so a node without a majority
 //! sends none.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use pangolin_core::{
@@ -9,7 +12,7 @@ use pangolin_core::{
     dns_provider::{Connection, ProviderChange, ProviderError, ProviderFailure, ProviderProgress, Schedule},
 };
 use pangolin_raft::Proposal;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::LeaderTasks;
 use crate::{clock, dns_provider::ProviderClient, keys::Keys};
@@ -101,7 +104,7 @@ impl<'a> Writer<'a> {
                 other => other,
             };
             if let Err(Interruption::Commit(reason)) = result {
-                debug!(zone = %self.zone, reason, "failed to commit the records for a DNS provider, trying again");
+                warn!(zone = %self.zone, reason, "failed to commit the records for a DNS provider, trying again");
                 self.schedule.fail(clock::steady(), Duration::ZERO);
             }
             self.leader.ctx.peers.beat(TICK).await;
@@ -134,37 +137,47 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Reads, commits, writes and reads again.
+    /// Reads, and then commits, writes and reads again for each branch. The zone itself is first.
     async fn synchronize(&mut self, known: Connection<'_>) -> Result<(), Interruption> {
         let client = match &mut self.client {
             Some(client) => client,
             none => none.insert(ProviderClient::new(self.zone, known.spec, self.keys)?),
         };
-        let mut found = client.read(&known.names()).await?;
-        let comparison = known.compare(&found);
-        if comparison.is_claimed {
-            return Err(ProviderError::Claimed.into());
-        }
-        let (changes, mut progress) = (comparison.describe(), known.progress.clone());
-        if let Some((update, next)) =
-            known.update(&found, comparison.changes, self.leader.ctx.cluster.time_of_most())
-        {
-            commit(self.leader, known, &next).await?;
-            client
-                .write(&update)
-                .await
-                .inspect_err(|_| self.schedule.expect_late_request(clock::steady()))?;
-            info!(zone = %self.zone, ?changes, "wrote the records at the DNS provider");
+        let (mut found, mut progress, mut errors) =
+            (client.read(&known.names()).await?, known.progress.clone(), BTreeMap::new());
+        let mut branches: BTreeSet<_> =
+            known.compare(&found).changes.iter().map(|change| known.branch(&change.name)).collect();
+        let is_repair = branches.remove(self.zone) && progress.is_confirmed;
+        for branch in [self.zone.clone()].into_iter().chain(branches) {
+            let current = Connection { progress: &progress, ..known };
+            let mut comparison = current.compare(&found);
+            if comparison.is_claimed {
+                return Err(ProviderError::Claimed.into());
+            }
+            comparison.changes.retain(|change| known.branch(&change.name) == branch);
+            let (changes, now) = (comparison.describe(), self.leader.ctx.cluster.time_of_most());
+            let Some((update, next)) = current.update(&found, comparison.changes, now) else { continue };
+            commit(self.leader, current, &next).await?;
+            let result = client.write(&update).await;
+            if result.is_err() && known.proof_error(&branch).is_none() {
+                self.schedule.expect_late_request(clock::steady());
+            }
+            match result {
+                Ok(()) => info!(zone = %self.zone, ?changes, "wrote the records at the DNS provider"),
+                Err(error @ (ProviderError::Refused(_) | ProviderError::Failed(_)))
+                    if branch != *self.zone =>
+                {
+                    errors.insert(branch, error.to_string());
+                }
+                Err(error) => return Err(error.into()),
+            }
             (found, progress) = (client.read(&known.names()).await?, next);
         }
         let written = Connection { progress: &progress, ..known };
-        let missing = || {
-            ProviderError::Failed(
-                "the provider has accepted the change, but returns other records".to_owned(),
-            )
-        };
-        let mut confirmed = written.confirm(&found).ok_or_else(missing)?;
-        self.schedule.succeed(clock::steady(), known.progress.is_confirmed && !changes.is_empty());
+        let missing = "the provider has accepted the change, but returns other records. It must support several addresses for a name";
+        let mut confirmed =
+            written.confirm(&found, &errors).ok_or_else(|| ProviderError::Failed(missing.to_owned()))?;
+        self.schedule.succeed(clock::steady(), is_repair);
         confirmed.has_second_writer = self.schedule.has_second_writer();
         commit(self.leader, written, &confirmed).await
     }

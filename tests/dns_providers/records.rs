@@ -24,7 +24,7 @@ impl Lab {
     /// Starts some nodes, and prepares two more hosts.
     async fn start(nodes: u8) -> Option<Self> {
         let others: Vec<_> = (0..1000).map(|n| format!("other{n}.demo TXT {n}")).collect();
-        let knot = is_installed("knotd").then(|| DnsProcess::knot(&others.join("\n")))?;
+        let knot = is_installed("knotd").then(|| DnsProcess::knot(&others.join("\n"), ""))?;
         let (mut cluster, recovery_key) = hosts::prepare_cluster(nodes + 2, |_, _| String::new());
         hosts::use_resolver(&cluster, knot.address);
         cluster.nodes[0].start_ready().await.expect("the node starts");

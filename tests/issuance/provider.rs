@@ -13,8 +13,8 @@ use crate::{
     hosts,
 };
 
-async fn start() -> Option<(Lab, DnsProcess)> {
-    let knot = (!skipped() && is_installed("knotd")).then(|| DnsProcess::knot(""))?;
+async fn start(limits: &str) -> Option<(Lab, DnsProcess)> {
+    let knot = (!skipped() && is_installed("knotd")).then(|| DnsProcess::knot("", limits))?;
     let mut lab = Lab::with_cluster(start_cluster(3, &knot).await, Behaviour::without_nonce_errors()).await;
     lab.pebble.use_resolver(knot.address);
     let output = connect(&lab.cluster, &knot, "--yes");
@@ -24,7 +24,7 @@ async fn start() -> Option<(Lab, DnsProcess)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proof_below_the_zone_hides_no_name_and_the_next_leader_removes_it() {
-    let Some((mut lab, knot)) = start().await else { return };
+    let Some((mut lab, knot)) = start("").await else { return };
     lab.use_pebble();
     assert!(lab.wait_for_certificate(1).await.names[0].is_wildcard());
     let empty_answers = ["apps.demo.test", "x.apps.demo.test"].map(|name| watch_name(knot.address, name));
@@ -48,9 +48,20 @@ async fn a_proof_below_the_zone_hides_no_name_and_the_next_leader_removes_it() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for minutes"]
 async fn whenever_the_leader_dies_the_next_one_finishes_the_order_at_the_provider() {
-    let Some((mut lab, knot)) = start().await else { return };
+    let Some((mut lab, knot)) = start("").await else { return };
     let empty_answer = watch_name(knot.address, "x.apps.demo.test");
     kill_in_each_step(&mut lab).await;
     within(60, "no proof remains", || knot.records("_acme-challenge").is_empty()).await;
     assert!(!empty_answer.is_finished());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_proof_does_not_delay_the_addresses() {
+    let limits = "    update-owner: name\n    update-owner-match: equal\n    \
+                  update-owner-name: [demo.test., \"*.demo.test.\", _pangolin.demo.test.]\n";
+    let Some((lab, knot)) = start(limits).await else { return };
+    lab.use_pebble();
+    lab.wait_for("the cause", |certificate| format!("{certificate:?}").contains("refuses the token")).await;
+    lab.ctl_ok(&["node", "drain", "n3"]);
+    within(5, "the drain", || knot.records("*.demo.test").len() == 2).await;
 }

@@ -113,7 +113,7 @@ impl Client {
         match error {
             ProviderError::Refused(text) => ProviderError::Refused(printable(&text, &self.transport.token)),
             ProviderError::Failed(text) => ProviderError::Failed(printable(&text, &self.transport.token)),
-            ProviderError::RateLimited(_) | ProviderError::Changed => error,
+            ProviderError::RateLimited(_) | ProviderError::Changed | ProviderError::Claimed => error,
         }
     }
 }

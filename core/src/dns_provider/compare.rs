@@ -1,6 +1,9 @@
 //! Compares the records at a provider with the wanted values.
 
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use super::{
     Connection, ProviderProgress, ProviderRecords, ProviderSet, RecordUpdate, SetChange,
@@ -30,6 +33,12 @@ fn line(name: &HostName, kind: RecordKind, value: &str) -> String {
     format!("{name} {kind} {}", without_layout_controls(&cut(value, 255)))
 }
 
+impl Foreign {
+    fn excludes_others(&self) -> bool {
+        self.is_indirect || self.kind == RecordKind::Cname
+    }
+}
+
 impl fmt::Display for Foreign {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let note = if self.is_indirect { " (proxied, or an alias)" } else { "" };
@@ -46,6 +55,8 @@ pub struct Comparison {
     pub foreign: Vec<Foreign>,
     /// Whether the marker names another cluster. Then nothing must be written.
     pub is_claimed: bool,
+    /// Why wanted proofs are not among the changes.
+    blocked_proofs: BTreeMap<HostName, String>,
 }
 
 impl Comparison {
@@ -105,7 +116,7 @@ impl Connection<'_> {
     #[must_use]
     pub fn names(&self) -> BTreeSet<HostName> {
         let own = self.progress.values.keys().map(|(name, ..)| name.clone());
-        own.chain(self.main_names()).chain(self.marker_name()).collect()
+        own.chain(with_wildcard(self.zone.clone())).chain(self.marker_name()).collect()
     }
 
     /// Returns the progress with which an operator connects or resumes. It adopts the addresses of nodes, and all records at the
@@ -120,8 +131,7 @@ impl Connection<'_> {
         claim: String,
         now: Timestamp,
     ) -> Result<ProviderProgress, Vec<Foreign>> {
-        let addresses: BTreeSet<String> =
-            self.data_nodes().flat_map(|node| &node.spec.public_addresses).map(ToString::to_string).collect();
+        let addresses = self.node_addresses();
         let (mut values, mut foreign) = (self.progress.values.clone(), Vec::new());
         values.retain(|(name, ..), _| !self.spec.keep.contains(name));
         for (name, kind) in self.main_names().flat_map(|name| ADDRESS_KINDS.map(|kind| (name.clone(), kind)))
@@ -157,6 +167,8 @@ impl Connection<'_> {
             claim,
             replaced_claims,
             values,
+            earlier_claim: (!self.is_paused()).then(|| self.progress.claim.clone()),
+            created_names: self.progress.created_names.clone(),
             ..ProviderProgress::default()
         };
         if foreign.is_empty() {
@@ -171,6 +183,7 @@ impl Connection<'_> {
             .replaced_claims
             .iter()
             .flatten()
+            .chain(&self.progress.earlier_claim)
             .chain([&self.progress.claim])
             .any(|claim| claim == claim_of(value))
     }
@@ -182,19 +195,40 @@ impl Connection<'_> {
         let mut result = Comparison { is_claimed, ..Comparison::default() };
         let names = self.progress.values.keys().map(|(name, kind, _)| (*kind == RecordKind::Txt, name));
         for (is_proof, name) in names.collect::<BTreeSet<_>>() {
+            let is_main = self.branch(name) == *self.zone;
+            // A name that only a proof needs can have addresses of its own.
+            if !(is_main || is_proof || self.progress.created_names.contains(name))
+                && ADDRESS_KINDS.iter().any(|kind| !set_at(found, name, *kind).values.is_empty())
+            {
+                continue;
+            }
             let foreign = self.foreign_at(found, name);
-            let is_main = self.main_names().any(|main| main == *name);
-            // An alias excludes other records. A name that only a proof needs can have addresses of its own.
-            let is_blocked = foreign
-                .iter()
-                .any(|one| one.is_indirect || one.kind == RecordKind::Cname || !(is_main || is_proof));
+            let alias = foreign.iter().find(|one| one.excludes_others()).cloned();
+            let hidden = self.hidden_wildcard(found, name, is_proof);
             let kinds = if is_proof { &[RecordKind::Txt][..] } else { &ADDRESS_KINDS };
-            result.changes.extend(
-                kinds.iter().filter(|_| !is_blocked).filter_map(|kind| self.change(found, name, *kind)),
-            );
+            let kinds = kinds.iter().filter(|_| alias.is_none());
+            result.changes.extend(kinds.filter_map(|kind| self.change(found, name, *kind, hidden.is_none())));
+            if let Some(record) =
+                alias.or(hidden).filter(|_| is_proof && self.progress.wanted().any(|(own, ..)| own == name))
+            {
+                result.blocked_proofs.insert(name.clone(), format!("it conflicts with the record {record}"));
+            }
             result.foreign.extend(foreign.into_iter().filter(|_| is_main));
         }
         result
+    }
+
+    /// Returns a wildcard of others below the zone, out of which a record at this name would take a host name.
+    fn hidden_wildcard(&self, found: &ProviderRecords, name: &HostName, is_proof: bool) -> Option<Foreign> {
+        let above = self.names_below_zone(name).skip(if is_proof || name.is_wildcard() { 2 } else { 1 });
+        let addresses = self.node_addresses();
+        let mut records =
+            above.flat_map(|above| above.wildcard()).flat_map(|wildcard| self.foreign_at(found, &wildcard));
+        records.find(|record| record.is_indirect || !addresses.contains(&record.value))
+    }
+
+    fn node_addresses(&self) -> BTreeSet<String> {
+        self.data_nodes().flat_map(|node| &node.spec.public_addresses).map(ToString::to_string).collect()
     }
 
     fn is_own(&self, name: &HostName, kind: RecordKind, value: &str) -> bool {
@@ -216,15 +250,21 @@ impl Connection<'_> {
         ADDRESS_KINDS.into_iter().flat_map(of_kind).collect()
     }
 
-    fn change(&self, found: &ProviderRecords, name: &HostName, kind: RecordKind) -> Option<SetChange> {
+    fn change(
+        &self,
+        found: &ProviderRecords,
+        name: &HostName,
+        kind: RecordKind,
+        is_wanted: bool,
+    ) -> Option<SetChange> {
         let before = set_at(found, name, kind);
         let mut after = ProviderSet { ttl: self.spec.ttl, values: before.values.clone(), is_indirect: false };
         after.values.retain(|value| !self.is_own(name, kind, value));
         let of_set = self.progress.values.range((name.clone(), kind, String::new())..);
         let of_set = of_set.take_while(|((own, own_kind, _), _)| own == name && *own_kind == kind);
-        after
-            .values
-            .extend(of_set.filter(|(_, ended)| ended.is_none()).map(|((.., value), _)| value.clone()));
+        after.values.extend(
+            of_set.filter(|(_, ended)| is_wanted && ended.is_none()).map(|((.., value), _)| value.clone()),
+        );
         // A provider can raise the TTL, so it is only set once.
         let is_adopted =
             self.is_new() && kind != RecordKind::Txt && !before.values.is_empty() && before != after;
@@ -256,10 +296,18 @@ impl Connection<'_> {
         }
         let counter = self.progress.counter + 1;
         update.marker.after.values.insert(format!("{writer}{counter}"));
+        let mut created_names = self.progress.created_names.clone();
+        created_names.extend(update.changes.iter().map(|change| change.name.clone()));
         let is_confirmed = self.progress.is_confirmed && update.changes.is_empty();
         Some((
             update,
-            ProviderProgress { counter, is_confirmed, written_at: Some(now), ..self.progress.clone() },
+            ProviderProgress {
+                counter,
+                created_names,
+                is_confirmed,
+                written_at: Some(now),
+                ..self.progress.clone()
+            },
         ))
     }
 
@@ -276,21 +324,34 @@ impl Connection<'_> {
         Some(RecordUpdate { marker, changes })
     }
 
-    /// Returns the progress after the provider has returned these records. `None` if they are not the wanted ones.
+    /// Returns the progress after the provider has returned these records. `None` if the zone or its wildcard differs.
+    /// `errors` are those of the writes for other branches.
     #[must_use]
-    pub fn confirm(&self, found: &ProviderRecords) -> Option<ProviderProgress> {
+    pub fn confirm(
+        &self,
+        found: &ProviderRecords,
+        errors: &BTreeMap<HostName, String>,
+    ) -> Option<ProviderProgress> {
         let mut next = ProviderProgress {
             replaced_claims: None,
             is_confirmed: true,
             failure: None,
             ..self.progress.clone()
         };
-        let Comparison { changes, foreign, is_claimed } =
+        let Comparison { changes, foreign, is_claimed, blocked_proofs } =
             Connection { progress: &next, ..*self }.compare(found);
-        next.confirmed_nodes.clone_from(&next.nodes);
+        next.proof_errors = blocked_proofs;
+        next.proof_errors.extend(changes.iter().map(|change| self.branch(&change.name)).map(|branch| {
+            let error =
+                cut(errors.get(&branch).map_or("the provider returns other records", String::as_str), 400);
+            (branch, error)
+        }));
+        next.is_blocked = foreign.iter().any(Foreign::excludes_others);
+        next.confirmed_nodes.retain(|_| next.is_blocked);
+        next.confirmed_nodes.extend(&next.nodes);
         next.foreign = shortened(foreign.iter().map(ToString::to_string).collect());
         let sets = self.main_names().flat_map(|name| ADDRESS_KINDS.map(|kind| set_at(found, &name, kind)));
         next.ttl = sets.map(|set| set.ttl).max().unwrap_or_default();
-        (changes.is_empty() && !is_claimed).then_some(next)
+        (!next.proof_errors.contains_key(self.zone) && !is_claimed).then_some(next)
     }
 }

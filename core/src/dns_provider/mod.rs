@@ -6,6 +6,7 @@
 mod compare;
 mod listing;
 mod progress;
+mod proofs;
 mod records;
 mod schedule;
 mod wanted;
@@ -17,11 +18,7 @@ pub use progress::{FailureKind, ProviderChange, ProviderFailure, ProviderProgres
 pub use records::{ProviderError, ProviderRecords, ProviderSet, RecordUpdate, SetChange};
 pub use schedule::Schedule;
 
-use crate::{
-    ClusterState, HostName,
-    certificates::{Source, validated_name},
-    model::DnsProviderSpec,
-};
+use crate::{ClusterState, HostName, certificates::validated_name, model::DnsProviderSpec};
 
 /// Time until a lost node is marked as down, with an election.
 const DETECTION: Duration = Duration::from_secs(3);
@@ -56,7 +53,7 @@ impl Connection<'_> {
     /// Returns whether it works, and includes the addresses of the names below the zone.
     #[must_use]
     pub fn has_failover(&self) -> bool {
-        self.works() && !self.spec.keep.iter().any(HostName::is_wildcard)
+        self.works() && !self.progress.is_blocked && !self.spec.keep.iter().any(HostName::is_wildcard)
     }
 
     /// Returns for how long visitors can still get an address after its removal.
@@ -72,18 +69,16 @@ impl Connection<'_> {
         DETECTION + listing::REMOVE_AFTER + self.cache_time()
     }
 
-    /// Returns whether the wildcard certificate of a name can stay in use. A failure only matters when it must be renewed.
-    pub(crate) fn supplies_certificate(&self, name: &HostName) -> bool {
-        let issuance = self.state.issuance();
-        self.works()
-            || issuance.renewals.values().any(|renewal| {
-                renewal
-                    .names
-                    .first()
-                    .is_some_and(|first| first.is_wildcard() && validated_name(first) == *name)
-                    && renewal.failures == 0
-                    && matches!(issuance.sources.get(&renewal.id), Some(Source::Issuer(_)))
-            })
+    /// Returns the name directly below the zone that contains a name, or the zone for itself and its wildcard. Each branch has
+    /// its own write, so that a refused proof prevents neither a failover nor other proofs.
+    #[must_use]
+    pub fn branch(&self, name: &HostName) -> HostName {
+        self.names_below_zone(&validated_name(name)).last().unwrap_or_else(|| self.zone.clone())
+    }
+
+    /// Returns a name and those above it, without the zone.
+    fn names_below_zone(&self, name: &HostName) -> impl Iterator<Item = HostName> {
+        std::iter::successors(Some(name.clone()), HostName::parent).take_while(|above| above != self.zone)
     }
 }
 

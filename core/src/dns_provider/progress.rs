@@ -20,6 +20,8 @@ pub struct ProviderProgress {
     pub claim: String,
     /// Until the first write has succeeded: the claims that it replaces.
     pub(super) replaced_claims: Option<BTreeSet<String>>,
+    /// The claim of this cluster before the last start. A late request can bring it back.
+    pub(super) earlier_claim: Option<String>,
     /// The number of the latest write.
     pub(super) counter: u64,
     /// The nodes whose addresses are wanted.
@@ -30,6 +32,14 @@ pub struct ProviderProgress {
     pub(super) outages: BTreeMap<NodeId, Outages>,
     /// The values that the cluster has written or adopted. Those that it no longer wants have the time of that decision.
     pub(super) values: BTreeMap<Value, Option<Timestamp>>,
+    /// The names that the cluster has written. Between a proof and the zone, it changes no other name that has addresses.
+    pub(super) created_names: BTreeSet<HostName>,
+    /// Why a proof, or all records of a [branch](super::Connection::branch), were not written.
+    pub(super) proof_errors: BTreeMap<HostName, String>,
+    /// The names for which DNS-01 keeps failing, with the time and the cause. They use other methods for a day.
+    pub(crate) unproved: BTreeMap<HostName, (Timestamp, String)>,
+    /// Whether an alias or a proxy prevents changes of the zone or its wildcard.
+    pub(super) is_blocked: bool,
     /// Whether the provider had the wanted values at the last request.
     pub is_confirmed: bool,
     /// The time of the latest write.

@@ -5,15 +5,13 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use super::{Connection, ProviderProgress, progress::Value};
 use crate::{
     HostName, NodeId, Timestamp,
-    certificates::Phase,
-    plan::CHALLENGE_LABEL,
     record::{Node, NodeRole, RecordKind},
 };
 
 /// Time for which a removed value still counts as the cluster's. A late request can bring it back.
 const OWNED_FOR: Duration = Duration::from_secs(86_400);
-/// The same for a proof. The addresses that it needs end with it.
-const PROOF_OWNED_FOR: Duration = Duration::from_secs(3600);
+/// The same for a proof and the addresses that it needs. This covers the reads after a new term.
+const PROOF_OWNED_FOR: Duration = Duration::from_secs(150);
 
 pub(super) fn with_wildcard(name: HostName) -> impl Iterator<Item = HostName> {
     name.wildcard().into_iter().chain([name])
@@ -26,16 +24,17 @@ impl<'a> Connection<'a> {
         let mut next = self.progress.clone();
         next.failure = next.failure.map(|failure| failure.at(now));
         next.update_nodes(self.state, responding, now);
-        next.values.retain(|(_, kind, _), ended| {
-            let time = if *kind == RecordKind::Txt { PROOF_OWNED_FOR } else { OWNED_FOR };
-            !next.is_confirmed || ended.is_none_or(|at| now.since(at) < time)
+        next.unproved = self.unproved_names(now);
+        next.values.retain(|(name, ..), ended| {
+            let time = if self.branch(name) == *self.zone { OWNED_FOR } else { PROOF_OWNED_FOR };
+            let is_removed = next.is_confirmed && self.proof_error(name).is_none();
+            !self.is_in_other_zone(name) && (!is_removed || ended.is_none_or(|at| now.since(at) < time))
         });
+        next.created_names.retain(|name| next.values.keys().any(|(own, ..)| own == name));
         let proofs = self.proofs();
         let proved = next.values.keys().chain(&proofs).filter(|(_, kind, _)| *kind == RecordKind::Txt);
         // A proof takes each name between it and the zone out of the zone's wildcard.
-        let between = proved.flat_map(|(name, ..)| {
-            std::iter::successors(name.parent(), HostName::parent).take_while(|above| above != self.zone)
-        });
+        let between = proved.flat_map(|(name, ..)| self.names_below_zone(name).skip(1));
         let mut wanted = self.addresses(between, &next.nodes);
         wanted.extend(proofs);
         next.set_wanted(wanted, now);
@@ -48,6 +47,11 @@ impl<'a> Connection<'a> {
         let mut next = self.progress.clone();
         next.set_wanted(self.addresses([], &self.data_nodes().map(|node| node.id).collect()), now);
         next
+    }
+
+    /// Returns whether a name belongs to a connection below this one.
+    fn is_in_other_zone(&self, name: &HostName) -> bool {
+        self.state.provider_above(name).is_some_and(|other| !self.zone.is_within(other.zone))
     }
 
     pub(super) fn data_nodes(&self) -> impl Iterator<Item = &'a Node> + use<'a> {
@@ -81,20 +85,6 @@ impl<'a> Connection<'a> {
             })
         });
         values.collect()
-    }
-
-    fn proofs(&self) -> BTreeSet<Value> {
-        let orders = self.state.issuance().renewals.values().filter_map(|renewal| {
-            let order = renewal.order.as_ref().filter(|order| order.phase >= Phase::TxtPublished)?;
-            (self.state.provider_for_proofs(&renewal.names)?.zone == self.zone).then_some(order)
-        });
-        let challenges = orders.flat_map(|order| &order.challenges);
-        let own =
-            challenges.filter(|challenge| !challenge.is_for_edge() && challenge.name.is_within(self.zone));
-        own.filter_map(|one| {
-            Some((one.name.child(CHALLENGE_LABEL).ok()?, RecordKind::Txt, one.value.clone()))
-        })
-        .collect()
     }
 }
 

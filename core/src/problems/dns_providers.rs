@@ -40,15 +40,15 @@ fn describe(situation: &Situation, connection: Connection<'_>) -> Option<(&'stat
             false,
         ));
     }
+    let down = state
+        .nodes()
+        .values()
+        .filter(|node| node.spec.role == NodeRole::Data && node.verdict != NodeHealth::Up);
+    let lost = situation.names_of(
+        down.map(|node| node.id)
+            .filter(|id| progress.confirmed_nodes.contains(id) && !progress.nodes.contains(id)),
+    );
     if let Some(failure) = &progress.failure {
-        let down = state
-            .nodes()
-            .values()
-            .filter(|node| node.spec.role == NodeRole::Data && node.verdict != NodeHealth::Up);
-        let lost = situation.names_of(
-            down.map(|node| node.id)
-                .filter(|id| progress.confirmed_nodes.contains(id) && !progress.nodes.contains(id)),
-        );
         let remedy = match failure.kind {
             FailureKind::Claimed => resume,
             FailureKind::Refused => {
@@ -75,19 +75,25 @@ fn describe(situation: &Situation, connection: Connection<'_>) -> Option<(&'stat
             false,
         ));
     }
-    (!progress.foreign.is_empty()).then(|| {
+    if !progress.foreign.is_empty() {
         let remedy =
             format!("Remove them at the provider, or run {connect} with `--replace NAME` or `--keep NAME`.");
-        (
-            "foreign",
-            (
-                format!("{zone} has records that the cluster has not written"),
-                progress.foreign.join(", "),
-                remedy,
-            ),
-            false,
-        )
-    })
+        let texts = (
+            format!("{zone} has records that the cluster has not written"),
+            progress.foreign.join(", "),
+            remedy,
+        );
+        return Some(("foreign", texts, progress.is_confirmed && !lost.is_empty()));
+    }
+    let (name, (_, cause)) = progress.unproved.first_key_value()?;
+    let remedy = format!(
+        "Its names get their own certificates. The leader tries again after a day, or after `pangolinctl dns provider resume {zone}`."
+    );
+    Some((
+        "unproved",
+        (format!("the DNS provider does not publish the proofs for *.{name}"), cause.clone(), remedy),
+        false,
+    ))
 }
 
 /// Returns whether a difference between the public records of a zone and the nodes needs no problem of its own. One that lasts

@@ -149,7 +149,7 @@ fn problems_name_the_address_records_to_change() {
     lab.settle();
     lab.issue_all();
     let problem = lab.only_problem();
-    let expected = "add `*.demo.test. 300 IN A 192.0.2.2`, and remove `*.demo.test. 3600 IN A 192.0.2.9`";
+    let expected = "add `*.demo.test. 300 IN A 192.0.2.2`, and remove `*.demo.test. 300 IN A 192.0.2.9`";
     assert!(problem.remedy.contains(expected), "{problem}");
 
     lab.answer_all(&ParentAnswer::Missing);

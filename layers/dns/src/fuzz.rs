@@ -185,7 +185,7 @@ pub fn replies(bytes: &[u8]) {
         counted[..counts.len()].copy_from_slice(counts);
         [&query[..2], &[flags, 0, 0, 1], &counted, question, records].concat()
     };
-    drop(crate::update::parse_key(&String::from_utf8_lossy(bytes)));
+    let _ = crate::update::parse_key(&String::from_utf8_lossy(bytes));
     // As it is, as an answer, and as a response to NOTIFY.
     for reply in [bytes.to_vec(), of_query(0x84), of_query(0xa4)] {
         if let Some(reply) = exchange::matching_reply(&query, reply.clone()) {

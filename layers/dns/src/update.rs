@@ -78,8 +78,8 @@ pub(crate) fn parse_key(text: &str) -> Option<Key> {
 pub(crate) fn answered_set(reply: &ReplyMessage, name: &HostName, kind: Rtype) -> Result<ProviderSet> {
     let mut set = ProviderSet::default();
     for record in reply.answer().map_err(failed)? {
-        let record =
-            record.and_then(|record| record.to_any_record::<AllRecordData<_, _>>()).map_err(failed)?;
+        let record = record.map_err(failed)?;
+        let record = record.to_any_record::<AllRecordData<_, _>>().map_err(failed)?;
         if record.rtype() == kind && record.owner().to_string().eq_ignore_ascii_case(name.as_str()) {
             set.ttl = record.ttl().as_secs();
             set.values.insert(match record.data() {

@@ -76,7 +76,7 @@ async fn check(server: DnsProcess) {
 #[tokio::test]
 async fn knot_makes_all_changes_and_refuses_late_ones() {
     if is_installed("knotd") {
-        check(DnsProcess::knot("")).await;
+        check(DnsProcess::knot("", "")).await;
     }
 }
 

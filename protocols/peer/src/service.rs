@@ -103,6 +103,7 @@ impl Service {
             | Self::Journal
             | Self::Connection
             | Self::Traffic
+            | Self::DnsProvider
             | Self::Bus => false,
         }
     }

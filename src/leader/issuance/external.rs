@@ -63,7 +63,7 @@ pub(super) async fn wait_for(
             Ok(Some(name)) if start.elapsed() >= limit => {
                 return Err(format!(
                     "after {} s the name server {server} does not return the challenge record at {name}; the validation \
-                     was not started. Check why it does not transfer the zone, or remove it from the zone",
+                     was not started. Check why it does not get the changes of the zone, or remove its NS record",
                     limit.as_secs()
                 ));
             }

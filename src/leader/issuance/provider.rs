@@ -11,6 +11,8 @@ use crate::leader::LeaderTasks;
 
 /// Longest time for the write and its publication. The slowest providers need this long.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time after which an error fails the attempt. It includes the second try of the write.
+const ERROR_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the state is checked for the write.
 const POLL: Duration = Duration::from_millis(200);
 
@@ -37,8 +39,13 @@ pub(super) async fn wait_at_provider(
         })?;
         let is_wanted =
             |(_, proof): &(HostName, String)| connection.progress.wanted().any(|(.., value)| value == proof);
-        if connection.progress.is_confirmed && proofs.iter().all(is_wanted) {
-            break connection.spec.provider.publication_time();
+        let error = proofs.iter().find_map(|(name, _)| connection.proof_error(name)).map(String::as_str);
+        match error.or((!proofs.iter().all(is_wanted)).then_some("too many other names need proofs there")) {
+            Some(error) if start.elapsed() >= ERROR_TIMEOUT => {
+                return Err(format!("a proof was not written at the DNS provider of {zone}: {error}"));
+            }
+            None if connection.progress.is_confirmed => break connection.spec.provider.publication_time(),
+            _ => {}
         }
         sleep(POLL).await;
     };

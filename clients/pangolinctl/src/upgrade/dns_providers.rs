@@ -36,7 +36,7 @@ pub(super) async fn wait_until_removed(
                 "the DNS provider of {} still lists node {node}",
                 listing.zone
             ))
-            .hint("See `pangolinctl dns provider list`, then repeat this command."));
+            .hint("See `pangolinctl dns provider list`, then repeat this command. With --drain-time, it does not wait for the provider."));
         }
         tokio::time::sleep(POLL).await;
     }

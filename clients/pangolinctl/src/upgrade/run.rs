@@ -181,11 +181,12 @@ impl Upgrade<'_> {
             !others || status.sites.iter().all(|site| site.home != Some(id))
         })
         .await?;
-        let cached =
-            super::dns_providers::wait_until_removed(self.session, id, self.options.node_timeout).await?;
         let time = match self.options.drain_time {
             Some(time) => time,
             None => {
+                let cached =
+                    super::dns_providers::wait_until_removed(self.session, id, self.options.node_timeout)
+                        .await?;
                 let settings: Settings = self.session.parse(&self.session.call(GetSettings).await?)?;
                 Duration::from_secs(u64::from(settings.ttl)).max(cached)
             }

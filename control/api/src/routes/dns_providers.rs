@@ -92,7 +92,7 @@ fn check_zone(call: &Call, state: &ClusterState, zone: &HostName) -> Result<(), 
         .values()
         .map(|domain| &domain.name)
         .chain(state.settings().map(|settings| &settings.zone));
-    if !zones.any(|known| known == zone) {
+    if state.dns_provider(zone).is_none() && !zones.any(|known| known == zone) {
         return Err(ApiFailure::new(Code::NotFound, format!("there is no zone or domain {zone}"))
             .hint("See `pangolinctl dns zones`."));
     }
@@ -172,6 +172,12 @@ async fn start(
         .field("replace"));
     }
     let (found, mut warnings) = call.app.node.read_dns_provider(known).await?;
+    let without_records = spec.keep.iter().filter(|name| found.keys().all(|(own, _)| own != *name));
+    warnings.extend(without_records.map(|name| {
+        format!(
+            "{name} has no records of its own. With the marker, a wildcard above it no longer applies to it"
+        )
+    }));
     let progress = known.start(&found, replace, random_id(), call.app.cluster.time_of_most());
     let progress = progress.map_err(|foreign| refuse(&marker, &foreign))?;
     let mut changes = Connection { progress: &progress, ..known }.compare(&found).describe();
@@ -184,7 +190,10 @@ async fn start(
     call.replace(&Key::DnsProvider(zone.clone()), |_| Ok(Some(spec.clone().into()))).await?;
     let request = RequestId { client: ClientId(Uuid::new_v4().into_bytes()), serial: 1 };
     let change = ProviderChange { zone: zone.clone(), is_start: true, progress };
-    let changed = call.propose_judged(request, Body::DnsProvider(Box::new(change))).await?;
+    let changed = call.propose_judged(request, Body::DnsProvider(Box::new(change))).await;
+    let changed = changed.map_err(|failure| {
+        failure.hint(format!("The connection might be paused: run `pangolinctl dns provider resume {zone}`."))
+    })?;
     warnings.extend(wait_for_write(call, zone).await);
     let message = format!("the cluster keeps the records of {zone} at {}", spec.provider);
     Ok(ApiResponse::new(changed.revision, message, DnsProviderChanges { changes }).with_warnings(warnings))

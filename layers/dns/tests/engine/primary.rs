@@ -15,14 +15,14 @@ pub(crate) fn key() -> String {
 }
 
 impl DnsProcess {
-    /// Starts Knot with these lines of a zone file.
-    pub(crate) fn knot(records: &str) -> Self {
+    /// Starts Knot with these lines of a zone file. `limits` are further lines for the permission of the key.
+    pub(crate) fn knot(records: &str, limits: &str) -> Self {
         let zone =
             format!("$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\nns A 127.0.0.1\n{records}\n");
         let conf = format!(
             "server:\n  listen: 127.0.0.1@$PORT\n  rundir: $DIR\ndatabase:\n  storage: $DIR\n\
              key:\n  - id: edge\n    algorithm: hmac-sha256\n    secret: {SECRET}\n\
-             acl:\n  - id: edge\n    key: edge\n    action: [update, transfer]\n\
+             acl:\n  - id: edge\n    key: edge\n    action: [update, transfer]\n{limits}\
              zone:\n  - domain: test\n    storage: $DIR\n    acl: edge\n"
         );
         let mut knot =
