@@ -59,6 +59,14 @@ impl ApiBackend {
         let found = in_time(client.read(&connection.names()))
             .await
             .map_err(|error| refuse(self.ctx.node, &error.to_string()))?;
+        // A key for certificates can write the marker, and would only fail in the first failover.
+        if let ProviderClient::Dns(client) = &client {
+            let addresses = connection.intend_to_leave(state.time());
+            let sets = addresses.wanted().map(|(name, kind, _)| (name.clone(), *kind)).collect();
+            in_time(client.test_permission(&sets))
+                .await
+                .map_err(|error| refuse(self.ctx.node, &error.to_string()))?;
+        }
         let body = Bytes::from(
             serde_json::to_vec(&(zone, spec)).map_err(|error| ApiFailure::internal(error.to_string()))?,
         );

@@ -202,7 +202,12 @@ impl DnsPort for Zones {
             let zones = dns_of(&state).zones;
             let plan = zones.iter().find(|known| known.apex == zone).ok_or_else(|| unknown_zone(&zone))?;
             let alias = alias(&state, &zone);
-            let resting = state.nodes().values().filter(|node| !node.in_service());
+            let listed =
+                state.provider_above(&zone).filter(|one| one.has_failover()).map(|one| &one.progress.nodes);
+            let resting = state
+                .nodes()
+                .values()
+                .filter(|node| !node.in_service() || listed.is_some_and(|all| !all.contains(&node.id)));
             let resting: Vec<_> = resting.flat_map(|node| node.spec.public_addresses.clone()).collect();
             let parents = self.parents(&zone, parent).await;
             let checked = check_zone(plan, (&zones, &resting), alias.as_ref(), parents, |ip| {
@@ -214,7 +219,14 @@ impl DnsPort for Zones {
                 Some(_) => checked,
             };
             let Checked { good, bad, enter, uses_addresses, address_records } = checked;
-            Ok(ZoneCheck { good, bad, enter, uses_addresses, address_records })
+            Ok(ZoneCheck {
+                good,
+                bad,
+                enter,
+                uses_addresses,
+                address_records,
+                has_provider: listed.is_some(),
+            })
         })
     }
 

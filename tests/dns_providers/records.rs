@@ -94,8 +94,9 @@ async fn the_records_follow_the_nodes_from_connect_to_disconnect() {
     lab.cluster.nodes[lost].kill();
     lab.expect(20, &[(lost + 1) % 3, (lost + 2) % 3]).await;
 
-    let outputs = ["dns provider list --json", "export", "events", "dns provider disconnect demo.test --yes"]
-        .map(|line| ctl_ok(&lab.cluster, line));
+    let outputs =
+        ["dns provider list -o json", "export", "events", "dns provider disconnect demo.test --yes"]
+            .map(|line| ctl_ok(&lab.cluster, line));
     lab.expect(1, &[0, 1, 2]).await;
     assert!(lab.knot.records(MARKER).is_empty() && !empty_answer.is_finished());
     let logs = lab.cluster.nodes[..3].iter().map(|node| std::fs::read_to_string(node.log()).expect("read"));
@@ -123,6 +124,25 @@ async fn a_restored_copy_writes_only_after_resume_and_then_the_original_stops() 
     assert_eq!(wait_for_problem(&lab.cluster.nodes[0], "another cluster").await.severity, Severity::Critical);
     assert!(ctl_ok(&lab.cluster, "dns provider disconnect demo.test --yes").contains("another cluster"));
     assert_eq!(lab.knot.records(""), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_for_certificates_is_refused_and_a_record_that_hides_a_name_is_reported() {
+    let Some(lab) = Lab::start(1).await else { return };
+    let refused = connect(&lab.cluster, &DnsProcess::knot("", "    update-type: TXT\n"), "--dry-run");
+    assert!(refused.stderr.contains("refuses the token"), "{refused:?}");
+
+    lab.knot.update("add wiki.demo 60 TXT other");
+    lab.connect("", &[0]).await;
+    for line in ["org create lab", "domain create demo.test", "resource create wiki.demo.test"] {
+        ctl_ok(&lab.cluster, line);
+    }
+    let is_reported = || ctl(&lab.cluster, "problems").stdout.contains("a DNS record hides wiki.demo.test");
+    within(30, "the problem", is_reported).await;
+    let why = ctl(&lab.cluster, "why wiki.demo.test").stdout;
+    assert!(!why.contains("DNS answers 127."), "{why}");
+    lab.knot.update("del wiki.demo TXT");
+    within(30, "its end", || !is_reported()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

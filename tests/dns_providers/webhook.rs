@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_chaos::cluster::Cluster;
-use pangolin_wire::Health;
+use pangolin_wire::EventPage;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, time::sleep};
@@ -82,11 +82,16 @@ async fn start(nodes: u8) -> (Cluster, Arc<Mutex<Provider>>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_follows_a_disconnect_and_its_undo_until_resume() {
     let (cluster, provider) = start(1).await;
+    ctl_ok(&cluster, "backup create");
     ctl_ok(&cluster, "dns provider disconnect demo.test --yes");
     let requests = provider.lock().requests.len();
-    let last = cluster.nodes[0].client().get::<Health>("/health").await.expect("health").revision.index;
-    let is_undone = |index| super::ctl(&cluster, &format!("undo {index} --yes")).success;
-    assert!((last - 3..=last).rev().any(is_undone));
+    let events: EventPage = cluster.nodes[0].client().get("/events?limit=200").await.expect("events");
+    let changes = events.events.iter().filter(|event| format!("{event:?}").contains("dnsProviders"));
+    let undone = ctl_ok(
+        &cluster,
+        &format!("undo {} --yes", changes.filter_map(|event| event.revision).max().expect("the disconnect")),
+    );
+    assert!(undone.contains("is paused until"), "{undone}");
     wait_for_problem(&cluster.nodes[0], "is paused").await;
     sleep(Duration::from_secs(1)).await;
     assert_eq!(provider.lock().requests.len(), requests);

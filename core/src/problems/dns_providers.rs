@@ -52,7 +52,9 @@ fn describe(situation: &Situation, connection: Connection<'_>) -> Option<(&'stat
         let remedy = match failure.kind {
             FailureKind::Claimed => resume,
             FailureKind::Refused => {
-                format!("Check the permissions of the token, or run {connect} with a new one.")
+                format!(
+                    "Check the permissions of the token, or run {connect} with a new one and all earlier options."
+                )
             }
             FailureKind::Short if lost.is_empty() => return None,
             FailureKind::Short | FailureKind::Lasting => {

@@ -1,14 +1,15 @@
 //! Records of operators that lead visitors of a published name to another host.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
-use super::{ClusterProblem, ProblemKind, Situation, delegation::quoted};
+use super::{ClusterProblem, ProblemKind, Situation, Texts, delegation::quoted};
 use crate::{
     certificates::published_names,
     cluster::delegation::{DelegationState, Delegations, own_addresses},
+    lists::listed,
     name::HostName,
     plan::served_below,
-    record::{RecordData, RecordKind},
+    record::{RecordData, RecordKind, Resource},
     state::{ClusterState, changes::Record as _},
     why::decision::Subject,
 };
@@ -17,6 +18,8 @@ use crate::{
 const KINDS: [RecordKind; 3] = [RecordKind::A, RecordKind::Aaaa, RecordKind::Cname];
 /// Most aliases that are followed. This ends loops.
 const ALIASES_MAX: usize = 8;
+/// The leader queries names in turns, so an answer from before a connection can remain for this time.
+const ROUND_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the ID of the problem that a hidden name has.
 #[must_use]
@@ -86,10 +89,7 @@ pub(super) fn records(situation: &Situation) -> Vec<ClusterProblem> {
             .map(|(name, _)| name.as_str())
             .collect()
     };
-    // With a CDN or load balancer, such records are intended.
-    let has_proxy =
-        state.cluster_spec().is_some_and(|spec| spec.proxies.keys().any(|it| !it.addr().is_loopback()));
-    if has_proxy || state.record_sets().is_empty() {
+    if has_proxy(state) || state.record_sets().is_empty() {
         return Vec::new();
     }
     let (replaced, mut delegated) = (owners(&KINDS), owners(&[RecordKind::Ns]));
@@ -115,13 +115,54 @@ pub(super) fn records(situation: &Situation) -> Vec<ClusterProblem> {
             format!("the cluster answers with {records} instead of the addresses of the nodes"),
             format!("To send visitors to the nodes, run {commands}."),
         );
-        let subject = resource.map_or_else(Subject::cluster, |resource| resource.subject(state));
-        let problem = ClusterProblem::warning(ProblemKind::Delegation, name, subject, texts);
-        Some(ClusterProblem {
-            id: hidden_name_id(name),
-            fails: resource.iter().map(|it| it.id).collect(),
-            ..problem
-        })
+        Some(problem(state, name, resource, texts))
     });
     problems.collect()
+}
+
+/// Returns the names to which the cluster's wildcard at a DNS provider does not apply.
+pub(super) fn at_providers(situation: &Situation) -> Vec<ClusterProblem> {
+    let state = &situation.state;
+    if has_proxy(state) || state.dns_providers().next().is_none() {
+        return Vec::new();
+    }
+    let answers = situation.seen.delegations(situation.now);
+    let delegations = Delegations::new(state, &answers);
+    let problems = delegations.names_at_providers().into_iter().filter_map(|(name, resource)| {
+        let (connection, seen) = (state.provider_above(name)?, answers.get(name)?);
+        let wildcard = connection
+            .zone
+            .wildcard()
+            .ok()
+            .filter(|wildcard| delegations.leads_to_nodes(wildcard).is_some())?;
+        let is_current = seen.at >= answers.get(&wildcard)?.at
+            || situation.clock.since(connection.progress.since) > ROUND_MAX;
+        let answer = listed(seen.addresses()).unwrap_or_else(|| "no address".to_owned());
+        let texts = (
+            format!("a DNS record hides {name}"),
+            format!("your DNS provider answers with {answer} instead of the addresses of {wildcard}"),
+            format!(
+                "At the provider, delete the records at or below {name}, or between it and {}.",
+                connection.zone
+            ),
+        );
+        (is_current && delegations.leads_elsewhere(name)).then(|| problem(state, name, resource, texts))
+    });
+    problems.collect()
+}
+
+/// With a CDN or load balancer, such records are intended.
+fn has_proxy(state: &ClusterState) -> bool {
+    state.cluster_spec().is_some_and(|spec| spec.proxies.keys().any(|it| !it.addr().is_loopback()))
+}
+
+fn problem(
+    state: &ClusterState,
+    name: &HostName,
+    resource: Option<&Resource>,
+    texts: Texts,
+) -> ClusterProblem {
+    let subject = resource.map_or_else(Subject::cluster, |resource| resource.subject(state));
+    let problem = ClusterProblem::warning(ProblemKind::Delegation, name, subject, texts);
+    ClusterProblem { id: hidden_name_id(name), fails: resource.iter().map(|it| it.id).collect(), ..problem }
 }

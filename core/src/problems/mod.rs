@@ -313,6 +313,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         certificates::certificates,
         certificates::accounts,
         hidden_names::records,
+        hidden_names::at_providers,
         applications::sites_and_applications,
         applications::unused_ports,
         blueprints::refusals,

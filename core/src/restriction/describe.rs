@@ -54,9 +54,6 @@ impl RestrictionSpec {
         let people =
             added.grants.keys().filter(|grant| grant.key().is_some() || matches!(grant, Grant::Guest(_)));
         texts.extend(people.map(|grant| format!("added {}", name(state, grant))));
-        let limit = limits.grants.iter().filter(|limit| !limit.contains(&Grant::Members)).flatten();
-        let people = limit.filter(|grant| grant.key().is_some() && !added.grants.contains_key(grant));
-        texts.extend(names(state, people).map(|people| format!("the site can admit only {people}")));
         texts.extend(words(&[
             (limits.second_factor, "second factor"),
             (limits.device, "known device"),
@@ -74,6 +71,9 @@ impl RestrictionSpec {
         texts.extend(limits.ports.keys().map(|name| format!("limits of port {name}")));
         texts.extend(words(&[(!limits.removed_rules.is_empty(), "no new rules that give access")]));
         texts.extend(limits.closed_ports.iter().map(|name| format!("port {name} closed")));
+        let limit = limits.grants.iter().filter(|limit| !limit.contains(&Grant::Members)).flatten();
+        let people = limit.filter(|grant| grant.key().is_some() && !added.grants.contains_key(grant));
+        texts.extend(names(state, people).map(|people| format!("the site can admit only {people}")));
         texts
     }
 

@@ -144,7 +144,8 @@ fn provider(history: &History<'_>, name: &HostName) -> Option<Fact> {
     let text = format!(
         "the DNS provider of {domain} answers, not the cluster: `pangolinctl dns check` compares its records with the nodes"
     );
-    state.direct_names().contains(&domain.wildcard().ok()?).then(|| history.fact(text, []))
+    (state.provider_above(name).is_some() || state.direct_names().contains(&domain.wildcard().ok()?))
+        .then(|| history.fact(text, []))
 }
 
 /// Explains which nodes are in the answer, and which are not. Skips address families for which an operator has created

@@ -199,7 +199,7 @@ impl UpdateClient {
         let mut reply = query_tcp(*server, &message.finish()).await.map_err(|reason| self.failure(reason))?;
         match (reply.header().rcode(), transaction.answer(&mut reply, Time48::now())) {
             (code @ (Rcode::NOTAUTH | Rcode::REFUSED), _) => Err(ProviderError::Refused(format!(
-                "{} answers {code}. Check the key, the names and addresses that can use it, and the clocks",
+                "{} answers {code}. Check the key, the names, types and addresses for which it is allowed, and the clocks",
                 self.server
             ))),
             (code, Err(error)) => {
@@ -237,6 +237,18 @@ impl UpdateClient {
             }
         }
         Ok(found)
+    }
+
+    /// Tests whether the key can change these sets of addresses, by deleting a value that no host can have.
+    ///
+    /// # Errors
+    /// The server does not answer, or refuses the update.
+    pub async fn test_permission(&self, sets: &BTreeSet<(HostName, RecordKind)>) -> Result<()> {
+        let deletions = sets.iter().map(|(name, kind)| match kind {
+            RecordKind::A => entry(name, Class::NONE, 0, Rtype::A, Some("0.255.255.254")),
+            _ => entry(name, Class::NONE, 0, Rtype::AAAA, Some("100::ffff:fffe")),
+        });
+        self.send(Vec::new(), deletions.collect::<Result<_>>()?).await.map(drop)
     }
 
     /// Makes all changes at once, on condition that the marker is unchanged.

@@ -44,6 +44,10 @@ async fn check(server: DnsProcess) {
     let mut writer = client(&server, &key(), "lab.test");
     let found = read(&mut writer).await.expect("read");
     assert_eq!(found.len(), 3, "the wildcard adds nothing to other names: {found:?}");
+    let before = server.records("");
+    let sets = [A, Aaaa].map(|kind| ("*.lab.test".parse().expect("a name"), kind));
+    writer.test_permission(&sets.into()).await.expect("permitted");
+    assert_eq!(server.records(""), before);
     let sets = [
         ("lab.test", Cname, ""),
         ("lab.test", Aaaa, "2001:db8::1"),

@@ -161,6 +161,9 @@ response! {
         /// Whether A or AAAA records point to the nodes, instead of a delegation.
         #[serde(default)]
         uses_addresses: bool,
+        /// Whether the leader keeps these records at the DNS provider.
+        #[serde(default)]
+        has_provider: bool,
         /// The A and AAAA records that can replace those in `enter`. Empty if a delegation or an alias is in use.
         #[serde(default)]
         address_records: Vec<String>,

@@ -37,6 +37,8 @@ pub(super) async fn query_zone(
     (zone, challenges): (HostName, Vec<HostName>),
 ) -> Found {
     let own = |name: &HostName| own_addresses(&state, name);
+    // The servers of a DNS provider can also have names within the zone.
+    let is_own = |server: &HostName| own(server).is_some_and(|addresses| !addresses.is_empty());
     let seen =
         |answer, resolved| DelegationSeen { resolved, ..DelegationSeen::new(Timestamp::default(), answer) };
     // For a nested domain, the queries also start above its zone. Otherwise, resolvers would cache that the zone is missing.
@@ -59,9 +61,9 @@ pub(super) async fn query_zone(
             false => query_parent(resolvers, (&apex, &name), known.map(|seen| &seen.found), &own).await,
         };
         // A resolver might still have the records from before a delegation.
-        let is_delegated = known.is_some_and(|seen| {
-            matches!(&seen.found, ParentAnswer::Servers(servers) if servers.keys().any(|it| own(it).is_some()))
-        });
+        let is_delegated = known.is_some_and(
+            |seen| matches!(&seen.found, ParentAnswer::Servers(servers) if servers.keys().any(is_own)),
+        );
         if is_unknown(&answer) && !is_delegated {
             let indirect = query_resolvers(resolvers, (&apex, &name), &own).await;
             is_blocked |= indirect.is_some();
@@ -73,9 +75,7 @@ pub(super) async fn query_zone(
         }
         let is_last = match &answer {
             ParentAnswer::Unknown(_) => true,
-            ParentAnswer::Servers(servers) => {
-                name == zone && servers.keys().any(|server| own(server).is_some())
-            }
+            ParentAnswer::Servers(servers) => name == zone && servers.keys().any(is_own),
             _ => false,
         };
         let has_node = |servers: &BTreeMap<_, BTreeSet<IpAddr>>| {

@@ -42,7 +42,9 @@ pub(super) async fn run(
     }
 }
 
-fn report(ZoneCheck { good, bad, enter, uses_addresses, address_records }: ZoneCheck) -> String {
+fn report(
+    ZoneCheck { good, bad, enter, uses_addresses, address_records, has_provider }: ZoneCheck,
+) -> String {
     let mut lines: Vec<String> = good.iter().map(|line| format!("ok     {line}")).collect();
     lines.extend(bad.iter().map(|line| format!("wrong  {line}")));
     let mut add = |heading: &str, records: Vec<String>| {
@@ -50,6 +52,12 @@ fn report(ZoneCheck { good, bad, enter, uses_addresses, address_records }: ZoneC
         lines.extend(records);
     };
     match (bad.is_empty(), uses_addresses) {
+        (true, true) if has_provider => add("The records are correct.", Vec::new()),
+        (false, true) if has_provider => add(
+            "The cluster keeps the addresses of the zone and its wildcard: see `pangolinctl dns provider list`. If another name \
+             is wrong, delete its own records at the provider.",
+            Vec::new(),
+        ),
         (true, true) => {
             add(&format!("Optionally, {DELEGATE}"), enter);
             add("The records are correct.", Vec::new());

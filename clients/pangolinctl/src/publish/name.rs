@@ -24,6 +24,8 @@ enum Resolution {
     Node,
     /// The name has this other address, or none.
     Elsewhere(Option<IpAddr>),
+    /// The same, although the cluster keeps a wildcard for it at the DNS provider.
+    Hidden,
     Unknown,
 }
 
@@ -38,6 +40,12 @@ pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Opt
         // This explains the certificate, too.
         Resolution::Elsewhere(other) => {
             return Ok(Some(missing_record(host, &check.published.domain, other, &nodes)));
+        }
+        Resolution::Hidden => {
+            return Ok(Some(format!(
+                "visitors can't find {host} yet: if it has records of its own at your DNS provider, delete them, \
+                 unless they lead to your CDN or load balancer"
+            )));
         }
         _ if check.ports.is_some() => return Ok(None),
         Resolution::Node => patience,
@@ -107,6 +115,9 @@ async fn resolve(check: &Check<'_>, nodes: &[IpAddr]) -> Resolution {
         lookup_host((host.as_str(), 0)).await.into_iter().flatten().map(|at| at.ip()).collect();
     match found.iter().any(|address| nodes.contains(address)) {
         true => Resolution::Node,
+        false if zone.and_then(|zone| zone.delegation.as_ref()).is_some_and(|found| found.has_provider) => {
+            Resolution::Hidden
+        }
         false => Resolution::Elsewhere(found.first().copied()),
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use pangolin_core::NodeId;
 use pangolin_wire::{DnsProviderList, endpoints::GetDnsProviders};
 
-use crate::{failure::Failure, session::Session};
+use crate::{failure::Failure, print, session::Session};
 
 /// How often the connections are checked.
 const POLL: Duration = Duration::from_millis(500);
@@ -16,7 +16,7 @@ pub(super) async fn wait_until_removed(
     node: NodeId,
     limit: Duration,
 ) -> Result<Duration, Failure> {
-    let start = Instant::now();
+    let (start, mut is_announced) = (Instant::now(), false);
     loop {
         let mut providers = match session.call(GetDnsProviders).await {
             Ok(answer) => session.parse::<DnsProviderList>(&answer)?.providers,
@@ -31,6 +31,11 @@ pub(super) async fn wait_until_removed(
         let Some(listing) = providers.iter().find(|one| one.node_ids.contains(&node)) else {
             return Ok(Duration::from_secs(providers.iter().map(|one| one.cache_seconds).max().unwrap_or(0)));
         };
+        if let Some(error) = &listing.error
+            && !std::mem::replace(&mut is_announced, true)
+        {
+            print::remark(&format!("waiting for the DNS provider of {}: {error}", listing.zone));
+        }
         if start.elapsed() >= limit {
             return Err(Failure::new(format!(
                 "the DNS provider of {} still lists node {node}",

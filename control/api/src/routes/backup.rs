@@ -170,7 +170,12 @@ fn warnings([before, after]: [&ClusterState; 2], openings: Vec<Opening>) -> Vec<
         }
         _ => false,
     });
-    [opened, shortened(site_warnings(before, after))].concat()
+    let paused = after.dns_providers().filter(|one| one.is_paused()).map(|one| one.zone);
+    let paused =
+        paused.filter(|zone| before.dns_provider(zone).is_none_or(|one| !one.is_paused())).map(|zone| {
+            format!("failover of {zone} is paused until you run `pangolinctl dns provider resume {zone}`")
+        });
+    [opened, shortened(site_warnings(before, after)), paused.collect()].concat()
 }
 
 async fn new_key(call: CallTo<PostRecoveryKey>) -> Reply<PostRecoveryKey> {

@@ -140,7 +140,7 @@ fn refuse(marker: &HostName, foreign: &[Foreign]) -> ApiFailure {
     let names: BTreeSet<&HostName> = foreign.iter().map(|one| &one.name).collect();
     let advice = names.into_iter().map(|name| {
         if name == marker {
-            format!("Another cluster has connected this zone: to stop it, add --replace {name}.")
+            format!("Another cluster, or an earlier connection, has marked this zone: to take it over, add --replace {name}.")
         } else {
             format!("To delete those of {name}, add --replace '{name}'. To leave this name out, connect with --keep '{name}'.")
         }

@@ -1,7 +1,7 @@
 //! Domains.
 
 use pangolin_core::{
-    ClusterState, DomainId, Object,
+    ClusterState, DomainId, HostName, Object,
     certificates::imported_without_domain,
     model::{DomainSpec, Key},
     plan::served_below,
@@ -79,7 +79,8 @@ fn render(domain: &record::Domain) -> Domain {
     }
 }
 
-/// Warns about record sets and imported certificates that a request has deleted without naming them.
+/// Warns about record sets and imported certificates that a request has deleted without naming them, and about
+/// connections to DNS providers that it leaves behind.
 pub(super) fn deleted_with_it(before: &ClusterState, changed: &AppliedChange) -> Vec<String> {
     let changes = before.spec_changes(&changed.state);
     let record_sets =
@@ -90,5 +91,13 @@ pub(super) fn deleted_with_it(before: &ClusterState, changed: &AppliedChange) ->
     let warning = |(what, count)| {
         format!("deleted {what}: {count}. To get them back: pangolinctl undo {}", changed.revision)
     };
-    deleted.into_iter().filter(|(_, count)| *count > 0).map(warning).collect()
+    let has_domain = |state: &ClusterState, zone: &HostName| {
+        state.domains().values().any(|domain| domain.name == *zone)
+            || state.settings().is_some_and(|settings| settings.zone == *zone)
+    };
+    let zones = changed.state.dns_providers().map(|one| one.zone);
+    let connections = zones.filter(|zone| has_domain(before, zone) && !has_domain(&changed.state, zone)).map(|zone| {
+        format!("the cluster still writes the records of {zone}. To end that: pangolinctl dns provider disconnect {zone}")
+    });
+    deleted.into_iter().filter(|(_, count)| *count > 0).map(warning).chain(connections).collect()
 }

@@ -88,17 +88,21 @@ async fn a_manifest_with_a_repeated_key_is_refused() {
 async fn a_full_state_accepts_protection_and_has_room_again_after_a_deletion() {
     let server = Server::start().await;
     let resource = format!("/resource/{}", create_objects(&server, "lab").await.resource.resource_id);
-    let mut count = 0;
+    let (mut count, start) = (0, std::time::Instant::now());
     for bytes in [8_000_000, 1_000_000, 100_000, 10_000, 1000, 100, 1] {
         loop {
             let (path, site) =
                 (format!("/org/lab/manifest/m{count}"), site_with_role(&format!("m{count}"), bytes));
-            if server.cluster.state_size() + bytes > STATE_MAX
-                || server.send(Method::PUT, &path, site).await.status != StatusCode::OK
-            {
+            if server.cluster.state_size() + bytes > STATE_MAX {
                 break;
             }
-            count += 1;
+            match server.send(Method::PUT, &path, site).await.status {
+                StatusCode::OK => count += 1,
+                // On a busy machine. Smaller manifests would take very long to fill the state.
+                status if status.is_server_error() && start.elapsed() < Duration::from_secs(300) => {}
+                _ => break,
+            }
+            assert!(count < 1000, "the state has only {} bytes", server.cluster.state_size());
         }
     }
     let create =

@@ -13,7 +13,7 @@ use crate::{
     certificates::{CoveredNames, Source, is_direct, published_names, uses_certificate},
     name::HostName,
     plan::CHALLENGE_LABEL,
-    record::{Node, NodeHealth},
+    record::{Node, NodeHealth, Resource},
     time::Timestamp,
 };
 
@@ -119,6 +119,19 @@ impl<'a> Delegations<'a> {
             }
         }
         waiting
+    }
+
+    /// Returns the newest published names that rely on a wildcard which the cluster keeps at a DNS provider.
+    pub(crate) fn names_at_providers(&self) -> Vec<(&'a HostName, Option<&'a Resource>)> {
+        let zones: Vec<&HostName> =
+            self.state.dns_providers().filter(|one| one.has_failover()).map(|one| one.zone).collect();
+        let names =
+            published_names(self.state).take_while(|_| !zones.is_empty()).filter(|(name, resource)| {
+                !name.is_wildcard()
+                    && resource.is_none_or(|it| it.enabled)
+                    && zones.iter().any(|zone| name != zone && name.is_within(zone))
+            });
+        names.take(WAITING_MAX).collect()
     }
 
     /// Returns the name of a zone and its wildcard, if they lead to nodes, each with its addresses. An alias is replaced by

@@ -68,6 +68,14 @@ impl<'a> Delegations<'a> {
             waiting.extend(names.iter().copied().filter(is_deep).cloned());
             challenges.entry(zone.clone()).or_default().extend(names.into_iter().cloned());
         }
+        for (name, _) in self.names_at_providers() {
+            let zone = self.zone_of(name).filter(|_| !challenges.contains_key(name));
+            if let Some(names) =
+                zone.and_then(|zone| challenges.get_mut(zone)).filter(|names| !names.contains(name))
+            {
+                names.push(name.clone());
+            }
+        }
         let issuance = self.state.issuance();
         let missing = self.state.certificates().values().filter(|certificate| {
             let has_failed =
