@@ -85,6 +85,7 @@ async fn the_records_follow_the_nodes_from_connect_to_disconnect() {
     let status = ctl(&lab.cluster, "status");
     assert!((status.stdout + &status.stderr).contains("failover of demo.test takes up to 76 s"));
 
+    ctl_ok(&lab.cluster, "org create lab");
     ctl_ok(&lab.cluster, "keyring rotate");
     ctl_ok(&lab.cluster, "node drain n2");
     lab.expect(5, &[0, 2]).await;
@@ -132,7 +133,7 @@ async fn a_key_for_certificates_is_refused_and_a_record_that_hides_a_name_is_rep
     let refused = connect(&lab.cluster, &DnsProcess::knot("", "    update-type: TXT\n"), "--dry-run");
     assert!(refused.stderr.contains("refuses the token"), "{refused:?}");
 
-    lab.knot.update("add wiki.demo 60 TXT other");
+    lab.knot.update("add wiki.demo 60 TXT note");
     lab.connect("", &[0]).await;
     for line in ["org create lab", "domain create demo.test", "resource create wiki.demo.test"] {
         ctl_ok(&lab.cluster, line);
