@@ -133,7 +133,7 @@ test('a DNS provider is tested, connected and disconnected', async t => {
   await submit(page, '/dns/hosted.test/provider/resume');
   await submit(page, '/dns/hosted.test/provider/disconnect');
   assert.deepEqual((await api('GET', '/dns/providers')).providers, []);
-  await submit(page, '/dns/hosted.test/remove', { 'Type hosted.test to confirm': 'hosted.test' });
+  await submit(page, '/dns/hosted.test/remove');
 });
 
 test('records are added, edited, imported, found and removed without JavaScript', async () => {

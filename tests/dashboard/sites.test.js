@@ -94,7 +94,8 @@ test('a resource is handed to its site, and its restrictions are lifted', async 
   assert.match(await visit(page, '/sites/lab/restrictions/hay.lab.test/lift'), /This removes: protected, PIN/);
   await screenshot(page, 'lift');
   await submit(page, '/sites/lab/restrictions/hay.lab.test/lift');
-  assert.match(page.url(), /resources\/lab\/hay\/access/);
+  assert.match(await page.locator('main').innerText(), /can make hay\.lab\.test public/);
+  assert.match(await page.getByRole('link', { name: 'Continue' }).getAttribute('href'), /resources\/lab\/hay\/access/);
   assert.deepEqual((await api('GET', '/org/lab/restrictions')).hosts, []);
   await api('DELETE', `/resource/${resourceId}`);
   await api('DELETE', `/site/${siteId}`);

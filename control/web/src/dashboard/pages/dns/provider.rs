@@ -48,7 +48,7 @@ pub(super) async fn show(ctx: &PageContext, domain: &DomainStatus) -> Markup {
             @let is_stopped = ["paused", "failing"].contains(&own.state.as_str());
             p {
                 (state(if is_stopped { Tone::Warning } else { Tone::Good }, &own.state, None))
-                " The cluster keeps the records at " b { (own.provider) } "."
+                " · The cluster keeps the records at " b { (own.provider) } "."
                 @if let Some(seconds) = own.failover_seconds { " Failover takes up to " (seconds) " s." }
                 @if let Some(at) = own.written_at { " Last write: " (time(at)) "." }
             }
