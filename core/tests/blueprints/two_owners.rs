@@ -304,6 +304,7 @@ fn an_upgrade_admits_nobody_new() {
     for story in [
         "site ann bob; set ann bob cy; upgrade; warns user cy@example.com; = ann bob cy; site ann; = ann",
         "site 111111 allow:/*; set 111111 pass:/a allow:/*; upgrade; site 111111 allow:/*; = 111111 /b /c",
+        "site allow:/a allow:/b deny:/*; set public deny:/x allow:/a allow:/b deny:/*; upgrade; site allow:/a deny:/*; = /a",
         "site ann bob; set ann; upgrade; undo; = ann bob; site ann; = ann",
         "site 111111; set 222222; upgrade; undo; site 333333; = 333333",
         "site public; set ann; upgrade; site public; = ann",
