@@ -8,12 +8,13 @@ mod interfaces;
 mod traefik;
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
 };
 
 use file::V1;
-pub use interfaces::{Interfaces, is_private};
+pub use interfaces::{Interfaces, is_private, replacement_address};
 use pangolin_core::{Slug, decode_text, toml_error};
 use pangolin_dns::GeoFiles;
 use pangolin_edge::Limits;
@@ -95,6 +96,8 @@ pub struct Config {
     pub public_addresses: Vec<IpAddr>,
     /// Public addresses that belong to a router, which forwards their ports (NAT).
     pub forwarded_addresses: Vec<IpAddr>,
+    /// The address of this host for each public one. Empty if `peer.listen` chooses the address.
+    pub host_addresses: BTreeMap<IpAddr, IpAddr>,
     /// Whether the other nodes test its public ports.
     pub check_ports: bool,
     /// Region, a hint for placements.
@@ -129,6 +132,8 @@ pub struct Config {
     pub watch_delegation: bool,
     /// Address on which WireGuard listens.
     pub tunnel_listen: SocketAddr,
+    /// Further addresses on which it listens.
+    pub more_tunnel_addresses: Vec<SocketAddr>,
     /// Address to which connectors send WireGuard packets.
     pub tunnel_endpoint: String,
     /// Implementation of WireGuard.

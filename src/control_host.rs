@@ -3,9 +3,13 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Request, Response, StatusCode, header, uri::Authority};
+use http::{
+    HeaderValue, Request, Response, StatusCode, header,
+    uri::{Authority, PathAndQuery},
+};
 use http_body_util::{BodyExt as _, Full};
 use pangolin_api::{Api, Caller, Credentials};
+use pangolin_core::HostName;
 use pangolin_edge::{EdgeBody, LocalService, RequestBody};
 use pangolin_pages::{
     accounts::AccountPages,
@@ -54,20 +58,27 @@ impl ControlHost {
         }
     }
 
-    /// Returns the address of the control host, if a request is for one of its aliases.
-    fn instead_of_alias(&self, request: &Request<RequestBody>) -> Option<HeaderValue> {
+    /// Returns the name in a request, if it is an additional name of the control host, and the same page at the control host.
+    fn alias_of(&self, request: &Request<RequestBody>) -> Option<(HostName, HeaderValue)> {
         let field = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
         let (authority, state) = (request.uri().authority().cloned().or_else(field)?, self.cluster.state());
         let host = authority.host().trim_end_matches('.');
-        state.control_aliases().find(|alias| alias.as_str().eq_ignore_ascii_case(host))?;
+        let alias = state.control_aliases().find(|alias| alias.as_str().eq_ignore_ascii_case(host))?;
         let port = authority.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
-        format!("https://{}{port}/", state.settings()?.control_host).parse().ok()
+        // The paths of other aliases are those of another program.
+        let path = request.uri().path_and_query().filter(|_| state.former_control_host() == Some(alias));
+        let path = path.map(PathAndQuery::as_str).filter(|path| path.starts_with('/')).unwrap_or("/");
+        Some((alias.clone(), format!("https://{}{port}{path}", state.settings()?.control_host).parse().ok()?))
     }
 
     async fn respond(&self, request: Request<RequestBody>, peer: SocketAddr) -> Response<EdgeBody> {
         let has_key = request.headers().contains_key(header::AUTHORIZATION);
         // Cookies and passkeys belong to one name, so browsers must use the control host itself.
-        if !has_key && let Some(location) = self.instead_of_alias(&request) {
+        if !has_key && let Some((alias, location)) = self.alias_of(&request) {
+            let is_former = self.cluster.state().former_control_host() == Some(&alias);
+            if is_former && AccountPages::serves_at_former_name(request.uri().path()) {
+                return self.accounts.handle(request, peer).await;
+            }
             let mut response = Response::new(EdgeBody::new(Full::<bytes::Bytes>::default()));
             *response.status_mut() = StatusCode::FOUND;
             response.headers_mut().insert(header::LOCATION, location);

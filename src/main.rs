@@ -2,12 +2,19 @@
 
 mod commands;
 
-use std::{io::IsTerminal as _, path::Path, process::ExitCode, time::Duration};
+use std::{
+    io::IsTerminal as _,
+    os::unix::process::CommandExt as _,
+    path::Path,
+    process::{Command, ExitCode},
+    time::Duration,
+};
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, builder::Resettable};
 use commands::{
     ConfigFile,
+    address::{SetAddress, set_address},
     init::{Init, init},
     join::{Join, join},
     keys::{FetchBackups, OpenEscrow, fetch_backups, open_escrow},
@@ -49,6 +56,8 @@ enum Verb {
     Leave(Leave),
     /// Continue with this node alone after the others are permanently lost. The node must not run
     Recover(Recover),
+    /// Change the public addresses of the node on this host, and restart its service
+    SetAddress(SetAddress),
     /// Fetch the copies of backups that are stored in your Postgres, for `init --restore`
     FetchBackups(FetchBackups),
     /// Open a keyring escrow with the recovery key
@@ -130,12 +139,22 @@ fn run(verb: Verb) -> anyhow::Result<()> {
             traffic.shutdown_background();
             // A thread that is reading a long log can't be cancelled, and its result is no longer necessary.
             control.shutdown_timeout(BLOCKING_TIMEOUT);
-            ended?.inspect_err(|error| leave_reason(error, &reason_file))
+            match ended? {
+                Err(error) if error.is::<node::AddressChanged>() => {
+                    info!(reason = %error, "starting again");
+                    let failure =
+                        Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec();
+                    Err(anyhow::Error::new(failure)
+                        .context(format!("{error}, and the node can't start again")))
+                }
+                ended => ended.inspect_err(|error| leave_reason(error, &reason_file)),
+            }
         }
         Verb::Init(options) => init(&options),
         Verb::Join(options) => join(&options),
         Verb::Leave(options) => leave(&options),
         Verb::Recover(options) => recover(&options),
+        Verb::SetAddress(options) => set_address(&options),
         Verb::FetchBackups(options) => fetch_backups(options),
         Verb::OpenEscrow(options) => open_escrow(&options),
         Verb::Config(file) => {

@@ -3,6 +3,7 @@
 //! All ports are bound first, so that a used port is reported before the node starts to work.
 
 mod copies;
+mod host_addresses;
 mod old_lineage;
 mod registration;
 mod removal;
@@ -18,6 +19,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use copies::{check_old_address, refused_as_copy};
+pub use host_addresses::AddressChanged;
 use old_lineage::detect_new_lineage;
 use pangolin_api::Api;
 use pangolin_core::{
@@ -189,6 +191,7 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
         } => outcome,
         error = cluster.failed() => Err(error.into()),
         error = refused_as_copy(&core) => Err(error.into()),
+        changed = host_addresses::follow(&core) => Err(changed.into()),
         _ = left.wait_for(|left| *left) => {
             info!("this node has left the cluster");
             Ok(())
@@ -214,13 +217,16 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
         Ok(()) if *core.left.borrow() => "it has left the cluster".to_owned(),
         Ok(()) => "shutdown requested".to_owned(),
     };
-    if outcome.is_ok() {
+    let starts_again = outcome.as_ref().is_err_and(anyhow::Error::is::<AddressChanged>);
+    if outcome.is_ok() || starts_again {
         crate::logging::begin_normal_stop();
     }
     core.stopping.cancel();
     core.backend.journal.note(JournalEvent::NodeStopped { reason });
-    // This fails without a service manager.
-    let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
+    if !starts_again {
+        // This fails without a service manager.
+        let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
+    }
     if let Some(control) = control {
         let control: Arc<ControlService> = control;
         control.close().await;

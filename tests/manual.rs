@@ -7,10 +7,11 @@ use std::{fs, mem, path::Path};
 use clap::{Arg, Command, error::ErrorKind};
 
 /// Commands that `pangolinctl` passes to another program, which parses their arguments.
-const FORWARDED: [(&str, &str); 5] = [
+const FORWARDED: [(&str, &str); 6] = [
     ("pangolinctl init", "pangolind init"),
     ("pangolinctl join", "pangolind join"),
     ("pangolinctl recover", "pangolind recover"),
+    ("pangolinctl node set-address", "pangolind set-address"),
     ("pangolinctl keyring open", "pangolind open-escrow"),
     ("pangolinctl chaos", "pangolin-chaos"),
 ];

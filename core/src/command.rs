@@ -326,6 +326,8 @@ pub enum Body {
     },
     /// The leader is about to change the records at a DNS provider or has done so, or an operator has started the connection.
     DnsProvider(Box<ProviderChange>),
+    /// The control host gets another name.
+    ControlHost(Box<crate::cluster::control_host::ControlHostChange>),
 }
 
 impl Body {
@@ -391,6 +393,7 @@ impl Body {
             Self::Problems(_) => "Problems",
             Self::Alerts(_) => "Alerts",
             Self::DnsProvider(_) => "DnsProvider",
+            Self::ControlHost(_) => "ControlHost",
             Self::Database(_) => "Database",
             Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
             Self::TimeReset { .. } => "TimeReset",
@@ -417,7 +420,10 @@ impl Body {
             Self::People(_) | Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => {
                 feature::THIRD
             }
-            Self::RecoveryKeyCreated { .. } | Self::TimeReset { .. } | Self::DnsProvider(_) => feature::FIFTH,
+            Self::RecoveryKeyCreated { .. }
+            | Self::TimeReset { .. }
+            | Self::DnsProvider(_)
+            | Self::ControlHost(_) => feature::FIFTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

@@ -334,13 +334,16 @@ fn a_missing_delegation_is_one_problem_that_explains_the_certificate() {
     lab.renew();
     lab.fail(HOUR);
     let problem = lab.only_problem();
-    assert_eq!((&*problem.summary, problem.severity), ("demo.test is not delegated", Severity::Critical));
+    assert_eq!(
+        (&*problem.summary, problem.severity),
+        ("demo.test has no DNS records for the nodes", Severity::Critical)
+    );
     assert_eq!((&problem.fails[..], &problem.subject.org), (&[ResourceId(4)][..], &Some(slug("acme"))));
     assert!(problem.remedy.contains("add `demo.test. 3600 IN NS n1.demo.test.`, `n1.demo"), "{problem}");
     facts::upgrade(&mut lab.state, feature::NEWEST);
     lab.apply(Body::Problems(ProblemsChange { started: vec![problem], ended: Vec::new() }.into()));
     let reason = certificate_status(&lab.state, &names(), lab.now).reason;
-    assert!(reason.contains("demo.test is not delegated"), "{reason}");
+    assert!(reason.contains("demo.test has no DNS records for the nodes"), "{reason}");
 }
 
 #[test]
@@ -396,7 +399,11 @@ fn a_name_with_an_alias_needs_one_for_its_challenge() {
     assert_eq!(lab.problems(), []);
     assert_eq!(Delegations::new(&lab.state, &lab.answers).validation(&names), Validation::Possible(START));
     lab.answer("demo.test", ParentAnswer::Missing);
-    assert_eq!(lab.only_problem().summary, "demo.test is not delegated", "the alias points into this zone");
+    assert_eq!(
+        lab.only_problem().summary,
+        "demo.test has no DNS records for the nodes",
+        "the alias points into this zone"
+    );
 }
 
 #[test]
@@ -418,13 +425,13 @@ fn other_addresses_are_no_problem_if_they_might_be_a_proxy() {
         lab.publish("shop.test", Method::Http);
         lab.answer("demo.test", both_nodes());
         lab.answer("shop.test", ParentAnswer::Addresses([[203, 0, 113, 1].into()].into()));
-        assert_eq!(lab.only_problem().summary, "shop.test is not delegated");
+        assert_eq!(lab.only_problem().summary, "shop.test points to other hosts");
         prepare(&mut lab);
         assert_eq!(lab.problems(), []);
         lab.answer("shop.test", ParentAnswer::Alias(host("cdn.else.test")));
         assert_eq!(lab.problems(), []);
         lab.answer("shop.test", ParentAnswer::Missing);
-        assert_eq!(lab.only_problem().summary, "shop.test is not delegated");
+        assert_eq!(lab.only_problem().summary, "shop.test points to other hosts");
     }
 }
 

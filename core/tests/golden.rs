@@ -22,6 +22,7 @@ use pangolin_core::{
     },
     alerts::{AlertsChange, ChannelProgress},
     certificates::{CertificatesChange, Issuer, OrderStep, Window},
+    cluster::control_host::{ControlHostChange, ControlName},
     cluster::{
         keyring::{KeyringChange, Rewrapped, SealedPlace},
         node_authority::{AuthorityChange, AuthorityStep},
@@ -104,6 +105,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::RecoveryKeyCreated { .. }
         | Body::TimeReset { .. }
         | Body::DnsProvider(_)
+        | Body::ControlHost(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -243,6 +245,14 @@ fn all_commands() -> Vec<Command> {
     let change =
         ProviderChange { zone: host("demo.test"), is_start: true, progress: ProviderProgress::default() };
     list.push(command(at, Body::DnsProvider(Box::new(change))));
+    let name = ControlName { host: host("control.new.test"), zone: host("new.test") };
+    for change in [
+        ControlHostChange::Prepared(name.clone()),
+        ControlHostChange::Set(name),
+        ControlHostChange::Removed(host("control.demo.test")),
+    ] {
+        list.push(command(at, Body::ControlHost(Box::new(change))));
+    }
     list
 }
 

@@ -6,6 +6,7 @@ mod accounts;
 mod alerts;
 mod batch;
 mod blueprints;
+mod control_host;
 mod database;
 mod delegation;
 mod devices;

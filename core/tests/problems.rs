@@ -1,5 +1,6 @@
 //! Problems of a small cluster: which ones the reports show, and when the leader records them.
 
+mod addresses;
 mod databases;
 
 use std::{collections::BTreeMap, time::Duration};

@@ -1,8 +1,10 @@
 //! Zones and DNS records for the API: reads and prints them, creates their keys, and checks delegations.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
@@ -11,6 +13,7 @@ use pangolin_core::{
     ClusterState, HostName, RequestId,
     cluster::{
         delegation::{DelegationState, Delegations, ParentAnswers},
+        new_address::{new_addresses, with_new_addresses},
         rollover::ParentRecords,
     },
     plan::{ZonePlan, challenge_names, dns_of},
@@ -29,6 +32,8 @@ use crate::{clock, context::NodeContext, keys::Keys, reports::Reports, seal};
 
 /// Port on which resolvers query name servers.
 const PORT: u16 = 53;
+/// Time for resolving a name. Clients of the API wait for 10 s.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The zones of this node.
 #[derive(Clone)]
@@ -198,7 +203,7 @@ impl DnsPort for Zones {
         parent: Option<SocketAddr>,
     ) -> BoxFuture<'_, Result<ZoneCheck, ApiFailure>> {
         Box::pin(async move {
-            let state = self.cluster.state();
+            let state = self.for_advice(&self.cluster.state());
             let zones = dns_of(&state).zones;
             let plan = zones.iter().find(|known| known.apex == zone).ok_or_else(|| unknown_zone(&zone))?;
             let alias = alias(&state, &zone);
@@ -243,6 +248,27 @@ impl DnsPort for Zones {
             let parents = self.parents(&zone, parent).await.map_err(cannot)?;
             ask_parent(&plan, &parents).await.map_err(cannot)
         })
+    }
+
+    fn for_advice(&self, state: &ClusterState) -> ClusterState {
+        with_new_addresses(state, &new_addresses(state, &self.reports.snapshot(), clock::steady()))
+    }
+
+    fn resolve<'a>(&'a self, name: &'a HostName) -> BoxFuture<'a, BTreeSet<IpAddr>> {
+        let lookup = async move {
+            if self.resolvers.is_empty() {
+                // This includes /etc/hosts.
+                tokio::net::lookup_host((name.as_str(), 0))
+                    .await
+                    .into_iter()
+                    .flatten()
+                    .map(|at| at.ip())
+                    .collect()
+            } else {
+                Resolvers::new(self.resolvers.clone()).addresses(name).await.unwrap_or_default()
+            }
+        };
+        Box::pin(async move { tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.unwrap_or_default() })
     }
 
     fn parent_answers(&self) -> ParentAnswers {

@@ -58,7 +58,7 @@ pub(crate) struct HostArgs {
 }
 
 /// Parses an address. Accepts surrounding spaces and brackets.
-fn address(text: &str) -> Result<IpAddr, String> {
+pub(super) fn address(text: &str) -> Result<IpAddr, String> {
     let text = text.trim().trim_start_matches('[').trim_end_matches(']');
     text.parse().map_err(|_| format!("use an address such as 203.0.113.7, not {text:?}"))
 }
@@ -205,8 +205,7 @@ fn public_address(interfaces: &Interfaces, seen: Option<IpAddr>, is_first: bool)
     if !is_first || !is_interactive() {
         remark(&format!(
             "This host has no public address: {found} is used, which only hosts of the same network reach. If a router \
-             or a cloud forwards a public one, set it as public_addresses in the configuration file, then run `systemctl \
-             restart pangolin`."
+             or a cloud forwards a public one, run `pangolinctl node set-address ADDRESS` afterwards."
         ));
         return Ok(found);
     }
@@ -283,6 +282,11 @@ struct SpannedNode {
     name: Spanned<String>,
     public_addresses: Spanned<Vec<IpAddr>>,
     region: Option<Spanned<String>>,
+}
+
+/// Returns the public addresses in a configuration, with their position.
+pub(super) fn public_addresses(text: &str) -> Option<Spanned<Vec<IpAddr>>> {
+    toml::from_str::<SpannedConfig>(text).ok().map(|config| config.node.public_addresses)
 }
 
 /// Returns the first line of a valid configuration that contradicts the options, with advice.

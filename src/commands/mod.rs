@@ -1,5 +1,6 @@
 //! Commands that change this host and then end.
 
+pub(crate) mod address;
 mod connections;
 pub(crate) mod host;
 pub(crate) mod init;

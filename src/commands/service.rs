@@ -61,7 +61,7 @@ impl StartArgs {
 }
 
 /// Returns why the service of this host can't run the node. None if it can.
-fn obstacle(config: &Path) -> Option<String> {
+pub(super) fn obstacle(config: &Path) -> Option<String> {
     if config != Path::new(CONFIG) {
         return Some(format!("it uses {CONFIG}, not {}", config.display()));
     }
@@ -80,7 +80,17 @@ fn obstacle(config: &Path) -> Option<String> {
 /// The service does not start, or the node does not know the leader in time.
 pub(super) async fn start(config: &Config) -> anyhow::Result<Client> {
     remark("Starting the node ...");
-    let started = Command::new("systemctl").args(["enable", "--now", "--quiet", UNIT]).status();
+    run_until_ready(config, &["enable", "--now", "--quiet"]).await
+}
+
+/// Like [`start`], for a service that might be running.
+pub(super) async fn restart(config: &Config) -> anyhow::Result<Client> {
+    remark("Restarting the node ...");
+    run_until_ready(config, &["restart"]).await
+}
+
+async fn run_until_ready(config: &Config, arguments: &[&str]) -> anyhow::Result<Client> {
+    let started = Command::new("systemctl").args(arguments).arg(UNIT).status();
     let why = "`journalctl -u pangolin -n 30` shows why. Then start it with `systemctl start pangolin`";
     anyhow::ensure!(started.is_ok_and(|status| status.success()), "the node did not start: {why}");
     let client = Client::unix(config.socket()).with_deadline(REQUEST_TIMEOUT);

@@ -16,7 +16,7 @@ use pangolin_storage::{
 
 use super::{
     Config, ConfigError, SYSTEM_AUTHORITIES,
-    file::{BackupSection, EdgeSection, LocalTargetsSection, S3Section, ServiceSection, V1},
+    file::{Addresses, BackupSection, EdgeSection, LocalTargetsSection, S3Section, ServiceSection, V1},
 };
 use crate::{backup::BackupConfig, metrics::MetricsConfig, relay::local_targets::LocalTargets};
 
@@ -159,6 +159,8 @@ impl V1 {
         let own: Vec<IpAddr> = public_addresses.iter().map(|ip| listen_on(*ip)).collect();
         let forwarded_addresses =
             public_addresses.iter().filter(|public| !own.contains(public)).copied().collect();
+        let pairs = public_addresses.iter().copied().zip(own.iter().copied());
+        let host_addresses = pairs.filter(|_| self.peer.listen.is_none()).collect();
         // Several public addresses can have the same address on this host.
         let on_each = |port| {
             let distinct = own.iter().enumerate().filter(|(at, ip)| !own[..*at].contains(ip));
@@ -171,9 +173,18 @@ impl V1 {
         };
         let peer_advertise = self.peer.advertise.unwrap_or_else(|| announced(self.peer.listen, PEER_PORT));
         let peer_listen = self.peer.listen.unwrap_or_else(|| SocketAddr::new(own[0], PEER_PORT));
+        let (named, tunnels): (_, Vec<SocketAddr>) = match self.tunnel.listen {
+            None => (None, on_each(TUNNEL_PORT)),
+            Some(Addresses::One(address)) => (Some(address), vec![address]),
+            Some(Addresses::List(addresses)) => (addresses.first().copied(), addresses),
+        };
+        let Some(&tunnel_listen) =
+            tunnels.first().filter(|first| tunnels.iter().all(|at| at.port() == first.port()))
+        else {
+            return Err(bad("tunnel.listen", "use at least one address, and the same port for all".into()));
+        };
         let tunnel_endpoint =
-            self.tunnel.endpoint.unwrap_or_else(|| announced(self.tunnel.listen, TUNNEL_PORT).to_string());
-        let tunnel_listen = self.tunnel.listen.unwrap_or_else(|| SocketAddr::new(own[0], TUNNEL_PORT));
+            self.tunnel.endpoint.unwrap_or_else(|| announced(named, TUNNEL_PORT).to_string());
         if tunnel_endpoint.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
             return Err(bad("tunnel.endpoint", format!("{tunnel_endpoint:?} is not HOST:PORT")));
         }
@@ -204,6 +215,7 @@ impl V1 {
             ("edge.https", &https),
             ("edge.http", &http),
             ("dns.listen", &dns),
+            ("tunnel.listen", &tunnels),
             ("metrics.listen", &metrics.listen),
         ] {
             if list.len() > LISTEN_MAX {
@@ -265,6 +277,7 @@ impl V1 {
             runtime_dir: self.node.runtime_dir,
             public_addresses,
             forwarded_addresses,
+            host_addresses,
             region: self.node.region,
             peer_listen,
             peer_advertise,
@@ -282,6 +295,7 @@ impl V1 {
             dns_resolvers,
             watch_delegation,
             tunnel_listen,
+            more_tunnel_addresses: tunnels[1..].to_vec(),
             tunnel_endpoint,
             tunnel_backend: self.tunnel.backend.into(),
             tunnel_interface,

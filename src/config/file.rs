@@ -95,6 +95,17 @@ pub(super) struct DnsSection {
     pub(super) watch_delegation: Option<bool>,
 }
 
+/// One address or several.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(
+    untagged,
+    expecting = "expected an address with a port, such as \"192.0.2.1:51820\", or a list of them"
+)]
+pub(super) enum Addresses {
+    One(SocketAddr),
+    List(Vec<SocketAddr>),
+}
+
 /// One path or several.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged, expecting = "expected a path in quotation marks, or a list of paths")]
@@ -115,7 +126,7 @@ impl From<Paths> for Vec<PathBuf> {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TunnelSection {
-    pub(super) listen: Option<SocketAddr>,
+    pub(super) listen: Option<Addresses>,
     pub(super) endpoint: Option<String>,
     #[serde(default)]
     pub(super) backend: BackendName,
@@ -224,7 +235,10 @@ impl V1 {
         };
         self.dns.listen = Some(config.dns.clone());
         self.dns.watch_delegation = Some(config.watch_delegation);
-        self.tunnel.listen = Some(config.tunnel_listen);
+        self.tunnel.listen = Some(match &config.more_tunnel_addresses[..] {
+            [] => Addresses::One(config.tunnel_listen),
+            more => Addresses::List([&[config.tunnel_listen], more].concat()),
+        });
         self.tunnel.endpoint = Some(config.tunnel_endpoint.clone());
         self.tunnel.interface = Some(config.tunnel_interface.clone());
         self.tunnel.mtu = Some(config.tunnel_mtu);

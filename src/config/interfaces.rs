@@ -69,13 +69,24 @@ impl Interfaces {
 
 /// Returns the address of this host to listen on for a public one.
 pub(super) fn listening_address(public: IpAddr) -> IpAddr {
-    // The system can also accept addresses that no interface has: loopback networks, and with `ip_nonlocal_bind` any address.
-    match UdpSocket::bind((public, 0)) {
-        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
-            Interfaces::read().listening_address(public)
-        }
-        _ => public,
+    if is_available(public) { public } else { Interfaces::read().listening_address(public) }
+}
+
+/// Returns the address to listen on instead of `current`, if the host has lost that one or has got the public one. A host
+/// without a default route is only disconnected.
+#[must_use]
+pub fn replacement_address(public: IpAddr, current: IpAddr) -> Option<IpAddr> {
+    if is_available(public) {
+        return (public != current).then_some(public);
     }
+    let interfaces = (!is_available(current)).then(Interfaces::read)?;
+    let route = if public.is_ipv6() { &interfaces.route_v6 } else { &interfaces.route_v4 };
+    interfaces.main_address(public.is_ipv6()).filter(|address| route.is_some() && is_available(*address))
+}
+
+/// The system can also accept addresses that no interface has: loopback networks, and with `ip_nonlocal_bind` any address.
+fn is_available(address: IpAddr) -> bool {
+    !UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
 /// Whether other hosts can reach an address, at least those in the same private network.

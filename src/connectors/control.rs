@@ -1,6 +1,10 @@
 //! Handles the requests of connectors on the control channel: credentials, registration, and the state of tunnels.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
@@ -13,7 +17,8 @@ use pangolin_core::{
 };
 use pangolin_raft::Proposal;
 use pangolin_tunnel::control::{
-    Declared, ProvisionError, Provisioned, RegisterError, SiteControl, messages::BlueprintResult,
+    ClusterAddresses, Declared, ProvisionError, Provisioned, RegisterError, SiteControl,
+    messages::BlueprintResult,
 };
 use pangolin_wire::{Issuer, check_secret, random_id, random_secret};
 use tokio::sync::{mpsc, watch};
@@ -23,6 +28,9 @@ use crate::{clock, context::NodeContext};
 
 /// A connector opens its tunnels within this time after its registration.
 const STARTING: Duration = Duration::from_secs(5);
+
+/// Most addresses in a report at which connectors have reached this node.
+const REACHED_MAX: usize = 8;
 
 /// Why an invitation is unknown. After one is used, the other invitations of the site are invalid.
 const UNKNOWN_INVITATION: &str = "this invitation is not valid: another one was used since, the site has a new secret, or it was created by another cluster";
@@ -225,6 +233,25 @@ impl SiteControl for ConnectorBackend {
 
     fn wireguard(&self) -> Option<SocketAddr> {
         Some(self.wireguard)
+    }
+
+    fn addresses(&self) -> Option<ClusterAddresses> {
+        ClusterAddresses::of(&self.ctx.cluster.state())
+    }
+
+    fn reached_at(&self, address: IpAddr) {
+        let state = self.ctx.cluster.state();
+        if state
+            .nodes()
+            .get(&self.ctx.node)
+            .is_some_and(|node| !node.spec.public_addresses.contains(&address))
+        {
+            self.ctx.findings.reached_at.send_modify(|all| {
+                all.retain(|known| *known != address);
+                all.insert(0, address);
+                all.truncate(REACHED_MAX);
+            });
+        }
     }
 
     fn plan(&self) -> watch::Receiver<Arc<TunnelPlan>> {

@@ -89,6 +89,7 @@ pub(super) fn dns_config(config: &Config, keyring: &Keyring, files: &GeoFiles) -
 pub(super) fn tunnel_config(config: &Config, state_dir: &StateDir) -> anyhow::Result<TunnelConfig> {
     Ok(TunnelConfig {
         listen: config.tunnel_listen,
+        more_addresses: config.more_tunnel_addresses.clone(),
         key: state_dir.tunnel_key()?,
         backend: config.tunnel_backend,
         interface: config.tunnel_interface.clone(),

@@ -1,12 +1,15 @@
 //! Results of this node's checks. Each check writes its own, and the next report contains them.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
 
 use pangolin_core::{
     HostName, NodeId, Slug, TargetId,
     cluster::{
         delegation::DelegationSeen,
-        observation::{BackupStep, TargetFailure},
+        observation::{BackupStep, HostAddress, TargetFailure},
     },
     record::Digest,
 };
@@ -27,6 +30,8 @@ pub struct Findings {
     pub alert_errors: Sender<BTreeMap<Slug, String>>,
     pub account_errors: Sender<BTreeMap<Digest, String>>,
     pub traefik: Sender<Option<Result<(), String>>>,
+    pub forwarded_addresses: Sender<BTreeMap<IpAddr, HostAddress>>,
+    pub reached_at: Sender<Vec<IpAddr>>,
 }
 
 impl Findings {

@@ -106,6 +106,8 @@ impl Reporter {
                 alert_errors: self.ctx.findings.alert_errors.borrow().clone(),
                 account_errors: self.ctx.findings.account_errors.borrow().clone(),
                 traefik: self.ctx.findings.traefik.borrow().clone(),
+                forwarded_addresses: self.ctx.findings.forwarded_addresses.borrow().clone(),
+                reached_at: self.ctx.findings.reached_at.borrow().clone(),
                 has_lost_entries: self.ctx.cluster.rollback().borrow().loss.is_some(),
                 forked_nodes: self.ctx.cluster.forked_nodes(),
                 test_tokens: delegations

@@ -87,14 +87,17 @@ async fn the_certificate_follows_a_late_delegation_and_problems_name_the_records
     let parent = start_parent(port, []);
     let mut lab = Lab::with_cluster(start_cluster(3, &parent).await, Behaviour::without_nonce_errors()).await;
     lab.use_pebble();
-    let missing = wait_for_problem(&lab.cluster.nodes[2], "demo.test is not delegated").await;
+    let missing = wait_for_problem(&lab.cluster.nodes[2], "demo.test has no DNS records for the nodes").await;
     assert_eq!(missing.severity, Severity::Critical);
     assert!(
         lab.cluster.nodes.iter().flat_map(records).all(|record| missing.remedy.contains(&record)),
         "{missing:?}"
     );
-    lab.wait_for("the reason", |certificate| certificate.reason.contains("demo.test is not delegated")).await;
-    assert!(lab.ctl_ok(&["cert", "why", "demo.test"]).contains("demo.test is not delegated"));
+    lab.wait_for("the reason", |certificate| {
+        certificate.reason.contains("demo.test has no DNS records for the nodes")
+    })
+    .await;
+    assert!(lab.ctl_ok(&["cert", "why", "demo.test"]).contains("demo.test has no DNS records for the nodes"));
     assert!(lab.ctl_ok(&["dns", "zones"]).contains("missing"));
     assert_eq!(lab.proxy.requests(AcmeRequest::NewOrder), 0, "no order before the delegation");
 
@@ -171,12 +174,12 @@ async fn publish_and_dns_check_report_a_missing_delegation() {
     let parent = start_parent(port, []);
     let cluster = start_cluster(1, &parent).await;
     let ctl = |words: &[&str]| hosts::pangolinctl(&cluster, 0, words);
-    wait_for_problem(&cluster.nodes[0], "demo.test is not delegated").await;
+    wait_for_problem(&cluster.nodes[0], "demo.test has no DNS records for the nodes").await;
     let published = ctl(&["publish", "wiki.demo.test", "--here", "--to", &to, "--public"]);
     let warnings: Vec<&str> = published.stderr.lines().filter(|line| line.starts_with("warning")).collect();
     let expected = "warning: visitors can't find wiki.demo.test yet: create the record `wiki.demo.test A ";
     assert!(published.success && warnings.len() == 1 && warnings[0].starts_with(expected), "{published:?}");
-    let problem = wait_for_problem(&cluster.nodes[0], "demo.test is not delegated").await;
+    let problem = wait_for_problem(&cluster.nodes[0], "demo.test has no DNS records for the nodes").await;
     assert_eq!(problem.fail_count, 1);
 
     let missing = ctl(&["dns", "check", "demo.test"]);

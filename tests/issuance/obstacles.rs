@@ -133,7 +133,7 @@ async fn the_resolver_replaces_a_provider_that_the_leader_cannot_query() {
     let forward = format!("forward-zone:\n  name: \".\"\n  forward-addr: 127.0.0.1@{port}\n");
     let resolver = DnsProcess::unbound(provider.address, &forward);
     let cluster = start_cluster(1, &resolver).await;
-    wait_for_problem(&cluster.nodes[0], "demo.test is not delegated").await;
+    wait_for_problem(&cluster.nodes[0], "demo.test has no DNS records for the nodes").await;
     drop(provider);
     let provider = start(&format!("*.demo A {}", cluster.nodes[0].address));
     let web_ports = Some((cluster.nodes[0].http().port(), cluster.nodes[0].https().port()));

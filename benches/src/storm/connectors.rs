@@ -67,6 +67,7 @@ pub(crate) fn run(options: &ConnectorsOptions) -> Result<()> {
                 plain: false,
                 key: SecretKey::generate(),
                 key_file: None,
+                network: pangolin_connector::options::NetworkOptions::default(),
                 mtu: DEFAULT_MTU,
                 backend: SiteBackend::InProcess,
                 health_file: None,

@@ -96,6 +96,7 @@ pub(super) fn plan(sites: impl IntoIterator<Item = (SiteId, Ipv4Addr, TunnelKey)
 async fn run_node(options: &EndOptions) -> Result<()> {
     let config = TunnelConfig {
         listen: options.node,
+        more_addresses: Vec::new(),
         key: node_key(),
         backend: BackendChoice::Tun,
         interface: "pgb0".into(),

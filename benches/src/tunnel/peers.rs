@@ -39,6 +39,7 @@ async fn measure(peers: u32) -> Result<()> {
     ensure!((1..60_000).contains(&peers), "--peers must be 1 to 59999");
     let config = TunnelConfig {
         listen: "127.0.0.1:0".parse()?,
+        more_addresses: Vec::new(),
         key: node_key(),
         // The WireGuard device with its peers is the same with and without a network interface.
         backend: BackendChoice::InProcess,

@@ -15,7 +15,6 @@ use pangolin_tunnel::{
         decode_gzip, encode, key_text,
     },
 };
-use rand::seq::SliceRandom as _;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
@@ -24,14 +23,13 @@ use tokio_tungstenite::tungstenite::{Error as WsError, Message};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    access::Access,
     delay::connector_delay,
     desired::DesiredState,
-    dial::Tls,
     distances::{Distances, has_changed, ping_results},
-    endpoint::{ControlServer, Endpoint, connection_order, retry_delay},
-    key::Secret,
+    endpoint::{ControlServer, retry_delay},
     now,
-    sign_in::{Socket, sign_in},
+    sign_in::{SignedIn, Socket},
     status::{ClockOffset, ConnectorStatus, ControlStatus, Status},
 };
 
@@ -83,10 +81,7 @@ const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The task that keeps the control socket.
 pub(crate) struct Control {
-    pub(crate) servers: Vec<ControlServer>,
-    pub(crate) id: String,
-    pub(crate) secret: Secret,
-    pub(crate) tls: Tls,
+    pub(crate) access: Arc<Access>,
     /// The WireGuard key. It changes if no node accepts it, or if another connector uses it.
     pub(crate) key: watch::Receiver<SecretKey>,
     /// Replaces that key.
@@ -118,30 +113,35 @@ enum End {
 impl Control {
     /// Runs until shutdown, and then reports the shutdown to the cluster.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) {
-        let (mut last, mut lost): (Option<Endpoint>, Option<ControlServer>) = (None, None);
-        let mut failed = 0;
+        let (access, mut lost, mut failed) = (Arc::clone(&self.access), None, 0);
         let mut servers = Vec::new().into_iter();
         let timing = if self.plain { &NEWT_TIMING } else { &TIMING };
         loop {
             let Some(server) = servers.next() else {
-                servers = self.servers(last.as_ref(), lost.as_ref()).into_iter();
+                let routed = shutdown.run_until_cancelled(access.choose_route(self.servers(lost.as_ref())));
+                let Some(routed) = routed.await else { return };
+                servers = routed.into_iter();
                 continue;
             };
-            let socket = sign_in(&server, &self.tls, &self.id, &self.secret);
+            let socket = async {
+                let signed_in = access.sign_in(&server).await?;
+                signed_in.open_control(&access.tls).await.map(|socket| (socket, signed_in))
+            };
             let was_stable = match shutdown.run_until_cancelled(Box::pin(socket)).await {
                 None => return,
-                Some(Ok((socket, clock))) => {
+                Some(Ok((socket, SignedIn { server, clock, .. }))) => {
                     tracing::info!(endpoint = %server, "control socket opened");
                     self.compare_clocks(clock);
                     let opened = Instant::now();
                     self.set_status(Some(&server), None);
-                    let end = ControlSession::new(&mut self, socket, timing).run(&shutdown).await;
+                    let end = tokio::select! {
+                        end = ControlSession::new(&mut self, socket, timing).run(&shutdown) => end,
+                        reason = Box::pin(access.finds_better_way()) => End::Lost(reason.to_owned()),
+                    };
                     let End::Lost(reason) = end else { return };
                     tracing::warn!(endpoint = %server, reason, "control socket lost");
                     self.set_status(None, Some(format!("{server}: {reason}")));
-                    last = Some(server.endpoint.clone());
-                    servers = self.servers(last.as_ref(), Some(&server)).into_iter();
-                    lost = Some(server);
+                    (servers, lost) = (Vec::new().into_iter(), Some(server));
                     opened.elapsed() >= STABLE_AFTER
                 }
                 Some(Err(error)) => {
@@ -199,18 +199,12 @@ impl Control {
         });
     }
 
-    fn servers(&self, last: Option<&Endpoint>, lost: Option<&ControlServer>) -> Vec<ControlServer> {
-        let mut learned: Vec<String> =
-            self.desired.borrow().nodes.iter().map(|node| node.control.clone()).collect();
-        learned.shuffle(&mut rand::rng());
-        if self.multi_homed {
-            return connection_order(&self.servers, &learned, last, lost);
-        }
-        // With a single tunnel, the only known node is the one with the tunnel. Try it last, so that one failure does
-        // not affect both.
-        let name = last.or(self.servers.first().map(|server| &server.endpoint));
-        let mut servers = connection_order(&self.servers, &[], last, lost);
-        servers.extend(connection_order(&[], &learned, name, None));
+    /// Returns the servers in the order in which to try them. `lost` has just failed, and comes last.
+    fn servers(&self, lost: Option<&ControlServer>) -> Vec<ControlServer> {
+        let offered: Vec<_> =
+            self.desired.borrow().nodes.iter().filter_map(|node| node.control.parse().ok()).collect();
+        let mut servers = self.access.servers(&offered, self.multi_homed && !offered.is_empty());
+        servers.sort_by_key(|server| lost.is_some_and(|lost| server.is_same(lost)));
         servers
     }
 }
@@ -398,6 +392,7 @@ impl<'a> ControlSession<'a> {
                 "the cluster closed the tunnels of this site: it was deleted or disabled, has new credentials, or has \
                  another connector with the same key"
             ),
+            FromNode::Addresses(addresses) => self.control.access.learn(addresses.clone()),
             FromNode::FetchContainers(_) => self.control.containers.mark_changed(),
             FromNode::BlueprintResult(result) if result.success => {
                 tracing::info!(result = result.message, "the cluster applied the blueprint");

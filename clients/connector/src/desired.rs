@@ -76,6 +76,7 @@ impl DesiredState {
             | FromNode::BlueprintResult(_)
             | FromNode::FetchContainers(_)
             | FromNode::Refused(_)
+            | FromNode::Addresses(_)
             | FromNode::Connectors(_) => {}
         }
         errors

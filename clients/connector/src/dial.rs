@@ -16,6 +16,8 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
+use crate::endpoint::ControlServer;
+
 /// Timeout for each address. A reachable host responds within a round trip.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for resolving a name.
@@ -162,6 +164,15 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TrustError>
 /// The DNS lookup has failed, or the connections to all addresses.
 pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     connect::tcp(resolve(host, port).await?, ADDRESS_TIMEOUT).await
+}
+
+/// Opens a TCP connection to a server of the cluster.
+pub(crate) async fn server(server: &ControlServer) -> io::Result<TcpStream> {
+    match &server.proxy {
+        Some(proxy) => proxy.connect(server).await,
+        None if server.addresses.is_empty() => tcp(&server.endpoint.host, server.endpoint.port).await,
+        None => connect::tcp(server.addresses.clone(), ADDRESS_TIMEOUT).await,
+    }
 }
 
 /// Returns the addresses of a name.

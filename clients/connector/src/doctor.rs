@@ -4,14 +4,14 @@ use std::path::Path;
 
 use pangolin_core::Timestamp;
 use pangolin_tunnel::probe_rule;
-use tokio::net::lookup_host;
 
 use crate::{
-    dial::tcp,
-    endpoint::{ControlServer, split_host_port},
+    access::Access,
+    dial::{resolve, tcp},
+    endpoint::split_host_port,
     now,
     options::Options,
-    sign_in::try_sign_in,
+    sign_in::SignInError,
     status::{self, ClockOffset, Status, TunnelStatus},
 };
 
@@ -56,14 +56,9 @@ impl Finding {
 
 /// Runs all checks.
 pub async fn run_checks(options: &Options, status_file: Option<&Path>) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let mut clock = None;
-    for server in &options.servers {
-        let (finding, offset) = check_server(server, options).await;
-        findings.push(finding);
-        clock = clock.or(offset);
-    }
-    findings.extend(clock.map(clock_finding));
+    let access = Access::new(options);
+    let mut findings = check_servers(&access).await;
+    let uses_proxy = *access.uses_proxy.borrow();
     let Some(path) = status_file else {
         findings.push(Finding::skipped(
             "tunnels: to check them, use --status-file here and for the running connector",
@@ -92,33 +87,45 @@ pub async fn run_checks(options: &Options, status_file: Option<&Path>) -> Vec<Fi
         ))
     }));
     for tunnel in &status.tunnels {
+        if uses_proxy && tunnel.alive && tunnel.over_tls {
+            findings.push(Finding::ok(format!("{}: the tunnel through the proxy is alive", tunnel.node)));
+            continue;
+        }
         let answers = if tunnel.alive { true } else { tcp_answers(tunnel).await };
         findings.push(tunnel_finding(tunnel, answers, now()));
     }
     findings
 }
 
-async fn check_server(server: &ControlServer, options: &Options) -> (Finding, Option<ClockOffset>) {
-    let (host, port) = server.host_port();
-    if let Err(error) = tcp(host, port).await {
-        let same =
-            |other: &ControlServer| other.address.is_some() && other.endpoint.host == server.endpoint.host;
-        if server.address.is_none()
-            && options.servers.iter().any(same)
-            && lookup_host((host, port)).await.is_err()
-        {
-            let text = format!("{server}: {host} is not in DNS yet; using the addresses of nodes");
-            return (Finding::skipped(text), None);
-        }
-        let text = format!(
-            "{server}: TCP port {port} of {host} does not answer ({error}): allow it in your firewall, or correct the endpoint"
-        );
-        return (Finding::failed(text), None);
+/// Signs in at all servers. Learned ones are only a reserve if the operator has configured some.
+async fn check_servers(access: &Access) -> Vec<Finding> {
+    let mut servers =
+        if access.configured().is_empty() { access.servers(&[], true) } else { access.configured().to_vec() };
+    if access.configured().is_empty() {
+        servers.sort_by_key(|server| (server.addresses.is_empty(), server.addresses.clone()));
     }
-    match try_sign_in(server, &options.tls, &options.id, &options.secret).await {
-        Ok(clock) => (Finding::ok(format!("{server}: sign-in works")), clock),
-        Err(error) => (Finding::failed(format!("{server}: TCP port {port} responds, but {error}")), None),
+    let (servers, mut findings, mut clock) = (access.choose_route(servers).await, Vec::new(), None);
+    let has_addresses = servers.iter().any(|server| !server.addresses.is_empty());
+    for server in &servers {
+        let (host, port) = server.host_port();
+        findings.push(match access.sign_in(server).await {
+            Ok(signed_in) => {
+                clock = clock.or(signed_in.clock);
+                Finding::ok(format!("{}: sign-in works", signed_in.server))
+            }
+            Err(SignInError::Unreachable(_)) if has_addresses && resolve(&host, port).await.is_err() => {
+                Finding::skipped(format!("{server}: {host} is not in DNS yet; using the addresses of nodes"))
+            }
+            Err(SignInError::Unreachable(error)) if server.proxy.is_some() => Finding::failed(format!("{server}: {error}")),
+            Err(SignInError::Unreachable(error)) => Finding::failed(format!(
+                "{server}: TCP port {port} of {host} does not answer ({error}): allow it in your firewall, or correct the endpoint. \
+                 If this network needs a proxy, set HTTPS_PROXY"
+            )),
+            Err(error) => Finding::failed(format!("{server}: TCP port {port} responds, but {error}")),
+        });
     }
+    findings.extend(clock.map(clock_finding));
+    findings
 }
 
 fn clock_finding(clock: ClockOffset) -> Finding {

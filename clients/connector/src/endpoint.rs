@@ -1,9 +1,16 @@
-//! Addresses of the control channel, the order in which to try them, and the delays between attempts. Pure.
+//! Addresses of the control channel, and the delays between attempts. Pure.
 
-use std::{fmt, net::IpAddr, str::FromStr, time::Duration};
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    str::FromStr,
+    time::Duration,
+};
 
 use pangolin_core::name::url_host;
 use pangolin_http::Backoff;
+
+use crate::proxy::Proxy;
 
 /// A configured address of the control channel: `https://host[:port]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,80 +82,65 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// A server of the control channel: its name, and possibly another address to connect to.
+/// A server of the control channel: its name, and how to connect to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlServer {
     /// The name for TLS and the `Host` header.
     pub endpoint: Endpoint,
-    /// Host and port to connect to, if they differ from the endpoint. The address of a node, for example.
-    pub address: Option<(String, u16)>,
+    /// The addresses of one node. Empty: connect to the host of the endpoint.
+    pub addresses: Vec<SocketAddr>,
+    /// The proxy through which to connect.
+    pub proxy: Option<Proxy>,
 }
 
 impl ControlServer {
     /// The server of a configured endpoint. If the endpoint is an IP address, `server_name` replaces it in TLS and the
     /// `Host` header, because certificates contain names.
     #[must_use]
-    pub fn configured(endpoint: Endpoint, server_name: Option<&str>) -> Self {
-        match server_name.filter(|_| endpoint.host.parse::<IpAddr>().is_ok()) {
-            Some(name) => {
-                let address = Some((endpoint.host.clone(), endpoint.port));
-                Self { endpoint: Endpoint { host: name.to_owned(), ..endpoint }, address }
-            }
-            None => Self { endpoint, address: None },
+    pub fn configured(mut endpoint: Endpoint, server_name: Option<&str>) -> Self {
+        let mut addresses = Vec::new();
+        if let Some((name, address)) = server_name.zip(endpoint.host.parse::<IpAddr>().ok()) {
+            addresses.push(SocketAddr::new(address, endpoint.port));
+            name.clone_into(&mut endpoint.host);
         }
+        Self { endpoint, addresses, proxy: None }
     }
 
-    /// Another server of the same cluster, at `HOST:PORT`; none if the text is invalid.
-    #[must_use]
-    pub fn with_address(&self, host_port: &str) -> Option<Self> {
-        let (host, port) = split_host_port(host_port)?;
-        Some(Self { endpoint: self.endpoint.clone(), address: Some((host.to_owned(), port?)) })
+    /// Another server of the same cluster.
+    pub(crate) fn at(&self, addresses: Vec<SocketAddr>) -> Self {
+        Self { addresses, ..self.clone() }
     }
 
-    /// Host and port to connect to.
+    /// The same server with another name of the control host.
+    pub(crate) fn named(&self, name: &str) -> Self {
+        Self { endpoint: Endpoint { host: name.to_owned(), ..self.endpoint.clone() }, ..self.clone() }
+    }
+
+    /// Whether both lead to the same node, or use the same name in DNS.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.host_port() == other.host_port()
+            || self.addresses.iter().any(|address| other.addresses.contains(address))
+    }
+
+    /// Host and port to connect to first.
     #[must_use]
-    pub fn host_port(&self) -> (&str, u16) {
-        match &self.address {
-            Some((host, port)) => (host, *port),
-            None => (&self.endpoint.host, self.endpoint.port),
+    pub fn host_port(&self) -> (String, u16) {
+        match self.addresses.first() {
+            Some(address) => (address.ip().to_string(), address.port()),
+            None => (self.endpoint.host.clone(), self.endpoint.port),
         }
     }
 }
 
 impl fmt::Display for ControlServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.address {
-            Some((host, port)) => write!(f, "{} at {host} port {port}", self.endpoint),
-            None => self.endpoint.fmt(f),
+        self.endpoint.fmt(f)?;
+        if let Some(first) = self.addresses.first() {
+            let hosts: Vec<String> = self.addresses.iter().map(|address| address.ip().to_string()).collect();
+            write!(f, " at {} port {}", hosts.join(" or "), first.port())?;
         }
+        self.proxy.iter().try_for_each(|proxy| write!(f, " through the proxy {proxy}"))
     }
-}
-
-/// Returns the servers in the order in which to try them. Nodes known from the cluster come first, because they need no
-/// DNS. Configured endpoints follow. `lost` is the server of the connection that has just failed, and comes last.
-/// `last` is the last working endpoint, and its name is valid for all nodes. The order of `learned` is kept, so callers
-/// can shuffle it to distribute connectors over the nodes.
-#[must_use]
-pub fn connection_order(
-    configured: &[ControlServer],
-    learned: &[String],
-    last: Option<&Endpoint>,
-    lost: Option<&ControlServer>,
-) -> Vec<ControlServer> {
-    let name = last.or(configured.first().map(|server| &server.endpoint));
-    let mut servers: Vec<ControlServer> = Vec::new();
-    for address in learned {
-        let (Some(endpoint), Some((host, Some(port)))) = (name, split_host_port(address)) else { continue };
-        servers.push(ControlServer { endpoint: endpoint.clone(), address: Some((host.to_owned(), port)) });
-    }
-    servers.extend(configured.iter().cloned());
-    if let Some(lost) = lost
-        && let Some(index) = servers.iter().position(|server| server.host_port() == lost.host_port())
-    {
-        let server = servers.remove(index);
-        servers.push(server);
-    }
-    servers
 }
 
 /// Delay between attempts. One attempt in 3 s causes no load.
@@ -197,31 +189,6 @@ mod tests {
         for text in ["", "https://", "ftp://x", "x:0", "x:http", "user@x", "a b", "[::1", "[::1]x"] {
             assert!(text.parse::<Endpoint>().is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn known_nodes_come_first_and_the_lost_server_last() {
-        let configured = ["https://a.example.net", "https://b.example.net"]
-            .map(|text| ControlServer::configured(endpoint(text), None));
-        let learned = ["192.0.2.1:443".to_owned(), "nonsense".to_owned(), "[2001:db8::2]:443".to_owned()];
-        let texts = |servers: Vec<ControlServer>| servers.iter().map(ToString::to_string).collect::<Vec<_>>();
-        assert_eq!(
-            texts(connection_order(&configured, &[], None, None)),
-            ["https://a.example.net", "https://b.example.net"]
-        );
-        let lost = ControlServer {
-            endpoint: configured[1].endpoint.clone(),
-            address: Some(("192.0.2.1".into(), 443)),
-        };
-        assert_eq!(
-            texts(connection_order(&configured, &learned, Some(&configured[1].endpoint), Some(&lost))),
-            [
-                "https://b.example.net at 2001:db8::2 port 443",
-                "https://a.example.net",
-                "https://b.example.net",
-                "https://b.example.net at 192.0.2.1 port 443",
-            ]
-        );
     }
 
     #[test]

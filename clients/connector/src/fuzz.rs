@@ -7,11 +7,13 @@ use crate::{blueprints, desired, endpoint::Endpoint, options, provision, sign_in
 pub fn from_nodes(bytes: &[u8]) {
     sign_in::fuzz(bytes);
     desired::fuzz(bytes);
+    let _ = crate::proxy::check_response(bytes, "");
 }
 
 /// Configuration, credentials and status files, blueprints, Docker's responses, and endpoints.
 pub fn files(bytes: &[u8]) {
     provision::fuzz(bytes);
+    let _ = serde_json::from_slice::<crate::learned::Stored>(bytes);
     let _ = (blueprints::parse_file(bytes), blueprints::parse_containers(bytes));
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     options::fuzz(text);

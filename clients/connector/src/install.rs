@@ -10,7 +10,9 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use pangolin_connector::{
+    options::Arguments,
     provision::Provisioning,
+    proxy::{Proxies, ProxySettings},
     service::{CONFIG_FILE, CREDENTIALS_FILE, KEY_FILE, STATUS_FILE},
     status,
 };
@@ -37,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Exchanges the invitation for credentials, installs and starts the service, and waits for its tunnels. Returns the
 /// nodes with a tunnel; none after a timeout. A repeated call only completes the missing steps.
-pub(crate) async fn install(invitation: &str) -> anyhow::Result<Vec<String>> {
+pub(crate) async fn install(invitation: &str, mut arguments: Arguments) -> anyhow::Result<Vec<String>> {
     let invitation: InvitationText = invitation.parse()?;
     let alternative = "without it, use `pangolin-connector run INVITATION`";
     // The owner of this directory is the user of this process.
@@ -48,12 +50,15 @@ pub(crate) async fn install(invitation: &str) -> anyhow::Result<Vec<String>> {
     ensure!(Path::new("/run/systemd/system").exists(), "systemd is not running on this host: {alternative}");
     install_unit()?;
     let key_file = Some(KEY_FILE.into());
-    let new = Provisioning::invited(invitation, Vec::new(), CREDENTIALS_FILE.as_ref(), key_file)?;
+    arguments.config_file = Some(CONFIG_FILE.into());
+    // The settings might be missing, or be invalid ones that are replaced below.
+    let proxies = arguments.proxies().unwrap_or_else(|_| Proxies::new(&arguments.proxy));
+    let new = Provisioning::invited(invitation, Vec::new(), CREDENTIALS_FILE.as_ref(), key_file, proxies)?;
     if let Some(provisioning) = &new {
         let Ok(provisioned) = timeout(TIMEOUT, provisioning.run()).await else {
             bail!(
                 "no node responded within {} s, see the reasons above: allow TCP to one of these addresses, then repeat \
-                 the command",
+                 the command. If this network needs a proxy, set HTTPS_PROXY, and use sudo --preserve-env=HTTPS_PROXY",
                 TIMEOUT.as_secs()
             );
         };
@@ -61,6 +66,7 @@ pub(crate) async fn install(invitation: &str) -> anyhow::Result<Vec<String>> {
     }
     make_readable(CREDENTIALS_FILE.as_ref())?;
     write_settings(new.is_some())?;
+    store_proxy(&arguments.proxy).context(CONFIG_FILE)?;
     systemctl(&["enable", UNIT])?;
     if new.is_some() || connected_nodes().is_empty() {
         systemctl(&["restart", UNIT])?;
@@ -121,6 +127,20 @@ fn write_settings(new_credentials: bool) -> anyhow::Result<()> {
          status_file = {STATUS_FILE:?}\n"
     );
     fs::write(path, text).context(CONFIG_FILE)
+}
+
+/// Stores the proxy of this command in the settings, because the service has another environment.
+fn store_proxy(proxy: &ProxySettings) -> std::io::Result<()> {
+    let Some(url) = &proxy.url else { return Ok(()) };
+    let text = fs::read_to_string(CONFIG_FILE)?;
+    let given = [("https_proxy", Some(url.expose())), ("no_proxy", proxy.exceptions.as_deref())];
+    let new: toml::Table =
+        given.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?.into()))).collect();
+    let kept =
+        text.lines().filter(|line| line.split_once('=').is_none_or(|(key, _)| !new.contains_key(key.trim())));
+    // The URL can contain a password.
+    fs::set_permissions(CONFIG_FILE, Permissions::from_mode(0o600))?;
+    fs::write(CONFIG_FILE, format!("{}\n{new}", kept.collect::<Vec<_>>().join("\n")))
 }
 
 fn fits_invitation(settings: &str) -> bool {

@@ -105,13 +105,22 @@ fn is_readable_by_others(mode: u32, path: &Path, credentials: Option<OsString>) 
     mode & if is_credential { 0o007 } else { 0o077 } != 0
 }
 
+/// The file with the WireGuard key, which stays locked as long as this value exists.
+#[derive(Debug)]
+pub struct KeyFile {
+    _locked: fs::File,
+    /// Whether an earlier run has created it.
+    pub(crate) was_used: bool,
+}
+
 /// Reads the key from `path`, or creates one and stores it there. Also returns the locked file. If another connector
 /// has locked it, returns a new key and no file: two connectors with the same key would receive each other's packets.
 ///
 /// # Errors
 /// [`SecretFileError`] if the file can't be read or written, is readable by others, or does not contain a key.
-pub fn load_key(path: &Path) -> Result<(SecretKey, Option<fs::File>), SecretFileError> {
+pub fn load_key(path: &Path) -> Result<(SecretKey, Option<KeyFile>), SecretFileError> {
     let io = |source| SecretFileError::Io { path: path.to_owned(), source };
+    let was_used = path.exists();
     let key = match read_secret(path) {
         Ok(text) => {
             let bytes: Option<[u8; 32]> = STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
@@ -129,7 +138,7 @@ pub fn load_key(path: &Path) -> Result<(SecretKey, Option<fs::File>), SecretFile
     match file.try_lock() {
         Err(fs::TryLockError::WouldBlock) => Ok((SecretKey::generate(), None)),
         // Some file systems don't support locks.
-        Ok(()) | Err(fs::TryLockError::Error(_)) => Ok((key, Some(file))),
+        Ok(()) | Err(fs::TryLockError::Error(_)) => Ok((key, Some(KeyFile { _locked: file, was_used }))),
     }
 }
 
@@ -138,6 +147,8 @@ pub(crate) fn write_secret(path: &Path, line: &str) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
     let new = path.with_file_name(name);
+    // In a container, a process that was killed while it wrote had the same ID.
+    let _ = fs::remove_file(&new);
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
     let written =
         writeln!(file, "{line}").and_then(|()| file.sync_all()).and_then(|()| fs::rename(&new, path));

@@ -11,6 +11,7 @@
 //! If no node responds on the control channel, tunnels, targets and health checks continue. The control protocol and
 //! the tunnels themselves are in `pangolin-tunnel`.
 
+mod access;
 pub mod blueprints;
 mod checks;
 pub mod choice;
@@ -25,13 +26,17 @@ mod forward;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod key;
+mod learned;
 pub mod options;
 pub mod over_tls;
 pub mod provision;
+pub mod proxy;
 pub mod service;
 mod sign_in;
 pub mod status;
+mod tls_link;
 mod tunnels;
+mod udp_endpoints;
 
 use std::{
     sync::Arc,
@@ -47,7 +52,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    control::Control, desired::DesiredState, distances::Distances, options::Options, over_tls::Access,
+    access::Access, control::Control, desired::DesiredState, distances::Distances, options::Options,
     status::Status, tunnels::Tunnels,
 };
 
@@ -67,6 +72,7 @@ pub enum ConnectorError {
 /// # Errors
 /// [`ConnectorError`] if a part fails. The service manager should then restart the program.
 pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), ConnectorError> {
+    let access = Arc::new(Access::new(&options));
     let (desired, desired_receiver) = watch::channel(DesiredState::default());
     let (healths, healths_receiver) = watch::channel(Healths::new());
     let (distances, distances_receiver) = watch::channel(Distances::new());
@@ -79,18 +85,9 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         started,
         ..Status::default()
     });
-    let access = options.servers.first().filter(|_| !options.plain).map(|server| Access {
-        server: server.clone(),
-        id: options.id.clone(),
-        secret: options.secret.clone(),
-        tls: options.tls.clone(),
-    });
     let (blueprint, containers) = (watch::Sender::new(None), watch::Sender::new(None));
     let control = Control {
-        servers: options.servers,
-        id: options.id,
-        secret: options.secret,
-        tls: options.tls.clone(),
+        access: Arc::clone(&access),
         key: keys,
         new_key: key.clone(),
         multi_homed: options.tunnels > 1,
@@ -107,13 +104,13 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
     let tunnels = Tunnels {
         desired: desired_receiver.clone(),
         key,
-        key_was_used: key_file.is_some() && !options.plain,
+        key_was_used: key_file.as_ref().is_some_and(|file| file.was_used) && !options.plain,
         mtu: options.mtu,
         backend: options.backend,
         max_tunnels: options.tunnels,
         plain: options.plain,
         health_file: options.health_file,
-        access: access.map(Arc::new),
+        access,
         distances,
         tunnel_lost,
         status: status.clone(),

@@ -43,7 +43,7 @@ fn run_command() -> anyhow::Result<()> {
         .unwrap_or_else(|error| error.exit())
         .with_other_variables(environment);
     if let Some(Action::Install { invitation }) = &arguments.action {
-        return install(&invitation.concat());
+        return install(&invitation.concat(), arguments);
     }
     if let Some(Action::Run { invitation }) = &arguments.action {
         let invitation = invitation.concat();
@@ -135,10 +135,10 @@ fn print_status(arguments: &Arguments, json: bool) -> anyhow::Result<()> {
 }
 
 /// Installs the service and prints the result.
-fn install(invitation: &str) -> anyhow::Result<()> {
+fn install(invitation: &str, arguments: Arguments) -> anyhow::Result<()> {
     init_logging("warn", LogFormat::Text)?;
     tokio::runtime::Runtime::new()?.block_on(async {
-        let nodes = install::install(invitation).await?;
+        let nodes = install::install(invitation, arguments).await?;
         if !nodes.is_empty() {
             print_line(&format!("Connected to {}. The service starts with this host.", nodes.join(", ")));
             return Ok(());

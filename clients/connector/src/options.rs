@@ -6,7 +6,7 @@ mod file;
 mod invited;
 mod newt;
 
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use pangolin_core::InvitationText;
@@ -16,15 +16,18 @@ use crate::{
     blueprints::Sources,
     dial::Tls,
     endpoint::{ControlServer, Endpoint},
-    key::{Secret, load_key, read_secret},
+    key::{KeyFile, Secret, load_key, read_secret},
+    learned,
     provision::{Credentials, InvitationDetails, Provisioning},
+    proxy::{Proxies, ProxySettings},
 };
 use pangolin_tunnel::{DEFAULT_MTU, SecretKey, site::SiteBackend};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::file::fuzz;
+pub(crate) use self::invited::with_suffix;
 pub use self::{error::OptionsError, newt::normalize_arguments};
-use self::{file::File, invited::with_suffix, newt::NewtArguments};
+use self::{file::File, newt::NewtArguments};
 
 /// Default number of nodes with a tunnel: the home and two standbys.
 const TUNNELS_DEFAULT: usize = 3;
@@ -58,6 +61,9 @@ pub struct Arguments {
     /// See [`Action::Run`].
     #[arg(skip)]
     invitation: Option<InvitationText>,
+    /// Not an option, because it can contain a password.
+    #[arg(skip)]
+    pub proxy: ProxySettings,
     /// Log messages of this level and above: error, warn, info, debug, trace, or a filter [default: info]
     #[arg(long, env = "LOG_LEVEL", value_name = "LEVEL")]
     log_level: Option<String>,
@@ -208,6 +214,8 @@ pub struct Options {
     pub secret: Secret,
     /// Servers of the cluster's control channel; at least one.
     pub servers: Vec<ControlServer>,
+    /// Other ways to the cluster.
+    pub network: NetworkOptions,
     /// TLS settings.
     pub tls: Tls,
     /// Maximum number of nodes with a tunnel. With 1, the connector uses Newt's protocol without extensions, and the
@@ -219,7 +227,7 @@ pub struct Options {
     /// The WireGuard key.
     pub key: SecretKey,
     /// The locked key file; none if the key is new.
-    pub key_file: Option<fs::File>,
+    pub key_file: Option<KeyFile>,
     /// MTU inside the tunnels.
     pub mtu: u16,
     /// Backend for the packets inside the tunnels.
@@ -232,12 +240,27 @@ pub struct Options {
     pub blueprints: Sources,
 }
 
+/// Ways to the cluster other than directly to [`Options::servers`].
+#[derive(Default)]
+pub struct NetworkOptions {
+    /// Whether the servers are those of the invitation, and not configured.
+    pub is_invited: bool,
+    /// File for the addresses that the cluster sends.
+    pub learned_file: Option<PathBuf>,
+    /// The proxy, for networks without a direct connection.
+    pub proxies: Proxies,
+}
+
 impl Arguments {
     /// Adds values from other environment variables. `environment` returns the value of a variable.
     #[must_use]
     pub fn with_other_variables(mut self, environment: impl Fn(&str) -> Option<String>) -> Self {
         let first = |names: &[&str]| {
             names.iter().filter_map(|name| environment(name)).find(|value| !value.is_empty())
+        };
+        self.proxy = ProxySettings {
+            url: first(&["HTTPS_PROXY", "https_proxy"]).map(Secret::from),
+            exceptions: first(&["NO_PROXY", "no_proxy"]),
         };
         let site = &mut self.site;
         site.id = site.id.take().or_else(|| first(&["SITE_ID"]));
@@ -324,7 +347,13 @@ impl Arguments {
         let site = &self.site;
         if let (Some(invitation), Some(path)) = (&self.invitation, &site.credentials_file) {
             let key_file = self.tunnels.key_file.clone().or(file.key_file.clone());
-            return Provisioning::invited(invitation.clone(), site.ca_files(&file)?, path, key_file);
+            return Provisioning::invited(
+                invitation.clone(),
+                site.ca_files(&file)?,
+                path,
+                key_file,
+                self.proxies()?,
+            );
         }
         let given = site.id.is_some() || file.id.is_some();
         let Some(key) = site.provisioning_key.clone().or(file.provisioning_key.clone()).filter(|_| !given)
@@ -343,7 +372,17 @@ impl Arguments {
         let servers = servers(&given, site.server_name.as_ref().or(file.server_name.as_ref()))?;
         let name = site.site_name.clone().or(file.site_name);
         let (key_file, invitation) = (None, None);
-        Ok(Some(Provisioning { key, name, servers, ca_files, tls, file: path, key_file, invitation }))
+        Ok(Some(Provisioning {
+            key,
+            name,
+            servers,
+            ca_files,
+            tls,
+            file: path,
+            key_file,
+            invitation,
+            proxies: self.proxies()?,
+        }))
     }
 
     /// Combines all sources and reads the referenced files. Arguments and environment variables have priority over the
@@ -353,10 +392,15 @@ impl Arguments {
     /// [`OptionsError`] if an option is missing or invalid, or a file can't be read.
     pub fn resolve(self) -> Result<Options, OptionsError> {
         let file = self.file()?;
+        let proxies = self.proxies()?;
         let (site, tunnels) = (self.site, self.tunnels);
         let ca_files = site.ca_files(&file)?;
         let id = site.id.or(file.id);
-        let stored = match site.credentials_file.or(file.credentials_file) {
+        let credentials_file = site.credentials_file.or(file.credentials_file);
+        let key_file = tunnels.key_file.or(file.key_file);
+        let learned_file =
+            credentials_file.as_ref().or(key_file.as_ref()).map(|file| with_suffix(file, learned::SUFFIX));
+        let stored = match credentials_file {
             Some(path) if id.is_none() => Credentials::read(&path)?,
             _ => None,
         };
@@ -372,6 +416,7 @@ impl Arguments {
         };
         let mut given = if site.endpoint.is_empty() { file.endpoint.all() } else { site.endpoint };
         let mut server_name = site.server_name.or(file.server_name);
+        let network = NetworkOptions { is_invited: given.is_empty(), learned_file, proxies };
         if let Some(invited) = invited {
             server_name.get_or_insert_with(|| invited.server_name.clone());
             if given.is_empty() {
@@ -392,7 +437,7 @@ impl Arguments {
             return Err(OptionsError::Tunnels(max_tunnels));
         }
         // The doctor must not change anything.
-        let key_file = tunnels.key_file.or(file.key_file).filter(|_| self.action != Some(Action::Doctor));
+        let key_file = key_file.filter(|_| self.action != Some(Action::Doctor));
         let (key, key_file) = match key_file {
             Some(path) => load_key(&path)?,
             None => (SecretKey::generate(), None),
@@ -401,6 +446,7 @@ impl Arguments {
             id: id.ok_or(missing("the id", "--id or NEWT_ID"))?,
             secret: secret.ok_or(missing("the secret", "--secret-file or NEWT_SECRET"))?,
             servers,
+            network,
             tls,
             tunnels: max_tunnels,
             plain: tunnels.plain,
@@ -419,6 +465,18 @@ impl Arguments {
                 docker: self.docker_socket.filter(|socket| newt::is_set(socket)).or(file.docker_socket),
             },
         })
+    }
+
+    /// The proxy from the environment, or else from the configuration file.
+    ///
+    /// # Errors
+    /// The file can't be read.
+    pub fn proxies(&self) -> Result<Proxies, OptionsError> {
+        let (ProxySettings { url, exceptions }, file) = (self.proxy.clone(), self.file()?);
+        Ok(Proxies::new(&ProxySettings {
+            url: url.or(file.https_proxy),
+            exceptions: exceptions.or(file.no_proxy),
+        }))
     }
 
     fn file(&self) -> Result<File, OptionsError> {

@@ -1,31 +1,17 @@
-//! Sends WireGuard datagrams over TLS if the network blocks UDP. A *TLS link* is a UDP socket on this host whose
-//! datagrams go through a WebSocket to the edge of a node. WireGuard uses it as the endpoint of the node.
+//! Decides for each node whether its tunnel uses UDP, or a *TLS link* because the network blocks UDP.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use futures_util::{SinkExt as _, StreamExt as _};
 use pangolin_core::{NodeId, Timestamp, cluster::observation::Reachability, record::TunnelKey};
 use pangolin_http::Backoff;
-use pangolin_tunnel::{control::DATAGRAM_MAX, site::SiteNode};
-use tokio::{net::UdpSocket, sync::watch, time::sleep};
-use tokio_tungstenite::tungstenite::Message;
-use tokio_util::task::AbortOnDropHandle;
+use pangolin_tunnel::site::SiteNode;
 
 use crate::{
+    access::Access,
     delay::connector_delay,
     desired::DesiredState,
-    dial::Tls,
-    endpoint::{ControlServer, retry_delay},
-    key::Secret,
-    now as clock,
-    sign_in::{Socket, open_datagrams},
+    tls_link::TlsLink,
+    udp_endpoints::{EndpointNames, UdpEndpoint, with_route},
 };
 
 /// A tunnel that has been dead over UDP for this time gets a TLS link. A node responds to the first probe within a
@@ -44,7 +30,9 @@ const BACKOFF_FACTOR_MAX: u32 = 4;
 /// Additional time for a node that replies to handshakes over UDP. If it is busy, a tunnel takes longer, and a TLS link
 /// would add to its load. After this time, the network might block other datagrams of the tunnel.
 const BUSY_TIME: Duration = Duration::from_secs(60);
-/// A tunnel over TLS tries UDP again after this time, if another tunnel is alive.
+/// Some firewalls block a flow only after its first datagrams. If a tunnel that has returned to UDP fails within this time …
+const UDP_CONFIRMED: Duration = Duration::from_secs(60);
+/// … it stays with TLS for this time.
 const UDP_RETRY: Duration = Duration::from_secs(600);
 
 /// Transport of the datagrams to a node.
@@ -67,8 +55,8 @@ pub struct TransportState {
     pub path: Option<Reachability>,
     /// When WireGuard at the node last replied to a handshake over UDP.
     pub last_reply: Option<Timestamp>,
-    /// Whether another tunnel is alive.
-    pub other_alive: bool,
+    /// Whether the node has responded over UDP while the tunnel used TLS.
+    pub udp_responds: bool,
     /// When the TLS link opened; none if it is not open.
     pub open_since: Option<Timestamp>,
     /// Timeout of UDP before a TLS link is opened.
@@ -129,9 +117,7 @@ pub fn next_transport(state: &TransportState, now: Timestamp) -> Transport {
         {
             Transport::Udp
         }
-        Transport::Tls if state.alive() && state.other_alive && now.since(state.since) > UDP_RETRY => {
-            Transport::Udp
-        }
+        Transport::Tls if state.alive() && state.udp_responds => Transport::Udp,
         same => same,
     }
 }
@@ -208,15 +194,6 @@ impl UdpAvailability {
     }
 }
 
-/// Access to the nodes over TLS.
-pub(crate) struct Access {
-    /// The cluster. All nodes have a certificate for this name.
-    pub(crate) server: ControlServer,
-    pub(crate) id: String,
-    pub(crate) secret: Secret,
-    pub(crate) tls: Tls,
-}
-
 /// The transports of all nodes with a tunnel.
 pub(crate) struct Transports {
     access: Arc<Access>,
@@ -229,22 +206,18 @@ pub(crate) struct Transports {
 struct NodeTransport {
     transport: Transport,
     since: Timestamp,
+    udp: UdpEndpoint,
     link: Option<TlsLink>,
     failures: u32,
+    /// UDP is not tested before this time.
+    tests_from: Timestamp,
 }
 
 impl NodeTransport {
-    fn new(now: Timestamp) -> Self {
-        Self { transport: Transport::Udp, since: now, link: None, failures: 0 }
+    fn new(endpoint: SocketAddr, now: Timestamp) -> Self {
+        let udp = UdpEndpoint::new(endpoint, now);
+        Self { transport: Transport::Udp, since: now, udp, link: None, failures: 0, tests_from: now }
     }
-}
-
-/// A local UDP endpoint whose datagrams go over TLS. Dropping it closes it.
-struct TlsLink {
-    address: SocketAddr,
-    /// When the WebSocket opened; none if it is closed.
-    open_since: watch::Receiver<Option<Timestamp>>,
-    _task: AbortOnDropHandle<()>,
 }
 
 impl Transports {
@@ -254,9 +227,9 @@ impl Transports {
         Self { access, timeout, udp: UdpAvailability::default(), selected: BTreeMap::new() }
     }
 
-    /// Returns the transport of each node.
-    pub(crate) fn selected(&self) -> BTreeMap<NodeId, Transport> {
-        self.selected.iter().map(|(node, selected)| (*node, selected.transport)).collect()
+    /// Returns the transport of a node, and its endpoint for UDP if that is not the offered one.
+    pub(crate) fn selected(&self, node: NodeId) -> Option<(Transport, Option<SocketAddr>)> {
+        self.selected.get(&node).map(|selected| (selected.transport, selected.udp.alternative()))
     }
 
     /// Selects the transport of each node and sets its endpoint in `nodes`. `last_reply` returns when WireGuard at an
@@ -266,6 +239,7 @@ impl Transports {
         nodes: &mut [SiteNode],
         desired: &DesiredState,
         paths: &BTreeMap<NodeId, Reachability>,
+        names: &mut EndpointNames,
         last_reply: impl Fn(SocketAddr) -> Option<Timestamp>,
         now: Timestamp,
     ) {
@@ -273,23 +247,28 @@ impl Transports {
         let alive = |id: &NodeId| paths.get(id).is_some_and(|seen| seen.alive);
         let transports =
             self.selected.iter().filter(|(id, _)| alive(id)).map(|(_, selected)| selected.transport);
-        let latest_reply = nodes.iter().filter_map(|node| last_reply(node.endpoint)).max();
+        let latest_reply =
+            self.selected.values().filter_map(|selected| last_reply(selected.udp.current)).max();
         self.udp.update(transports, latest_reply, self.timeout, now);
         for node in nodes {
             let offered = desired.nodes.iter().find(|offered| offered.id == node.node);
             // The cluster did not send the address of this node's edge, so only UDP is possible.
-            let Some(control) = offered.map(|offered| &offered.control).filter(|control| !control.is_empty())
+            let Some((offered, Ok(control))) = offered.map(|offered| (offered, offered.control.parse()))
             else {
                 continue;
             };
-            let selected = self.selected.entry(node.node).or_insert_with(|| NodeTransport::new(now));
+            let selected =
+                self.selected.entry(node.node).or_insert_with(|| NodeTransport::new(node.endpoint, now));
+            selected.udp.follow(node.endpoint, now);
+            selected.link.take_if(|link| link.control != control);
+            let responding = selected.link.as_ref().and_then(TlsLink::responding_endpoint);
             let state = TransportState {
                 transport: selected.transport,
                 since: selected.since,
                 path: paths.get(&node.node).copied(),
-                last_reply: last_reply(node.endpoint),
-                other_alive: paths.iter().any(|(id, seen)| *id != node.node && seen.alive),
-                open_since: selected.link.as_ref().and_then(|link| *link.open_since.borrow()),
+                last_reply: last_reply(selected.udp.current),
+                udp_responds: responding.is_some(),
+                open_since: selected.link.as_ref().and_then(TlsLink::open_since),
                 timeout: self.udp.timeout(self.timeout),
                 failures: selected.failures,
             };
@@ -299,93 +278,29 @@ impl Transports {
                 LinkChange::Same => {}
                 LinkChange::Stop => selected.link = None,
                 LinkChange::Start => {
-                    tracing::info!(node = %node.node, udp = %node.endpoint, "no response over UDP, opening a connection over TLS");
-                    selected.link = TlsLink::start(&self.access, control).await;
+                    tracing::info!(node = %node.node, udp = %selected.udp.current, "no response over UDP, opening a connection over TLS");
+                    selected.link = TlsLink::start(&self.access, node.node, control).await;
                 }
             }
             if next != selected.transport {
                 tracing::info!(node = %node.node, over_tls = next == Transport::Tls, "tunnel transport changed");
-                (selected.transport, selected.since) = (next, now);
-            }
-            if let Some(link) = selected.link.as_ref().filter(|_| selected.transport == Transport::Tls) {
-                node.endpoint = link.address;
-            }
-        }
-    }
-}
-
-impl TlsLink {
-    async fn start(access: &Arc<Access>, control: &str) -> Option<Self> {
-        let server = access.server.with_address(control)?;
-        let (socket, address) = match local_socket().await {
-            Ok(bound) => bound,
-            Err(error) => {
-                tracing::warn!(%error, "failed to open a local socket for datagrams over TLS");
-                return None;
-            }
-        };
-        let (opened, open_since) = watch::channel(None);
-        let task = tokio::spawn(keep_link(Arc::clone(access), server, socket, opened));
-        Some(Self { address, open_since, _task: AbortOnDropHandle::new(task) })
-    }
-}
-
-async fn local_socket() -> io::Result<(UdpSocket, SocketAddr)> {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    let address = socket.local_addr()?;
-    Ok((socket, address))
-}
-
-/// Keeps a WebSocket to the node and forwards datagrams, until the task is aborted.
-async fn keep_link(
-    access: Arc<Access>,
-    server: ControlServer,
-    socket: UdpSocket,
-    opened: watch::Sender<Option<Timestamp>>,
-) {
-    let mut failed = 0;
-    loop {
-        match open_datagrams(&server, &access.tls, &access.id, &access.secret).await {
-            Ok(ws) => {
-                failed = 0;
-                tracing::info!(endpoint = %server, "tunnel over TLS opened");
-                opened.send_replace(Some(clock()));
-                let reason = forward(ws, &socket).await;
-                opened.send_replace(None);
-                tracing::info!(endpoint = %server, reason, "tunnel over TLS closed");
-            }
-            Err(error) => tracing::debug!(endpoint = %server, %error, "failed to open a tunnel over TLS"),
-        }
-        sleep(retry_delay(failed, rand::random())).await;
-        failed = failed.saturating_add(1);
-    }
-}
-
-/// Forwards datagrams until the WebSocket fails. Returns the reason.
-async fn forward(mut ws: Socket, socket: &UdpSocket) -> String {
-    let mut buffer = [0; DATAGRAM_MAX];
-    let mut wireguard = None;
-    loop {
-        tokio::select! {
-            received = socket.recv_from(&mut buffer) => match received {
-                Ok((length, from)) => {
-                    wireguard = Some(from);
-                    let frame = Message::Binary(Bytes::copy_from_slice(&buffer[..length]));
-                    if let Err(error) = ws.send(frame).await {
-                        return error.to_string();
-                    }
+                // UDP that has worked for a while was not a false result.
+                if next == Transport::Tls && now.since(selected.since) > UDP_CONFIRMED {
+                    selected.tests_from = now;
                 }
-                Err(error) => return error.to_string(),
-            },
-            frame = ws.next() => match frame {
-                Some(Ok(Message::Binary(datagram))) => if let Some(to) = wireguard {
-                    // If WireGuard does not accept a datagram, it is lost, as on any network.
-                    let _ = socket.send_to(&datagram, to).await;
-                },
-                Some(Ok(_)) => {}
-                Some(Err(error)) => return error.to_string(),
-                None => return "the node closed the connection".to_owned(),
-            },
+                (selected.transport, selected.since) = (next, now);
+                selected.udp.select(responding.unwrap_or(selected.udp.current), now);
+                selected.tests_from = responding.map_or(selected.tests_from, |_| now + UDP_RETRY);
+            }
+            let mut all = || names.all_of(offered, &self.access.learned.borrow());
+            if next == Transport::Udp && !state.alive() {
+                selected.udp.try_next(state.unchanged_for(now), &with_route(all()), now);
+            }
+            let tested =
+                (next == Transport::Tls).then(|| if now >= selected.tests_from { all() } else { Vec::new() });
+            let link = selected.link.as_ref().inspect(|link| link.set_use(tested));
+            node.endpoint =
+                link.filter(|_| next == Transport::Tls).map_or(selected.udp.current, |link| link.address);
         }
     }
 }
@@ -409,7 +324,7 @@ mod tests {
             since: Timestamp(0),
             path: None,
             last_reply: None,
-            other_alive: false,
+            udp_responds: false,
             open_since: None,
             timeout: UDP_TIMEOUT,
             failures: 0,
@@ -498,13 +413,13 @@ mod tests {
                 Transport::Tls,
                 10_000,
                 alive(10_100),
-                true,
+                false,
                 open_since(7000),
                 610_000,
                 Transport::Tls,
             ),
             (
-                "another attempt with UDP",
+                "the node responds over UDP",
                 Transport::Tls,
                 10_000,
                 alive(10_100),
@@ -514,7 +429,7 @@ mod tests {
                 Transport::Udp,
             ),
             (
-                "not with the only tunnel",
+                "never without a response",
                 Transport::Tls,
                 10_000,
                 alive(10_100),
@@ -524,9 +439,9 @@ mod tests {
                 Transport::Tls,
             ),
         ];
-        for (what, transport, since, path, other_alive, open_since, now, expected) in cases {
+        for (what, transport, since, path, udp_responds, open_since, now, expected) in cases {
             let since = Timestamp(since);
-            let state = TransportState { transport, since, path, other_alive, open_since, ..new_node() };
+            let state = TransportState { transport, since, path, udp_responds, open_since, ..new_node() };
             assert_eq!(next_transport(&state, Timestamp(now)), expected, "{what}");
         }
     }
@@ -585,7 +500,7 @@ mod tests {
         ];
         for (what, transport, next, since, path, exists, now, expected) in cases {
             let since = Timestamp(since);
-            let state = TransportState { transport, since, path, other_alive: true, ..new_node() };
+            let state = TransportState { transport, since, path, udp_responds: true, ..new_node() };
             assert_eq!(link_change(&state, next, exists, Timestamp(now)), expected, "{what}");
         }
         let state = TransportState { path: dead(0), timeout: Duration::ZERO, ..new_node() };

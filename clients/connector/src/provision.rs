@@ -16,7 +16,9 @@ use crate::{
     dial::Tls,
     endpoint::{ControlServer, Endpoint, retry_delay},
     key::{Secret, SecretFileError, read_secret, write_secret},
-    options::OptionsError,
+    learned,
+    options::{OptionsError, with_suffix},
+    proxy::Proxies,
     sign_in::{NewCredentials, SignInError, issuer, provision},
 };
 
@@ -109,6 +111,7 @@ pub struct Provisioning {
     pub(crate) servers: Vec<ControlServer>,
     pub(crate) ca_files: Vec<PathBuf>,
     pub(crate) tls: Tls,
+    pub(crate) proxies: Proxies,
     pub(crate) file: PathBuf,
     /// File with the connector's WireGuard key. New credentials might belong to another site, which needs another key.
     pub(crate) key_file: Option<PathBuf>,
@@ -127,6 +130,7 @@ impl Provisioning {
         ca_files: Vec<PathBuf>,
         file: &Path,
         key_file: Option<PathBuf>,
+        proxies: Proxies,
     ) -> Result<Option<Self>, OptionsError> {
         if Credentials::read(file)?.is_some_and(|known| known.belong_to(&invitation)) {
             return Ok(None);
@@ -137,6 +141,7 @@ impl Provisioning {
             servers: servers(&invitation),
             tls: Tls::with_trusted(&ca_files, None)?,
             ca_files,
+            proxies,
             file: file.to_owned(),
             key_file,
             invitation: Some(invitation),
@@ -150,22 +155,24 @@ impl Provisioning {
     pub async fn run(&self) -> Result<(), ProvisionError> {
         // Store the secret first. If the response is lost, this connector can repeat the request and gets the same
         // response. Other connectors can't.
-        let mut pending = self.file.clone().into_os_string();
-        pending.push(".pending");
-        let pending = PathBuf::from(pending);
+        let (pending, learned) =
+            (with_suffix(&self.file, "pending"), with_suffix(&self.file, learned::SUFFIX));
         if let Some(directory) = self.file.parent() {
             let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
             created.map_err(|source| SecretFileError::Io { path: directory.to_owned(), source })?;
         }
         let secret = pending_secret(&pending)?;
+        let proxied: Vec<_> = self.servers.iter().filter_map(|server| self.proxies.through(server)).collect();
         let mut failed = 0;
         loop {
-            for server in &self.servers {
+            for server in self.servers.iter().chain(&proxied) {
                 match self.request(server, &secret).await {
                     Ok(credentials) => {
                         credentials.write(&self.file)?;
                         // Files that can't be deleted do no harm: they would only be used again.
-                        for file in [Some(&pending), self.key_file.as_ref()].into_iter().flatten() {
+                        for file in
+                            [Some(&pending), Some(&learned), self.key_file.as_ref()].into_iter().flatten()
+                        {
                             let _ = fs::remove_file(file);
                         }
                         let file = self.file.display();
@@ -175,7 +182,11 @@ impl Provisioning {
                     Err(SignInError::Refused { status, message }) if status.is_client_error() => {
                         return Err(ProvisionError::Refused(message));
                     }
-                    Err(error @ SignInError::Connection { step: "connection", .. }) => {
+                    // Another address, or the proxy, might be the only way from this network.
+                    Err(error @ SignInError::Unreachable(_)) if failed == 0 => {
+                        tracing::info!(endpoint = %server, %error, "failed to get credentials, trying the next address");
+                    }
+                    Err(error @ SignInError::Unreachable(_)) if server.proxy.is_none() => {
                         let (_, port) = server.host_port();
                         tracing::warn!(
                             endpoint = %server,

@@ -1,6 +1,6 @@
 //! Signs in to the control channel: gets a session token and opens a WebSocket.
 
-use std::{io, time::Duration};
+use std::{io, net::IpAddr, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
@@ -11,17 +11,14 @@ use pangolin_tunnel::control::{
 };
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, de::DeserializeOwned};
-use tokio::time::timeout;
+use tokio::{net::TcpStream, time::timeout};
 use tokio_tungstenite::{
     WebSocketStream, client_async_with_config,
-    tungstenite::{
-        Error as WsError, client::IntoClientRequest as _, handshake::client::Request as WsRequest,
-        protocol::WebSocketConfig,
-    },
+    tungstenite::{Error as WsError, protocol::WebSocketConfig},
 };
 
 use crate::{
-    dial::{Tls, tcp},
+    dial::{self, Tls},
     endpoint::ControlServer,
     key::Secret,
     now,
@@ -39,8 +36,14 @@ pub(crate) type Socket = WebSocketStream<BoxConnection>;
 /// The sign-in failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SignInError {
-    #[error("{step}: {source}")]
-    Connection { step: &'static str, source: io::Error },
+    #[error("connection: {0}")]
+    Unreachable(#[source] io::Error),
+    #[error("TLS: {0}")]
+    Tls(#[source] io::Error),
+    #[error(
+        "this node has the cluster as it was before a restore: turn it off, or lead the control host to it in DNS"
+    )]
+    OlderLineage,
     #[error("{0}: timeout")]
     Timeout(&'static str),
     #[error("sign-in: {0}")]
@@ -75,49 +78,75 @@ pub(crate) struct NewCredentials {
 #[derive(Deserialize)]
 struct Token {
     token: String,
+    #[serde(default)]
+    lineage: Option<u64>,
 }
 
-/// Signs in to `server` and opens the control socket. Also returns the difference between this host's clock and the
-/// node's.
+/// A successful sign-in. It changes nothing for the site.
+pub(crate) struct SignedIn {
+    /// The server, with the name that it has accepted.
+    pub(crate) server: ControlServer,
+    token: String,
+    /// The address to which this host has connected, unless it uses a proxy.
+    reached_at: Option<IpAddr>,
+    /// The lineage of the cluster. Versions before 0.5 don't send it.
+    pub(crate) lineage: Option<u64>,
+    /// The difference between this host's clock and the node's.
+    pub(crate) clock: Option<ClockOffset>,
+}
+
+/// Signs in to `server`.
 ///
 /// # Errors
 /// [`SignInError`] of the first step that fails.
 pub(crate) async fn sign_in(
-    server: &ControlServer,
+    server: ControlServer,
     tls: &Tls,
     id: &str,
     secret: &Secret,
-) -> Result<(Socket, Option<ClockOffset>), SignInError> {
-    open(server, tls, (id, secret), SOCKET_PATH, NODE_MESSAGE_MAX).await
+) -> Result<SignedIn, SignInError> {
+    let stream = dial::server(&server).await.map_err(SignInError::Unreachable)?;
+    let reached_at = stream.peer_addr().ok().filter(|_| server.proxy.is_none()).map(|address| address.ip());
+    let body = serde_json::json!({ "newtId": id, "secret": secret.expose() }).to_string();
+    let response = post(secure(stream, &server, tls).await?, &server, TOKEN_PATH, body);
+    let (status, answer, clock) = with_timeout("sign-in", response).await??;
+    let Token { token, lineage } = parse_response(status, &answer, StatusCode::OK)?;
+    if token.is_empty() {
+        return Err(SignInError::InvalidResponse("the token is empty".into()));
+    }
+    Ok(SignedIn { server, token, reached_at, lineage, clock })
 }
 
-/// Signs in to `server` and opens a WebSocket for WireGuard datagrams.
-///
-/// # Errors
-/// [`SignInError`] of the first step that fails.
-pub(crate) async fn open_datagrams(
-    server: &ControlServer,
-    tls: &Tls,
-    id: &str,
-    secret: &Secret,
-) -> Result<Socket, SignInError> {
-    open(server, tls, (id, secret), DATAGRAMS_PATH, DATAGRAM_MAX).await.map(|(socket, _)| socket)
-}
+impl SignedIn {
+    /// Opens the control socket.
+    pub(crate) async fn open_control(&self, tls: &Tls) -> Result<Socket, SignInError> {
+        self.open(tls, SOCKET_PATH, NODE_MESSAGE_MAX).await
+    }
 
-/// Signs in to `server` without opening a socket, so that nothing changes for the site. Returns the difference between
-/// this host's clock and the node's.
-///
-/// # Errors
-/// [`SignInError`] of the first step that fails.
-pub(crate) async fn try_sign_in(
-    server: &ControlServer,
-    tls: &Tls,
-    id: &str,
-    secret: &Secret,
-) -> Result<Option<ClockOffset>, SignInError> {
-    with_timeout("sign-in", token(connect(server, tls).await?, server, id, secret))
-        .await?
-        .map(|(_, clock)| clock)
+    /// Opens a WebSocket for WireGuard datagrams.
+    pub(crate) async fn open_datagrams(&self, tls: &Tls) -> Result<Socket, SignInError> {
+        self.open(tls, DATAGRAMS_PATH, DATAGRAM_MAX).await
+    }
+
+    async fn open(&self, tls: &Tls, path: &str, max_message: usize) -> Result<Socket, SignInError> {
+        let Self { server, token, .. } = self;
+        let scheme = if server.endpoint.tls { "wss" } else { "ws" };
+        // A node behind a router can't see that its public address has changed.
+        let reached_at = self.reached_at.map(|address| format!("&reachedAt={address}")).unwrap_or_default();
+        let url = format!(
+            "{scheme}://{}{path}?clientType=newt&token={token}{reached_at}",
+            server.endpoint.authority()
+        );
+        // Without a write buffer, messages are sent immediately.
+        let config = WebSocketConfig::default()
+            .write_buffer_size(0)
+            .max_message_size(Some(max_message))
+            .max_frame_size(Some(max_message));
+        let opened = client_async_with_config(url, connect(server, tls).await?, Some(config));
+        let (socket, _) =
+            with_timeout("socket", opened).await?.map_err(|error| SignInError::Socket(Box::new(error)))?;
+        Ok(socket)
+    }
 }
 
 /// Requests credentials from `server` with a provisioning key or an invitation. The cluster stores the given secret.
@@ -149,35 +178,11 @@ pub(crate) async fn issuer(
     tls: &Tls,
     invitation: &InvitationText,
 ) -> Result<Option<CertificateDer<'static>>, SignInError> {
-    let (host, port) = server.host_port();
-    let failed = |step| move |source| SignInError::Connection { step, source };
-    let stream = tcp(host, port).await.map_err(failed("connection"))?;
+    let stream = dial::server(server).await.map_err(SignInError::Unreachable)?;
     let server_certificates =
         with_timeout("TLS", tls.server_certificates(stream, &server.endpoint.host)).await?;
-    let server_certificates = server_certificates.map_err(failed("TLS"))?;
+    let server_certificates = server_certificates.map_err(SignInError::Tls)?;
     Ok(server_certificates.into_iter().find(|certificate| invitation.is_issuer(certificate)))
-}
-
-/// Opens a WebSocket with a new token.
-async fn open(
-    server: &ControlServer,
-    tls: &Tls,
-    (id, secret): (&str, &Secret),
-    path: &str,
-    max_message: usize,
-) -> Result<(Socket, Option<ClockOffset>), SignInError> {
-    let (token, clock) =
-        with_timeout("sign-in", token(connect(server, tls).await?, server, id, secret)).await??;
-    let request = socket_request(server, path, &token)?;
-    // Without a write buffer, messages are sent immediately.
-    let config = WebSocketConfig::default()
-        .write_buffer_size(0)
-        .max_message_size(Some(max_message))
-        .max_frame_size(Some(max_message));
-    let opened = client_async_with_config(request, connect(server, tls).await?, Some(config));
-    let (socket, _) =
-        with_timeout("socket", opened).await?.map_err(|error| SignInError::Socket(Box::new(error)))?;
-    Ok((socket, clock))
 }
 
 async fn with_timeout<T>(step: &'static str, future: impl Future<Output = T>) -> Result<T, SignInError> {
@@ -185,31 +190,16 @@ async fn with_timeout<T>(step: &'static str, future: impl Future<Output = T>) ->
 }
 
 async fn connect(server: &ControlServer, tls: &Tls) -> Result<BoxConnection, SignInError> {
-    let (host, port) = server.host_port();
-    let stream =
-        tcp(host, port).await.map_err(|source| SignInError::Connection { step: "connection", source })?;
+    secure(dial::server(server).await.map_err(SignInError::Unreachable)?, server, tls).await
+}
+
+async fn secure(stream: TcpStream, server: &ControlServer, tls: &Tls) -> Result<BoxConnection, SignInError> {
     if !server.endpoint.tls {
         return Ok(Box::new(stream));
     }
     // The certificate must match the configured name, whatever address is used.
     let secured = with_timeout("TLS", tls.verified(stream, &server.endpoint.host)).await?;
-    secured.map_err(|source| SignInError::Connection { step: "TLS", source })
-}
-
-async fn token(
-    connection: BoxConnection,
-    server: &ControlServer,
-    id: &str,
-    secret: &Secret,
-) -> Result<(String, Option<ClockOffset>), SignInError> {
-    let body = serde_json::json!({ "newtId": id, "secret": secret.expose() }).to_string();
-    let (status, answer, clock) = post(connection, server, TOKEN_PATH, body).await?;
-    let Token { token } = parse_response(status, &answer, StatusCode::OK)?;
-    if token.is_empty() {
-        Err(SignInError::InvalidResponse("the token is empty".into()))
-    } else {
-        Ok((token, clock))
-    }
+    secured.map_err(SignInError::Tls)
 }
 
 async fn post(
@@ -258,14 +248,6 @@ pub(crate) fn fuzz(bytes: &[u8]) {
         let _ = parse_response::<Token>(status, bytes, StatusCode::OK);
         let _ = parse_response::<NewCredentials>(status, bytes, StatusCode::CREATED);
     }
-}
-
-fn socket_request(server: &ControlServer, path: &str, token: &str) -> Result<WsRequest, SignInError> {
-    let scheme = if server.endpoint.tls { "wss" } else { "ws" };
-    let authority = server.endpoint.authority();
-    format!("{scheme}://{authority}{path}?clientType=newt&token={token}")
-        .into_client_request()
-        .map_err(|error| SignInError::Socket(Box::new(error)))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{Ipv4Addr, SocketAddr},
+    net::Ipv4Addr,
     path::PathBuf,
     pin::pin,
     sync::Arc,
@@ -16,28 +16,26 @@ use pangolin_tunnel::{
     site::{SiteBackend, SiteNode, SiteTunnels},
 };
 use tokio::{
-    net::lookup_host,
     sync::{Notify, watch},
-    task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval, timeout},
+    time::{Instant, MissedTickBehavior, interval},
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    access::Access,
     choice::{DEAD_AFTER, REPLACEMENT_DELAY_MAX, choose},
     delay::connector_delay,
     desired::DesiredState,
     distances::Distances,
     forward::Flows,
     now,
-    over_tls::{Access, Transport, Transports},
+    over_tls::{Transport, Transports},
     status::{Status, TunnelStatus},
+    udp_endpoints::EndpointNames,
 };
 
 /// Interval for selecting the nodes again without other events.
 const TICK: Duration = Duration::from_secs(1);
-/// How long a resolved endpoint is valid.
-const RESOLVED_LIFETIME: Duration = Duration::from_secs(60);
 /// The MTUs to try if larger packets are lost. They fit IPv6 with its minimum MTU, and another tunnel.
 const SMALLER_MTUS: [u16; 4] = [1200, 1120, 1000, 576];
 /// If no tunnel works after this time, the nodes might have last seen the key with a later clock. WireGuard ignores
@@ -45,8 +43,6 @@ const SMALLER_MTUS: [u16; 4] = [1200, 1120, 1000, 576];
 const KEY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same if this host's clock is known to be behind.
 const KEY_TIMEOUT_LATE_CLOCK: Duration = Duration::from_secs(3);
-/// Time before a failed DNS lookup is repeated.
-const RESOLVE_RETRY: Duration = Duration::from_secs(5);
 
 /// The task that keeps the tunnels.
 pub(crate) struct Tunnels {
@@ -64,7 +60,7 @@ pub(crate) struct Tunnels {
     /// File that exists while a tunnel is alive.
     pub(crate) health_file: Option<PathBuf>,
     /// Access to the nodes over TLS, if the network blocks UDP.
-    pub(crate) access: Option<Arc<Access>>,
+    pub(crate) access: Arc<Access>,
     pub(crate) status: watch::Sender<Status>,
     /// Latencies to the nodes with a tunnel.
     pub(crate) distances: watch::Sender<Distances>,
@@ -122,7 +118,8 @@ impl Tunnels {
             replacement_delay: connector_delay(public_key, "stand-in", REPLACEMENT_DELAY_MAX),
             ..Endpoints::default()
         };
-        let mut transports = self.access.clone().map(|access| Transports::new(access, public_key));
+        let mut transports = Transports::new(Arc::clone(&self.access), public_key);
+        let mut learned = self.access.learned.subscribe();
         let mut current: Vec<SiteNode> = Vec::new();
         let mut without_tunnel_since = Instant::now();
         let mut tick = interval(TICK);
@@ -166,14 +163,22 @@ impl Tunnels {
                     return;
                 }
                 let mut nodes = endpoints.choose(&desired, &current, seen.clone(), self.max_tunnels);
-                if let Some(transports) = &mut transports {
+                if !self.plain {
                     let now = now();
                     let last_handshake_reply =
                         |endpoint| tunnels.last_handshake_reply(endpoint).map(|ago| now - ago);
-                    transports.set_endpoints(&mut nodes, &desired, &seen, last_handshake_reply, now).await;
+                    transports
+                        .set_endpoints(
+                            &mut nodes,
+                            &desired,
+                            &seen,
+                            &mut endpoints.names,
+                            last_handshake_reply,
+                            now,
+                        )
+                        .await;
                 }
-                let over_tls = transports.as_ref().map(Transports::selected).unwrap_or_default();
-                self.update_status(&desired, &nodes, &seen, &over_tls);
+                self.update_status(&desired, &nodes, &seen, &transports);
                 self.distances.send_replace(tunnels.round_trips());
                 if nodes != current {
                     let ids: Vec<u64> = nodes.iter().map(|node| node.node.0).collect();
@@ -208,7 +213,8 @@ impl Tunnels {
                         return;
                     }
                 }
-                () = endpoints.resolved() => {}
+                () = endpoints.names.resolved() => {}
+                Ok(()) = learned.changed() => {}
                 _ = tick.tick() => {}
             }
         }
@@ -225,16 +231,17 @@ impl Tunnels {
         desired: &DesiredState,
         nodes: &[SiteNode],
         seen: &BTreeMap<NodeId, Reachability>,
-        transports: &BTreeMap<NodeId, Transport>,
+        transports: &Transports,
     ) {
         let statuses = nodes.iter().filter_map(|node| {
             let known = desired.nodes.iter().find(|known| known.id == node.node)?;
             let path = seen.get(&node.node);
+            let (transport, alternative) = transports.selected(node.node).unwrap_or((Transport::Udp, None));
             Some(TunnelStatus {
                 node: if known.name.is_empty() { known.endpoint.clone() } else { known.name.clone() },
-                endpoint: known.endpoint.clone(),
+                endpoint: alternative.map_or_else(|| known.endpoint.clone(), |address| address.to_string()),
                 control: known.control.clone(),
-                over_tls: transports.get(&node.node) == Some(&Transport::Tls),
+                over_tls: transport == Transport::Tls,
                 alive: path.is_some_and(|seen| seen.alive),
                 since: path.map_or(Timestamp(0), |seen| seen.since),
             })
@@ -282,9 +289,7 @@ fn has_lost_tunnel(
 struct Endpoints {
     /// Additional delay of this connector before it opens a replacement.
     replacement_delay: Duration,
-    known: BTreeMap<String, SocketAddr>,
-    last_lookups: BTreeMap<String, Instant>,
-    lookups: JoinSet<(String, Option<SocketAddr>)>,
+    names: EndpointNames,
     /// Selected nodes whose endpoint can't be resolved, and since when.
     unresolved: BTreeMap<NodeId, Timestamp>,
 }
@@ -309,7 +314,7 @@ impl Endpoints {
         let unresolved = std::mem::take(&mut self.unresolved);
         for id in chosen {
             let Some(node) = desired.nodes.iter().find(|node| node.id == id) else { continue };
-            match self.address(&node.endpoint) {
+            match self.names.first(&node.endpoint) {
                 Some(endpoint) => {
                     nodes.push(SiteNode { node: id, endpoint, key: node.key, address: node.address });
                 }
@@ -318,46 +323,6 @@ impl Endpoints {
         }
         nodes
     }
-
-    /// Returns the address of an endpoint if it is known. Starts a lookup if one is due.
-    fn address(&mut self, endpoint: &str) -> Option<SocketAddr> {
-        if let Ok(address) = endpoint.parse() {
-            return Some(address);
-        }
-        let known = self.known.get(endpoint).copied();
-        let lifetime = if known.is_some() { RESOLVED_LIFETIME } else { RESOLVE_RETRY };
-        if self.last_lookups.get(endpoint).is_none_or(|last_lookups| last_lookups.elapsed() >= lifetime) {
-            self.last_lookups.insert(endpoint.to_owned(), Instant::now());
-            let endpoint = endpoint.to_owned();
-            self.lookups.spawn(async move {
-                let found = match timeout(RESOLVE_RETRY, lookup_host(&endpoint)).await {
-                    Ok(Ok(addresses)) => preferred(addresses.collect()),
-                    Ok(Err(error)) => {
-                        tracing::warn!(endpoint, %error, "failed to resolve the endpoint of a node");
-                        None
-                    }
-                    Err(_) => None,
-                };
-                (endpoint, found)
-            });
-        }
-        known
-    }
-
-    /// Waits for the result of a lookup; forever if there is none.
-    async fn resolved(&mut self) {
-        match self.lookups.join_next().await {
-            // An old address is better than none.
-            Some(Ok((endpoint, Some(address)))) => drop(self.known.insert(endpoint, address)),
-            Some(_) => {}
-            None => std::future::pending().await,
-        }
-    }
-}
-
-/// Prefers IPv4. Names often have IPv6 addresses that don't work.
-fn preferred(addresses: Vec<SocketAddr>) -> Option<SocketAddr> {
-    addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied()
 }
 
 #[cfg(test)]
@@ -387,11 +352,10 @@ mod tests {
         let ids = |nodes: &[SiteNode]| nodes.iter().map(|node| node.node.0).collect::<Vec<_>>();
         let first = endpoints.choose(&desired, &[], BTreeMap::new(), 3);
         assert_eq!(ids(&first), [1], "the name is not resolved yet");
-        endpoints.resolved().await;
+        endpoints.names.resolved().await;
         let second = endpoints.choose(&desired, &first, BTreeMap::new(), 3);
         assert_eq!(ids(&second), [1, 2]);
         assert!(second[1].endpoint.ip().is_loopback());
-        assert!(endpoints.lookups.is_empty(), "a resolved name is not looked up again immediately");
     }
 
     #[tokio::test]
@@ -408,7 +372,7 @@ mod tests {
     fn a_replaced_tunnel_has_not_failed() {
         let node = |key: u8| SiteNode {
             node: NodeId(0),
-            endpoint: SocketAddr::from(([192, 0, 2, key], 51_820)),
+            endpoint: ([192, 0, 2, key], 51_820).into(),
             key: TunnelKey([key; 32]),
             address: Ipv4Addr::new(100, 89, 0, key),
         };

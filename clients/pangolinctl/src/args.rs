@@ -204,6 +204,9 @@ pub(crate) enum Command {
     /// Manage trusted proxies and CDNs in front of the cluster
     #[command(subcommand)]
     Proxy(proxy::Verb),
+    /// Change the name at which people and connectors sign in
+    #[command(subcommand)]
+    ControlHost(crate::control_host::Verb),
     /// Manage additional names of the control host
     #[command(subcommand)]
     ControlAlias(crate::control_alias::Verb),

@@ -12,6 +12,7 @@ mod branding;
 mod cert;
 mod confirm;
 mod control_alias;
+mod control_host;
 mod database;
 mod delegation;
 mod device;
@@ -90,6 +91,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Chaos(rest) => return local::chaos(rest),
         Command::Recover(rest) => return local::pangolind("recover", rest),
         Command::Keyring(keyring::Verb::Open(rest)) => return local::pangolind("open-escrow", rest),
+        Command::Node(node::Verb::SetAddress(rest)) => return local::pangolind("set-address", rest),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "pangolinctl", &mut script);
@@ -158,6 +160,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Target(verb) => target::run(session, verb).await,
         Command::Port(verb) => port::run(session, verb).await,
         Command::Proxy(verb) => proxy::run(session, verb).await,
+        Command::ControlHost(verb) => control_host::run(session, verb).await,
         Command::ControlAlias(verb) => control_alias::run(session, verb).await,
         Command::Cert(verb) => cert::run(session, verb).await,
         Command::Whoami => whoami::run(session).await,

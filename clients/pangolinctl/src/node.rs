@@ -12,7 +12,7 @@ use pangolin_wire::{
 };
 
 use crate::{
-    args::duration,
+    args::{Rest, duration},
     confirm::Confirmation,
     delegation::NodeRecords,
     failure::Failure,
@@ -57,7 +57,7 @@ pub(crate) enum Verb {
     Replace {
         /// Id or name of the node to replace
         node: String,
-        /// Lifetime of the token, 7d at limit
+        /// Lifetime of the token, at most 7d
         #[arg(long, default_value = "1h", value_parser = duration, value_name = "TIME")]
         ttl: Duration,
     },
@@ -69,6 +69,9 @@ pub(crate) enum Verb {
         #[command(flatten)]
         confirmation: Confirmation,
     },
+    /// Change the public addresses of the node on this host, and restart it (runs `pangolind set-address`)
+    #[command(disable_help_flag = true)]
+    SetAddress(Rest),
     /// Make a learner a voter now, even if the number of voters becomes even
     Promote {
         /// Id or name
@@ -138,6 +141,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 ])
             })
         }
+        // `main` has started pangolind for it.
+        Verb::SetAddress(_) => Ok(()),
         Verb::Drain { node } => set(session, &node, AdminState::Drained).await,
         Verb::Undrain { node } => set(session, &node, AdminState::Active).await,
         Verb::Capacity { node, weight, sites } => {
@@ -149,7 +154,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::node(session, &node).await?;
             let request = ReplaceNode { lifetime_seconds: Some(ttl.as_secs()) };
             let answer = session.send(PutNodeReplacement(id), &request).await?;
-            token::print(session, &answer, &format!("Node {id} leaves when the new node votes."))?;
+            token::print(session, &answer, &format!("Node {node} leaves when the new node votes."))?;
             NodeRecords::of(session, Some(id)).await.print_replaced();
             Ok(())
         }

@@ -7,11 +7,11 @@ use pangolin_core::{
     typed::host_name,
 };
 use pangolin_wire::{
-    CreateResource, Redirect, RemoveRedirect, Resource, ResourceList, SetBalancing, SetHeaders, SetRedirect,
-    UpdateResource,
+    CreateResource, Redirect, RemoveRedirect, RenameResource, Resource, ResourceList, SetBalancing,
+    SetHeaders, SetRedirect, UpdateResource,
     endpoints::{
         DeleteResource, GetResource, GetResources, PostBalancing, PostHeaders, PostRedirect,
-        PostRedirectRemove, PostResource, PutResource,
+        PostRedirectRemove, PostResource, PostResourceRename, PutResource,
     },
 };
 
@@ -68,6 +68,23 @@ pub(crate) enum Verb {
         /// them
         #[arg(long, value_name = "NAME")]
         middleware: Option<Vec<String>>,
+    },
+    /// Give a resource another host name. It keeps its targets and access settings
+    Rename {
+        /// Id, host, short name or ORG/SHORT-NAME
+        resource: String,
+        /// New host name, in a domain of the same organisation
+        #[arg(value_parser = host_name)]
+        host: HostName,
+        /// Redirect the old name to the new one, until you unpublish it
+        #[arg(long)]
+        redirect: bool,
+        /// New display name
+        #[arg(long)]
+        name: Option<String>,
+        /// New short name
+        #[arg(long)]
+        nice_id: Option<Slug>,
     },
     /// Choose how requests, connections and UDP flows are distributed among healthy targets
     Balance {
@@ -212,6 +229,14 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 middleware.map(|names| names.into_iter().filter(|name| !name.is_empty()).collect());
             let update = UpdateResource { name, enabled, request_log, compression, middlewares };
             session.done(&session.send(PostResource(id), &update).await?)
+        }
+        Verb::Rename { resource, host: full_domain, redirect, name, nice_id } => {
+            let id = names::resource(session, &resource).await?;
+            session.done(
+                &session
+                    .send(PostResourceRename(id), &RenameResource { full_domain, name, nice_id, redirect })
+                    .await?,
+            )
         }
         Verb::Balance { resource, balancing } => {
             let id = names::resource(session, &resource).await?;

@@ -1,10 +1,13 @@
 //! What the API needs from the node for DNS: parsing and queries by the DNS layer, and keys.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
-    DnsName, HostName,
+    ClusterState, DnsName, HostName,
     cluster::{delegation::ParentAnswers, rollover::ParentRecords},
     record::{RecordData, RecordKind, RecordSet, Sealed},
 };
@@ -75,6 +78,16 @@ pub trait DnsPort: Send + Sync {
     /// Returns what the leader has found in the parents of the zones.
     fn parent_answers(&self) -> ParentAnswers {
         ParentAnswers::new()
+    }
+
+    /// Returns the state from which advice about records is derived: it has no address that a host has lost.
+    fn for_advice(&self, state: &ClusterState) -> ClusterState {
+        state.clone()
+    }
+
+    /// Returns the addresses that the resolvers of this node find for a name.
+    fn resolve<'a>(&'a self, _name: &'a HostName) -> BoxFuture<'a, BTreeSet<IpAddr>> {
+        Box::pin(async { BTreeSet::new() })
     }
 
     /// Creates a signing key for a zone.

@@ -348,6 +348,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::RecoveryKeyChanged(_)
         | Body::RecoveryKeyCreated { .. }
         | Body::TimeReset { .. }
+        | Body::ControlHost(_)
         | Body::CatalogReplaced { .. }
         | Body::LineageBegun(_)
         | Body::NodePromoted(_)
@@ -389,12 +390,15 @@ impl OwnNames {
     pub(super) fn of(state: &ClusterState) -> Self {
         let Some(settings) = state.settings() else { return Self { names: Vec::new(), control: None } };
         let host = &settings.control_host;
-        let nodes =
-            state.nodes().values().filter_map(|node| settings.zone.child(node.spec.name.as_str()).ok());
+        let nodes = state.own_zones().flat_map(|zone| {
+            state.nodes().values().filter_map(|node| zone.child(node.spec.name.as_str()).ok())
+        });
         let domains = state.domains().values().map(|domain| &domain.name).filter(|name| name.is_within(host));
         Self {
-            names: [settings.zone.clone(), host.clone()]
-                .into_iter()
+            names: state
+                .own_zones()
+                .chain([host])
+                .cloned()
                 .chain(nodes)
                 .chain(state.control_aliases().cloned())
                 .collect(),

@@ -180,7 +180,9 @@ fn missing_delegation(state: &ClusterState, names: &[HostName]) -> Option<String
     }
     let zone =
         std::iter::successors(Some(name), HostName::parent).find(|zone| open(zone.as_str()).is_some())?;
-    Some(format!("{zone} is not delegated: `pangolinctl dns check {zone}` prints the records"))
+    Some(format!(
+        "{zone} has no DNS records for the nodes: `pangolinctl dns check {zone}` prints the records"
+    ))
 }
 
 fn pending_order(

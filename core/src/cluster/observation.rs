@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -188,6 +188,19 @@ pub struct Report {
     pub forked_nodes: BTreeSet<NodeId>,
     /// The [`DelegationSeen::token`] of the names in `delegations`.
     pub test_tokens: BTreeMap<HostName, TokenResult>,
+    /// Its public addresses that no interface of its host has, each with the address on which it listens instead.
+    pub forwarded_addresses: BTreeMap<IpAddr, HostAddress>,
+    /// Other addresses than its public ones at which connectors say that they have reached it, the latest first.
+    pub reached_at: Vec<IpAddr>,
+}
+
+/// An address of an interface of a node's host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostAddress {
+    /// The address.
+    pub address: IpAddr,
+    /// Whether it is a private one, as behind a router.
+    pub is_private: bool,
 }
 
 /// Why a target fails.

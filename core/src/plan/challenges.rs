@@ -19,9 +19,9 @@ pub const CHALLENGE_LABEL: &str = "_acme-challenge";
 #[must_use]
 pub fn challenge_names(state: &ClusterState, name: &HostName) -> Vec<HostName> {
     let direct = name.child(CHALLENGE_LABEL).ok();
-    let zone = state.settings().map(|settings| &settings.zone).filter(|zone| !name.is_within(zone));
-    let alias = zone.and_then(|zone| format!("{CHALLENGE_LABEL}.{name}.{zone}").parse().ok());
-    direct.into_iter().chain(alias).collect()
+    let zones = state.own_zones().filter(|zone| !name.is_within(zone));
+    let aliases = zones.filter_map(|zone| format!("{CHALLENGE_LABEL}.{name}.{zone}").parse().ok());
+    direct.into_iter().chain(aliases).collect()
 }
 
 /// Returns the reason why issuers can't find the challenge of one of these names: a record of an operator that points

@@ -127,9 +127,8 @@ pub(super) fn plan(
 /// Returns the names of all zones: the cluster's own zone and the domains of organisations, except those within another
 /// zone.
 pub(crate) fn apexes(state: &ClusterState) -> Vec<&HostName> {
-    let Some(settings) = state.settings() else { return Vec::new() };
     let mut apexes: Vec<&HostName> = state.domains().values().map(|domain| &domain.name).collect();
-    apexes.push(&settings.zone);
+    apexes.extend(state.own_zones());
     apexes.sort_unstable();
     apexes.dedup();
     let known: BTreeSet<&HostName> = apexes.iter().copied().collect();
@@ -283,7 +282,7 @@ pub(crate) fn addresses_of(nodes: &[&Node]) -> Vec<IpAddr> {
 #[must_use]
 pub fn served_below<'a>(state: &'a ClusterState, name: &HostName) -> Option<&'a HostName> {
     let domains = state.domains().values().map(|domain| &domain.name);
-    let zones = state.settings().map(|settings| &settings.zone).into_iter().chain(domains);
+    let zones = state.own_zones().chain(domains);
     zones.filter(|zone| name.is_within(zone)).min_by_key(|zone| zone.as_str().len())
 }
 

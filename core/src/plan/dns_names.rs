@@ -28,7 +28,7 @@ pub(super) fn all_names(state: &ClusterState) -> impl Iterator<Item = HostName> 
     let hosts = state.resources().values().map(|resource| &resource.host);
     let written = state.record_sets().keys().map(|(name, _)| &**name);
     let stored = control_names(state).chain(hosts).chain(written).chain(apexes(state)).cloned();
-    let servers = name_servers(state).into_iter().map(|(_, name)| name);
+    let servers = node_names(state).into_iter().map(|(_, name)| name);
     stored.chain(servers).chain(challenges::proofs(state).into_keys())
 }
 
@@ -42,10 +42,20 @@ pub(super) fn name_servers(state: &ClusterState) -> Vec<(&Node, HostName)> {
     name_server_nodes(state).into_iter().filter_map(|node| Some((node, name_of(node)?))).collect()
 }
 
+/// Returns the same nodes with their names in all zones of the cluster. Parents might still use those in the former one.
+fn node_names(state: &ClusterState) -> Vec<(&Node, HostName)> {
+    let in_zone = |zone| {
+        let nodes = name_server_nodes(state).into_iter();
+        nodes.filter_map(move |node| Some((node, HostName::child(zone, node.spec.name.as_str()).ok()?)))
+    };
+    state.own_zones().flat_map(in_zone).collect()
+}
+
 /// Derives the record sets of names from one state.
 pub(super) struct NamePlanner<'a> {
     state: &'a ClusterState,
     name_servers: Vec<(&'a Node, HostName)>,
+    node_names: Vec<(&'a Node, HostName)>,
     control_names: Vec<&'a HostName>,
     serving: Serving<'a>,
     all_data_nodes: Serving<'a>,
@@ -74,6 +84,7 @@ impl<'a> NamePlanner<'a> {
         Self {
             state,
             name_servers: name_servers(state),
+            node_names: node_names(state),
             control_names: control_names(state).collect(),
             usual_ttl: settings.ttl,
             ttl: serving.ttl(settings.ttl),
@@ -89,7 +100,7 @@ impl<'a> NamePlanner<'a> {
     /// Replaces the record sets of a name in its zone.
     pub(super) fn update(&mut self, zone: &mut ZonePlan, name: &HostName) {
         let mut sets = Variants { general: Arc::default(), regional: BTreeMap::new(), fail_open: None };
-        for (node, _) in self.name_servers.iter().filter(|(_, server)| server == name) {
+        for (node, _) in self.node_names.iter().filter(|(_, server)| server == name) {
             add_sets(&mut sets.general, Arc::new(address_sets(NAME_SERVER_TTL, &[*node])));
         }
         let has_secondaries = !zone.secondaries.is_empty();

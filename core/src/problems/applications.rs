@@ -254,8 +254,9 @@ fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
     let data_nodes = state.nodes().values().filter(|node| node.spec.role == NodeRole::Data);
     let running: BTreeSet<NodeId> =
         data_nodes.map(|node| node.id).filter(|id| situation.responds(*id)).collect();
-    // A node without a report might have the tunnel.
-    let is_certain = running.iter().all(|id| situation.reports().any(|(reporter, _)| reporter == *id));
+    // A node without a report might have the tunnel. A node that is cut off can't use it.
+    let is_certain = situation.is_unreached()
+        || running.iter().all(|id| situation.reports().any(|(reporter, _)| reporter == *id));
     let problem = |site: &Site| {
         let name = format!("{}/{}", site.org, site.nice_id);
         let (cause, remedy) = match state.local_nodes(site.id) {

@@ -53,9 +53,13 @@ fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName
     {
         return None;
     }
+    let wrong = std::iter::once(zone.clone()).chain(zone.wildcard()).any(|name| {
+        situation.seen.delegation(&name, situation.now).is_some_and(|seen| !seen.addresses().is_empty())
+    });
     // The status of certificates finds a missing delegation by the name of the zone.
     let (key, summary) = match state {
-        DelegationState::Missing => (zone.to_string(), format!("{zone} is not delegated")),
+        DelegationState::Missing if wrong => (zone.to_string(), format!("{zone} points to other hosts")),
+        DelegationState::Missing => (zone.to_string(), format!("{zone} has no DNS records for the nodes")),
         DelegationState::Differs => {
             (format!("{zone}:records"), format!("the parent zone of {zone} differs from the nodes"))
         }
@@ -73,9 +77,6 @@ fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName
     let mut remedy = format!("In the parent zone, {}.", changes.join(", and "));
     let is_missing = state == DelegationState::Missing;
     if is_missing {
-        let wrong = std::iter::once(zone.clone()).chain(zone.wildcard()).any(|name| {
-            situation.seen.delegation(&name, situation.now).is_some_and(|seen| !seen.addresses().is_empty())
-        });
         remedy = format!(
             "At your DNS provider, {} {}. Or delegate the zone. {remedy}",
             if wrong { "replace the records that lead to another host with" } else { "add" },

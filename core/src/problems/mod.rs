@@ -3,6 +3,7 @@
 //! [`problems`] returns the one list that `status`, `why`, the API, metrics and alerts show. A new check is one more case
 //! of this function. The leader records the start and the end of each problem in the log ([`recorded`]).
 
+mod addresses;
 pub mod alerts;
 mod applications;
 mod blueprints;
@@ -39,7 +40,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::principal::Principal,
-    cluster::observation::{Observations, Report},
+    cluster::{
+        new_address::{new_addresses, with_new_addresses},
+        observation::{Observations, Report},
+    },
     database::{self, Reports},
     feature::{self, FeatureLevel},
     id::{NodeId, ResourceId},
@@ -326,7 +330,10 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         state_size::nearly_full,
         rules::without_database,
     ];
-    let mut found: Vec<ClusterProblem> = checks.iter().flat_map(|check| check(situation)).collect();
+    let moved = new_addresses(&situation.state, &situation.seen, situation.now);
+    let actual = Situation { state: with_new_addresses(&situation.state, &moved), ..situation.clone() };
+    let mut found: Vec<ClusterProblem> = checks.iter().flat_map(|check| check(&actual)).collect();
+    addresses::add_new_addresses(situation, &moved, &mut found);
     found
         .iter_mut()
         .for_each(|problem| problem.kind = problem.kind.at_level(situation.state.feature_level()));

@@ -22,7 +22,38 @@ pub(super) fn is_cut_off(report: &Report, node: NodeId) -> bool {
     report.peers.get(&node).is_some_and(|seen| !seen.alive && report.at.since(seen.since) >= CUT_OFF)
 }
 
+impl Situation {
+    /// Returns whether this node reaches others, but none of them reaches it. They send their reports only to nodes that respond.
+    pub(super) fn is_unreached(&self) -> bool {
+        let reaches_others =
+            |own: &Report| own.peers.values().any(|seen| seen.alive && own.at.since(seen.since) >= CUT_OFF);
+        let reports: Vec<_> = self.seen.fresh(self.now).collect();
+        !self.has_leader && matches!(reports[..], [(id, own)] if id == self.node && reaches_others(own))
+    }
+}
+
+/// The remedy for a node that reaches the others, but not the reverse.
+fn unreached_remedy(node: &Node) -> String {
+    format!(
+        "If its address has changed, run `sudo pangolinctl node set-address ADDRESS` on {}. Otherwise, open TCP port {} in its \
+         firewalls.",
+        node.spec.name,
+        node.spec.peer_address.port()
+    )
+}
+
 pub(super) fn quorum(situation: &Situation) -> Vec<ClusterProblem> {
+    if let Some(node) = situation.state.nodes().get(&situation.node).filter(|_| situation.is_unreached()) {
+        let texts = (
+            format!("{} is cut off from the cluster, and receives no changes", node.spec.name),
+            format!("it reaches other nodes, but they don't reach it at {} (TCP)", node.spec.peer_address),
+            unreached_remedy(node),
+        );
+        return vec![
+            ClusterProblem::warning(ProblemKind::Quorum, "cluster", Subject::cluster(), texts)
+                .critical_if(true),
+        ];
+    }
     if situation.has_leader {
         return Vec::new();
     }
@@ -76,13 +107,22 @@ pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
     let problem = |node: &Node| {
         let (name, address) = (&node.spec.name, node.spec.peer_address);
         if !situation.responds(node.id) {
-            let texts = (
-                format!("node {name} does not respond"),
-                format!("no node reaches it at {address} (TCP)"),
-                format!(
+            let has_been_lost = situation.reports().any(|(_, report)| is_cut_off(report, node.id));
+            let runs =
+                |(id, report): (NodeId, &Report)| id == node.id && report.at.since(report.started) >= CUT_OFF;
+            let (detail, remedy) = if has_been_lost && situation.seen.fresh(situation.now).any(runs) {
+                (", although it runs and reaches them", unreached_remedy(node))
+            } else {
+                let remedy = format!(
                     "Check the host, its network, its clock and `systemctl status pangolin` there. If it is lost, use `pangolinctl \
                      node replace {name}`."
-                ),
+                );
+                ("", remedy)
+            };
+            let texts = (
+                format!("node {name} does not respond"),
+                format!("no node reaches it at {address} (TCP){detail}"),
+                remedy,
             );
             return (!is_upgraded(node)).then(|| of_node(situation, ProblemKind::Node, node, texts));
         }

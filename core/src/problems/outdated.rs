@@ -21,6 +21,7 @@ impl Situation {
         self.has_lost_entries(node)
             || self.is_forked(node)
             || self.lacks_leader(node)
+            || (node == self.node && self.is_unreached())
             || self.seen.overdue_revision(node, self.now).is_some()
     }
 

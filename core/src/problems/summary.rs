@@ -39,10 +39,13 @@ impl Overview {
     #[must_use]
     pub fn new(problems: Vec<ClusterProblem>, situation: &Situation, tolerance: &Tolerance) -> Self {
         let count = situation.state.nodes().len();
-        let up = situation.state.nodes().keys().filter(|id| situation.responds(**id)).count();
+        let is_cut_off = situation.is_unreached();
+        let responding = situation.state.nodes().keys().filter(|id| situation.responds(**id)).count();
+        let up = responding.saturating_sub(is_cut_off.into());
         let voters_up = situation.voters.iter().filter(|id| situation.is_current(**id)).count();
-        let tolerance = (voters_up > situation.voters.len() / 2).then_some(tolerance);
-        let reserve = tolerance.map_or_else(|| "no quorum".to_owned(), ToString::to_string);
+        let tolerance = (voters_up > situation.voters.len() / 2 && !is_cut_off).then_some(tolerance);
+        let without = if is_cut_off { "this node is cut off" } else { "no quorum" };
+        let reserve = tolerance.map_or_else(|| without.to_owned(), ToString::to_string);
         let (failure_tolerance, limit) =
             tolerance.map(|known| (known.nodes, known.limit.reason.clone())).unzip();
         Self {

@@ -193,7 +193,7 @@ impl ClusterState {
     }
 
     /// Removes the record sets of deleted domains that no zone contains now. Otherwise the next owner would serve them.
-    fn remove_unserved_records(&mut self, before: &Self) {
+    pub(super) fn remove_unserved_records(&mut self, before: &Self) {
         let (old, new) = (zone_names(before), zone_names(self));
         let is_in = |zones: &BTreeSet<&str>, name: &str| with_parents(name).any(|zone| zones.contains(zone));
         let mut records = self.record_sets.clone();

@@ -283,6 +283,9 @@ impl Changes<'_> {
         if let (Some(old), Some(new)) = (&before.settings, &after.settings) {
             self.edited(Subject::cluster(), settings_edits(old, new));
         }
+        let [old, new] = [before, after]
+            .map(|state| state.second_name().map_or("none", |second| second.name.host.as_str()));
+        self.edited(Subject::cluster(), Edits::default().text("second name of the control host", &old, &new));
         // The first feature level is set by `init`, so it is not a change.
         if before.cluster.is_some() {
             let level = Edits::default().text("feature level", &before.feature_level, &after.feature_level);

@@ -95,4 +95,5 @@ sections! {
     81 replaced_secrets
     82 recovery_proofs
     83 dns_providers
+    84 second_name
 }

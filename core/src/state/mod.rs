@@ -9,6 +9,7 @@ mod alerts;
 mod batch;
 mod certificates;
 pub(crate) mod changes;
+mod control_host;
 mod databases;
 mod decisions;
 mod devices;
@@ -171,6 +172,7 @@ pub struct ClusterState {
     replaced_secrets: site_secrets::ReplacedSecrets,
     recovery_proofs: recovery_proofs::RecoveryProofs,
     dns_providers: OrdMap<HostName, ProviderProgress>,
+    second_name: Option<crate::cluster::control_host::SecondName>,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -534,6 +536,7 @@ impl ClusterState {
                 Ok(None)
             }
             Body::DnsProvider(change) => self.change_dns_provider(change),
+            Body::ControlHost(change) => self.change_control_host(change),
             Body::Alerts(change) => self.change_alerts(change),
             Body::Database(change) => self.change_database(change),
             Body::Batch(batch) => self.apply_batch(batch),

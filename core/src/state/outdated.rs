@@ -22,6 +22,7 @@ impl ClusterState {
         let Self {
             // These are compared below.
             settings,
+            second_name,
             feature_level,
             former_targets,
             domains,
@@ -86,6 +87,7 @@ impl ClusterState {
             recovery_proofs: _,
         } = self;
         if *settings != after.settings
+            || *second_name != after.second_name
             || *feature_level != after.feature_level
             || *former_targets != after.former_targets
             || *domains != after.domains

@@ -32,8 +32,7 @@ pub(super) fn with_parents(name: &str) -> impl Iterator<Item = &str> {
 
 /// Returns the names of all domains, and of the cluster's own zone.
 pub(super) fn zone_names(state: &ClusterState) -> BTreeSet<&str> {
-    let own = state.settings.iter().map(|settings| &settings.zone);
-    state.domains.values().map(|domain| &domain.name).chain(own).map(HostName::as_str).collect()
+    state.domains.values().map(|domain| &domain.name).chain(state.own_zones()).map(HostName::as_str).collect()
 }
 
 impl ClusterState {
@@ -234,10 +233,9 @@ impl ClusterState {
             let above = with_parents(domain.name.as_str()).filter_map(|name| names.get(name));
             above.filter(|other| other.org != domain.org).try_for_each(|other| overlap(domain, other))?;
             let name = &domain.name;
-            let hides = self
-                .settings
-                .as_ref()
-                .is_some_and(|own| own.control_host.is_within(name) && own.zone != *name);
+            let second = self.second_name().map(|second| &second.name.host);
+            let mut hosts = self.settings.iter().map(|own| &own.control_host).chain(second);
+            let hides = hosts.any(|host| host.is_within(name)) && self.own_zones().all(|zone| zone != name);
             require(&Key::Domain(domain.id), "baseDomain", !(hides && is_new(domain)), || {
                 Fault::ControlHost(name.clone())
             })?;
@@ -287,8 +285,11 @@ impl ClusterState {
         if let Some(settings) =
             self.settings.as_ref().filter(|_| before.is_none_or(|old| old.full_domain != *host))
         {
-            let label =
-                host.as_str().strip_suffix(settings.zone.as_str()).and_then(|label| label.strip_suffix('.'));
+            let label = host
+                .as_str()
+                .split_once('.')
+                .filter(|(_, rest)| self.own_zones().any(|zone| zone.as_str() == *rest));
+            let label = label.map(|(label, _)| label);
             let node = self.nodes.values().find(|node| label == Some(node.spec.name.as_str()));
             let holder = node
                 .map(|node| Key::Node(node.id))

@@ -69,9 +69,12 @@ impl ClusterState {
         self.get(&Key::Cluster)
     }
 
-    /// Returns the additional names of the control host.
+    /// Returns the additional names of the control host: its second name, and the aliases in the settings.
     pub fn control_aliases(&self) -> impl Iterator<Item = &crate::name::HostName> {
-        self.cluster_spec().into_iter().flat_map(|spec| &spec.control_aliases)
+        let own = self.settings().map(|settings| &settings.control_host);
+        let second = self.second_name().map(|second| &second.name.host);
+        let aliases = self.cluster_spec().into_iter().flat_map(|spec| &spec.control_aliases);
+        second.into_iter().chain(aliases.filter(move |alias| ![own, second].contains(&Some(alias))))
     }
 
     /// Returns the resources that an operator has put into maintenance for this time.

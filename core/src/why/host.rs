@@ -138,7 +138,7 @@ fn own_records(history: &History<'_>, name: &HostName) -> Vec<(RecordKind, Fact)
 fn provider(history: &History<'_>, name: &HostName) -> Option<Fact> {
     let state = history.state;
     let domains = state.domains().values().map(|domain| &domain.name);
-    let domains = domains.chain(state.settings().map(|settings| &settings.zone));
+    let domains = domains.chain(state.own_zones());
     let domain =
         domains.filter(|domain| name.is_within(domain)).max_by_key(|domain| domain.as_str().len())?;
     let text = format!(

@@ -118,7 +118,10 @@ impl Resolvers {
     }
 
     /// Returns the addresses of a name.
-    pub(crate) async fn addresses(&self, name: &HostName) -> Result<BTreeSet<IpAddr>, String> {
+    ///
+    /// # Errors
+    /// No resolver answers.
+    pub async fn addresses(&self, name: &HostName) -> Result<BTreeSet<IpAddr>, String> {
         let mut addresses = self.lookup(name, Rtype::A).await?.addresses;
         addresses.extend(self.lookup(name, Rtype::AAAA).await?.addresses);
         Ok(addresses)

@@ -95,6 +95,21 @@ response! {
 }
 
 request! {
+    /// Request body of `POST /resource/{resourceId}/rename`.
+    RenameResource {
+        /// The new host name, in a domain of the same organisation.
+        full_domain: HostName,
+        /// Another display name. One that was the host name follows it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        name: Option<String>,
+        /// Another short name.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        nice_id: Option<Slug>,
+        /// Create a public resource for the old host name, which redirects to the new one.
+        #[serde(default)]
+        redirect: bool,
+    }
+
     /// Request body of `PUT /org/{orgId}/application`. Without `public`, `members` and `pin`, nobody has access.
     CreateApplication {
         /// Full host name, in a domain of the organisation.

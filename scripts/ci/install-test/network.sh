@@ -25,6 +25,23 @@ link() {
     ip -n "$name" route add default via "$gateway" dev eth0 onlink
 }
 
+# link_ipv6 NAME ADDRESS: gives a host that is linked to the internet an IPv6 address, too.
+link_ipv6() {
+    sysctl -qw net.ipv6.conf.all.forwarding=1
+    ip address add fe80::1/64 dev "$1" nodad
+    ip route add "$2" dev "$1"
+    ip -n "$1" address add "$2/128" dev eth0 nodad
+    ip -n "$1" route add default via fe80::1 dev eth0
+}
+
+# change_address NAME OLD NEW: another IPv4 address for such a host or router. Packets to the old one are lost.
+change_address() {
+    ip -n "$1" address add "$3/32" dev eth0
+    ip -n "$1" address del "$2/32" dev eth0
+    ip route replace blackhole "$2"
+    ip route replace "$3" dev "$1"
+}
+
 # router NAME [HOST]: hides the network behind it. Only the ports of a node are forwarded to HOST, if there is one.
 router() {
     local name="$1" host="${2:-}"

@@ -10,9 +10,10 @@ printed_records() {
     find "$WORK" -maxdepth 1 -name 'output.*' -exec sed -nE 's/^    (\S+ [0-9]+ IN (NS|A|AAAA) \S+)$/\1/p' {} + | sort -u
 }
 
-# address_records ADDRESS: the records of README.md.
+# address_records ADDRESS...: the records of README.md, for its zone or for $ZONE.
 address_records() {
-    printf '%s 300 IN A %s\n' lab.example.com. "$1" '*.lab.example.com.' "$1"
+    local address zone="${ZONE:-lab.example.com}"
+    for address in "$@"; do printf '%s 300 IN A %s\n' "$zone." "$address" "*.$zone." "$address"; done
 }
 
 # enter_records: replaces the records in example.com by those in the standard input.

@@ -104,6 +104,34 @@ wait_on() {
     done
 }
 
+# pages_within SECONDS ADDRESS...: each of these nodes serves the page within this time from now.
+pages_within() {
+    local address
+    FIRST_PAGE_SECONDS="$1" BEGAN="$EPOCHREALTIME"
+    for address in "${@:2}"; do wait_for_page "$address"; done
+}
+
+# expect HOST COMMAND PATTERN: waits for at most a minute until the command prints this, with any exit status.
+expect() {
+    local began="$EPOCHREALTIME"
+    until { on "$1" "$2" > "$WORK/expected.log" 2>&1 || true; } && grep -Ezq -- "$3" "$WORK/expected.log"; do
+        [[ $(tenths_since "$began") -lt 600 ]] || fail "after a minute, $2 on $1 does not print $3" "$WORK/expected.log"
+        sleep 0.5
+    done
+    [[ $VERBOSE != true ]] || { echo "$1: $2" && sed 's/^/    /' "$WORK/expected.log"; }
+}
+
+# start_newt NODE NAMESPACE TARGET: if there is a $NEWT_BIN, publishes newt.lab.example.com through it. Otherwise, fails.
+start_newt() {
+    local site
+    [[ -x ${NEWT_BIN:-} ]] || { echo "skipped: no Newt; set NEWT_BIN" && return 1; }
+    site="$(on "$1" "pangolinctl site create newt -o json")"
+    HOME="$WORK" SSL_CERT_FILE="$WORK/authorities.pem" NEWT_ID="$(jq -r .newtId <<< "$site")" NEWT_SECRET="$(jq -r .secret <<< "$site")" \
+        ip netns exec "$2" "$NEWT_BIN" --endpoint https://control.lab.example.com > "$WORK/newt.log" 2>&1 &
+    wait_on "$1" "pangolinctl why newt | grep -q 'one tunnel'"
+    run "$1" "pangolinctl publish newt.lab.example.com --site newt --to $3 --public"
+}
+
 # publish_through_site: `publish` on n1 prints the invitation for the site, and waits until the page answers.
 publish_through_site() {
     local publish invitation

@@ -52,10 +52,7 @@ fn control() -> (Control, watch::Sender<Healths>) {
     let (healths, are_healths) = watch::channel(Healths::new());
     let new_key = watch::Sender::new(SecretKey::generate());
     let control = Control {
-        servers: vec![ControlServer::configured("localhost".parse().unwrap(), None)],
-        id: "k3v".into(),
-        secret: Secret::from("s3cret".to_owned()),
-        tls: Tls::new(None).unwrap(),
+        access: Arc::new(Access::new(&crate::access::tests::options("localhost"))),
         key: new_key.subscribe(),
         new_key,
         multi_homed: true,
@@ -122,13 +119,16 @@ async fn a_registration_is_repeated_until_its_own_response() {
         () = node_messages => {}
         _ = session.run(&never) => panic!("the session has ended"),
     }
-    let servers = control.servers(None, None);
-    assert_eq!(servers.len(), 3, "two nodes and the configured server");
-    assert_eq!(servers[2].address, None, "the configured server comes last");
+    let servers = control.servers(None);
+    assert_eq!(
+        servers.iter().map(|server| server.host_port().0).collect::<Vec<_>>(),
+        ["192.0.2.1", "localhost"]
+    );
+    assert_eq!(control.servers(servers.first()).last(), servers.first(), "a lost server comes last");
     control.multi_homed = false;
     assert_eq!(
-        control.servers(None, None)[0].address,
-        None,
+        control.servers(None).last(),
+        servers.first(),
         "the node with the only tunnel must not be first"
     );
 }

@@ -30,6 +30,8 @@ pub(super) struct File {
     pub(super) status_file: Option<PathBuf>,
     pub(super) blueprint_file: Option<PathBuf>,
     pub(super) docker_socket: Option<String>,
+    pub(super) https_proxy: Option<Secret>,
+    pub(super) no_proxy: Option<String>,
     pub(super) log_level: Option<String>,
     /// Newt's name for additional trusted certificates.
     #[serde(default)]
@@ -43,7 +45,7 @@ pub(super) struct File {
 }
 
 /// The field names above, for JSON.
-const NAMES: [&str; 20] = [
+const NAMES: [&str; 22] = [
     "id",
     "secret",
     "secret_file",
@@ -61,6 +63,8 @@ const NAMES: [&str; 20] = [
     "status_file",
     "blueprint_file",
     "docker_socket",
+    "https_proxy",
+    "no_proxy",
     "log_level",
     "tls_client_ca",
     "skip_tls_verify",

@@ -31,7 +31,7 @@ impl Arguments {
 }
 
 /// Appends `.SUFFIX` to the name of a file.
-pub(super) fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(format!(".{suffix}"));
     name.into()

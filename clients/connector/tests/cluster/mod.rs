@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod addresses;
 mod node;
 
 use std::{
@@ -72,6 +73,7 @@ fn connect_with(shared: &SharedState, at: &[&Node], change: impl FnOnce(&mut Opt
         plain: false,
         key: SecretKey::generate(),
         key_file: None,
+        network: pangolin_connector::options::NetworkOptions::default(),
         mtu: DEFAULT_MTU,
         backend: SiteBackend::InProcess,
         health_file: Some(health_file.clone()),

@@ -22,7 +22,7 @@ use pangolin_core::{
 };
 use pangolin_tunnel::{
     BackendChoice, DEFAULT_MTU, SecretKey, TunnelConfig, TunnelLayer,
-    control::{ControlService, ProvisionError, Provisioned, RegisterError, SiteControl},
+    control::{ClusterAddresses, ControlService, ProvisionError, Provisioned, RegisterError, SiteControl},
 };
 use rustls::ServerConfig;
 use rustls_pki_types::PrivateKeyDer;
@@ -54,6 +54,8 @@ pub(crate) struct SharedState {
     certificate: rcgen::CertifiedKey<rcgen::KeyPair>,
     /// Whether the nodes have noticed that node 2 does not respond.
     pub(crate) second_is_suspect: AtomicBool,
+    /// What each node sends about the cluster.
+    pub(crate) addresses: parking_lot::Mutex<std::collections::BTreeMap<NodeId, ClusterAddresses>>,
 }
 
 impl SharedState {
@@ -168,6 +170,10 @@ impl SiteControl for NodeControl {
         Some(self.layer.listen_address())
     }
 
+    fn addresses(&self) -> Option<ClusterAddresses> {
+        self.shared.addresses.lock().get(&self.id).cloned()
+    }
+
     fn plan(&self) -> watch::Receiver<Arc<TunnelPlan>> {
         self.plan.clone()
     }
@@ -196,7 +202,12 @@ pub(crate) async fn cluster(nodes: u64) -> (Arc<SharedState>, Vec<Node>) {
     let plan = TunnelPlan { sites: [(SITE, site)].into(), ..TunnelPlan::default() };
     let certificate = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let plan = watch::Sender::new((1, Arc::new(plan)));
-    let shared = Arc::new(SharedState { plan, certificate, second_is_suspect: AtomicBool::new(false) });
+    let shared = Arc::new(SharedState {
+        plan,
+        certificate,
+        second_is_suspect: AtomicBool::new(false),
+        addresses: Default::default(),
+    });
     let mut started = Vec::new();
     let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
     for id in (1..=nodes).map(NodeId) {
@@ -229,6 +240,7 @@ impl KilledNode {
         let mut tasks = JoinSet::new();
         let config = TunnelConfig {
             listen: wireguard,
+            more_addresses: Vec::new(),
             key: key.clone(),
             backend: BackendChoice::InProcess,
             interface: String::new(),

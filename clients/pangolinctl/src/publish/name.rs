@@ -6,7 +6,7 @@ use pangolin_core::{
     HostName, certificates::CertificateStatus, cluster::delegation::DelegationState, problems::hidden_name_id,
 };
 use pangolin_wire::{
-    Certificate, CertificateIssuer, ProblemList, Zone,
+    Certificate, CertificateIssuer, Problem, ProblemList, Zone,
     endpoints::{GetCertificates, GetIssuers, GetProblems, GetZones},
 };
 use tokio::{net::lookup_host, time::Instant};
@@ -39,6 +39,9 @@ pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Opt
     let patience = match resolve(check, &nodes).await {
         // This explains the certificate, too.
         Resolution::Elsewhere(other) => {
+            if let Some(warning) = new_address(check, other).await {
+                return Ok(Some(warning));
+            }
             return Ok(Some(missing_record(host, &check.published.domain, other, &nodes)));
         }
         Resolution::Hidden => {
@@ -88,9 +91,22 @@ pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Opt
 
 /// Names the record in the cluster's own DNS that leads the name to another host, and the command that removes it.
 async fn hiding_record(check: &Check<'_>) -> Option<String> {
-    let list: ProblemList = check.session.parse(&check.session.call(GetProblems).await.ok()?).ok()?;
     let id = hidden_name_id(&check.published.resource.full_domain);
-    let problem = list.problems.into_iter().find(|problem| problem.id == id)?;
+    describe_problem(check, |problem| problem.id == id).await
+}
+
+/// Says if a node might have moved to the address of the name. Its old address must not be suggested then.
+async fn new_address(check: &Check<'_>, found: Option<IpAddr>) -> Option<String> {
+    let found = found.map(|address| address.to_string()).unwrap_or_default();
+    describe_problem(check, |problem| {
+        problem.remedy.contains("node set-address") && problem.remedy.contains(&found)
+    })
+    .await
+}
+
+async fn describe_problem(check: &Check<'_>, is_wanted: impl Fn(&Problem) -> bool) -> Option<String> {
+    let list: ProblemList = check.session.parse(&check.session.call(GetProblems).await.ok()?).ok()?;
+    let problem = list.problems.into_iter().find(is_wanted)?;
     Some(format!("{}: {}. {}", problem.summary, problem.cause, problem.remedy))
 }
 

@@ -220,7 +220,8 @@ async fn zones(call: CallTo<GetZones>) -> Reply<GetZones> {
     let plan = call.dns_plan();
     let seen = plan.zones.iter().filter(|zone| call.check_name_access(&zone.apex).is_ok());
     let answers = call.app.node.dns().parent_answers();
-    let delegations = Delegations::new(&call.state, &answers);
+    let actual = call.app.node.dns().for_advice(&call.state);
+    let delegations = Delegations::new(&actual, &answers);
     let (zones, pagination) = call.page(seen.map(|zone| render(&call, &delegations, zone)))?;
     Ok(ApiResponse::new(call.state.revision(), "zones", ZoneList { zones, pagination }))
 }
@@ -342,7 +343,7 @@ fn render_set(name: &DnsName, kind: RecordKind, set: &record::RecordSet) -> Reco
 pub(super) fn render_zone(call: &Call, state: &ClusterState, apex: &HostName) -> Option<Zone> {
     let zone = dns_of(state).zones.into_iter().find(|known| known.apex == *apex);
     let answers = call.app.node.dns().parent_answers();
-    zone.map(|zone| render(call, &Delegations::new(state, &answers), &zone))
+    zone.map(|zone| render(call, &Delegations::new(&call.app.node.dns().for_advice(state), &answers), &zone))
 }
 
 fn render(call: &Call, delegations: &Delegations<'_>, zone: &ZonePlan) -> Zone {

@@ -87,11 +87,7 @@ fn check_zone(call: &Call, state: &ClusterState, zone: &HostName) -> Result<(), 
     if committed < needed {
         return Err(ProposeError::Level { what: "a DNS provider", needed, committed }.into());
     }
-    let mut zones = state
-        .domains()
-        .values()
-        .map(|domain| &domain.name)
-        .chain(state.settings().map(|settings| &settings.zone));
+    let mut zones = state.domains().values().map(|domain| &domain.name).chain(state.own_zones());
     if state.dns_provider(zone).is_none() && !zones.any(|known| known == zone) {
         return Err(ApiFailure::new(Code::NotFound, format!("there is no zone or domain {zone}"))
             .hint("See `pangolinctl dns zones`."));

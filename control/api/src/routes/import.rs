@@ -112,7 +112,13 @@ async fn store_credentials(
 }
 
 fn aliases(state: &ClusterState) -> ControlAliases {
-    ControlAliases { aliases: state.control_aliases().cloned().collect() }
+    ControlAliases {
+        aliases: state.control_aliases().filter(|name| !is_second_name(state, name)).cloned().collect(),
+    }
+}
+
+fn is_second_name(state: &ClusterState, name: &HostName) -> bool {
+    state.second_name().is_some_and(|second| second.name.host == *name)
 }
 
 async fn show_aliases(call: CallTo<GetControlAliases>) -> Reply<GetControlAliases> {
@@ -122,6 +128,13 @@ async fn show_aliases(call: CallTo<GetControlAliases>) -> Reply<GetControlAliase
 async fn change_aliases(call: CallTo<PostControlAliases>) -> Reply<PostControlAliases> {
     let UpdateControlAliases { add, remove } = call.body()?;
     let state = call.latest().await;
+    if let Some(name) = add.iter().chain(&remove).find(|name| is_second_name(&state, name)) {
+        return Err(ApiFailure::new(
+            Code::Conflict,
+            format!("{name} is the former or the next name of the control host"),
+        )
+        .hint(format!("To remove it, run `pangolinctl control-host remove {name}`.")));
+    }
     add.iter().try_for_each(|name| check_alias(&state, name))?;
     let unknown = remove.iter().find(|name| state.control_aliases().all(|alias| alias != *name));
     if let Some(name) = unknown.filter(|_| state.outcome_of(call.request_id()).is_none()) {

@@ -12,6 +12,7 @@ mod backup;
 mod blueprints;
 mod certificate;
 mod cluster;
+mod control_host;
 mod credentials;
 mod databases;
 mod device;
@@ -32,6 +33,7 @@ mod person;
 mod problems;
 mod requests;
 mod resource;
+mod resource_rename;
 mod resource_search;
 mod role;
 mod routing;
@@ -70,6 +72,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
     let mut routes = Routes::default();
     let modules: [fn(&mut Routes); _] = [
         cluster::routes,
+        control_host::routes,
         time::routes,
         token::routes,
         backup::routes,

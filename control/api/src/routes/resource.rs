@@ -36,6 +36,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(show_by_name);
     routes.add(show);
     routes.add(update);
+    routes.add(super::resource_rename::rename);
     routes.add(remove);
 }
 

@@ -145,9 +145,14 @@ fn with_secret(
 /// Address to which connectors connect.
 pub(super) fn endpoint(state: &ClusterState) -> String {
     let host = state.settings().map(|settings| settings.control_host.as_str()).unwrap_or_default();
+    format!("https://{host}{}", port_suffix(state))
+}
+
+/// The HTTPS port with a colon, or nothing for the usual one.
+pub(super) fn port_suffix(state: &ClusterState) -> String {
     match https_port(state) {
-        HTTPS_PORT => format!("https://{host}"),
-        port => format!("https://{host}:{port}"),
+        HTTPS_PORT => String::new(),
+        port => format!(":{port}"),
     }
 }
 

@@ -122,12 +122,17 @@ fn invitation(state: &ClusterState, site: SiteId) -> Result<InvitationText, ApiF
     let cluster = state.cluster().ok_or_else(no_cluster)?;
     let control_host = state.settings().ok_or_else(no_cluster)?.control_host.clone();
     let port = site::https_port(state);
-    let nodes = state.nodes().values().filter(|node| node.in_service() && node.spec.https_port == port);
-    let addresses = nodes.filter_map(|node| {
-        let addresses = &node.spec.public_addresses;
-        // Not every site has IPv6.
-        addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied()
-    });
+    let of_family = |is_ipv4: bool| -> Vec<std::net::IpAddr> {
+        let nodes = state.nodes().values().filter(|node| node.in_service() && node.spec.https_port == port);
+        nodes
+            .filter_map(|node| {
+                node.spec.public_addresses.iter().copied().find(|address| address.is_ipv4() == is_ipv4)
+            })
+            .collect()
+    };
+    // A site can have either family. IPv6 starts with the last node, so that the addresses belong to different ones.
+    let (ipv4, ipv6) = (of_family(true), of_family(false));
+    let addresses = ipv4.into_iter().take(ADDRESSES_MAX - ipv6.len().min(1)).chain(ipv6.into_iter().rev());
     Ok(InvitationText {
         site,
         secret: random_bytes(),

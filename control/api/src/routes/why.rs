@@ -28,11 +28,16 @@ use crate::{
     pagination::page_size,
     response::ApiResponse,
     route_table::Routes,
-    traffic::explanation as request,
+    traffic::{
+        explanation as request,
+        messages::{TrafficQuery, TrafficReply},
+    },
 };
 
 /// Longest time that a request can wait for new events, in seconds. Clients time out after 10 s.
 const WAIT_MAX: u64 = 8;
+/// Most sites of a resource about whose tunnels the nodes are asked.
+const SITES_MAX: usize = 16;
 /// Number of events by default.
 const EVENTS_DEFAULT: usize = 50;
 
@@ -79,7 +84,11 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     let duplicates = duplicates
         .filter_map(|site| duplicate_connectors(&call.state, site, &call.app.node.connectors(site)));
     let duplicates: Vec<Fact> = duplicates.collect();
-    explanation.facts.splice(0..0, duplicates);
+    let over_tls = join_all(
+        sites_of(&call.state, &about).into_iter().take(SITES_MAX).map(|site| tunnels_over_tls(&call, site)),
+    )
+    .await;
+    explanation.facts.splice(0..0, duplicates.into_iter().chain(over_tls.into_iter().flatten()));
     let explanation = Explanation::new(&explanation.seen_by(&call.principal));
     let explanation =
         Explanation { verdict: Some(text), problems, partial, history: Some(history.range), ..explanation };
@@ -114,6 +123,27 @@ fn sites_of(state: &ClusterState, about: &About) -> BTreeSet<SiteId> {
         }
         About::Certificate(_) | About::Node(_) => BTreeSet::new(),
     }
+}
+
+/// Reports the tunnels of a site that use TLS.
+async fn tunnels_over_tls(call: &Call, id: SiteId) -> Option<Fact> {
+    let (site, situation) = (
+        call.state.sites().get(&id).filter(|site| call.principal.can_read(&site.org))?,
+        call.app.node.situation(),
+    );
+    let ends: BTreeSet<NodeId> =
+        situation.seen.tunnels_to(id, situation.now).filter(|node| situation.responds(*node)).collect();
+    let uses_tls =
+        |reply| Some(matches!(reply, TrafficReply::Tunnel(tunnel) if tunnel.is_alive && tunnel.is_over_tls));
+    let (replies, _) =
+        call.ask_nodes(|node| ends.contains(&node.id).then_some(TrafficQuery::Tunnel(id)), uses_tls).await;
+    let nodes =
+        situation.names_of(replies.into_iter().filter_map(|(node, uses_tls)| uses_tls.then_some(node)));
+    let text = format!(
+        "site {}/{} reaches {nodes} over TLS, which is slower: UDP does not get through. It returns to UDP when that works",
+        site.org, site.nice_id
+    );
+    (!nodes.is_empty()).then(|| Fact { text, steps: Vec::new() })
 }
 
 /// Reports if several connectors use the credentials of a site.

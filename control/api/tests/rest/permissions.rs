@@ -37,7 +37,7 @@ const CASES: &[([u16; 8], &str)] = &[
     (
         [OK, 403, OK, 403, 404, 404, 404, 401],
         "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
-        PutDomain DeleteDomain PutResource PostResource DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
+        PutDomain DeleteDomain PutResource PostResource PostResourceRename DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
         PostMaintenance
         PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
@@ -60,7 +60,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
         GetUpgradeNotes GetDnsProviders GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetAlertChannels GetAccountLinks GetDevices GetUserDevices GetRequestRetention
-        GetControlAliases
+        GetControlAliases GetControlHost
         GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover",
     ),
     (
@@ -72,7 +72,8 @@ const CASES: &[([u16; 8], &str)] = &[
         PutAdministratorLink DeleteUserSessions DeleteSecondFactor PostOrgUser DeleteOrgUser PutIdentityProvider
         DeleteIdentityProvider PutMailServer DeleteMailServer PostMailTest PostSecondary PostRegion PutTransferKey
         DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
-        PutImportedUser PostControlAliases PostTimeReset PutDnsProvider PostDnsProviderResume DeleteDnsProvider
+        PutImportedUser PostControlAliases PostControlHost PostControlHostRemove
+        PostTimeReset PutDnsProvider PostDnsProviderResume DeleteDnsProvider
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
         PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PostNearestNode
         PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause PostDatabaseResume PostDatabaseRebuild
@@ -83,6 +84,7 @@ const CASES: &[([u16; 8], &str)] = &[
 
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
+    PostControlHost PostControlHostRemove PostResourceRename
     PutImportedUser DeleteRestrictions PostSiteHandOver PutDnsProvider PostDnsProviderResume
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic

@@ -96,3 +96,24 @@ async fn errors_for_pages_name_the_objects_that_the_user_can_read() {
     let refused = TestCaller::operator().call(&server, &removal, Value::Null).await;
     refused.assert_error(Code::Conflict, &format!("site {site} is still used"));
 }
+
+#[tokio::test]
+async fn a_renamed_resource_leaves_a_redirect_that_ends_when_it_returns() {
+    let server = Server::start().await;
+    let id = create_objects(&server, "lab").await.resource.resource_id;
+    let (path, list) = (format!("POST /resource/{id}/rename"), "GET /org/lab/resources");
+    let before = server.ok(list, Value::Null).await;
+    let renamed = server.ok(&path, json!({ "fullDomain": "new.lab.example.org", "redirect": true })).await;
+    assert_eq!(renamed["targetIds"], before["resources"][0]["targetIds"]);
+    let old = server.ok(list, Value::Null).await["resources"][1].clone();
+    assert_eq!((&old["fullDomain"], &old["targetIds"]), (&json!("app.lab.example.org"), &json!([])));
+    assert_eq!(old["redirects"][0]["to"], "https://new.lab.example.org/");
+    for name in ["app.other.example.org", "*.lab.example.org"] {
+        let refused = TestCaller::operator()
+            .call(&server, &path, json!({ "fullDomain": name, "redirect": true }))
+            .await;
+        assert_eq!(refused.status.as_u16(), 400, "{name}");
+    }
+    server.ok(&path, json!({ "fullDomain": "app.lab.example.org" })).await;
+    assert_eq!(server.ok(list, Value::Null).await, before);
+}

@@ -4,6 +4,7 @@
 //! finish it at another.
 
 mod device;
+mod former_name;
 mod link;
 mod long_path;
 mod name;
@@ -33,6 +34,7 @@ use pangolin_edge::{EdgeBody, RequestBody};
 use pangolin_raft::{Cluster, Proposal};
 use request::{Login, PageRequest};
 use reset::Mailed;
+pub(crate) use session::{APPLICATION_SESSION, sign_out_scope};
 use tower::Service as _;
 use tracing::info;
 
@@ -129,6 +131,12 @@ impl AccountPages {
             || is_below(ACCOUNT)
             || path.starts_with(SET_PASSWORD)
             || path == KEYS_PATH
+    }
+
+    /// Returns whether the former name of the control host serves a path, instead of redirecting it.
+    #[must_use]
+    pub fn serves_at_former_name(path: &str) -> bool {
+        [former_name::FORMER_PASSKEY, KEYS_PATH].contains(&path) || path.starts_with(provider_logout::LOGOUT)
     }
 
     /// Returns the session of a valid login cookie, for a request to the API. This counts as a use of the session.

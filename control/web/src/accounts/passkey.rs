@@ -59,7 +59,11 @@ impl AccountPages {
     }
 
     /// Returns the form with which people sign in. `None`: nobody has a passkey.
-    pub(super) fn passkey_sign_in(&self) -> Option<PasskeyForm> {
+    pub(super) fn passkey_sign_in(
+        &self,
+        request: &PageRequest,
+        destination: Option<&Destination>,
+    ) -> Option<PasskeyForm> {
         let state = self.cluster.state();
         if state.identity().passkeys.is_empty() {
             return None;
@@ -70,6 +74,7 @@ impl AccountPages {
             host: control_host(&state)?.to_string(),
             user: None,
             known: Vec::new(),
+            former: self.former_passkey_link(request, destination),
         })
     }
 
@@ -83,6 +88,7 @@ impl AccountPages {
             host: control_host(&state)?.to_string(),
             user: Some((login.user.id.to_string(), login.user.email.clone())),
             known: own.map(|(id, _)| BASE64_URL_SAFE_NO_PAD.encode(id)).collect(),
+            former: None,
         })
     }
 
@@ -131,10 +137,10 @@ impl AccountPages {
                 Some("This passkey was not accepted. Sign in in another way."),
             )
         };
-        let Some((known, host)) = state.identity().passkeys.get(&id).zip(control_host(&state)) else {
+        let Some((known, host)) = state.identity().passkeys.get(&id).zip(state.passkey_host(&id)) else {
             return again("the passkey is unknown");
         };
-        let expected = Expected { host: host.as_str(), origin: &request.address("") };
+        let expected = Expected { host: host.as_str(), origin: &request.address_at(host, "") };
         let verified = passkey::verify(
             &bytes(request, "client"),
             &bytes(request, "data"),

@@ -41,6 +41,8 @@ pub(super) struct PageRequest {
     pub(super) form: Form,
     /// Whether a form was sent by one of these pages.
     pub(super) is_same_origin: bool,
+    /// The `Origin` field, or nothing.
+    pub(super) origin: String,
     /// The client's address.
     pub(super) peer: IpAddr,
     /// Browser and operating system.
@@ -88,6 +90,7 @@ impl PageRequest {
         Ok(Self {
             path: head.uri.path().to_owned(),
             is_same_origin: is_same_origin(&authority, &head.headers),
+            origin: text(header::ORIGIN).to_owned(),
             peer: peer.ip().to_canonical(),
             device: device::name(text(header::USER_AGENT)),
             seen: cluster.state().revision(),
@@ -107,6 +110,11 @@ impl PageRequest {
     /// Returns the address of a page.
     pub(super) fn address(&self, path: &str) -> String {
         format!("https://{}{path}", self.authority)
+    }
+
+    /// Returns the address of a page at another name of the control host.
+    pub(super) fn address_at(&self, host: &HostName, path: &str) -> String {
+        format!("https://{host}{}{path}", self.port())
     }
 
     /// Returns the port of the control host with its colon, or nothing. Services have the same one.

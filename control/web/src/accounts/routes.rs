@@ -9,12 +9,13 @@ use warp::{Filter as _, filters::BoxedFilter, path::FullPath};
 use self::Handler::{Public, User};
 use super::{
     ACCOUNT, APPLICATIONS, AccountPages, HOME, RESET, SECOND_FACTOR, SET_PASSWORD, SIGN_IN, SIGN_IN_CODE,
-    SIGN_OUT, json, message,
+    SIGN_OUT,
+    former_name::FORMER_PASSKEY,
+    json, message,
     passkey::SIGN_IN_PASSKEY,
     provider::{RETURN, START},
     provider_logout::LOGOUT,
     request::{Login, PageRequest},
-    session::ask_sign_out,
 };
 use crate::gate::{
     assertions::KEYS_PATH,
@@ -37,6 +38,7 @@ pub(super) fn all() -> Route {
     // An identity provider sends this, not a browser. So it is the only form without the check of its origin.
     let logout = warp::post().and(below(LOGOUT)).and(warp::ext::get());
     let logout = logout.then(|(pages, request): Call| async move { pages.provider_logout(&request).await });
+    let former = warp::post().and(at(FORMER_PASSKEY)).and(warp::ext::get());
     let other_method =
         || message(StatusCode::METHOD_NOT_ALLOWED, "This request is not possible", "Use GET or POST.");
     let show_account = User(|p, r, login| ready(p.show_account(r, login, Ok(""))).boxed());
@@ -47,7 +49,9 @@ pub(super) fn all() -> Route {
         post(at(SIGN_IN), Public(|p, r| p.sign_in(r).boxed())),
         post(at(SIGN_IN_CODE), Public(|p, r| p.check_code(r).boxed())),
         post(at(SIGN_IN_PASSKEY), Public(|p, r| p.sign_in_with_passkey(r).boxed())),
-        get(at(SIGN_OUT), Public(|_, r| ready(ask_sign_out(r)).boxed())),
+        get(at(FORMER_PASSKEY), Public(|p, r| ready(p.ask_former_passkey(r)).boxed())),
+        former.map(|(pages, request): Call| pages.confirm_former_passkey(&request)).boxed(),
+        get(at(SIGN_OUT), Public(|p, r| ready(p.ask_sign_out(r)).boxed())),
         post(at(SIGN_OUT), Public(|p, r| p.sign_out(r).boxed())),
         get(at(RESET), Public(|p, r| ready(p.reset(r, false)).boxed())),
         post(at(RESET), Public(|p, r| ready(p.reset(r, true)).boxed())),

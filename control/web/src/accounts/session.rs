@@ -2,7 +2,7 @@
 
 use http::{Response, StatusCode};
 use pangolin_core::{
-    Actor, Body, ClusterState, Revision, UserId,
+    Actor, Body, ClusterState, HostName, Revision, UserId,
     access::{
         account::{AccountChange, PlannedSignIn, SecondFactor, Session},
         principal,
@@ -16,6 +16,7 @@ use pangolin_wire::random_secret;
 use super::{
     ACCOUNT, AccountPages, HOME, Problem, SECOND_FACTOR, SIGN_IN, SIGN_OUT,
     request::{Destination, Login, PageRequest, login_cookie},
+    sign_in::{control_host, proof_scope},
 };
 use crate::{
     clock, cookies,
@@ -40,16 +41,13 @@ pub(super) fn with_field(address: &str, name: &str, value: &str) -> String {
     format!("{address}{}{name}={value}", if address.contains('?') { '&' } else { '?' })
 }
 
-/// Shows the page to which the "Sign out" links of applications lead.
-pub(super) fn ask_sign_out(request: &PageRequest) -> Response<String> {
-    let destination = Destination::read(&request.form);
-    match &request.login {
-        Some(login) => {
-            let fields = Destination::fields(destination.as_ref());
-            html(StatusCode::OK, account::sign_out(&login.user.email, SIGN_OUT, &fields))
-        }
-        None => see_other(&request.address(&Destination::keep(destination.as_ref(), SIGN_IN)), None),
-    }
+/// The field of the sign-out page with the signed session of an application. After the control host has got another name, the
+/// browser has no login cookie for that session.
+pub(crate) const APPLICATION_SESSION: &str = "session";
+
+/// Returns where that value is valid. It can only end the session.
+pub(crate) fn sign_out_scope(control_host: &HostName) -> Scope<'_> {
+    Scope { browser: Some(SIGN_OUT), ..proof_scope(control_host) }
 }
 
 /// A session that is not stored yet, and its secret.
@@ -215,17 +213,45 @@ impl AccountPages {
         see_other(&request.address(&Destination::keep(destination, SECOND_FACTOR)), None)
     }
 
-    /// Ends the session of the request.
+    /// Returns the sessions that a sign-out ends: that of the login cookie, and that of the application.
+    fn sessions_to_end(&self, request: &PageRequest) -> Vec<(UserId, SessionId)> {
+        let state = self.cluster.state();
+        let mut sessions = Vec::from_iter(request.login.as_ref().map(|login| (login.user.id, login.id)));
+        let read =
+            |host| self.codes.read(sign_out_scope(host), clock::now(), request.form.get(APPLICATION_SESSION));
+        if let Some(Visit::User(UserVisit { user, session, .. })) = control_host(&state).and_then(read)
+            && state.accounts().sessions.contains_key(&(user, session))
+        {
+            sessions.push((user, session));
+        }
+        sessions.dedup();
+        sessions
+    }
+
+    /// Shows the page to which the "Sign out" links of applications lead.
+    pub(super) fn ask_sign_out(&self, request: &PageRequest) -> Response<String> {
+        let (state, destination) = (self.cluster.state(), Destination::read(&request.form));
+        let Some(user) = self.sessions_to_end(request).first().and_then(|(user, _)| state.users().get(user))
+        else {
+            return see_other(&request.address(&Destination::keep(destination.as_ref(), SIGN_IN)), None);
+        };
+        let mut fields = Destination::fields(destination.as_ref());
+        fields.push((APPLICATION_SESSION, request.form.get(APPLICATION_SESSION).to_owned()));
+        html(StatusCode::OK, account::sign_out(&user.email, SIGN_OUT, &fields))
+    }
+
+    /// Ends the sessions of the request.
     pub(super) async fn sign_out(&self, request: &PageRequest) -> Response<String> {
-        let mut next = Destination::keep(Destination::read(&request.form).as_ref(), SIGN_IN);
-        if let Some(Login { user, id, .. }) = &request.login {
-            let change = AccountChange::SessionsEnded { user: user.id, id: Some(*id) };
-            let Ok(revision) = self.change(Some(user.id), "signed out", change).await else {
+        let page = Destination::keep(Destination::read(&request.form).as_ref(), SIGN_IN);
+        let mut next = page.clone();
+        for (user, id) in self.sessions_to_end(request) {
+            let change = AccountChange::SessionsEnded { user, id: Some(id) };
+            let Ok(revision) = self.change(Some(user), "signed out", change).await else {
                 let text = "The servers of this cluster can't agree on changes at the moment. You are still signed in. \
                             Try again in a minute.";
                 return super::message(StatusCode::SERVICE_UNAVAILABLE, "You can't sign out right now", text);
             };
-            next = with_field(&next, SIGNED_OUT, &revision.to_string());
+            next = with_field(&page, SIGNED_OUT, &revision.to_string());
         }
         see_other(&request.address(&next), Some(&cookies::write(cookies::LOGIN, "", Some(0))))
     }

@@ -69,7 +69,7 @@ impl AccountPages {
         let session = state.accounts().sessions.get(&(user, login.id));
         // With two factors, the user might have a provider that confirms both.
         let needs_passkey = session.is_some_and(|session| session.factors < 2) && state.has_passkey(user);
-        match self.passkey_sign_in().filter(|_| needs_passkey) {
+        match self.passkey_sign_in(request, destination).filter(|_| needs_passkey) {
             Some(form) => {
                 let goal = Destination::goal(destination, &state);
                 html(StatusCode::OK, account::use_passkey(&form, goal, &Destination::fields(destination)))
@@ -99,7 +99,8 @@ impl AccountPages {
             let address = fresh.map_or_else(|| address.clone(), |fresh| with_field(&address, "fresh", fresh));
             account::Provider { name: provider.name.clone(), address }
         });
-        let (providers, passkey) = (providers.collect::<Vec<_>>(), self.passkey_sign_in());
+        let (providers, passkey) =
+            (providers.collect::<Vec<_>>(), self.passkey_sign_in(request, destination));
         let page = account::SignIn {
             goal,
             is_repeated: request.login.is_some(),

@@ -10,10 +10,17 @@ use super::{
     response::{html, other_site, see_other, with_cookies},
     users::{port_of, session},
 };
-use crate::{cookies, form::is_same_origin, templates::visitor::Message};
+use crate::{
+    accounts::{APPLICATION_SESSION, sign_out_scope},
+    clock, cookies,
+    form::is_same_origin,
+    templates::visitor::Message,
+};
 
 /// The path at the host of each application.
 pub(super) const SIGN_OUT_PATH: &str = "/.pangolin/sign-out";
+/// How long the page that asks for the sign-out can stay open.
+const PAGE_LIFETIME: std::time::Duration = std::time::Duration::from_secs(86_400);
 
 impl NodeGate {
     /// Sends users to the control host, which ends their session. Other visitors get a button that removes their cookie.
@@ -30,9 +37,12 @@ impl NodeGate {
         let visit = visit.filter(|visit| {
             !matches!(visit, Visit::User(user) if session(&state, visitor.resource, user) == SessionState::Ended)
         });
-        if let (Some(Visit::User(_)), Some(settings)) = (&visit, state.settings()) {
-            let query = Serializer::new(String::new()).append_pair("host", visitor.host.as_str()).finish();
+        if let (Some(visit @ Visit::User(_)), Some(settings)) = (&visit, state.settings()) {
             let (host, port) = (&settings.control_host, port_of(visitor.authority));
+            let signed = self.codes.sign(sign_out_scope(host), visit, clock::now() + PAGE_LIFETIME);
+            let query = Serializer::new(String::new())
+                .extend_pairs([("host", visitor.host.as_str()), (APPLICATION_SESSION, &signed)])
+                .finish();
             return see_other(&format!("https://{host}{port}/sign-out?{query}"), None);
         }
         let page = |title: &str, text, button| {

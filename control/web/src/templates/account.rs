@@ -73,13 +73,18 @@ pub struct PasskeyForm {
     pub user: Option<(String, String)>,
     /// IDs of the passkeys that the user already has.
     pub known: Vec<String>,
+    /// The former name of the control host, and the address at which its passkeys work.
+    pub former: Option<(String, String)>,
 }
+
+/// The fields that the script fills with the signature of a passkey.
+pub(crate) const SIGNATURE_FIELDS: [&str; 5] = ["client", "data", "id", "signature", "user"];
 
 impl PasskeyForm {
     pub(super) fn form(&self, hidden_fields: Hidden<'_>, is_primary: bool) -> Markup {
         let (purpose, fields) = match self.user {
             Some(_) => ("create", &["client", "data", "key", "algorithm"][..]),
-            None => ("get", &["client", "data", "id", "signature", "user"][..]),
+            None => ("get", &SIGNATURE_FIELDS[..]),
         };
         html! {
             form method="post" action=(self.action) data-passkey=(purpose) data-challenge=(self.challenge)
@@ -90,6 +95,7 @@ impl PasskeyForm {
                 p .error role="alert" hidden { "That did not work. Try again." }
                 button .primary[is_primary] type="submit" { @if self.user.is_some() { "Add a passkey" } @else { "Sign in with a passkey" } }
             }
+            @if let Some((name, address)) = &self.former { small { a href=(address) { "Use a passkey for " (name) } } }
             (script(SCRIPT))
         }
     }
@@ -225,6 +231,27 @@ pub fn use_passkey(form: &PasskeyForm, goal: Goal<'_>, fields: Hidden<'_>) -> St
     page("Use your passkey", &content)
 }
 
+/// Asks for a passkey at the former name of the control host.
+pub(crate) fn former_passkey(form: &PasskeyForm, fields: Hidden<'_>) -> String {
+    let content = html! {
+        h1 { "Use your passkey" }
+        p { "The sign-in has a new address. Passkeys for " (form.host) " still work on this page." }
+        (form.form(fields, true))
+        noscript { p { "Passkeys need JavaScript. Allow it for this page." } }
+    };
+    page("Use your passkey", &content)
+}
+
+/// Says that such a passkey will stop working, and continues the sign-in.
+pub(crate) fn replace_passkey(former: &str, action: &str, fields: Hidden<'_>) -> String {
+    let content = html! {
+        h1 { "Add a new passkey soon" }
+        p { "This passkey stops working when " (former) " is removed. After signing in, add a new one on your account page." }
+        form method="post" action=(action) { (hidden(fields)) button .primary type="submit" autofocus { "Continue" } }
+    };
+    page("Add a new passkey soon", &content)
+}
+
 /// Says that an account does not give access to a service.
 #[must_use]
 pub fn no_access(host: &str, email: &str, sign_out: &str, fields: Hidden<'_>) -> String {
@@ -267,6 +294,7 @@ mod tests {
             host: evil.into(),
             user: Some((evil.into(), evil.into())),
             known: vec![evil.into()],
+            former: Some((evil.into(), evil.into())),
         };
         let sign_in = SignIn {
             goal: Goal::Service(evil),
@@ -284,6 +312,8 @@ mod tests {
             sign_in.page(),
             SecondFactor { action: evil, hidden, error }.page(),
             use_passkey(&passkey, Goal::Service(evil), hidden),
+            former_passkey(&passkey, hidden),
+            replace_passkey(evil, evil, hidden),
             sign_out(evil, evil, hidden),
             no_access(evil, evil, evil, hidden),
             restore_fragment(evil),

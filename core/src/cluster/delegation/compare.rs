@@ -195,7 +195,7 @@ impl<'a> Delegations<'a> {
         let names = challenge_names(self.state, name);
         let DelegationSeen { at, found, .. } = self.answers.get(names.first()?)?;
         match found {
-            ParentAnswer::Alias(target) if names.get(1) == Some(target) => {
+            ParentAnswer::Alias(target) if names[1..].contains(target) => {
                 Some(match self.validation_in_zone(target) {
                     Validation::Possible(since) => Validation::Possible(since.max(*at)),
                     other => other,

@@ -58,7 +58,7 @@ impl<'a> Resolver<'a> {
         let answers = situation.seen.delegations(situation.now);
         let delegations = Delegations::new(state, &answers);
         let domains = state.domains().values().map(|domain| &domain.name);
-        let zones = domains.chain(state.settings().map(|settings| &settings.zone));
+        let zones = domains.chain(state.own_zones());
         let zones = zones.filter(|zone| delegations.zone_of(zone) == Some(*zone));
         let zones: BTreeMap<&str, &HostName> = zones.map(|zone| (zone.as_str(), zone)).collect();
         let wildcards = zones.values().filter(|zone| delegations.uses_addresses(zone)).filter_map(|zone| {
@@ -163,7 +163,7 @@ impl<'a> Resolver<'a> {
 
     fn node_named(&self, name: &HostName) -> Option<&'a Node> {
         let (state, (label, zone)) = (&self.situation.state, name.as_str().split_once('.')?);
-        state.settings().filter(|settings| settings.zone.as_str() == zone)?;
+        state.own_zones().find(|own| own.as_str() == zone)?;
         state.nodes().values().find(|node| node.spec.name.as_str() == label)
     }
 

@@ -142,6 +142,9 @@ pub enum FromNode {
     /// The connectors that use the site's credentials. Only for `pangolin-connector`.
     #[serde(rename = "pangolin/connectors")]
     Connectors(ConnectorList),
+    /// The name and all addresses of the cluster. Only for `pangolin-connector`.
+    #[serde(rename = "pangolin/addresses")]
+    Addresses(super::ClusterAddresses),
 }
 
 /// `newt/ping/request`.
@@ -517,6 +520,7 @@ impl ProtocolMessage for FromNode {
         "pangolin/nodes",
         "pangolin/refused",
         "pangolin/connectors",
+        "pangolin/addresses",
     ];
 }
 
@@ -704,6 +708,7 @@ mod tests {
             FromNode::Nodes(NodeList::default()),
             FromNode::Refused(Refused::default()),
             FromNode::Connectors(ConnectorList { connectors: vec![ConnectorAddress::default()] }),
+            FromNode::Addresses(crate::control::ClusterAddresses::default()),
         ];
         assert_eq!(all.len(), FromNode::TYPES.len());
         for message in all {

@@ -10,6 +10,7 @@
 //! The tunnels themselves are not part of this module. Newt's messages about private clients are ignored. Blueprints and
 //! containers are passed to the node ([`Declared`]).
 
+mod addresses;
 mod attached;
 mod blueprints;
 mod config;
@@ -23,7 +24,10 @@ mod session;
 mod socket;
 mod token;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
@@ -35,6 +39,7 @@ use pangolin_core::{
 use tokio::sync::{mpsc, watch};
 use zeroize::Zeroizing;
 
+pub use addresses::{ClusterAddresses, NodeAddresses};
 pub use attached::STOPPED_LIFETIME;
 pub use blueprints::Declared;
 pub use over_tls::DATAGRAM_MAX;
@@ -159,6 +164,14 @@ pub trait SiteControl: Send + Sync + 'static {
 
     /// Address of this node's WireGuard socket; none if the node has no tunnels.
     fn wireguard(&self) -> Option<SocketAddr>;
+
+    /// The name and all addresses of the cluster.
+    fn addresses(&self) -> Option<ClusterAddresses> {
+        None
+    }
+
+    /// Called with the address at which a connector says that it has reached this node.
+    fn reached_at(&self, _address: IpAddr) {}
 
     /// The plan, with the configuration of all sites.
     fn plan(&self) -> watch::Receiver<Arc<TunnelPlan>>;

@@ -95,6 +95,9 @@ struct Credentials {
 struct Token {
     token: String,
     server_version: &'static str,
+    /// `pangolin-connector` does not return to the hosts that a restore has replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lineage: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -345,8 +348,9 @@ impl ControlService {
             );
         };
         let token = self.tokens.issue(site, credential, (self.now)());
+        let lineage = self.site_control.addresses().map(|addresses| addresses.lineage);
         json_response(&Envelope {
-            data: Some(Token { token, server_version: env!("CARGO_PKG_VERSION") }),
+            data: Some(Token { token, server_version: env!("CARGO_PKG_VERSION"), lineage }),
             success: true,
             error: false,
             message: "Token created successfully",
@@ -359,6 +363,11 @@ impl ControlService {
             Ok(valid) => valid,
             Err(response) => return *response,
         };
+        if let Some(Ok(address)) =
+            query_parameter(request.uri().query().unwrap_or_default(), "reachedAt").map(str::parse)
+        {
+            self.site_control.reached_at(address);
+        }
         let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let address = request.extensions().get().map_or(unknown, |RemoteAddress(address)| *address);
         let guard = match self.attached.admit(signed_in.0, address) {

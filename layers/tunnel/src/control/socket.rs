@@ -20,6 +20,7 @@ use tokio_tungstenite::{
 
 use super::{
     Clock, SiteControl,
+    addresses::{ClusterAddresses, NewtEndpoint},
     attached::{CloseReason, SocketCommand, SocketGuard},
     blueprints::{Blueprints, NOT_ALLOWED},
     history::History,
@@ -78,6 +79,9 @@ pub(super) struct Socket<S> {
     ws: WebSocketStream<S>,
     session: Session,
     rivals: Rivals,
+    newt_endpoint: NewtEndpoint,
+    /// The addresses that were last sent to the connector.
+    addresses: Option<ClusterAddresses>,
     blueprints: Blueprints,
     commit: Option<Commit>,
     last_received: Instant,
@@ -136,6 +140,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             ws,
             session,
             rivals: Rivals::default(),
+            newt_endpoint: NewtEndpoint::default(),
+            addresses: None,
             blueprints: Blueprints::new(),
             commit: None,
             last_received: start,
@@ -177,6 +183,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 () = sleep_until(next_retry), if retry_at.is_some() => Wake::RetryRegistration,
                 _ = tick.tick() => Wake::Tick,
             };
+            let checks_addresses = self.addresses.is_none() || matches!(wake, Wake::Plan(_) | Wake::Tick);
             let step = match wake {
                 Wake::Frame(frame) => self.frame(frame).await,
                 Wake::Plan(true) => self.plan_changed().await,
@@ -211,10 +218,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             if let Err(end) = step {
                 return end;
             }
+            if checks_addresses && let Err(end) = self.send_addresses().await {
+                return end;
+            }
             if let Err(end) = self.follow_permission().await {
                 return end;
             }
         }
+    }
+
+    /// Sends the addresses of the cluster if they have changed.
+    async fn send_addresses(&mut self) -> Result<(), End> {
+        let current = if self.session.is_newt() { None } else { self.site_control.addresses() };
+        let Some(changed) = current.filter(|current| Some(current) != self.addresses.as_ref()) else {
+            return Ok(());
+        };
+        self.addresses = Some(changed.clone());
+        self.step(Event::Send(Box::new(FromNode::Addresses(changed)))).await
+    }
+
+    fn is_newt_without_tunnel(&self) -> bool {
+        let plan = Arc::clone(&self.plan.borrow());
+        let has_tunnel = |node: &NodeId| self.site_control.has_tunnel(self.site, *node);
+        self.session.is_newt() && self.session.is_active() && !plan.nodes.keys().any(has_tunnel)
     }
 
     /// Starts publishing, and requests the containers, if the site can use blueprints.
@@ -296,6 +322,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             self.check_credential().await?;
         }
         self.check_rivals().await?;
+        if self.newt_endpoint.tick(self.is_newt_without_tunnel()) {
+            self.plan_changed().await?;
+        }
         self.step(Event::Tick).await
     }
 
@@ -380,7 +409,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let reachable: Vec<_> = offers.iter().copied().filter(|node| !suspect(*node)).collect();
         let view = View {
             site,
-            nodes: &plan.nodes,
+            nodes: &self.newt_endpoint.nodes(&plan.nodes, || self.site_control.addresses()),
             home,
             tunnel_node: end,
             reachable: &reachable,

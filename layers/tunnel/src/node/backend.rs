@@ -107,7 +107,12 @@ fn is_configuration_error(error: &io::Error) -> bool {
 }
 
 fn bind(config: &TunnelConfig) -> Result<(wireguard::BoundSocket, SocketAddr), TunnelError> {
-    let bound = wireguard::bind(config.listen).and_then(|socket| {
+    let bound = wireguard::bind(config.listen).and_then(|mut socket| {
+        for address in &config.more_addresses {
+            if let Err(error) = socket.add(*address) {
+                tracing::warn!(%address, %error, "failed to listen for WireGuard; tunnels to this address use TLS");
+            }
+        }
         let address = socket.local_address()?;
         Ok((socket, address))
     });

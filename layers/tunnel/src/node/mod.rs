@@ -48,6 +48,8 @@ pub(crate) const MTU_RANGE: std::ops::RangeInclusive<u16> = 576..=1420;
 pub struct TunnelConfig {
     /// UDP address of WireGuard.
     pub listen: SocketAddr,
+    /// Further UDP addresses. One that can't be bound is only a warning.
+    pub more_addresses: Vec<SocketAddr>,
     /// The private WireGuard key of this node.
     pub key: SecretKey,
     /// The backend.

@@ -9,6 +9,7 @@ mod namespace;
 mod packet_filter;
 mod send;
 mod socket;
+mod socket_set;
 pub(crate) mod tun;
 mod userspace;
 

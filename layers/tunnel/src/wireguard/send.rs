@@ -24,7 +24,7 @@ use nix::{
 };
 use tokio::io::Interest;
 
-use super::handshakes::HandshakeLimiter;
+use super::{handshakes::HandshakeLimiter, socket_set::SocketSet};
 
 /// Maximum number of datagrams in a batch. All kernels with segmentation support it (`UDP_MAX_SEGMENTS`, linux/udp.h).
 const BATCH_MAX: usize = 64;
@@ -34,29 +34,47 @@ const BATCH_BYTES_MAX: usize = 65_000;
 /// The sending side of a socket.
 #[derive(Clone)]
 pub(crate) struct Sender {
-    socket: UdpSocket,
+    sockets: Arc<SocketSet>,
     /// Set if the kernel or the network interface does not support segmentation.
     segmentation_disabled: Arc<AtomicBool>,
     handshakes: HandshakeLimiter,
 }
 
 impl Sender {
-    pub(super) fn new(socket: UdpSocket, handshakes: HandshakeLimiter) -> Self {
-        Self { socket, segmentation_disabled: Arc::default(), handshakes }
+    pub(super) fn new(sockets: Arc<SocketSet>, handshakes: HandshakeLimiter) -> Self {
+        Self { sockets, segmentation_disabled: Arc::default(), handshakes }
     }
 
     async fn send_batch(&self, packets: &[(Packet, SocketAddr)]) -> io::Result<()> {
         let Some((first, to)) = packets.first() else { return Ok(()) };
         let size = u16::try_from(first.len()).map_err(|_| Errno::EMSGSIZE)?;
         let slices: Vec<IoSlice<'_>> = packets.iter().map(|(packet, _)| IoSlice::new(packet)).collect();
-        let (socket, to) = (self.socket.socket(), SockaddrStorage::from(*to));
+        let (socket, to) = (self.sockets.socket_for(*to).socket(), SockaddrStorage::from(*to));
         socket.async_io(Interest::WRITABLE, || send_segmented(socket.as_raw_fd(), &slices, size, &to)).await
+    }
+
+    /// Sends and removes the datagrams, with one system call for each socket.
+    async fn send_unsegmented(
+        &self,
+        buffer: &mut <UdpSocket as UdpSend>::SendManyBuf,
+        packets: &mut Vec<(Packet, SocketAddr)>,
+    ) {
+        while let Some(position) = packets.first().map(|(_, to)| self.sockets.position_for(*to)) {
+            let others: Vec<_> =
+                packets.extract_if(1.., |(_, to)| self.sockets.position_for(*to) != position).collect();
+            // One destination without a route ends the call. WireGuard ignores the datagrams that it receives twice.
+            if self.sockets.all()[position].send_many_to(buffer, packets).await.is_err() {
+                self.send_one_by_one(packets).await;
+            }
+            packets.clear();
+            packets.extend(others);
+        }
     }
 
     async fn send_one_by_one(&self, packets: &[(Packet, SocketAddr)]) {
         for (packet, to) in packets {
             // A datagram that can't be sent is lost, as on any network. Others might have another route.
-            if let Err(error) = self.socket.socket().send_to(packet, to).await {
+            if let Err(error) = self.sockets.socket_for(*to).socket().send_to(packet, to).await {
                 tracing::trace!(%to, %error, "failed to send a datagram");
             }
         }
@@ -74,11 +92,11 @@ impl UdpSend for Sender {
 
     async fn send_to(&self, packet: Packet, destination: SocketAddr) -> io::Result<()> {
         self.handshakes.record_response(&packet);
-        self.socket.send_to(packet, destination).await
+        self.sockets.socket_for(destination).send_to(packet, destination).await
     }
 
     fn max_number_of_packets_to_send(&self) -> usize {
-        self.socket.max_number_of_packets_to_send()
+        self.sockets.all()[0].max_number_of_packets_to_send()
     }
 
     async fn send_many_to(
@@ -90,7 +108,8 @@ impl UdpSend for Sender {
         let all: Vec<(usize, SocketAddr)> = packets.iter().map(|(packet, to)| (packet.len(), *to)).collect();
         let batches = batches(&all);
         if self.segmentation_disabled.load(Ordering::Relaxed) || batches.iter().all(|length| *length == 1) {
-            return self.socket.send_many_to(buffer, packets).await;
+            self.send_unsegmented(buffer, packets).await;
+            return Ok(());
         }
         let mut rest = &packets[..];
         for length in batches {
@@ -113,11 +132,11 @@ impl UdpSend for Sender {
     }
 
     fn local_addr(&self) -> io::Result<Option<SocketAddr>> {
-        UdpSocket::local_addr(&self.socket).map(Some)
+        UdpSocket::local_addr(&self.sockets.all()[0]).map(Some)
     }
 
     fn set_fwmark(&self, mark: u32) -> io::Result<()> {
-        self.socket.set_fwmark(mark)
+        self.sockets.all().iter().try_for_each(|socket| socket.set_fwmark(mark))
     }
 }
 
@@ -181,7 +200,10 @@ mod tests {
         let to = receiver.local_addr().unwrap();
         let socket =
             UdpSocket::bind("127.0.0.1:0".parse().unwrap(), gotatun::udp::socket::SockOpt::default());
-        let sender = Sender::new(socket.unwrap(), HandshakeLimiter::default());
+        let sender = Sender::new(
+            Arc::new(SocketSet::new(vec![socket.unwrap()]).unwrap()),
+            HandshakeLimiter::default(),
+        );
         let sent: Vec<Vec<u8>> =
             (1..=9_u8).map(|number| vec![number; if number == 9 { 10 } else { 1000 }]).collect();
         let mut packets = sent.iter().map(|bytes| (Packet::copy_from(&bytes[..]), to)).collect();

@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::FutureExt as _;
 use gotatun::{
     packet::{Packet, PacketBufPool},
     udp::{
@@ -22,7 +23,7 @@ use gotatun::{
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 
-use super::{handshakes::HandshakeLimiter, send::Sender};
+use super::{handshakes::HandshakeLimiter, send::Sender, socket_set::SocketSet};
 
 /// Requested size of the receive and send buffers, in bytes. Without privileges, the limit is `net.core.rmem_max`.
 const BUFFER: usize = 7 << 20;
@@ -60,19 +61,25 @@ fn bind_with(address: SocketAddr, only_v6: Option<bool>) -> io::Result<BoundSock
     if let Err(error) = socket.enable_udp_gro() {
         tracing::debug!(%error, "no UDP receive offload");
     }
-    Ok(BoundSocket { socket: Some(socket), handshake_replies: HandshakeReplies::default() })
+    Ok(BoundSocket { sockets: vec![socket], handshake_replies: HandshakeReplies::default() })
 }
 
-/// A bound socket without a device.
+/// Bound sockets without a device.
 pub(crate) struct BoundSocket {
-    socket: Option<UdpSocket>,
+    sockets: Vec<UdpSocket>,
     handshake_replies: HandshakeReplies,
 }
 
 impl BoundSocket {
-    /// Returns the address of the socket.
+    /// Also listens on this address.
+    pub(crate) fn add(&mut self, address: SocketAddr) -> io::Result<()> {
+        self.sockets.extend(bind(address)?.sockets);
+        Ok(())
+    }
+
+    /// Returns the address of the first socket.
     pub(crate) fn local_address(&self) -> io::Result<SocketAddr> {
-        self.socket.as_ref().ok_or(io::ErrorKind::NotConnected)?.local_addr()
+        self.sockets.first().ok_or(io::ErrorKind::NotConnected)?.local_addr()
     }
 
     /// Returns the replies to handshakes, which are recorded while the device runs.
@@ -146,24 +153,36 @@ impl UdpTransportFactory for BoundSocket {
     type Recv = Receiver;
 
     async fn bind(&mut self, _: &UdpTransportFactoryParams) -> io::Result<(Sender, Receiver)> {
-        let socket = self.socket.take().ok_or_else(|| io::Error::other("the socket is already in use"))?;
+        let sockets = Arc::new(SocketSet::new(std::mem::take(&mut self.sockets))?);
         let handshakes = HandshakeLimiter::default();
-        let sender = Sender::new(socket.clone(), handshakes.clone());
-        Ok((sender, Receiver { socket, handshake_replies: self.handshake_replies.clone(), handshakes }))
+        let sender = Sender::new(Arc::clone(&sockets), handshakes.clone());
+        Ok((
+            sender,
+            Receiver { sockets, position: 0, handshake_replies: self.handshake_replies.clone(), handshakes },
+        ))
     }
 }
 
 /// The receiving side. It continues after errors.
 pub(crate) struct Receiver {
-    socket: UdpSocket,
+    sockets: Arc<SocketSet>,
+    /// The socket that was read last.
+    position: usize,
     handshake_replies: HandshakeReplies,
     handshakes: HandshakeLimiter,
 }
 
 impl Receiver {
+    /// Returns a socket that might have a datagram. Don't wait for it: the next datagram can arrive at another one.
+    async fn next_socket(&mut self) -> UdpSocket {
+        self.position = self.sockets.readable(self.position).await;
+        self.sockets.all()[self.position].clone()
+    }
+
     /// Records handshake replies, and returns whether to pass the datagram to the device.
     fn accept(&self, datagram: &[u8], from: SocketAddr) -> bool {
         self.handshake_replies.record(datagram, from);
+        self.sockets.record(from, self.position);
         self.handshakes.accept(datagram)
     }
 }
@@ -173,10 +192,11 @@ impl UdpRecv for Receiver {
 
     async fn recv_from(&mut self, pool: &mut PacketBufPool) -> io::Result<(Packet, SocketAddr)> {
         loop {
-            match self.socket.recv_from(pool).await {
-                Ok((packet, from)) if self.accept(&packet, from) => return Ok((packet, from)),
-                Ok(_) => {}
-                Err(error) => pause(&error).await,
+            let received = self.next_socket().await.recv_from(pool).now_or_never();
+            match received {
+                Some(Ok((packet, from))) if self.accept(&packet, from) => return Ok((packet, from)),
+                Some(Ok(_)) | None => {}
+                Some(Err(error)) => pause(&error).await,
             }
         }
     }
@@ -187,8 +207,15 @@ impl UdpRecv for Receiver {
         pool: &mut PacketBufPool,
         packets: &mut Vec<(Packet, SocketAddr)>,
     ) -> io::Result<()> {
+        let received = loop {
+            if let Some(received) =
+                self.next_socket().await.recv_many_from(buffer, pool, packets).now_or_never()
+            {
+                break received;
+            }
+        };
         // The device always passes an empty list.
-        match self.socket.recv_many_from(buffer, pool, packets).await {
+        match received {
             Ok(()) => packets.retain(|(packet, from)| self.accept(packet, *from)),
             Err(error) => pause(&error).await,
         }
@@ -209,6 +236,24 @@ mod tests {
         let mut bytes = vec![0; length];
         bytes[0] = kind;
         bytes
+    }
+
+    #[tokio::test]
+    async fn each_peer_gets_its_reply_from_the_address_that_it_uses() {
+        use gotatun::udp::UdpSend as _;
+        let mut bound = bind(([127, 0, 0, 1], 0).into()).unwrap();
+        bound.add(([127, 0, 0, 2], 0).into()).unwrap();
+        let addresses: Vec<_> = bound.sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
+        let parameters = UdpTransportFactoryParams { addr: None, port: 0, fwmark: None };
+        let (sender, mut receiver) = bound.bind(&parameters).await.unwrap();
+        let (peer, mut pool) =
+            (tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap(), PacketBufPool::new(4));
+        for address in [addresses[1], addresses[0], addresses[1], addresses[1]] {
+            peer.send_to(b"hello", address).await.unwrap();
+            let mut packets = vec![receiver.recv_from(&mut pool).await.unwrap()];
+            sender.send_many_to(&mut Default::default(), &mut packets).await.unwrap();
+            assert_eq!(peer.recv_from(&mut [0; 8]).await.unwrap(), (5, address));
+        }
     }
 
     #[test]

@@ -81,6 +81,7 @@ impl Node {
         let address = Ipv4Addr::new(100, 90, 0, id);
         let config = TunnelConfig {
             listen,
+            more_addresses: Vec::new(),
             key: key.clone(),
             backend,
             interface: format!("pgt{id}"),

@@ -229,6 +229,7 @@ async fn a_port_conflict_is_reported() {
     let node = Node::start(1, BackendChoice::InProcess).await;
     let config = pangolin_tunnel::TunnelConfig {
         listen: node.layer.listen_address(),
+        more_addresses: Vec::new(),
         key: SecretKey::generate(),
         backend: BackendChoice::Auto,
         interface: "pgt1".into(),

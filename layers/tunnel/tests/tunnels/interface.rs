@@ -182,6 +182,7 @@ fn missing_and_conflicting_interfaces_are_reported() {
     run("missing_and_conflicting_interfaces_are_reported", async {
         let config = |backend| TunnelConfig {
             listen: "127.0.0.1:0".parse().unwrap(),
+            more_addresses: Vec::new(),
             key: SecretKey::generate(),
             backend,
             interface: "pgt1".into(),
@@ -207,6 +208,7 @@ fn tunnels_work_with_the_kernels_wireguard() {
     run("tunnels_work_with_the_kernels_wireguard", async {
         let config = TunnelConfig {
             listen: "0.0.0.0:0".parse().unwrap(),
+            more_addresses: Vec::new(),
             key: SecretKey::generate(),
             backend: BackendChoice::Kernel,
             interface: "pgk1".into(),

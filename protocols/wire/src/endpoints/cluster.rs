@@ -5,11 +5,12 @@ use pangolin_core::{NodeId, TokenId};
 use super::{EventsQuery, JournalQuery, OffsetQuery, PageQuery, WhyQuery, declaration::endpoints};
 use crate::{
     Autopilot, Backup, BackupList, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, ClusterStatus,
-    CreateToken, CreatedToken, Disband, EventPage, Explanation, Health, Issuer, JournalPage, KeyringEscrow,
-    KeyringStatus, LastJoinCheck, Leave, Node, NodeConditionList, NodeList, ProxyList, PublishService,
-    PublishedService, RemoveProxy, ReplaceNode, RestoreCatalog, RestoredCatalog, RevertedChanges,
-    SetCapacity, Settings, TokenList, TransferLeader, TransferredLeader, TrustProxy, UndoChange,
-    UpdateAutopilot, UpdateNode, UpgradeAction, UpgradeNotes, VerifiedBackups,
+    ControlHostEffects, ControlHostNames, CreateToken, CreatedToken, Disband, EventPage, Explanation, Health,
+    Issuer, JournalPage, KeyringEscrow, KeyringStatus, LastJoinCheck, Leave, Node, NodeConditionList,
+    NodeList, ProxyList, PublishService, PublishedService, RemoveControlHost, RemoveProxy, ReplaceNode,
+    RestoreCatalog, RestoredCatalog, RevertedChanges, SetCapacity, SetControlHost, Settings, TokenList,
+    TransferLeader, TransferredLeader, TrustProxy, UndoChange, UpdateAutopilot, UpdateNode, UpgradeAction,
+    UpgradeNotes, VerifiedBackups,
 };
 
 endpoints! {
@@ -43,6 +44,15 @@ endpoints! {
     /// Credentials with an expiry that were created at a later time end.
     PostTimeReset = POST "/cluster/time/reset"
         { permission: Administrator, response: 200 (), waits_for_postgres: false, recent_sign_in: true }
+    /// Show the names of the control host.
+    GetControlHost = GET "/control-host" { permission: Administrator, response: 200 ControlHostNames }
+    /// Change the name of the control host.
+    /// If the name has no certificate, this orders one and responds with 409. Send another request when it is there.
+    PostControlHost = POST "/control-host"
+        { permission: Administrator, body: SetControlHost, response: 200 ControlHostEffects, recent_sign_in: true }
+    /// Stop serving the former or the next name of the control host.
+    PostControlHostRemove = POST "/control-host/remove"
+        { permission: Administrator, body: RemoveControlHost, response: 200 ControlHostEffects, recent_sign_in: true }
     /// List the resources whose access an upgrade can change, and the organisations above their limit.
     GetUpgradeNotes = GET "/cluster/upgrade"
         { permission: Administrator, response: 200 UpgradeNotes }

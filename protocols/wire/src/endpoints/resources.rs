@@ -3,7 +3,7 @@
 use pangolin_core::{ResourceId, SiteId, Slug};
 
 use super::{declaration::endpoints, parameter::query};
-use crate::{CreateApplication, Resource, ResourceSummaryList};
+use crate::{CreateApplication, RenameResource, Resource, ResourceSummaryList};
 
 query! {
     /// Selects resources.
@@ -34,6 +34,9 @@ endpoints! {
     /// Get a resource by its short name.
     GetResourceByName(org: Slug, name: Slug) = GET "/org/{orgId}/resource/{niceId}"
         { permission: Owner, response: 200 Resource }
+    /// Give a resource another host name, and optionally redirect the old one.
+    PostResourceRename(resource: ResourceId) = POST "/resource/{resourceId}/rename"
+        { permission: Owner, body: RenameResource, response: 200 Resource, recent_sign_in: true }
     /// Publish an application: create a resource with its access settings and a target, or none of them.
     PutApplication(org: Slug) = PUT "/org/{orgId}/application"
         { permission: Owner, body: CreateApplication, response: 201 Resource, secret_body: true, recent_sign_in: true }

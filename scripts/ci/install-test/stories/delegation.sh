@@ -15,7 +15,7 @@ echo "hosts started after $SECONDS s"
 
 BEGAN="$EPOCHREALTIME"
 run_all "first host" n1
-wait_on n1 "pangolinctl status | grep -q 'lab.example.com is not delegated'"
+wait_on n1 "pangolinctl status | grep -q 'lab.example.com has no DNS records'"
 ! grep -q "Added order" "$WORK/pebble.log" || fail "a certificate was ordered before the delegation" "$WORK/pebble.log"
 delegate
 delegated="$EPOCHREALTIME"

@@ -25,17 +25,17 @@ use crate::{
 pub(super) async fn status(call: CallTo<GetDomainStatus>) -> Reply<GetDomainStatus> {
     let DomainStatusQuery { limit, offset, search, name: wanted } = call.query()?;
     let (state, search) = (&call.state, search.unwrap_or_default().to_lowercase());
-    let own =
-        state.settings().filter(|_| call.principal.can_read_cluster()).map(|settings| (&settings.zone, None));
+    let own = state.own_zones().filter(|_| call.principal.can_read_cluster()).map(|zone| (zone, None));
     let domains = state.domains().values().filter(|domain| call.view().can_access(&domain.org));
     let all: BTreeMap<&HostName, Option<&Domain>> =
-        own.into_iter().chain(domains.map(|domain| (&domain.name, Some(domain)))).collect();
+        own.chain(domains.map(|domain| (&domain.name, Some(domain)))).collect();
     let found = all.into_iter().filter(|(name, domain)| {
         let is_owner = domain.is_some_and(|domain| domain.org.as_str().contains(&search));
         wanted.as_ref().is_none_or(|wanted| wanted == *name) && (is_owner || name.as_str().contains(&search))
     });
     let answers = call.app.node.dns().parent_answers();
-    let delegations = Delegations::new(state, &answers);
+    let actual = call.app.node.dns().for_advice(state);
+    let delegations = Delegations::new(&actual, &answers);
     let mut found: Vec<_> = found.collect();
     found.sort_by_cached_key(|(name, _)| {
         match delegations.compare(delegations.zone_of(name).unwrap_or(name)).state {

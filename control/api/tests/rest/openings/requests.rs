@@ -40,6 +40,7 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostResourceSettings", r#"{"fullDomain": "$HOST"}"#, New),
     ("PostResourceSettings", r#"{"access": null}"#, Nothing),
     ("PostResourceSettings", r#"{"ports": null}"#, Nothing),
+    ("PostResourceRename", r#"{"fullDomain": "$HOST", "redirect": $BOOL}"#, New),
     ("DeleteResource", "", Nothing),
     ("PutTarget", "$TARGET", Resource),
     ("PutTarget", r#"{"siteId": $SITE, "ip": "10.0.0.6", "port": 22, "method": "tcp"}"#, Resource),
@@ -143,7 +144,7 @@ pub(super) const OPEN_NOTHING: &str = "
     PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PostMaintenance PostTargetShare
     DeleteAccessKey DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest
-    PutDnsProvider PostDnsProviderResume DeleteDnsProvider
+    PutDnsProvider PostDnsProviderResume DeleteDnsProvider PostControlHost PostControlHostRemove
     PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PutPostgres DeletePostgres PutValkey DeleteValkey
     PutCertificate DeleteCertificate PostCertificateRenew PostCertificateRevoke PutIssuer DeleteIssuer PostIssuerAccountKey
     PutRecord PostRecord PostRecordRemove PostZoneImport PutSigning DeleteSigning PutRollover PostRollover PostRegion

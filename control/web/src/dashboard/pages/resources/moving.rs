@@ -1,9 +1,9 @@
 //! The forms that rename a resource, and move a target to another site.
 
-use pangolin_core::{HostName, Slug, typed::host_name};
+use pangolin_core::typed::host_name;
 use pangolin_wire::{
     Address, Failure,
-    endpoints::{GetDomains, GetSite, GetTarget, PostResourceSettings, PostTargetSettings},
+    endpoints::{GetSite, GetTarget, PostResourceRename, PostTargetSettings},
 };
 use serde_json::{Value, json};
 
@@ -13,7 +13,6 @@ use super::{
     targets::selected,
 };
 use crate::dashboard::{
-    api::invalid,
     content::PageError,
     context::PageContext,
     form::{Done, Field, Prepared, file::Object},
@@ -24,53 +23,44 @@ pub(super) async fn rename(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
     let (resource, org) = (&edited.resource, &edited.resource.org_id);
     let (host, object) = (&resource.full_domain, Object::resource(org, &resource.nice_id));
-    let [in_action, in_request] = [org.clone(), org.clone()];
+    let (in_action, in_command) = (org.clone(), edited.clone());
     Ok(edited
-        .form(format!("Rename {host}"), &PostResourceSettings(resource.resource_id), |_, _| {})
+        .form(format!("Rename {host}"), &PostResourceRename(resource.resource_id), |_, _| {})
         .fields([
             Field::text("fullDomain", "Host name")
                 .hint("The name that visitors open. It must be in a domain of the same organisation.")
                 .errors_of("domainId")
                 .required()
                 .parsed(|text| host_name(text).map_err(|error| error.to_string())),
+            Field::check("redirect", "Redirect the old name"),
             Field::text("name", "Name").hint("Shown in lists.").required(),
             Field::text("niceId", "Short name").hint("For commands, files and the address of its page.").required(),
         ])
         .filled_from(&edited.spec)
         .if_match(edited.tag.clone())
-        .warning(format!("With another host name, links to {host} stop working, including share links."))
+        .warning(format!("Without a redirect, links to {host} stop working. Share links always do."))
         .consequence("The cluster adds a new host name to DNS, and provides a certificate. Targets and access settings are kept.")
         .button("Rename the resource")
         .notice("Resource renamed")
         .action(move |submission| {
             let org = in_action.clone();
             async move {
-                let request = with_domain(submission.ctx.clone(), org.clone(), submission.body.clone()).await?;
-                let settings: Value = submission.send_body(&request).await?;
+                let settings: Value = submission.send().await?;
                 Ok(Done::Go(format!("/resources/{org}/{}", text::segment(settings["niceId"].as_str().unwrap_or_default()))))
             }
         })
-        .shown_request(move |ctx, body| with_domain(ctx, in_request.clone(), body))
+        .command(move |command| {
+            let command = in_command.run(command, "resource rename").argument("fullDomain");
+            command.flag("--redirect", "redirect", true).option("--name", "name").option("--nice-id", "niceId")
+        })
         .file(move |ctx, body| {
             let object = object.clone().renamed_to(body["niceId"].as_str().unwrap_or_default());
             let edit = move |entry: &mut Value| {
-                (entry["host"], entry["name"]) = (body["fullDomain"].clone(), body["name"].clone());
+                let name = if body["name"] == entry["host"] { &body["fullDomain"] } else { &body["name"] };
+                (entry["host"], entry["name"]) = (body["fullDomain"].clone(), name.clone());
             };
             async move { object.change(&ctx, edit).await }
         }))
-}
-
-/// Adds the closest domain above the host name to a request.
-async fn with_domain(ctx: PageContext, org: Slug, mut body: Value) -> Result<Value, Failure> {
-    let host: HostName = serde_json::from_value(body["fullDomain"].clone())
-        .map_err(|_| invalid("fullDomain", "enter a host name"))?;
-    let domains = ctx.get(GetDomains(org.clone())).await?.domains;
-    let above = domains.iter().filter(|domain| host.is_within(&domain.base_domain));
-    let domain = above
-        .max_by_key(|domain| domain.base_domain.as_str().len())
-        .ok_or_else(|| invalid("fullDomain", format!("{host} is not in a domain of {org}")))?;
-    body["domainId"] = json!(domain.domain_id);
-    Ok(body)
 }
 
 pub(super) async fn move_target(ctx: PageContext) -> Prepared {

@@ -44,7 +44,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     };
     let names = [
         ("Zone", code(settings.zone.to_string())),
-        ("Control host", code(settings.control_host.to_string())),
+        ("Control host", super::control_host::names(&ctx).await?),
         ("Aliases", aliases),
         ("Tunnel network", code(settings.tunnel_network.to_string())),
         ("TTL of addresses", html! { (text::count(settings.ttl, "second", "seconds")) }),
@@ -119,7 +119,7 @@ fn keys(keyring: &KeyringStatus) -> Markup {
     html! { .half { (facts("keyring", status)) (table("keys", ["Key", "Use", "Since", "Secrets|num"], keyring.keys.iter().map(row), "")) } }
 }
 
-fn form<E: Endpoint<Query = ()>>(title: impl Into<String>, endpoint: &E) -> ChangeForm {
+pub(super) fn form<E: Endpoint<Query = ()>>(title: impl Into<String>, endpoint: &E) -> ChangeForm {
     ChangeForm::new(title, endpoint).below("Settings", "/settings").below("Cluster", PATH)
 }
 

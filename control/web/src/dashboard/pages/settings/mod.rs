@@ -3,6 +3,7 @@
 mod alerts;
 mod branding;
 mod cluster;
+mod control_host;
 mod failover;
 mod orgs;
 mod services;
@@ -53,6 +54,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/settings/cluster", cluster::show);
     routes.form("/settings/cluster/autopilot", cluster::autopilot);
     routes.form("/settings/cluster/nearest", cluster::nearest);
+    control_host::routes(routes);
     routes.form("/settings/cluster/add-alias", |_| std::future::ready(Ok(cluster::add_alias())));
     routes.form("/settings/cluster/remove-alias", cluster::remove_alias);
     routes.form("/settings/cluster/trust-proxy", |_| std::future::ready(Ok(cluster::trust_proxy())));

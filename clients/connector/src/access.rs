@@ -1,0 +1,237 @@
+//! How this connector reaches its cluster: at which servers, with which name, and whether through a proxy.
+
+use std::{net::SocketAddr, time::Duration};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use pangolin_core::{HostName, NodeId};
+use pangolin_tunnel::control::ClusterAddresses;
+use rand::seq::SliceRandom as _;
+use tokio::{sync::watch, time::sleep};
+
+use crate::{
+    dial::{Tls, resolve},
+    endpoint::ControlServer,
+    key::Secret,
+    learned::LearnedFile,
+    options::Options,
+    proxy::Proxies,
+    sign_in::{SignInError, SignedIn, sign_in},
+};
+
+/// Time after a sign-in at which the connector looks for a better way to the cluster.
+const FIRST_REVIEW: Duration = Duration::from_secs(3);
+/// The interval from then on. Each check costs a DNS query, or one connection to each node.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Access to the nodes.
+pub(crate) struct Access {
+    /// The configured servers, or those of the invitation. At least one.
+    given: Vec<ControlServer>,
+    /// Whether they are from the invitation. Only then do the learned ones replace them.
+    is_invited: bool,
+    id: String,
+    secret: Secret,
+    pub(crate) tls: Tls,
+    proxies: Proxies,
+    file: Option<LearnedFile>,
+    /// What the cluster has sent last. Empty if it has sent nothing.
+    pub(crate) learned: watch::Sender<ClusterAddresses>,
+    /// Whether no node was reached directly, and there is a proxy.
+    pub(crate) uses_proxy: watch::Sender<bool>,
+}
+
+impl Access {
+    pub(crate) fn new(options: &Options) -> Self {
+        let file = LearnedFile::of(options).filter(|_| !options.plain);
+        Self {
+            given: options.servers.clone(),
+            is_invited: options.network.is_invited,
+            id: options.id.clone(),
+            secret: options.secret.clone(),
+            tls: options.tls.clone(),
+            proxies: options.network.proxies.clone(),
+            learned: watch::Sender::new(file.as_ref().and_then(LearnedFile::read).unwrap_or_default()),
+            file,
+            uses_proxy: watch::Sender::new(false),
+        }
+    }
+
+    /// Replaces what was learned before.
+    pub(crate) fn learn(&self, addresses: ClusterAddresses) {
+        if addresses.control_host.parse::<HostName>().is_ok() && *self.learned.borrow() != addresses {
+            self.file.iter().for_each(|file| file.write(addresses.clone()));
+            self.learned.send_replace(addresses);
+        }
+    }
+
+    /// Returns the server to which the learned name of the control host leads.
+    pub(crate) fn by_name(&self) -> Option<ControlServer> {
+        let name = Some(self.learned.borrow().control_host.clone()).filter(|name| !name.is_empty())?;
+        Some(self.given.first()?.named(&name).at(Vec::new()))
+    }
+
+    /// Returns the servers that the operator has configured. Until the cluster has sent its own, also those of the invitation.
+    pub(crate) fn configured(&self) -> &[ControlServer] {
+        if self.is_invited && self.by_name().is_some() { &[] } else { &self.given }
+    }
+
+    fn node_at(&self, addresses: Vec<SocketAddr>) -> Option<ControlServer> {
+        let server = self.by_name().or_else(|| self.given.first().cloned())?;
+        (!addresses.is_empty()).then(|| server.at(addresses))
+    }
+
+    /// Returns all servers: the configured ones and the nodes, then the name. The nodes need no DNS, and their random order
+    /// distributes the connectors. `offered` are those for tunnels, which are all that versions before 0.5 send.
+    pub(crate) fn servers(&self, offered: &[SocketAddr], nodes_first: bool) -> Vec<ControlServer> {
+        let mut nodes: Vec<_> = self.learned.borrow().nodes.iter().map(|node| node.control.clone()).collect();
+        let learned = nodes.concat();
+        nodes.extend(
+            offered.iter().filter(|address| !learned.contains(address)).map(|address| vec![*address]),
+        );
+        nodes.shuffle(&mut rand::rng());
+        // With a single tunnel, its node comes last, so that one failure does not affect both.
+        nodes.sort_by_key(|addresses| offered.len() == 1 && addresses.contains(&offered[0]));
+        let nodes: Vec<ControlServer> =
+            nodes.into_iter().filter_map(|addresses| self.node_at(addresses)).collect();
+        let groups = if nodes_first { [&nodes, self.configured()] } else { [self.configured(), &nodes] };
+        let mut servers: Vec<ControlServer> = Vec::new();
+        for server in groups.concat().into_iter().chain(self.by_name()) {
+            if !servers
+                .iter()
+                .any(|known| known.is_same(&server) && known.addresses.len() >= server.addresses.len())
+            {
+                servers.push(server);
+            }
+        }
+        servers
+    }
+
+    /// Returns the servers that lead to one node. The name does so if there is no other node.
+    pub(crate) fn servers_of(&self, node: NodeId, offered: SocketAddr) -> Vec<ControlServer> {
+        let learned = self.learned.borrow().clone();
+        let known = learned.node(node).map(|node| node.control.clone()).filter(|all| all.contains(&offered));
+        let name = self.by_name().filter(|_| known.is_some() && learned.nodes.len() == 1);
+        self.node_at(known.unwrap_or_else(|| vec![offered]))
+            .into_iter()
+            .chain(name)
+            .map(|server| self.routed(server))
+            .collect()
+    }
+
+    /// Decides whether to use the proxy, and returns the servers accordingly.
+    pub(crate) async fn choose_route(&self, servers: Vec<ControlServer>) -> Vec<ControlServer> {
+        let is_possible = servers.iter().any(|server| self.proxies.through(server).is_some());
+        let is_needed = is_possible && !self.reaches_directly(&servers).await;
+        self.uses_proxy.send_if_modified(|uses| std::mem::replace(uses, is_needed) != is_needed);
+        servers.into_iter().map(|server| self.routed(server)).collect()
+    }
+
+    fn routed(&self, server: ControlServer) -> ControlServer {
+        self.proxies.through(&server).filter(|_| *self.uses_proxy.borrow()).unwrap_or(server)
+    }
+
+    /// An open port is not enough, because some firewalls accept every connection.
+    async fn reaches_directly(&self, servers: &[ControlServer]) -> bool {
+        let attempts: FuturesUnordered<_> =
+            servers.iter().map(|server| Box::pin(self.sign_in(server))).collect();
+        attempts
+            .any(|result| std::future::ready(matches!(result, Ok(_) | Err(SignInError::Refused { .. }))))
+            .await
+    }
+
+    /// Signs in. At the address of a node, it tries each name of the control host: the given one might have been removed, and
+    /// this host might not trust the certificate of the learned one.
+    pub(crate) async fn sign_in(&self, server: &ControlServer) -> Result<SignedIn, SignInError> {
+        let mut result = sign_in(server.clone(), &self.tls, &self.id, &self.secret).await;
+        if server.addresses.is_empty() {
+            return result;
+        }
+        let mut names = vec![server.endpoint.host.clone()];
+        for name in self.by_name().into_iter().chain(self.given.clone()).map(|other| other.endpoint.host) {
+            let might_help = match &result {
+                Err(SignInError::Refused { status, .. }) => *status != http::StatusCode::BAD_REQUEST,
+                other => matches!(other, Err(SignInError::Tls(_))),
+            };
+            if might_help && !names.contains(&name) {
+                result = sign_in(server.named(&name), &self.tls, &self.id, &self.secret).await.or(result);
+                names.push(name);
+            }
+        }
+        let signed_in = result?;
+        // Hosts that a restore has replaced can return. Only DNS can say that they are the cluster again.
+        if signed_in.lineage.is_some_and(|lineage| lineage < self.learned.borrow().lineage) {
+            return Err(SignInError::OlderLineage);
+        }
+        Ok(signed_in)
+    }
+
+    /// Returns the reason as soon as the connector should open its control socket elsewhere.
+    pub(crate) async fn finds_better_way(&self) -> &'static str {
+        sleep(FIRST_REVIEW).await;
+        loop {
+            let uses_proxy = *self.uses_proxy.borrow();
+            if uses_proxy && self.reaches_directly(&self.servers(&[], true)).await {
+                return "a node can be reached without the proxy";
+            }
+            if let Some(restored) = self.restored_cluster().await {
+                self.learn(restored);
+                return "the control host leads to a restored cluster";
+            }
+            sleep(REVIEW_INTERVAL).await;
+        }
+    }
+
+    /// Returns a newer lineage if the name leads to one. Stored addresses would otherwise keep this connector at the old hosts.
+    async fn restored_cluster(&self) -> Option<ClusterAddresses> {
+        let (server, learned) =
+            (self.routed(self.by_name().filter(|_| self.file.is_some())?), self.learned.borrow().clone());
+        if server.proxy.is_none() {
+            let found = resolve(&server.endpoint.host, server.endpoint.port).await.ok()?;
+            if learned.nodes.iter().flat_map(|node| &node.control).any(|address| found.contains(address)) {
+                return None;
+            }
+        }
+        let lineage =
+            self.sign_in(&server).await.ok()?.lineage.filter(|lineage| *lineage > learned.lineage)?;
+        Some(ClusterAddresses { lineage, nodes: Vec::new(), ..learned })
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use clap::Parser as _;
+    use pangolin_tunnel::control::NodeAddresses;
+
+    use super::*;
+    use crate::options::Arguments;
+
+    pub(crate) fn options(endpoints: &str) -> Options {
+        let line =
+            format!("connector --id k3v --secret s3cret --server-name old.example --endpoint {endpoints}");
+        Arguments::try_parse_from(line.split(' ')).unwrap().resolve().unwrap()
+    }
+
+    #[test]
+    fn learned_addresses_replace_those_of_the_invitation_but_not_configured_ones() {
+        let (folder, mut options) = (tempfile::tempdir().unwrap(), options("192.0.2.1,old.example"));
+        options.network.learned_file = Some(folder.path().join("cluster"));
+        let after_restart = |options: &Options| {
+            let servers = Access::new(options).servers(&[], false);
+            servers.iter().map(|server| server.host_port().0).collect::<Vec<_>>().join(" ")
+        };
+        for address in ["192.0.2.2:443", "192.0.2.3:443"] {
+            let nodes =
+                vec![NodeAddresses { control: vec![address.parse().unwrap()], ..NodeAddresses::default() }];
+            Access::new(&options).learn(ClusterAddresses {
+                control_host: "new.example".into(),
+                lineage: 1,
+                nodes,
+            });
+        }
+        assert_eq!(after_restart(&options), "192.0.2.1 old.example 192.0.2.3 new.example");
+        options.network.is_invited = true;
+        assert_eq!(after_restart(&options), "192.0.2.3 new.example");
+        options.servers.truncate(1);
+        assert_eq!(after_restart(&options), "192.0.2.1", "other settings might belong to another cluster");
+    }
+}

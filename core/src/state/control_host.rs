@@ -1,0 +1,133 @@
+//! Commands that change the name of the control host.
+
+use super::{Applied, ClusterState, retain};
+use crate::{
+    cluster::control_host::{ControlHostChange, ControlName, SecondName},
+    model::Key,
+    name::HostName,
+    outcome::Refusal,
+    plan::apexes,
+    record::{RecordKind, Settings},
+};
+
+impl ClusterState {
+    /// Returns the next or the former name of the control host.
+    #[must_use]
+    pub fn second_name(&self) -> Option<&SecondName> {
+        self.second_name.as_ref()
+    }
+
+    /// Returns the former name of the control host, while the cluster serves it.
+    #[must_use]
+    pub fn former_control_host(&self) -> Option<&HostName> {
+        self.second_name().filter(|second| second.is_former).map(|second| &second.name.host)
+    }
+
+    /// Returns the zones in which the nodes have names: that of the cluster, then that of the second name.
+    pub fn own_zones(&self) -> impl Iterator<Item = &HostName> {
+        let zone = self.settings().map(|settings| &settings.zone);
+        let second = self.second_name().map(|second| &second.name.zone);
+        zone.into_iter().chain(second.filter(|_| second != zone))
+    }
+
+    /// Returns the name for which a passkey was created.
+    #[must_use]
+    pub fn passkey_host(&self, id: &[u8]) -> Option<&HostName> {
+        let second = self.second_name().filter(|second| second.passkeys.contains(id));
+        second.map(|second| &second.name.host).or(self.settings().map(|settings| &settings.control_host))
+    }
+
+    pub(super) fn change_control_host(&mut self, change: &ControlHostChange) -> Applied {
+        let (before, settings) = (self.clone(), self.settings.clone().ok_or(Refusal::NoCluster)?);
+        match change {
+            ControlHostChange::Prepared(name) | ControlHostChange::Set(name)
+                if name.host == settings.control_host => {}
+            ControlHostChange::Prepared(name) => self.second_name = Some(self.prepared(name, &settings)?),
+            ControlHostChange::Set(name) => {
+                let returning = self.prepared(name, &settings)?.passkeys;
+                let passkeys =
+                    self.identity.passkeys.keys().filter(|id| !returning.contains(*id)).cloned().collect();
+                self.settings = Some(with_name(&settings, name));
+                let name = ControlName { host: settings.control_host, zone: settings.zone };
+                self.second_name = Some(SecondName { name, is_former: true, passkeys });
+            }
+            ControlHostChange::Removed(host) => self.remove_second_name(host),
+        }
+        self.check_zones_remain(&before)?;
+        self.remove_unserved_records(&before);
+        self.tidy_dns();
+        Ok(None)
+    }
+
+    /// Returns a name as the second one, if it can become the control host.
+    fn prepared(&self, name: &ControlName, settings: &Settings) -> Result<SecondName, Refusal> {
+        match self.second_name().filter(|second| second.is_former) {
+            Some(former) if former.name.host == name.host => return Ok(former.clone()),
+            Some(SecondName { name: ControlName { host, .. }, .. }) => {
+                return Err(Refusal::Invalid(format!(
+                    "the cluster still serves its former name: first run `pangolinctl control-host remove {host}`"
+                )));
+            }
+            None => {}
+        }
+        if let Some(user) = self.user_of(name, settings) {
+            return Err(Refusal::Invalid(format!(
+                "{} can't be the control host, because of {user}: remove that, or choose another name",
+                name.host
+            )));
+        }
+        self.clone().change_settings(&with_name(settings, name))?;
+        Ok(SecondName { name: name.clone(), is_former: false, passkeys: imbl::OrdSet::new() })
+    }
+
+    /// Describes an object that uses a name which the cluster would need, or that can redirect it.
+    fn user_of(&self, ControlName { host, zone }: &ControlName, settings: &Settings) -> Option<String> {
+        let nodes = self.nodes.values().filter(|_| *zone != settings.zone);
+        let nodes: Vec<HostName> =
+            nodes.filter_map(|node| zone.child(node.spec.name.as_str()).ok()).collect();
+        let is_needed = |name: &HostName| name.is_within(host) || nodes.contains(name);
+        let is_above = |name: &HostName| host.is_within(name) && name != zone;
+        // The application of a wildcard could have left a service worker in browsers.
+        let resources = self
+            .resources
+            .values()
+            .filter(|one| is_needed(&one.host) || (one.enabled && one.host.covers(host)));
+        let domains = self.domains.values().filter(|one| is_needed(&one.name) || is_above(&one.name));
+        let records = self
+            .record_sets
+            .keys()
+            .filter(|(name, kind)| is_needed(name) || (*kind == RecordKind::Ns && is_above(name)));
+        resources
+            .map(|resource| format!("the resource {} of org {}", resource.host, resource.org))
+            .chain(domains.map(|domain| format!("the domain {} of org {}", domain.name, domain.org)))
+            .chain(records.map(|(name, kind)| format!("the {kind} record of {name}")))
+            .next()
+    }
+
+    /// A zone below a new one becomes a part of it, and would lose its keys and secondaries.
+    fn check_zones_remain(&self, before: &Self) -> Result<(), Refusal> {
+        let zones = apexes(self);
+        let mut special =
+            before.dns.zone_keys.keys().chain(before.dns.secondaries.keys().map(|(zone, _)| zone));
+        match special.find(|old| zones.iter().any(|zone| zone != old && old.is_within(zone))) {
+            Some(old) => Err(Refusal::Invalid(format!(
+                "{old} would become a part of the new zone: first turn off its DNSSEC, and remove its secondaries"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn remove_second_name(&mut self, host: &HostName) {
+        let Some(second) = self.second_name.take_if(|second| second.name.host == *host) else { return };
+        retain(&mut self.identity.passkeys, |id, _| !second.passkeys.contains(id));
+        // The name might have been an alias before it became the control host.
+        let mut spec = self.cluster_spec().cloned().unwrap_or_default();
+        if second.is_former && spec.control_aliases.remove(host) {
+            self.write_named_fields(&Key::Cluster, &spec.into());
+        }
+    }
+}
+
+fn with_name(settings: &Settings, name: &ControlName) -> Settings {
+    Settings { control_host: name.host.clone(), zone: name.zone.clone(), ..settings.clone() }
+}

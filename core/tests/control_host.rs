@@ -1,0 +1,119 @@
+//! Another name for the control host.
+
+use pangolin_core::{
+    Actor, Body, ClusterState, DomainId, NodeId, Observations, Report, Timestamp,
+    certificates::certificates_wanted,
+    cluster::{
+        control_host::{ControlHostChange, ControlName, removal_obstacles, zone_for},
+        delegation::{DelegationSeen, ParentAnswer},
+    },
+    feature,
+    legacy::commands::CatalogChange,
+    plan::{challenge_names, dns_of},
+    problems::Situation,
+};
+
+use crate::facts::{self, applied, beginning, host, slug};
+
+fn cluster() -> ClusterState {
+    let mut state = applied(&beginning());
+    facts::upgrade(&mut state, feature::NEWEST);
+    state
+}
+
+fn after(state: &ClusterState, body: Body) -> Result<ClusterState, String> {
+    state.after(body, Actor::Operator("root".to_owned())).map_err(|refusal| refusal.to_string())
+}
+
+fn set(state: &ClusterState, name: &str) -> Result<ClusterState, String> {
+    let name = ControlName { zone: zone_for(state, &host(name)).ok_or("no zone")?, host: host(name) };
+    after(state, Body::ControlHost(ControlHostChange::Set(name).into()))
+}
+
+fn remove(state: &ClusterState, name: &str) -> ClusterState {
+    after(state, Body::ControlHost(ControlHostChange::Removed(host(name)).into())).expect("removed")
+}
+
+/// Returns the names of the control host and of `n1` in DNS.
+fn served(state: &ClusterState) -> Vec<&'static str> {
+    let zones = dns_of(state).zones;
+    let names = ["control.demo.test", "n1.demo.test", "control.new.test", "n1.new.test"];
+    names.into_iter().filter(|name| zones.iter().any(|zone| zone.sets.contains_key(&host(name)))).collect()
+}
+
+#[test]
+fn both_names_work_until_one_is_removed() {
+    let before = cluster();
+    let both = set(&before, "control.new.test").expect("set");
+    assert_eq!((served(&both).len(), challenge_names(&both, &host("shop.test")).len()), (4, 3));
+    assert!(certificates_wanted(&both).concat().contains(&host("*.new.test")));
+    assert_eq!(set(&both, "control.new.test").expect("repeated").second_name(), both.second_name());
+    assert!(set(&both, "control.third.test").is_err_and(|error| error.contains("remove control.demo.test")));
+    assert_eq!(served(&remove(&both, "control.demo.test")), ["control.new.test", "n1.new.test"]);
+
+    let back = remove(&set(&both, "control.demo.test").expect("set"), "control.new.test");
+    assert_eq!((back.settings(), served(&back)), (before.settings(), served(&before)));
+    assert_eq!(certificates_wanted(&back), certificates_wanted(&before));
+}
+
+#[test]
+fn a_name_that_an_organisation_uses_is_refused() {
+    let mut state = cluster();
+    for name in ["*.apps.demo.test", "a.deep.demo.test"] {
+        let (org, domain) = (slug("acme"), DomainId(3));
+        let created = CatalogChange::ResourceCreated {
+            id: None,
+            org,
+            nice_id: None,
+            name: name.into(),
+            domain,
+            host: host(name),
+        };
+        state = after(&state, Body::Catalog(created.into())).expect("created");
+    }
+    for (name, expected) in [
+        ("hello.demo.test", "the resource hello.demo.test of org acme"),
+        ("login.apps.demo.test", "the resource *.apps.demo.test"),
+        ("deep.demo.test", "the resource a.deep.demo.test"),
+        ("n1.new.test", "n1.new.test"),
+        ("*.new.test", "wildcard"),
+        ("example.co.uk", "no zone"),
+    ] {
+        let error = set(&state, name).map(drop).expect_err(name);
+        assert!(error.contains(expected), "{name}: {error}");
+    }
+}
+
+#[test]
+fn records_that_point_to_the_former_names_are_an_obstacle() {
+    let (state, now) = (set(&cluster(), "control.new.test").expect("set"), Timestamp(1));
+    let server = |name| ParentAnswer::Servers([(host(name), Default::default())].into());
+    for (answer, count) in [
+        (server("n1.demo.test"), 1),
+        (server("n1.new.test"), 0),
+        (ParentAnswer::Alias(host("control.demo.test")), 1),
+        (ParentAnswer::Alias(host("_acme-challenge.shop.test.demo.test")), 1),
+        (ParentAnswer::Alias(host("hello.demo.test")), 0),
+    ] {
+        let delegations = [(host("shop.test"), DelegationSeen::new(now, answer.clone()))].into();
+        let mut seen = Observations::default();
+        seen.insert(NodeId(1), now, Report { delegations, ..Report::default() });
+        let situation = Situation {
+            state: state.clone(),
+            seen,
+            now,
+            clock: now,
+            node: NodeId(1),
+            voters: [NodeId(1)].into(),
+            has_leader: true,
+            clocks: Default::default(),
+            agents: Default::default(),
+            state_size: 0,
+        };
+        assert_eq!(
+            removal_obstacles(&situation, state.second_name().expect("a name")).len(),
+            count,
+            "{answer:?}"
+        );
+    }
+}

@@ -1,0 +1,74 @@
+//! Nodes whose address has changed.
+
+use std::net::IpAddr;
+
+use pangolin_core::cluster::observation::HostAddress;
+
+use super::*;
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().expect("an address")
+}
+
+fn texts(lab: &Lab) -> String {
+    lab.problems().iter().map(|problem| format!("{}: {problem}\n", problem.severity)).collect()
+}
+
+/// Only `n1`, whose host has another address than 192.0.2.1.
+fn single_node(host: &str, in_dns: &str, reached_at: &[&str]) -> Lab {
+    let mut lab = Lab::new();
+    for node in lab.nodes.split_off(1) {
+        lab.apply(Body::NodeRemoved(node));
+        lab.reports.remove(&node);
+    }
+    let (report, answer) =
+        (lab.report(1), DelegationSeen::new(NOW, ParentAnswer::Addresses([ip(in_dns)].into())));
+    report.delegations = ["demo.test", "*.demo.test"].map(|name| (facts::host(name), answer.clone())).into();
+    report.forwarded_addresses =
+        [(ip("192.0.2.1"), HostAddress { address: ip(host), is_private: host.starts_with("10.") })].into();
+    report.reached_at = reached_at.iter().copied().map(ip).collect();
+    lab
+}
+
+#[test]
+fn the_advice_names_the_new_address_and_not_the_lost_one() {
+    let (old, new, private) = ("192.0.2.1", "192.0.2.45", "10.0.0.2");
+    for (host, in_dns, reached_at, count) in
+        [(new, new, &[][..], 1), (new, old, &[], 2), (private, new, &[new], 1)]
+    {
+        let found = texts(&single_node(host, in_dns, reached_at));
+        assert!(
+            found.contains("seems to have changed to 192.0.2.45")
+                && found.contains("set-address 192.0.2.45`"),
+            "{found}"
+        );
+        assert!(!found.contains("IN A 192.0.2.1`") && found.lines().count() == count, "{found}");
+    }
+    let uncertain = texts(&single_node(private, new, &[]));
+    assert!(uncertain.starts_with("critical: demo.test points to other hosts"), "{uncertain}");
+    assert!(
+        uncertain.contains("set-address 192.0.2.45` on n1. Only if it is still 192.0.2.1: At your"),
+        "{uncertain}"
+    );
+    assert_eq!(texts(&single_node(private, old, &[new])), "", "the word of a site alone is no evidence");
+}
+
+#[test]
+fn both_sides_say_that_a_running_node_is_cut_off() {
+    let mut lab = Lab::new();
+    (1..=2).for_each(|from| lab.cut(from, 3, 10));
+    assert!(
+        texts(&lab).contains("although it runs and reaches them. If its address has changed"),
+        "{}",
+        texts(&lab)
+    );
+
+    let mut lab = Lab { has_leader: false, ..Lab::new() };
+    lab.reports.retain(|node, _| *node == NodeId(1));
+    lab.close_tunnels();
+    let found = texts(&lab);
+    assert!(
+        found.starts_with("critical: n1 is cut off") && found.contains("acme/home is offline"),
+        "{found}"
+    );
+}

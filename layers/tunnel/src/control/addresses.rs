@@ -1,0 +1,140 @@
+//! All addresses at which connectors reach the nodes. Pure.
+//!
+//! `pangolin-connector` receives them, and finds one that works. A Newt knows only one endpoint, so the node sends it the next
+//! one while it has no tunnel.
+
+use std::{borrow::Cow, collections::BTreeMap, net::SocketAddr};
+
+use pangolin_core::{
+    ClusterState, NodeId,
+    plan::TunnelNode,
+    record::{Node, NodeRole},
+};
+use serde::{Deserialize, Serialize};
+
+/// A Newt gets the next endpoint after this number of ticks without a tunnel. It repeats a handshake in each of them.
+const ENDPOINT_TICKS: u32 = 4;
+
+/// `pangolin/addresses`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClusterAddresses {
+    /// Name of the control host.
+    pub control_host: String,
+    /// Number of the cluster's history. It grows with each restore.
+    pub lineage: u64,
+    /// The data nodes.
+    pub nodes: Vec<NodeAddresses>,
+}
+
+/// The addresses of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NodeAddresses {
+    /// ID of the node.
+    pub node_id: u64,
+    /// Addresses of its control channel, which also accepts tunnels over TLS.
+    pub control: Vec<SocketAddr>,
+    /// Endpoints of its WireGuard as `HOST:PORT`, the configured one first.
+    pub endpoints: Vec<String>,
+}
+
+impl ClusterAddresses {
+    /// Returns the addresses in a state. A single node is also found by the name of the control host, which dynamic DNS updates.
+    #[must_use]
+    pub fn of(state: &ClusterState) -> Option<Self> {
+        let control_host = state.settings()?.control_host.to_string();
+        let nodes: Vec<&Node> =
+            state.nodes().values().filter(|node| node.spec.role == NodeRole::Data).collect();
+        let name = (nodes.len() == 1).then_some(control_host.as_str());
+        let nodes = nodes.into_iter().map(|node| NodeAddresses::of(node, name)).collect();
+        Some(Self { control_host, lineage: state.revision().lineage, nodes })
+    }
+
+    /// Returns the addresses of a node.
+    #[must_use]
+    pub fn node(&self, id: NodeId) -> Option<&NodeAddresses> {
+        self.nodes.iter().find(|node| node.node_id == id.0)
+    }
+}
+
+impl NodeAddresses {
+    fn of(Node { id, spec, .. }: &Node, name: Option<&str>) -> Self {
+        let with_port =
+            |port| spec.public_addresses.iter().map(move |address| SocketAddr::new(*address, port));
+        let mut endpoints = vec![spec.tunnel_endpoint.clone()];
+        if let Some(port) = spec.tunnel_endpoint.rsplit_once(':').and_then(|(_, port)| port.parse().ok()) {
+            let all = with_port(port)
+                .map(|address| address.to_string())
+                .chain(name.map(|name| format!("{name}:{port}")));
+            endpoints.extend(all.filter(|endpoint| *endpoint != spec.tunnel_endpoint));
+        }
+        Self { node_id: id.0, control: with_port(spec.https_port).collect(), endpoints }
+    }
+}
+
+/// Which endpoint of each node a Newt gets. The position stays when its tunnel moves, because its network is the same.
+#[derive(Debug, Default)]
+pub(super) struct NewtEndpoint {
+    position: usize,
+    ticks: u32,
+}
+
+impl NewtEndpoint {
+    /// Counts a tick. Returns whether the next endpoint is due.
+    pub(super) fn tick(&mut self, lacks_tunnel: bool) -> bool {
+        self.ticks = if lacks_tunnel { self.ticks + 1 } else { 0 };
+        let is_due = self.ticks >= ENDPOINT_TICKS;
+        if is_due {
+            *self = Self { position: self.position.wrapping_add(1), ticks: 0 };
+        }
+        is_due
+    }
+
+    /// Returns the nodes with the current endpoints.
+    pub(super) fn nodes<'a>(
+        &self,
+        planned: &'a BTreeMap<NodeId, TunnelNode>,
+        addresses: impl FnOnce() -> Option<ClusterAddresses>,
+    ) -> Cow<'a, BTreeMap<NodeId, TunnelNode>> {
+        let Some(addresses) = (self.position > 0).then(addresses).flatten() else {
+            return Cow::Borrowed(planned);
+        };
+        let mut nodes = planned.clone();
+        for (id, node) in &mut nodes {
+            let endpoints = addresses.node(*id).map_or(&[][..], |known| &known.endpoints);
+            if let Some(position) = self.position.checked_rem(endpoints.len()) {
+                node.endpoint.clone_from(&endpoints[position]);
+            }
+        }
+        Cow::Owned(nodes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pangolin_core::record::TunnelKey;
+
+    use super::*;
+
+    #[test]
+    fn a_newt_gets_the_endpoints_in_turn_until_it_has_a_tunnel() {
+        let node = TunnelNode {
+            name: "n1".into(),
+            endpoint: "a:1".into(),
+            key: TunnelKey([1; 32]),
+            address: [100, 89, 0, 1].into(),
+            control: String::new(),
+            region: None,
+        };
+        let known =
+            NodeAddresses { node_id: 1, control: Vec::new(), endpoints: vec!["a:1".into(), "b:1".into()] };
+        let addresses = ClusterAddresses { nodes: vec![known], ..ClusterAddresses::default() };
+        let (planned, mut newt) = (BTreeMap::from([(NodeId(1), node)]), NewtEndpoint::default());
+        let hosts = "---+----+++++----".chars().map(|tunnel| {
+            newt.tick(tunnel == '-');
+            newt.nodes(&planned, || Some(addresses.clone()))[&NodeId(1)].endpoint.replace(":1", "")
+        });
+        assert_eq!(hosts.collect::<String>(), "aaaaaaabbbbbbbbba");
+    }
+}

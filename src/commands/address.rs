@@ -1,0 +1,91 @@
+//! `set-address`: writes new public addresses into the configuration, and restarts the node.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    net::IpAddr,
+    os::unix::fs::{MetadataExt as _, fchown},
+    path::Path,
+};
+
+use anyhow::Context as _;
+use clap::Args;
+use pangolin_core::name::url_host;
+use pangolin_node::config::Config;
+
+use super::{ConfigFile, host, read_text, say, service};
+use crate::runtime;
+
+#[derive(Debug, Args)]
+pub(crate) struct SetAddress {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// All public addresses of this host. Other nodes use the first one
+    #[arg(required = true, value_name = "ADDRESS", value_parser = host::address)]
+    addresses: Vec<IpAddr>,
+}
+
+pub(crate) fn set_address(SetAddress { config: file, addresses }: &SetAddress) -> anyhow::Result<()> {
+    let path = &file.config;
+    let old = Config::load(path)?.public_addresses;
+    let text = with_addresses(&read_text(path, "configuration")?, addresses)
+        .context("the configuration has just changed")?;
+    let config = Config::of_host(&text, path).context("nothing was changed")?;
+    replace(path, &text)
+        .with_context(|| format!("cannot write {}: run the command with sudo", path.display()))?;
+    let list = |addresses: &[IpAddr]| addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ");
+    say(&format!("{} now has {} instead of {}.", path.display(), list(addresses), list(&old)));
+    if service::obstacle(path).is_some() {
+        say("Restart the node.");
+    } else {
+        runtime()?.block_on(service::restart(&config))?;
+    }
+    say("`pangolinctl status` lists the DNS records that still have to change.");
+    Ok(())
+}
+
+/// Returns a configuration with other public addresses. Keys with an old address and a port get the new one of its family.
+fn with_addresses(text: &str, new: &[IpAddr]) -> Option<String> {
+    let (old, mut text) = (host::public_addresses(text)?, text.to_owned());
+    text.replace_range(old.span(), &format!("{:?}", new.iter().map(IpAddr::to_string).collect::<Vec<_>>()));
+    let old = old.into_inner();
+    for is_ipv4 in [true, false] {
+        let only = |these: &[IpAddr], others: &[IpAddr]| -> Vec<String> {
+            let found =
+                these.iter().filter(|address| address.is_ipv4() == is_ipv4 && !others.contains(address));
+            found.map(|address| url_host(&address.to_string()).into_owned()).collect()
+        };
+        for (from, to) in only(&old, new).iter().zip(only(new, &old)) {
+            for quote in ['"', '\''] {
+                text = text.replace(&format!("{quote}{from}:"), &format!("{quote}{to}:"));
+            }
+        }
+    }
+    Some(text)
+}
+
+/// Replaces a file atomically, with the same owner and permissions.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let path = fs::canonicalize(path)?;
+    let (old, new) = (fs::metadata(&path)?, path.with_extension("new"));
+    let mut file = File::create(&new)?;
+    file.set_permissions(old.permissions())?;
+    fchown(&file, Some(old.uid()), Some(old.gid()))?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(new, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_addresses_change() {
+        let text = "# Mine\r\n[node]\r\nname = 'n1'\r\npublic_addresses = [\"192.0.2.1\", \"2001:db8::1\"] # both\r\n\
+                    [edge]\r\nhttps = ['192.0.2.1:443', \"[2001:db8::1]:443\", '192.0.2.10:443']\r\n";
+        let new = ["192.0.2.7", "2001:db8::7"].map(|address| address.parse().unwrap());
+        let expected = text.replace(".1\"", ".7\"").replace(".1:", ".7:").replace("::1", "::7");
+        assert_eq!(with_addresses(text, &new), Some(expected));
+    }
+}
