@@ -8,7 +8,7 @@
 #     --release        build and test the release packages (default: packages of the programs in target/debug)
 #     --packages DIR   test the packages in this folder
 #     --stories LIST   run these files of install-test/stories (default: addresses,delegation). The others: nginx, caddy, downloads,
-#                      databases, moves, dynamic, networks
+#                      databases, moves, dynamic, networks, provider
 #     --verbose        print the output of each command
 #
 # A story fails if a command fails, if README.md needs more commands than allowed, or if a certificate or a page takes too long.
@@ -41,7 +41,7 @@ skip() {
 unshare --mount --net --pid --fork true 2> /dev/null || skip "the installation test needs namespaces"
 export PATH="$PATH:/usr/sbin:/sbin"
 tools=(mmdebstrap ip nft nsd unbound pebble openssl python3 curl pgrep)
-[[ ! $stories =~ moves|dynamic|networks ]] || tools+=(jq tinyproxy)
+[[ ! $stories =~ moves|dynamic|networks|provider ]] || tools+=(jq tinyproxy knotd)
 ./scripts/ci/install-tools.sh "${tools[@]}"
 for tool in "${tools[@]}"; do
     command -v "$tool" > /dev/null || skip "$tool is not installed"

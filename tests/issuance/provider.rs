@@ -2,6 +2,7 @@
 
 use super::{
     delegation::start_cluster,
+    direct::{CONTROL, wait_for_own_certificate},
     kills::kill_in_each_step,
     lab::{Lab, TIMEOUT, skipped},
     pebble::Behaviour,
@@ -15,7 +16,9 @@ use crate::{
 
 async fn start(limits: &str) -> Option<(Lab, DnsProcess)> {
     let knot = (!skipped() && is_installed("knotd")).then(|| DnsProcess::knot("", limits))?;
-    let mut lab = Lab::with_cluster(start_cluster(3, &knot).await, Behaviour::without_nonce_errors()).await;
+    let cluster = start_cluster(3, &knot).await;
+    let web_ports = Some((cluster.options.ports.http, cluster.nodes[0].https().port()));
+    let mut lab = Lab::with_cluster(cluster, Behaviour { web_ports, ..Behaviour::without_nonce_errors() }).await;
     lab.pebble.use_resolver(knot.address);
     let output = connect(&lab.cluster, &knot, "--yes");
     assert!(output.success, "{output:?}");
@@ -56,7 +59,7 @@ async fn whenever_the_leader_dies_the_next_one_finishes_the_order_at_the_provide
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_proof_does_not_delay_the_addresses() {
+async fn refused_proofs_delay_no_address_and_lead_to_single_certificates() {
     let limits = "    update-owner: name\n    update-owner-match: equal\n    \
                   update-owner-name: [demo.test., \"*.demo.test.\", _pangolin.demo.test.]\n";
     let Some((lab, knot)) = start(limits).await else { return };
@@ -64,4 +67,9 @@ async fn a_refused_proof_does_not_delay_the_addresses() {
     lab.wait_for("the cause", |certificate| format!("{certificate:?}").contains("refuses the token")).await;
     lab.ctl_ok(&["node", "drain", "n3"]);
     within(5, "the drain", || knot.records("*.demo.test").len() == 2).await;
+    for _ in 0..3 {
+        lab.ctl(&["cert", "renew", "demo.test"]);
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    }
+    wait_for_own_certificate(&lab, CONTROL).await;
 }
