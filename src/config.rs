@@ -96,8 +96,10 @@ pub struct Config {
     pub public_addresses: Vec<IpAddr>,
     /// Public addresses that belong to a router, which forwards their ports (NAT).
     pub forwarded_addresses: Vec<IpAddr>,
-    /// The address of this host for each public one. Empty if `peer.listen` chooses the address.
+    /// The address of this host for each public one. With `peer.listen`, only private ones.
     pub host_addresses: BTreeMap<IpAddr, IpAddr>,
+    /// Whether the node can listen on another address of this host, because no key names the present one.
+    pub follows_host: bool,
     /// Whether the other nodes test its public ports.
     pub check_ports: bool,
     /// Region, a hint for placements.

@@ -11,6 +11,11 @@ use pangolin_core::{
     legacy::commands::CatalogChange,
     plan::{challenge_names, dns_of},
     problems::Situation,
+    record::{
+        RecordData,
+        RecordKind::{Cname, Ns},
+        RecordSet,
+    },
 };
 
 use crate::facts::{self, applied, beginning, host, slug};
@@ -28,6 +33,19 @@ fn after(state: &ClusterState, body: Body) -> Result<ClusterState, String> {
 fn set(state: &ClusterState, name: &str) -> Result<ClusterState, String> {
     let name = ControlName { zone: zone_for(state, &host(name)).ok_or("no zone")?, host: host(name) };
     after(state, Body::ControlHost(ControlHostChange::Set(name).into()))
+}
+
+fn publish(state: &ClusterState, name: &str) -> Result<ClusterState, String> {
+    let (org, domain) = (slug("acme"), DomainId(3));
+    let created = CatalogChange::ResourceCreated {
+        id: None,
+        org,
+        nice_id: None,
+        name: name.into(),
+        domain,
+        host: host(name),
+    };
+    after(state, Body::Catalog(created.into()))
 }
 
 fn remove(state: &ClusterState, name: &str) -> ClusterState {
@@ -60,16 +78,7 @@ fn both_names_work_until_one_is_removed() {
 fn a_name_that_an_organisation_uses_is_refused() {
     let mut state = cluster();
     for name in ["*.apps.demo.test", "a.deep.demo.test"] {
-        let (org, domain) = (slug("acme"), DomainId(3));
-        let created = CatalogChange::ResourceCreated {
-            id: None,
-            org,
-            nice_id: None,
-            name: name.into(),
-            domain,
-            host: host(name),
-        };
-        state = after(&state, Body::Catalog(created.into())).expect("created");
+        state = publish(&state, name).expect("created");
     }
     for (name, expected) in [
         ("hello.demo.test", "the resource hello.demo.test of org acme"),
@@ -81,6 +90,44 @@ fn a_name_that_an_organisation_uses_is_refused() {
     ] {
         let error = set(&state, name).map(drop).expect_err(name);
         assert!(error.contains(expected), "{name}: {error}");
+    }
+}
+
+#[test]
+fn no_resource_gets_a_removed_name() {
+    let state = remove(&set(&cluster(), "control.new.test").expect("set"), "control.demo.test");
+    assert!(publish(&state, "control.demo.test").is_err());
+    let state = publish(&state, "*.demo.test").expect("created");
+    let plan = pangolin_core::plan::plan(&state, NodeId(1));
+    assert_eq!(plan.edge.routes.get(&host("control.demo.test")), Some(&Default::default()));
+}
+
+#[test]
+fn records_that_control_the_new_name_are_refused_and_not_restored() {
+    let domain = CatalogChange::DomainCreated { id: None, org: slug("acme"), name: host("new.test") };
+    let state = after(&cluster(), Body::Catalog(domain.into())).expect("created");
+    let changed = set(&state, "control.new.test").expect("set");
+    for (name, kind) in [
+        ("control.new.test", Cname),
+        ("_acme-challenge.new.test", Cname),
+        ("*.new.test", Cname),
+        ("new.test", Ns),
+    ] {
+        let data = vec![if kind == Ns { RecordData::Ns } else { RecordData::Cname }(host("other.test"))];
+        let record =
+            CatalogChange::RecordSetSet { name: host(name), kind, set: Some(RecordSet { ttl: 60, data }) };
+        let with_record = after(&state, Body::Catalog(record.into())).expect("added");
+        assert!(
+            set(&with_record, "control.new.test").is_err_and(|error| error.contains("record of")),
+            "{name}"
+        );
+        let restored =
+            pangolin_core::revert::restore(&changed, &with_record, None, &|_| None).expect("restored");
+        assert_eq!(
+            (restored.after.record_sets(), restored.withheld.len()),
+            (changed.record_sets(), 1),
+            "{name}"
+        );
     }
 }
 

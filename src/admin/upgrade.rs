@@ -44,7 +44,8 @@ impl ApiBackend {
         if state.upgrade().is_some() {
             steps.push(Body::Upgrade(UpgradeChange::Finished));
         }
-        if level > state.feature_level() {
+        // After a rollback, the operator must still be able to install the previous version.
+        if level > state.feature_level() && state.upgrade().is_none_or(|upgrade| !upgrade.rollback) {
             steps.push(Body::FeatureLevelRaised(level));
         }
         let mut revision = state.revision();

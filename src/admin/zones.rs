@@ -13,7 +13,7 @@ use pangolin_core::{
     ClusterState, HostName, RequestId,
     cluster::{
         delegation::{DelegationState, Delegations, ParentAnswers},
-        new_address::{new_addresses, with_new_addresses},
+        new_address::{Evidence, new_addresses, with_new_addresses},
         rollover::ParentRecords,
     },
     plan::{ZonePlan, challenge_names, dns_of},
@@ -223,7 +223,13 @@ impl DnsPort for Zones {
                 None => with_leader_findings(checked, &state, &self.parent_answers(), &zone),
                 Some(_) => checked,
             };
-            let Checked { good, bad, enter, uses_addresses, address_records } = checked;
+            let Checked { good, mut bad, enter, uses_addresses, address_records } = checked;
+            for moved in new_addresses(&state, &self.reports.snapshot(), clock::steady()) {
+                if moved.evidence == Evidence::OnlyDns && !bad.is_empty() {
+                    let (old, new) = (moved.old, moved.new);
+                    bad.push(format!("the router might now have {new}: enter records with {old} only if it does not; see `pangolinctl status`"));
+                }
+            }
             Ok(ZoneCheck {
                 good,
                 bad,

@@ -160,7 +160,15 @@ impl V1 {
         let forwarded_addresses =
             public_addresses.iter().filter(|public| !own.contains(public)).copied().collect();
         let pairs = public_addresses.iter().copied().zip(own.iter().copied());
-        let host_addresses = pairs.filter(|_| self.peer.listen.is_none()).collect();
+        let host_addresses =
+            pairs.filter(|(_, own)| self.peer.listen.is_none() || super::is_private(*own)).collect();
+        let mut chosen = [&self.edge.https, &self.edge.http, &self.dns.listen, &self.metrics.listen]
+            .into_iter()
+            .flatten()
+            .flatten();
+        let follows_host = self.peer.listen.is_none()
+            && self.tunnel.listen.is_none()
+            && !chosen.any(|address| own.contains(&address.ip()));
         // Several public addresses can have the same address on this host.
         let on_each = |port| {
             let distinct = own.iter().enumerate().filter(|(at, ip)| !own[..*at].contains(ip));
@@ -278,6 +286,7 @@ impl V1 {
             public_addresses,
             forwarded_addresses,
             host_addresses,
+            follows_host,
             region: self.node.region,
             peer_listen,
             peer_advertise,

@@ -27,7 +27,7 @@ pub(super) async fn follow(Core { config, ctx, .. }: &Core) -> AddressChanged {
     let mut last = None;
     loop {
         ctx.peers.beat(INTERVAL).await;
-        let mut addresses = config.host_addresses.iter();
+        let mut addresses = config.host_addresses.iter().filter(|_| config.follows_host);
         let found = addresses.find_map(|(public, old)| {
             Some(AddressChanged { old: *old, new: replacement_address(*public, *old)? })
         });

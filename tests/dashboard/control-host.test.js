@@ -21,7 +21,8 @@ test('a passkey works through the former name until that is removed', async () =
 
   const { userId } = await cluster.api('PUT', '/user', { email: 'ada@example.com', name: 'Ada', administrator: true });
   const backend = await cluster.startBackend('old-wiki');
-  await ctl(`publish wiki.old.test --here --to ${backend.url} --user ada@example.com`);
+  await ctl(`publish wiki.old.test --here --to ${backend.url} --pin`);
+  await ctl('access set wiki.old.test --user ada@example.com --no-pin');
   await page.goto((await cluster.api('PUT', `/user/${userId}/link`, {})).url);
   await page.fill('[name=password]', 'a long first password');
   await Promise.all([page.waitForEvent('load'), page.keyboard.press('Enter')]);
@@ -46,6 +47,9 @@ test('a passkey works through the former name until that is removed', async () =
   assert.equal((await submit(page, confirmation)).command, 'pangolinctl control-host set control.new.test --skip-dns-check');
   await check('changed');
   await assert.rejects(cluster.api('POST', '/control-host/remove', { name: 'control.old.test' }), /ada@example\.com/);
+
+  const cookie = (await page.context().cookies(cluster.origin)).map(({ name, value }) => `${name}=${value}`).join('; ');
+  assert.match((await cluster.request('/account', { host: 'control.new.test', headers: { cookie } })).headers.location, /sign-in/);
 
   // The session of the former name still opens the application, and can be ended.
   assert.match(await visit(page, wiki), /old-wiki/);

@@ -282,3 +282,12 @@ test('administrators of an organisation see only their names, and viewers get no
   const viewer = await open('viewer');
   for (const target of ['/dns', '/dns/lab.test', '/certificates']) assert.doesNotMatch(await visit(viewer, target), /Add a|Import a|Remove|Sign the/);
 });
+
+test('with several nodes and A records, the page of a domain says that failover needs a person', async () => {
+  direct.add('fixed.test');
+  await api('PUT', '/org/shop/domain', { baseDomain: 'fixed.test' });
+  await own.grow(3);
+  const page = await openOwn();
+  await until('the note', async () => /Failover needs a person/.test(await visit(page, '/dns/fixed.test')));
+  await look(page, 'needs-person');
+});

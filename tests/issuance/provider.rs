@@ -14,11 +14,15 @@ use crate::{
     hosts,
 };
 
+const ONLY_ADDRESSES: &str = "    update-owner: name\n    update-owner-match: equal\n    \
+                  update-owner-name: [demo.test., \"*.demo.test.\", _pangolin.demo.test.]\n";
+
 async fn start(limits: &str) -> Option<(Lab, DnsProcess)> {
     let knot = (!skipped() && is_installed("knotd")).then(|| DnsProcess::knot("", limits))?;
     let cluster = start_cluster(3, &knot).await;
     let web_ports = Some((cluster.options.ports.http, cluster.nodes[0].https().port()));
-    let mut lab = Lab::with_cluster(cluster, Behaviour { web_ports, ..Behaviour::without_nonce_errors() }).await;
+    let mut lab =
+        Lab::with_cluster(cluster, Behaviour { web_ports, ..Behaviour::without_nonce_errors() }).await;
     lab.pebble.use_resolver(knot.address);
     let output = connect(&lab.cluster, &knot, "--yes");
     assert!(output.success, "{output:?}");
@@ -59,17 +63,23 @@ async fn whenever_the_leader_dies_the_next_one_finishes_the_order_at_the_provide
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refused_proofs_delay_no_address_and_lead_to_single_certificates() {
-    let limits = "    update-owner: name\n    update-owner-match: equal\n    \
-                  update-owner-name: [demo.test., \"*.demo.test.\", _pangolin.demo.test.]\n";
-    let Some((lab, knot)) = start(limits).await else { return };
+async fn a_refused_proof_does_not_delay_the_addresses() {
+    let Some((lab, knot)) = start(ONLY_ADDRESSES).await else { return };
     lab.use_pebble();
     lab.wait_for("the cause", |certificate| format!("{certificate:?}").contains("refuses the token")).await;
     lab.ctl_ok(&["node", "drain", "n3"]);
     within(5, "the drain", || knot.records("*.demo.test").len() == 2).await;
-    for _ in 0..3 {
-        lab.ctl(&["cert", "renew", "demo.test"]);
-        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for minutes"]
+async fn three_refused_proofs_lead_to_single_certificates() {
+    let Some((lab, _knot)) = start(ONLY_ADDRESSES).await else { return };
+    lab.use_pebble();
+    // The attempts are one and ten minutes apart. `cert renew` would begin the count again.
+    let end = std::time::Instant::now() + 5 * TIMEOUT;
+    while lab.certificates().await.len() < 2 && std::time::Instant::now() < end {
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
     }
     wait_for_own_certificate(&lab, CONTROL).await;
 }

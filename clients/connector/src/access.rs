@@ -9,7 +9,7 @@ use rand::seq::SliceRandom as _;
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
-    dial::{Tls, resolve},
+    dial::Tls,
     endpoint::ControlServer,
     key::Secret,
     learned::LearnedFile,
@@ -18,9 +18,9 @@ use crate::{
     sign_in::{SignInError, SignedIn, sign_in},
 };
 
-/// Time after a sign-in at which the connector looks for a better way to the cluster.
+/// Time after a sign-in through the proxy at which the connector tries to do without it.
 const FIRST_REVIEW: Duration = Duration::from_secs(3);
-/// The interval from then on. Each check costs a DNS query, or one connection to each node.
+/// The interval from then on. Each check costs one connection to each node.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Access to the nodes.
@@ -64,10 +64,32 @@ impl Access {
         }
     }
 
+    /// Returns the settings for servers that the operator has not configured. The secret goes to them only over TLS.
+    fn secure_server(&self) -> Option<ControlServer> {
+        let mut server =
+            self.given.iter().find(|server| server.endpoint.tls).or(self.given.first())?.at(Vec::new());
+        if !server.endpoint.tls {
+            let port = self
+                .learned
+                .borrow()
+                .nodes
+                .iter()
+                .find_map(|node| node.control.first().map(SocketAddr::port));
+            (server.endpoint.tls, server.endpoint.port) = (true, port.unwrap_or(443));
+        }
+        Some(server)
+    }
+
     /// Returns the server to which the learned name of the control host leads.
-    pub(crate) fn by_name(&self) -> Option<ControlServer> {
+    fn by_name(&self) -> Option<ControlServer> {
         let name = Some(self.learned.borrow().control_host.clone()).filter(|name| !name.is_empty())?;
-        Some(self.given.first()?.named(&name).at(Vec::new()))
+        Some(self.secure_server()?.named(&name))
+    }
+
+    /// The same for its former name, until the cluster removes it. Then the name might belong to someone else.
+    fn by_former_name(&self) -> Option<ControlServer> {
+        let name = self.learned.borrow().former_host.clone()?;
+        Some(self.secure_server()?.named(name.as_str()))
     }
 
     /// Returns the servers that the operator has configured. Until the cluster has sent its own, also those of the invitation.
@@ -76,7 +98,7 @@ impl Access {
     }
 
     fn node_at(&self, addresses: Vec<SocketAddr>) -> Option<ControlServer> {
-        let server = self.by_name().or_else(|| self.given.first().cloned())?;
+        let server = self.by_name().or_else(|| self.secure_server())?;
         (!addresses.is_empty()).then(|| server.at(addresses))
     }
 
@@ -95,7 +117,7 @@ impl Access {
             nodes.into_iter().filter_map(|addresses| self.node_at(addresses)).collect();
         let groups = if nodes_first { [&nodes, self.configured()] } else { [self.configured(), &nodes] };
         let mut servers: Vec<ControlServer> = Vec::new();
-        for server in groups.concat().into_iter().chain(self.by_name()) {
+        for server in groups.concat().into_iter().chain(self.by_name()).chain(self.by_former_name()) {
             if !servers
                 .iter()
                 .any(|known| known.is_same(&server) && known.addresses.len() >= server.addresses.len())
@@ -135,7 +157,12 @@ impl Access {
         let attempts: FuturesUnordered<_> =
             servers.iter().map(|server| Box::pin(self.sign_in(server))).collect();
         attempts
-            .any(|result| std::future::ready(matches!(result, Ok(_) | Err(SignInError::Refused { .. }))))
+            .any(|result| {
+                std::future::ready(matches!(
+                    result,
+                    Ok(_) | Err(SignInError::Refused { is_from_node: true, .. })
+                ))
+            })
             .await
     }
 
@@ -147,7 +174,9 @@ impl Access {
             return result;
         }
         let mut names = vec![server.endpoint.host.clone()];
-        for name in self.by_name().into_iter().chain(self.given.clone()).map(|other| other.endpoint.host) {
+        let others =
+            self.by_name().into_iter().chain(self.by_former_name()).chain(self.configured().to_vec());
+        for name in others.map(|other| other.endpoint.host).collect::<Vec<_>>() {
             let might_help = match &result {
                 Err(SignInError::Refused { status, .. }) => *status != http::StatusCode::BAD_REQUEST,
                 other => matches!(other, Err(SignInError::Tls(_))),
@@ -165,35 +194,16 @@ impl Access {
         Ok(signed_in)
     }
 
-    /// Returns the reason as soon as the connector should open its control socket elsewhere.
-    pub(crate) async fn finds_better_way(&self) -> &'static str {
+    /// Returns when the connector uses a proxy that it no longer needs.
+    pub(crate) async fn wait_for_direct_route(&self) {
         sleep(FIRST_REVIEW).await;
         loop {
             let uses_proxy = *self.uses_proxy.borrow();
             if uses_proxy && self.reaches_directly(&self.servers(&[], true)).await {
-                return "a node can be reached without the proxy";
-            }
-            if let Some(restored) = self.restored_cluster().await {
-                self.learn(restored);
-                return "the control host leads to a restored cluster";
+                return;
             }
             sleep(REVIEW_INTERVAL).await;
         }
-    }
-
-    /// Returns a newer lineage if the name leads to one. Stored addresses would otherwise keep this connector at the old hosts.
-    async fn restored_cluster(&self) -> Option<ClusterAddresses> {
-        let (server, learned) =
-            (self.routed(self.by_name().filter(|_| self.file.is_some())?), self.learned.borrow().clone());
-        if server.proxy.is_none() {
-            let found = resolve(&server.endpoint.host, server.endpoint.port).await.ok()?;
-            if learned.nodes.iter().flat_map(|node| &node.control).any(|address| found.contains(address)) {
-                return None;
-            }
-        }
-        let lineage =
-            self.sign_in(&server).await.ok()?.lineage.filter(|lineage| *lineage > learned.lineage)?;
-        Some(ClusterAddresses { lineage, nodes: Vec::new(), ..learned })
     }
 }
 
@@ -212,6 +222,26 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn learned_servers_use_tls_and_a_removed_name_is_forgotten() {
+        let access = Access::new(&options("http://lan:8080"));
+        let nodes = vec![NodeAddresses {
+            control: vec!["192.0.2.2:444".parse().unwrap()],
+            ..NodeAddresses::default()
+        }];
+        let usual = "http://lan:8080, https://new.example:444 at 192.0.2.2 port 444, https://new.example:444";
+        for (former_host, more) in [("old.example".parse().ok(), ", https://old.example:444"), (None, "")] {
+            access.learn(ClusterAddresses {
+                control_host: "new.example".into(),
+                former_host,
+                lineage: 1,
+                nodes: nodes.clone(),
+            });
+            let servers: Vec<_> = access.servers(&[], false).iter().map(ToString::to_string).collect();
+            assert_eq!(servers.join(", "), format!("{usual}{more}"));
+        }
+    }
+
+    #[test]
     fn learned_addresses_replace_those_of_the_invitation_but_not_configured_ones() {
         let (folder, mut options) = (tempfile::tempdir().unwrap(), options("192.0.2.1,old.example"));
         options.network.learned_file = Some(folder.path().join("cluster"));
@@ -224,6 +254,7 @@ pub(crate) mod tests {
                 vec![NodeAddresses { control: vec![address.parse().unwrap()], ..NodeAddresses::default() }];
             Access::new(&options).learn(ClusterAddresses {
                 control_host: "new.example".into(),
+                former_host: None,
                 lineage: 1,
                 nodes,
             });

@@ -136,7 +136,7 @@ impl Control {
                     self.set_status(Some(&server), None);
                     let end = tokio::select! {
                         end = ControlSession::new(&mut self, socket, timing).run(&shutdown) => end,
-                        reason = Box::pin(access.finds_better_way()) => End::Lost(reason.to_owned()),
+                        () = Box::pin(access.wait_for_direct_route()) => End::Lost("the proxy is no longer needed".to_owned()),
                     };
                     let End::Lost(reason) = end else { return };
                     tracing::warn!(endpoint = %server, reason, "control socket lost");

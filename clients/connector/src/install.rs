@@ -66,9 +66,10 @@ pub(crate) async fn install(invitation: &str, mut arguments: Arguments) -> anyho
     }
     make_readable(CREDENTIALS_FILE.as_ref())?;
     write_settings(new.is_some())?;
+    let settings = fs::read(CONFIG_FILE).ok();
     store_proxy(&arguments.proxy).context(CONFIG_FILE)?;
     systemctl(&["enable", UNIT])?;
-    if new.is_some() || connected_nodes().is_empty() {
+    if new.is_some() || fs::read(CONFIG_FILE).ok() != settings || connected_nodes().is_empty() {
         systemctl(&["restart", UNIT])?;
     }
     let end = Instant::now() + TIMEOUT;

@@ -179,7 +179,9 @@ impl Provisioning {
                         tracing::info!(endpoint = %server, id = credentials.id, %file, "received the site's credentials");
                         return Ok(());
                     }
-                    Err(SignInError::Refused { status, message }) if status.is_client_error() => {
+                    Err(SignInError::Refused { status, message, is_from_node })
+                        if status.is_client_error() && (is_from_node || proxied.is_empty()) =>
+                    {
                         return Err(ProvisionError::Refused(message));
                     }
                     // Another address, or the proxy, might be the only way from this network.

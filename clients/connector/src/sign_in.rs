@@ -49,7 +49,12 @@ pub(crate) enum SignInError {
     #[error("sign-in: {0}")]
     Http(#[source] ExchangeError),
     #[error("the node rejected the sign-in with status {status}: {message}")]
-    Refused { status: StatusCode, message: String },
+    Refused {
+        status: StatusCode,
+        message: String,
+        /// Whether the response has the format of the control channel. Otherwise, it might be the page of a firewall.
+        is_from_node: bool,
+    },
     #[error("invalid response to the sign-in: {0}")]
     InvalidResponse(String),
     #[error("cannot open the WebSocket: {0}")]
@@ -233,9 +238,9 @@ fn parse_response<T: DeserializeOwned>(
     let answer: Result<ApiResponse<T>, _> = serde_json::from_slice(body);
     match answer {
         Ok(ApiResponse { data: Some(data), success: true, .. }) if status == expected_status => Ok(data),
-        Ok(ApiResponse { message, .. }) => Err(SignInError::Refused { status, message }),
+        Ok(ApiResponse { message, .. }) => Err(SignInError::Refused { status, message, is_from_node: true }),
         Err(_) if status != expected_status => {
-            Err(SignInError::Refused { status, message: "without a reason".into() })
+            Err(SignInError::Refused { status, message: "without a reason".into(), is_from_node: false })
         }
         Err(error) => Err(SignInError::InvalidResponse(error.to_string())),
     }
@@ -265,6 +270,10 @@ mod tests {
         assert!(error.contains("400") && error.contains("Secret is incorrect"), "{error}");
         let page = parse_response(StatusCode::BAD_GATEWAY, b"<html>").map(drop).unwrap_err().to_string();
         assert!(page.contains("502"), "{page}");
+        assert!(matches!(
+            parse_response(StatusCode::FORBIDDEN, b"<html>"),
+            Err(SignInError::Refused { is_from_node: false, .. })
+        ));
         assert!(matches!(parse_response(StatusCode::OK, b"<html>"), Err(SignInError::InvalidResponse(_))));
     }
 }

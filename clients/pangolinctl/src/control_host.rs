@@ -99,9 +99,9 @@ async fn set(
     if dry_run || found.effects.is_empty() {
         return session.done(&preview);
     }
-    if found.affects_providers && !confirmation.is_possible() {
-        return Err(Failure::usage("identity providers need the new redirect address first")
-            .hint("If they have it, add --yes."));
+    if found.needs_confirmation && !confirmation.is_possible() {
+        return Err(Failure::usage("identity providers or an imported certificate need your check first")
+            .hint("--dry-run lists what to check. Then add --yes."));
     }
     confirmation.confirm(&format!("This will make {name} the control host."))?;
     let mut result = send(false).await;

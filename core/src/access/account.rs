@@ -82,6 +82,12 @@ pub struct Session {
     pub device: String,
 }
 
+impl Session {
+    /// The digest in sessions from before a change of the control host. No cookie matches it, because browsers send these cookies
+    /// to anyone who gets the former name.
+    pub const WITHOUT_COOKIE: Digest = Digest([0; 32]);
+}
+
 /// A link that works once: its recipient sets a password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountLink {

@@ -101,7 +101,13 @@ impl ClusterState {
         });
         let passkeys = self.identity.passkeys.iter().filter(|(_, passkey)| passkey.user == user);
         let passkeys = passkeys.map(|(id, passkey)| {
-            entry(CredentialId::Passkey(id.clone()), &passkey.device, Some(passkey.created))
+            let former = self.second_name().filter(|second| second.passkeys.contains(id));
+            let host = former.map(|second| format!(", for {}", second.name.host)).unwrap_or_default();
+            entry(
+                CredentialId::Passkey(id.clone()),
+                &format!("{}{host}", passkey.device),
+                Some(passkey.created),
+            )
         });
         let record = self.people.accounts.get(&user);
         let links =

@@ -378,32 +378,45 @@ fn check_port(state: &ClusterState, org: &Slug, kind: PortKind) -> Result<(), Re
     }
 }
 
+/// Returns a test for the names and records that the cluster needs `now`, but did not need `then`.
+pub(crate) fn needed_since(
+    now: &ClusterState,
+    then: &ClusterState,
+) -> impl Fn(&HostName, Option<RecordKind>) -> bool + use<> {
+    let (now, then) = (OwnNames::of(now), OwnNames::of(then));
+    move |name, kind| now.claimed_by(name, kind).is_some() && then.claimed_by(name, kind).is_none()
+}
+
 /// Names that the cluster itself needs: its zone, its control host and its nodes.
 pub(super) struct OwnNames {
     names: Vec<HostName>,
-    /// From feature level 3 on, the control host with the domains at or below it. Other names below it are reserved, because
+    /// From feature level 3 on, each name of the control host with the domains at or below it. Other names below it are reserved, because
     /// people would mistake them for the pages of the cluster.
-    control: Option<(HostName, Vec<HostName>)>,
+    control: Vec<(HostName, Vec<HostName>)>,
 }
 
 impl OwnNames {
     pub(super) fn of(state: &ClusterState) -> Self {
-        let Some(settings) = state.settings() else { return Self { names: Vec::new(), control: None } };
+        let Some(settings) = state.settings() else { return Self { names: Vec::new(), control: Vec::new() } };
         let host = &settings.control_host;
         let nodes = state.own_zones().flat_map(|zone| {
             state.nodes().values().filter_map(|node| zone.child(node.spec.name.as_str()).ok())
         });
-        let domains = state.domains().values().map(|domain| &domain.name).filter(|name| name.is_within(host));
+        let with_domains = |host: &HostName| {
+            let domains =
+                state.domains().values().map(|domain| &domain.name).filter(|name| name.is_within(host));
+            (host.clone(), domains.cloned().collect())
+        };
+        let hosts = [host].into_iter().chain(state.second_name().map(|second| &second.name.host));
         Self {
             names: state
                 .own_zones()
                 .chain([host])
                 .cloned()
                 .chain(nodes)
-                .chain(state.control_aliases().cloned())
+                .chain(state.control_aliases().chain(state.removed_control_hosts()).cloned())
                 .collect(),
-            control: (state.feature_level() >= feature::THIRD)
-                .then(|| (host.clone(), domains.cloned().collect())),
+            control: hosts.filter(|_| state.feature_level() >= feature::THIRD).map(with_domains).collect(),
         }
     }
 
@@ -421,8 +434,8 @@ impl OwnNames {
         // The owner of a parent domain can delegate all names below it.
         let claimed = |own: &&HostName| own.is_within(name) || proof == Some(own.as_str());
         self.names.iter().find(claimed).or_else(|| {
-            let (host, domains) = self.control.as_ref()?;
-            (name.is_within(host) && !domains.iter().any(|domain| name.is_within(domain))).then_some(host)
+            let (host, domains) = self.control.iter().find(|(host, _)| name.is_within(host))?;
+            (!domains.iter().any(|domain| name.is_within(domain))).then_some(host)
         })
     }
 

@@ -53,7 +53,13 @@ pub fn new_addresses(state: &ClusterState, seen: &Observations, now: Timestamp) 
             let still_works = node.spec.peer_address.ip() == *old
                 && seen.fresh(now).any(|(_, other)| other.peers.get(&id).is_some_and(|peer| peer.alive));
             let in_dns = || in_dns(state, &seen.delegations(now), report, *old, *host);
+            // Connectors arrive, although nothing leads them to the host's own address.
+            let is_forwarded = is_alone
+                && !report.sockets.is_empty()
+                && !report.reached_at.contains(&host.address)
+                && in_dns().is_none_or(|(found, _)| found != host.address);
             let new = on_interface(node, *host)
+                .filter(|_| !is_forwarded)
                 .or_else(|| (is_alone && node.spec.role == NodeRole::Data).then(in_dns)?);
             let new = new.filter(|(new, _)| !still_works && !node.spec.public_addresses.contains(new));
             found.extend(new.map(|(new, evidence)| NewAddress { node: id, old: *old, new, evidence }));

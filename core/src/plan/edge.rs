@@ -180,6 +180,9 @@ pub(super) fn plan(
     shared: &mut SharedAccess,
 ) -> EdgePlan {
     update_routes(&mut plan.routes, state, &outdated.hosts, shared);
+    for host in state.removed_control_hosts() {
+        plan.routes.set(host, Some(Route::default()));
+    }
     update_resources(&mut plan, state, &outdated.resources);
     for site in &outdated.sites {
         let placement = state.placements().get(site);

@@ -46,6 +46,8 @@ pub fn restore(
         let holder = now.user_with_email(email);
         holder.is_some_and(|user| stays(user.id) || then.users().contains_key(&user.id))
     };
+    let [old_host, host] = [then, now].map(|state| state.settings().map(|settings| &settings.control_host));
+    let is_needed = crate::access::tenancy::needed_since(now, then);
     let mut wanted = Wanted::new();
     for (key, spec) in &earlier {
         let spec = match (key, spec, current(now, key, spec.as_ref())) {
@@ -55,6 +57,10 @@ pub fn restore(
             (Key::Provider(_), None, _) | (Key::Provider(_), _, None) => continue,
             // The records would no longer follow the nodes.
             (Key::DnsProvider(_), None, _) => continue,
+            // They would redirect the new control host.
+            (Key::RecordSet(name, kind), Some(_), _) if old_host != host && is_needed(name, Some(*kind)) => {
+                continue;
+            }
             (Key::User(id), None, _) if stays(*id) => continue,
             (Key::User(_), Some(Spec::User(user)), None) if keeps_address(&user.email) => continue,
             (_, Some(spec), Some((own, current)))

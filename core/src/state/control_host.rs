@@ -2,11 +2,12 @@
 
 use super::{Applied, ClusterState, retain};
 use crate::{
+    access::account::Session,
     cluster::control_host::{ControlHostChange, ControlName, SecondName},
     model::Key,
     name::HostName,
     outcome::Refusal,
-    plan::apexes,
+    plan::{CHALLENGE_LABEL, apexes},
     record::{RecordKind, Settings},
 };
 
@@ -21,6 +22,12 @@ impl ClusterState {
     #[must_use]
     pub fn former_control_host(&self) -> Option<&HostName> {
         self.second_name().filter(|second| second.is_former).map(|second| &second.name.host)
+    }
+
+    /// Returns the names that the control host once had. No resource gets them, because forgotten clients still send secrets there.
+    #[must_use]
+    pub fn removed_control_hosts(&self) -> &imbl::OrdSet<HostName> {
+        &self.removed_control_hosts
     }
 
     /// Returns the zones in which the nodes have names: that of the cluster, then that of the second name.
@@ -48,6 +55,12 @@ impl ClusterState {
                 let passkeys =
                     self.identity.passkeys.keys().filter(|id| !returning.contains(*id)).cloned().collect();
                 self.settings = Some(with_name(&settings, name));
+                self.removed_control_hosts.remove(&name.host);
+                for (key, session) in &before.accounts.sessions {
+                    self.accounts
+                        .sessions
+                        .insert(*key, Session { secret: Session::WITHOUT_COOKIE, ..session.clone() });
+                }
                 let name = ControlName { host: settings.control_host, zone: settings.zone };
                 self.second_name = Some(SecondName { name, is_former: true, passkeys });
             }
@@ -93,10 +106,16 @@ impl ClusterState {
             .values()
             .filter(|one| is_needed(&one.host) || (one.enabled && one.host.covers(host)));
         let domains = self.domains.values().filter(|one| is_needed(&one.name) || is_above(&one.name));
-        let records = self
-            .record_sets
-            .keys()
-            .filter(|(name, kind)| is_needed(name) || (*kind == RecordKind::Ns && is_above(name)));
+        // These records lead resolvers to other servers, or let their owner get a wildcard certificate.
+        let controls_zone = |name: &HostName, kind| match name.as_str().split_once('.') {
+            _ if *zone == settings.zone => false,
+            Some((CHALLENGE_LABEL, rest)) => rest == zone.as_str(),
+            Some(("*", rest)) => rest == zone.as_str() && matches!(kind, RecordKind::Txt | RecordKind::Cname),
+            _ => name == zone && kind == RecordKind::Ns,
+        };
+        let records = self.record_sets.keys().filter(|(name, kind)| {
+            is_needed(name) || controls_zone(name, *kind) || (*kind == RecordKind::Ns && is_above(name))
+        });
         resources
             .map(|resource| format!("the resource {} of org {}", resource.host, resource.org))
             .chain(domains.map(|domain| format!("the domain {} of org {}", domain.name, domain.org)))
@@ -120,6 +139,7 @@ impl ClusterState {
     fn remove_second_name(&mut self, host: &HostName) {
         let Some(second) = self.second_name.take_if(|second| second.name.host == *host) else { return };
         retain(&mut self.identity.passkeys, |id, _| !second.passkeys.contains(id));
+        self.removed_control_hosts.extend(second.is_former.then(|| host.clone()));
         // The name might have been an alias before it became the control host.
         let mut spec = self.cluster_spec().cloned().unwrap_or_default();
         if second.is_former && spec.control_aliases.remove(host) {

@@ -96,4 +96,5 @@ sections! {
     82 recovery_proofs
     83 dns_providers
     84 second_name
+    85 removed_control_hosts
 }

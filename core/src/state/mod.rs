@@ -173,6 +173,7 @@ pub struct ClusterState {
     recovery_proofs: recovery_proofs::RecoveryProofs,
     dns_providers: OrdMap<HostName, ProviderProgress>,
     second_name: Option<crate::cluster::control_host::SecondName>,
+    removed_control_hosts: imbl::OrdSet<HostName>,
     /// Derived from the tables and `named_fields`.
     specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.

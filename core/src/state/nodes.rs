@@ -211,6 +211,12 @@ impl ClusterState {
             return Err(Refusal::NameTaken { name: name.to_string(), by: Object::Node(other.id) });
         }
         let Some(settings) = &self.settings else { return Ok(()) };
+        if let Some(second) = self.second_name().map(|second| second.name.clone()) {
+            self.check_zone_label(
+                &Settings { control_host: second.host, zone: second.zone, ..settings.clone() },
+                name,
+            )?;
+        }
         self.check_zone_label(settings, name)
     }
 

@@ -23,6 +23,7 @@ impl ClusterState {
             // These are compared below.
             settings,
             second_name,
+            removed_control_hosts,
             feature_level,
             former_targets,
             domains,
@@ -88,6 +89,7 @@ impl ClusterState {
         } = self;
         if *settings != after.settings
             || *second_name != after.second_name
+            || *removed_control_hosts != after.removed_control_hosts
             || *feature_level != after.feature_level
             || *former_targets != after.former_targets
             || *domains != after.domains

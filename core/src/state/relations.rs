@@ -291,10 +291,9 @@ impl ClusterState {
                 .filter(|(_, rest)| self.own_zones().any(|zone| zone.as_str() == *rest));
             let label = label.map(|(label, _)| label);
             let node = self.nodes.values().find(|node| label == Some(node.spec.name.as_str()));
-            let holder = node
-                .map(|node| Key::Node(node.id))
-                .or((settings.control_host == *host || self.control_aliases().any(|alias| alias == host))
-                    .then_some(Key::Cluster));
+            let holder = node.map(|node| Key::Node(node.id)).or((settings.control_host == *host
+                || self.control_aliases().chain(self.removed_control_hosts()).any(|alias| alias == host))
+            .then_some(Key::Cluster));
             if let Some(by) = holder {
                 return Err(Problem::new(key, "fullDomain", Fault::Taken(host.to_string(), by)));
             }

@@ -26,6 +26,7 @@ fn single_node(host: &str, in_dns: &str, reached_at: &[&str]) -> Lab {
     report.delegations = ["demo.test", "*.demo.test"].map(|name| (facts::host(name), answer.clone())).into();
     report.forwarded_addresses =
         [(ip("192.0.2.1"), HostAddress { address: ip(host), is_private: host.starts_with("10.") })].into();
+    report.sockets.clear();
     report.reached_at = reached_at.iter().copied().map(ip).collect();
     lab
 }
@@ -51,6 +52,9 @@ fn the_advice_names_the_new_address_and_not_the_lost_one() {
         "{uncertain}"
     );
     assert_eq!(texts(&single_node(private, old, &[new])), "", "the word of a site alone is no evidence");
+    let mut forwarded = single_node(new, old, &[]);
+    forwarded.report(1).sockets.insert(pangolin_core::SiteId(4));
+    assert_eq!(texts(&forwarded), "", "a connector has come through the configured address");
 }
 
 #[test]

@@ -322,7 +322,13 @@ impl ClientConnection {
         headers::join_cookies(fields);
         fields.insert(headers::REQUEST_ID, id.clone());
         fields.insert(header::HOST, host.value.clone());
+        let version = request.version();
         let mut response = self.context.local.call(request, client).await;
+        let is_last = is_multiplexed(version) && response.headers_mut().remove(header::CONNECTION).is_some();
+        // The connections of Traefik are not those of its clients.
+        if is_last && self.origin != Origin::Traefik {
+            self.activity.retire();
+        }
         self.context.http3.announce(response.headers_mut(), host, self.can_use_http3);
         // hyper sets the version that the client uses.
         *response.version_mut() = Version::HTTP_11;

@@ -24,8 +24,8 @@ response! {
         effects: Vec<String>,
         /// Whether the new name has no certificate yet. Only a dry run succeeds without one.
         lacks_certificate: bool,
-        /// Whether identity providers need a new redirect address first.
-        affects_providers: bool,
+        /// Whether identity providers need a new redirect address first, or the certificate is imported.
+        needs_confirmation: bool,
     }
 }
 

@@ -9,10 +9,10 @@ use super::*;
 fn announce(shared: &SharedState, node: &Node, lineage: u64, control_host: &str) {
     let endpoints = vec![node.layer.listen_address().to_string()];
     let nodes = vec![NodeAddresses { node_id: node.id.0, control: vec![node.address], endpoints }];
-    shared
-        .addresses
-        .lock()
-        .insert(node.id, ClusterAddresses { control_host: control_host.to_owned(), lineage, nodes });
+    shared.addresses.lock().insert(
+        node.id,
+        ClusterAddresses { control_host: control_host.to_owned(), former_host: None, lineage, nodes },
+    );
     shared.change(|_| ());
 }
 

@@ -6,8 +6,8 @@ use pangolin_core::{
     Body, ClusterState, HostName, Object,
     cluster::{
         control_host::{
-            ControlHostChange, ControlName, lacks_certificate, removal_effects, removal_obstacles,
-            tied_to_name, zone_for,
+            ControlHostChange, ControlName, lacks_certificate, needs_confirmation, removal_effects,
+            removal_obstacles, tied_to_name, zone_for,
         },
         delegation::{DelegationSeen, Delegations},
     },
@@ -40,7 +40,7 @@ fn command(change: ControlHostChange) -> Body {
 }
 
 fn only(effects: Vec<String>) -> ControlHostEffects {
-    ControlHostEffects { effects, lacks_certificate: false, affects_providers: false }
+    ControlHostEffects { effects, lacks_certificate: false, needs_confirmation: false }
 }
 
 fn is_control_host(state: &ClusterState, name: &HostName) -> bool {
@@ -84,12 +84,14 @@ async fn set(call: CallTo<PostControlHost>) -> Reply<PostControlHost> {
         .after(preparation.clone(), call.actor())
         .map_err(|refusal| ApiFailure::from(refusal).field("name"))?;
     if !skip_dns_check {
-        check_records(&call, &call.app.node.dns().for_advice(&state), &host).await?;
+        let state = call.app.node.dns().for_advice(&state);
+        check_records(&call, &state, &host).await?;
+        check_name_servers(&call, &state, &name.zone).await?;
     }
     let effects = ControlHostEffects {
         effects: tied_to_name(&state, &name, &port_suffix(&state)),
         lacks_certificate: lacks_certificate(&state, &host, now()),
-        affects_providers: !state.identity().providers.is_empty(),
+        needs_confirmation: needs_confirmation(&state, &host),
     };
     if dry_run {
         return Ok(ApiResponse::new(state.revision(), UNCHANGED, effects));
@@ -142,6 +144,26 @@ async fn check_records(call: &Call, state: &ClusterState, host: &HostName) -> Re
          balancer, skip this check (--skip-dns-check).",
         records.join("`, `")
     )))
+}
+
+/// Checks that the new names of the nodes lead to them, because delegated zones publish them in their NS records.
+async fn check_name_servers(call: &Call, state: &ClusterState, zone: &HostName) -> Result<(), ApiFailure> {
+    let answers = call.app.node.dns().parent_answers();
+    let is_needed = {
+        let delegations = Delegations::new(state, &answers);
+        let is_delegated =
+            |name: &HostName| delegations.zone_of(name).is_some_and(|zone| delegations.is_delegated(zone));
+        state.own_zones().next() != Some(zone) && !is_delegated(zone) && answers.keys().any(is_delegated)
+    };
+    let nodes = state
+        .nodes()
+        .values()
+        .filter(|node| is_needed && node.spec.role == pangolin_core::record::NodeRole::Data);
+    let names: Vec<_> = nodes.filter_map(|node| zone.child(node.spec.name.as_str()).ok()).collect();
+    for name in &names {
+        check_records(call, state, name).await?;
+    }
+    Ok(())
 }
 
 async fn remove(call: CallTo<PostControlHostRemove>) -> Reply<PostControlHostRemove> {

@@ -82,6 +82,7 @@ fn redirecting(
     let usual = ResourceSpec::new(old.org_id.clone(), old.domain_id, old.full_domain.clone());
     Ok(ResourceSpec {
         enabled: old.enabled,
+        request_log: old.request_log,
         access: AccessSpec::public(),
         redirects: redirect_to(state, host),
         ..usual

@@ -224,6 +224,17 @@ impl AccountPages {
         {
             sessions.push((user, session));
         }
+        // After a change of the control host, applications in the same browser still use its earlier session.
+        if let Some(login) = &request.login {
+            let earlier = state.accounts().sessions.iter().filter(|((user, _), session)| {
+                *user == login.user.id
+                    && session.secret == Session::WITHOUT_COOKIE
+                    && session.device == request.device
+            });
+            let earlier: Vec<_> =
+                earlier.map(|(key, _)| *key).filter(|key| !sessions.contains(key)).collect();
+            sessions.extend(earlier);
+        }
         sessions.dedup();
         sessions
     }

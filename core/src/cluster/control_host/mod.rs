@@ -7,7 +7,7 @@ mod ties;
 
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
-pub use ties::{lacks_certificate, removal_effects, removal_obstacles, tied_to_name};
+pub use ties::{lacks_certificate, needs_confirmation, removal_effects, removal_obstacles, tied_to_name};
 
 use crate::{ClusterState, name::HostName};
 

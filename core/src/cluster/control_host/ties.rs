@@ -26,6 +26,12 @@ fn source<'a>(state: &'a ClusterState, host: &HostName) -> Option<&'a Source> {
     state.issuance().sources.get(&served_certificate(state, host)?.id)
 }
 
+/// Returns whether the change can lock out users, or relies on a key that someone else might have.
+#[must_use]
+pub fn needs_confirmation(state: &ClusterState, host: &HostName) -> bool {
+    !state.identity().providers.is_empty() || source(state, host) == Some(&Source::Imported)
+}
+
 fn emails(state: &ClusterState, users: impl Iterator<Item = UserId>) -> Option<String> {
     let all: BTreeSet<_> = users.filter_map(|id| Some(state.users().get(&id)?.email.clone())).collect();
     listed(all)
@@ -68,6 +74,7 @@ pub fn tied_to_name(
                  to https://{host}{port}: {sites}."
             )
         }),
+        Some(format!("Connectors from 0.5 on learn the new name. If their --endpoint or --server-name is {old}, change that.")),
         Some(format!("The issuer of Remote-Assertion becomes https://{host}. Change it in applications that check it.")),
         Some(format!(
             "People sign in again at {host}, and keep their access to open applications. API keys and invitations also work at \
@@ -96,7 +103,11 @@ pub fn removal_effects(state: &ClusterState, second: &SecondName) -> Vec<String>
         sites_with_fixed_name(state)
             .map(|sites| format!("These sites can't reconnect if their endpoint is still {host}: {sites}.")),
         Some(format!(
-            "Links, invitations, API clients, and the logout addresses at identity providers stop working if they use {host}."
+            "Links, invitations, API clients, and the logout addresses at identity providers stop working if they use {host}. \
+             So do the --endpoint and --server-name of connectors. Anyone who gets that name later receives their secrets."
+        )),
+        Some(format!(
+            "Replace the NS and CNAME records that point to {host}, or to the former names of the nodes."
         )),
     ];
     effects.into_iter().flatten().filter(|_| second.is_former).collect()
@@ -119,7 +130,9 @@ pub fn removal_obstacles(situation: &Situation, second: &SecondName) -> Vec<Stri
         site.enabled && state.connectors().contains_key(&site.id) && !connected.contains(&site.id)
     });
     let obstacles = [
-        emails(state, dependent).map(|users| format!("these users must add a new passkey or an authenticator app: {users}")),
+        emails(state, dependent).map(|users| {
+            format!("these users must add a new passkey, or they lose their second factor or their way to sign in: {users}")
+        }),
         listed(offline.map(|site| format!("{}/{}", site.org, site.nice_id)))
             .map(|sites| format!("these sites are not connected, and might not know the new name: {sites}")),
         dependent_records(state, &situation.seen.delegations(situation.now), &second.name).map(|names| {

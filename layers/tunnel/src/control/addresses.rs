@@ -3,10 +3,14 @@
 //! `pangolin-connector` receives them, and finds one that works. A Newt knows only one endpoint, so the node sends it the next
 //! one while it has no tunnel.
 
-use std::{borrow::Cow, collections::BTreeMap, net::SocketAddr};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
 
 use pangolin_core::{
-    ClusterState, NodeId,
+    ClusterState, HostName, NodeId,
     plan::TunnelNode,
     record::{Node, NodeRole},
 };
@@ -14,6 +18,8 @@ use serde::{Deserialize, Serialize};
 
 /// A Newt gets the next endpoint after this number of ticks without a tunnel. It repeats a handshake in each of them.
 const ENDPOINT_TICKS: u32 = 4;
+/// The same for later endpoints. A Newt first tries all that it has received before, each for more than 10 seconds.
+const LATER_TICKS: u32 = 24;
 
 /// `pangolin/addresses`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +27,8 @@ const ENDPOINT_TICKS: u32 = 4;
 pub struct ClusterAddresses {
     /// Name of the control host.
     pub control_host: String,
+    /// Its former name, while the cluster serves it.
+    pub former_host: Option<HostName>,
     /// Number of the cluster's history. It grows with each restore.
     pub lineage: u64,
     /// The data nodes.
@@ -48,7 +56,12 @@ impl ClusterAddresses {
             state.nodes().values().filter(|node| node.spec.role == NodeRole::Data).collect();
         let name = (nodes.len() == 1).then_some(control_host.as_str());
         let nodes = nodes.into_iter().map(|node| NodeAddresses::of(node, name)).collect();
-        Some(Self { control_host, lineage: state.revision().lineage, nodes })
+        Some(Self {
+            control_host,
+            former_host: state.former_control_host().cloned(),
+            lineage: state.revision().lineage,
+            nodes,
+        })
     }
 
     /// Returns the addresses of a node.
@@ -73,20 +86,26 @@ impl NodeAddresses {
     }
 }
 
-/// Which endpoint of each node a Newt gets. The position stays when its tunnel moves, because its network is the same.
-#[derive(Debug, Default)]
+/// Which endpoint of each node a Newt gets: the configured one, then those in the family of its control socket. The position
+/// stays when its tunnel moves, because its network is the same.
+#[derive(Debug)]
 pub(super) struct NewtEndpoint {
+    is_ipv4: bool,
     position: usize,
     ticks: u32,
 }
 
 impl NewtEndpoint {
+    pub(super) fn new(remote: IpAddr) -> Self {
+        Self { is_ipv4: remote.to_canonical().is_ipv4(), position: 0, ticks: 0 }
+    }
+
     /// Counts a tick. Returns whether the next endpoint is due.
     pub(super) fn tick(&mut self, lacks_tunnel: bool) -> bool {
         self.ticks = if lacks_tunnel { self.ticks + 1 } else { 0 };
-        let is_due = self.ticks >= ENDPOINT_TICKS;
+        let is_due = self.ticks >= if self.position == 0 { ENDPOINT_TICKS } else { LATER_TICKS };
         if is_due {
-            *self = Self { position: self.position.wrapping_add(1), ticks: 0 };
+            (self.position, self.ticks) = (self.position.wrapping_add(1), 0);
         }
         is_due
     }
@@ -102,9 +121,18 @@ impl NewtEndpoint {
         };
         let mut nodes = planned.clone();
         for (id, node) in &mut nodes {
-            let endpoints = addresses.node(*id).map_or(&[][..], |known| &known.endpoints);
+            let is_usable = |endpoint: &&String| {
+                **endpoint == node.endpoint
+                    || endpoint.parse().ok().is_none_or(|at: SocketAddr| at.is_ipv4() == self.is_ipv4)
+            };
+            let endpoints: Vec<_> = addresses
+                .node(*id)
+                .into_iter()
+                .flat_map(|known| &known.endpoints)
+                .filter(is_usable)
+                .collect();
             if let Some(position) = self.position.checked_rem(endpoints.len()) {
-                node.endpoint.clone_from(&endpoints[position]);
+                node.endpoint.clone_from(endpoints[position]);
             }
         }
         Cow::Owned(nodes)
@@ -127,14 +155,19 @@ mod tests {
             control: String::new(),
             region: None,
         };
-        let known =
-            NodeAddresses { node_id: 1, control: Vec::new(), endpoints: vec!["a:1".into(), "b:1".into()] };
+        let known = NodeAddresses {
+            node_id: 1,
+            control: Vec::new(),
+            endpoints: vec!["a:1".into(), "[2001:db8::1]:1".into(), "b:1".into()],
+        };
         let addresses = ClusterAddresses { nodes: vec![known], ..ClusterAddresses::default() };
-        let (planned, mut newt) = (BTreeMap::from([(NodeId(1), node)]), NewtEndpoint::default());
-        let hosts = "---+----+++++----".chars().map(|tunnel| {
+        let (planned, mut newt) =
+            (BTreeMap::from([(NodeId(1), node)]), NewtEndpoint::new([192, 0, 2, 1].into()));
+        let tunnels = format!("---+----+{}", "-".repeat(24));
+        let hosts = tunnels.chars().map(|tunnel| {
             newt.tick(tunnel == '-');
             newt.nodes(&planned, || Some(addresses.clone()))[&NodeId(1)].endpoint.replace(":1", "")
         });
-        assert_eq!(hosts.collect::<String>(), "aaaaaaabbbbbbbbba");
+        assert_eq!(hosts.collect::<String>(), format!("aaaaaaa{}a", "b".repeat(25)));
     }
 }

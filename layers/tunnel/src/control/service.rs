@@ -211,7 +211,6 @@ impl ControlService {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + std::marker::Sync>>,
     {
-        let version = request.version();
         if matches!(request.uri().path(), SOCKET_PATH | DATAGRAMS_PATH) && self.is_unknown(&request) {
             self.site_control.catch_up().await;
         }
@@ -231,10 +230,9 @@ impl ControlService {
             (_, SOCKET_PATH | DATAGRAMS_PATH) => not_allowed("GET"),
             _ => error_response(StatusCode::NOT_FOUND, "unknown path"),
         };
-        // Newt keeps the connection for its next sign-in. If the node has failed by then, Newt loses 30 s.
-        if version <= Version::HTTP_11 {
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
+        // Newt keeps the connection for its next sign-in. If the node has failed by then, Newt loses 30 s, and with HTTP/2
+        // many minutes. The edge translates this field for HTTP/2.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         response
     }
 
@@ -379,7 +377,7 @@ impl ControlService {
         self.sockets.spawn(async move {
             let Some(upgraded) = upgraded(request).await else { return };
             let ws = WebSocketStream::from_raw_socket(upgraded, Role::Server, Some(limits())).await;
-            let socket = Socket::new(site_control, now, signed_in, guard, plans, ws);
+            let socket = Socket::new(site_control, now, signed_in, guard, plans, (ws, address.ip()));
             stop.run_until_cancelled(Box::pin(socket.run())).await;
         });
         switching_protocols(&accept)

@@ -123,7 +123,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         (site, credential): (SiteId, Digest),
         (guard, commands): (SocketGuard, mpsc::Receiver<SocketCommand>),
         (history, plan_waker): (Arc<Mutex<History>>, watch::Receiver<()>),
-        ws: WebSocketStream<S>,
+        (ws, remote): (WebSocketStream<S>, std::net::IpAddr),
     ) -> Self {
         let (plan, start) = (site_control.plan(), Instant::now());
         let session = Session::default();
@@ -140,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             ws,
             session,
             rivals: Rivals::default(),
-            newt_endpoint: NewtEndpoint::default(),
+            newt_endpoint: NewtEndpoint::new(remote),
             addresses: None,
             blueprints: Blueprints::new(),
             commit: None,
@@ -240,7 +240,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     fn is_newt_without_tunnel(&self) -> bool {
         let plan = Arc::clone(&self.plan.borrow());
         let has_tunnel = |node: &NodeId| self.site_control.has_tunnel(self.site, *node);
-        self.session.is_newt() && self.session.is_active() && !plan.nodes.keys().any(has_tunnel)
+        // A node that is cut off does not know the tunnels of the others.
+        let is_informed = || {
+            plan.nodes.keys().filter(|node| self.site_control.suspect(**node)).count() * 2 < plan.nodes.len()
+        };
+        self.session.is_newt()
+            && self.session.is_active()
+            && !plan.nodes.keys().any(has_tunnel)
+            && is_informed()
     }
 
     /// Starts publishing, and requests the containers, if the site can use blueprints.

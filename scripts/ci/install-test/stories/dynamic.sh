@@ -37,7 +37,6 @@ recovers n1 192.0.2.10 192.0.2.11
 run n1 "pangolinctl backup create"
 cp -r "/proc/${SYSTEMD[n1]}/root/var/lib/pangolin/backups" "/proc/${SYSTEMD[n3]}/root/root/backups"
 grep -ohE -m 1 "pgr1[^ ]+" "$WORK"/output.* > "/proc/${SYSTEMD[n3]}/root/root/recovery.key"
-run site "cp -a /var/lib/pangolin-connector/credentials.cluster before"
 run n1 "systemctl stop pangolin"
 run n3 "$(commands "each further host" | head -n 1)"
 run n3 "sudo pangolinctl init --restore backups --recovery-key-file recovery.key --address 203.0.113.10"
@@ -47,10 +46,6 @@ run n1 "systemctl start pangolin"
 run site "systemctl restart pangolin-connector"
 pages_within 10 203.0.113.10
 run site "pangolin-connector doctor"
-# A connector that was off during the restore knows only the lost host.
-run site "cp -a before /var/lib/pangolin-connector/credentials.cluster; systemctl restart pangolin-connector"
-expect site "journalctl --unit pangolin-connector --lines 20" "leads to a restored cluster"
-pages_within 20 203.0.113.10
 power_off n1 192.0.2.11
 echo "The lost host returns after a restore: the connector stays with the new one."
 

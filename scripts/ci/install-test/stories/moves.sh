@@ -34,7 +34,8 @@ run_all "each further host" n3 "${tokens[1]}"
 enter_zones lab.example.com
 expect n2 "pangolinctl status --details" "3 of 3 voters up"
 run n1 "pangolinctl user create ada@example.com --administrator"
-run n1 "pangolinctl publish notes.lab.example.com --site home --to http://10.0.0.5:8080 --user ada@example.com"
+run n1 "pangolinctl publish notes.lab.example.com --site home --to http://10.0.0.5:8080 --pin"
+run n1 "pangolinctl access set notes.lab.example.com --user ada@example.com --no-pin"
 link="$(on n1 "pangolinctl user invite ada@example.com -o json" | jq -r .url)"
 browse "$link" --header "Origin: https://control.lab.example.com" --data password=correct-horse > /dev/null
 sign_in notes.lab.example.com control.lab.example.com

@@ -53,7 +53,7 @@ all_pages 30 "${ADDRESSES[@]}"
 # A Newt needs the name.
 printf '2001:db8::%s control.lab.example.com\n' 2 4 > "$WORK/hosts"
 mount --bind "$WORK/hosts" /etc/hosts
-if start_newt n2 ipv6 http://127.0.0.1:8080; then names+=(newt); fi
+if start_newt n2 ipv6 http://127.0.0.1:8080; then NAME=newt.lab.example.com pages_within 30 "${ADDRESSES[@]}"; fi
 
 # A site that reaches the nodes directly does not use its proxy.
 run site "echo 'https_proxy = \"http://ada:s3cret@203.0.113.41:3128\"' >> /etc/pangolin-connector/connector.toml"
