@@ -71,7 +71,9 @@ use crate::{
     },
     history::Journal,
     keys::Keys,
-    leader::{LeaderTasks, delegation::DelegationWatch, sessions::SessionChecks},
+    leader::{
+        LeaderTasks, delegation::DelegationWatch, sessions::SessionChecks, unreached::transfer_if_unreached,
+    },
     membership::{
         JoinHandler, Renewal,
         check::{open_ports, public_ports},
@@ -599,6 +601,7 @@ async fn start_layers(
     if core.config.check_ports {
         core.ctx.findings.public_ports.send_replace(public_ports(&core.config));
     }
+    tasks.spawn("unreached leader", transfer_if_unreached(core.ctx.clone(), shutdown.clone()));
     tasks.spawn("ports", check_ports(core.ctx.clone(), shutdown.clone()));
     let updates = LiveUpdates {
         ctx: core.ctx.clone(),

@@ -87,6 +87,7 @@ fn a_name_that_an_organisation_uses_is_refused() {
         ("n1.new.test", "n1.new.test"),
         ("*.new.test", "wildcard"),
         ("example.co.uk", "no zone"),
+        ("203.0.113.21", "no zone"),
     ] {
         let error = set(&state, name).map(drop).expect_err(name);
         assert!(error.contains(expected), "{name}: {error}");

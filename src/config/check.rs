@@ -162,13 +162,10 @@ impl V1 {
         let pairs = public_addresses.iter().copied().zip(own.iter().copied());
         let host_addresses =
             pairs.filter(|(_, own)| self.peer.listen.is_none() || super::is_private(*own)).collect();
-        let mut chosen = [&self.edge.https, &self.edge.http, &self.dns.listen, &self.metrics.listen]
-            .into_iter()
-            .flatten()
-            .flatten();
+        let chosen = [&self.edge.https, &self.edge.http, &self.dns.listen, &self.metrics.listen];
         let follows_host = self.peer.listen.is_none()
             && self.tunnel.listen.is_none()
-            && !chosen.any(|address| own.contains(&address.ip()));
+            && !chosen.into_iter().flatten().flatten().any(|address| own.contains(&address.ip()));
         // Several public addresses can have the same address on this host.
         let on_each = |port| {
             let distinct = own.iter().enumerate().filter(|(at, ip)| !own[..*at].contains(ip));

@@ -9,6 +9,7 @@ mod issuance;
 mod keyring;
 mod members;
 pub(crate) mod sessions;
+pub(crate) mod unreached;
 
 use std::{
     collections::BTreeSet,

@@ -69,8 +69,10 @@ async fn set(call: CallTo<PostControlHost>) -> Reply<PostControlHost> {
         return Ok(ApiResponse::new(state.revision(), message, only(Vec::new())));
     }
     let zone = zone_for(&state, &host).ok_or_else(|| {
-        ApiFailure::invalid(format!("the control host must be below a domain, such as control.{host}"))
-            .field("name")
+        ApiFailure::invalid(format!(
+            "invalid control host {host}: use a name below a domain, such as control.example.com"
+        ))
+        .field("name")
     })?;
     let name = ControlName { host: host.clone(), zone };
     let preparation = command(ControlHostChange::Prepared(name.clone()));

@@ -45,11 +45,16 @@ pub(super) async fn rename(call: CallTo<PostResourceRename>) -> Reply<PostResour
     };
     let changed = call.propose_from_latest(&key, edit).await?;
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
+    let manifest = changed.state.resource_spec(id).and_then(|spec| spec.manifest.as_ref());
+    let warning = manifest.map(|name| {
+        format!("also change its host in the manifest {name}, or the next `apply` fails or reverts this")
+    });
     Ok(ApiResponse::new(
         changed.revision,
         format!("resource {} now has the host name {host}", resource.nice_id),
         resource,
-    ))
+    )
+    .with_warnings(warning))
 }
 
 /// The status is temporary, because browsers would remember a permanent one if the resource gets its old name back.

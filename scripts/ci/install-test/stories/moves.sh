@@ -41,6 +41,13 @@ browse "$link" --header "Origin: https://control.lab.example.com" --data passwor
 sign_in notes.lab.example.com control.lab.example.com
 
 expect n2 "pangolinctl leader transfer --to n1; pangolinctl status --details" "leader +n1"
+# With a new address, the heartbeats of a running leader can still arrive.
+nft 'add table inet blocked; add chain inet blocked through { type filter hook forward priority filter; }
+    add rule inet blocked through ip daddr 192.0.2.10 tcp dport 7420 drop'
+expect n2 "pangolinctl status --details" "leader +n[23]"
+expect n1 "pangolinctl status" "this node is cut off"
+nft delete table inet blocked
+expect n2 "pangolinctl leader transfer --to n1; pangolinctl status --details" "leader +n1"
 power_off n1 "${ADDRESSES[n1]}"
 expect n2 "pangolinctl status --details" "leader +n[23]"
 change_address n1 "${ADDRESSES[n1]}" 192.0.2.11
