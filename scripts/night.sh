@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs the tests that take too long for each change, one after the other, and continues after a failure: 2,000 seeds of the
 # simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night",
-# "problems" and "data" (root; with Postgres 15 and 18), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, the dashboard in every
+# "problems" and "data" (root; with Postgres 15 and 18), the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, gRPC and other real programs, the dashboard in every
 # view, WireGuard in Debian's kernel under QEMU, and the installation of the release packages, archives and containers (root).
 # It also runs the benchmarks (root). This takes several hours on two cores.
 #
 #     night.sh [--quick] [--only PART,PART...] [--out DIR]
 #
 #     --quick        a tenth of each, to test this script
-#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, data, fuzz, api, sign-in, dashboard, kernel,
+#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, data, fuzz, api, sign-in, programs, dashboard, kernel,
 #                    packages, databases, downloads, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
@@ -72,7 +72,7 @@ long_tests() {
     ./scripts/ci/next.sh || return
     echo "PROPTEST_RNG_SEED=$seed"
     PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test logic --test rest || return
-    PANGOLIN_RELEASE="$fourth" cargo test --locked --workspace --test black_box -- --ignored --test-threads 8 || return
+    PANGOLIN_RELEASE="$fourth" cargo test --locked --workspace --test black_box --test serving -- --ignored --test-threads 8 || return
     PANGOLIN_RELEASE="$third" cargo test --locked --workspace --test black_box -- --ignored mixed_versions:: releases::
 }
 
@@ -130,6 +130,7 @@ if wanted fuzz; then
 fi
 if wanted api; then part api ./scripts/ci/api-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted sign-in; then part sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted programs; then part programs ./scripts/ci/programs-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted dashboard; then part dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted kernel; then part kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted packages; then part packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider; fi

@@ -76,11 +76,14 @@ use crate::{
     },
     membership::{
         JoinHandler, Renewal,
-        check::{open_ports, public_ports},
+        check::{http3_ports, open_ports, public_ports},
         is_interrupted, spec_of,
     },
     metrics::{BoundMetrics, LayerSources, Sources},
-    problems::{ProblemWatch, SharedProblems, ports::check_ports, targets::TargetProbes},
+    problems::{
+        ProblemWatch, SharedProblems, http3_ports::check_http3_ports, ports::check_ports,
+        targets::TargetProbes,
+    },
     reconcile::{
         keyring::KeyringSync,
         layers::{Layers, LiveUpdates, SESSION_TOKENS},
@@ -544,6 +547,9 @@ async fn start_layers(
         let syncing = traefik.run(reached.clone(), core.ctx.findings.clone(), shutdown.clone());
         tasks.spawn_traffic("traefik", syncing);
     }
+    let checking =
+        check_http3_ports(core.ctx.clone(), edge.clone(), http3_ports(&core.config), shutdown.clone());
+    tasks.spawn("http3 ports", checking);
     let (serving, is_serving) = watch::channel(Some(false));
     // Before that, because the others might also be waiting for a report of this node.
     let reporter = Reporter {

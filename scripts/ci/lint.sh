@@ -6,10 +6,11 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/ci/api-test.sh scripts/ci/sign-in-test.sh scripts/ci/kernel-test.sh scripts/ci/kernel-test/guest.sh
-    .ci/run scripts/ci/browser-tools.sh scripts/ci/dashboard-test.sh scripts/bench/*.sh scripts/screenshots.sh scripts/bench/host-loss/setup.sh scripts/ci/install-test/network.sh
+    .ci/run scripts/ci/browser-tools.sh scripts/ci/{dashboard,programs}-test.sh scripts/bench/*.sh scripts/screenshots.sh scripts/bench/host-loss/setup.sh scripts/ci/install-test/network.sh
     scripts/test.sh scripts/ci/{clippy-rustc,run-once,conda-tools}.sh scripts/package.sh scripts/packaging/{archive,archive/install}.sh scripts/ci/install-test/web-server.sh scripts/ci/install-test/stories/*.sh)
 PYTHON_SCRIPTS=(scripts/ci/release-data/{options,people}.py scripts/bench/host-loss/clients.py)
 BROWSER_SCRIPTS=(control/web/src/templates/{controls,fragment,reload}.js control/web/src/dashboard/assets/page.js)
+WORKER_SCRIPT=layers/edge/src/access/service_worker.js
 PYTHON_TOOLS=(ruff==0.14.0 mypy==1.18.2)
 NODE_TOOLS=(oxlint@1.20.0 typescript@5.9.3)
 
@@ -34,7 +35,8 @@ if [[ ! -e $tools/installed ]]; then
 fi
 
 shellcheck "${SHELL_SCRIPTS[@]}"
-"$tools/python/bin/ruff" check --no-cache "${PYTHON_SCRIPTS[@]}"
+"$tools/python/bin/ruff" check --no-cache "${PYTHON_SCRIPTS[@]}" tests/programs
 PYTHONPATH="$tools/python" python3 -m mypy --strict --cache-dir /dev/null "${PYTHON_SCRIPTS[@]}"
-"$tools/node_modules/.bin/oxlint" --deny-warnings "${BROWSER_SCRIPTS[@]}" scripts/ci/sign-in-test/provider.js tests/dashboard
+"$tools/node_modules/.bin/oxlint" --deny-warnings "${BROWSER_SCRIPTS[@]}" scripts/ci/sign-in-test/provider.js "$WORKER_SCRIPT" tests/dashboard tests/programs
 "$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 --lib es2020,dom,dom.iterable "${BROWSER_SCRIPTS[@]}"
+"$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 --lib es2020,webworker "$WORKER_SCRIPT"

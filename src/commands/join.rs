@@ -223,12 +223,18 @@ fn check(runtime: &tokio::runtime::Runtime, config: &Config, options: &JoinOptio
     let findings = runtime.block_on(membership::check(config, options))?;
     for finding in &findings {
         match (&finding.problem, &finding.untried) {
+            (Some(problem), _) if finding.kind == FindingKind::Http3 => {
+                say(&format!("warning {}, so visitors would use TCP: {problem}", finding.what));
+            }
             (Some(problem), _) => say(&format!("FAILED  {}: {problem}", finding.what)),
             (None, Some(why)) => say(&format!("-       {}: {why}", finding.what)),
             (None, None) => say(&format!("ok      {}", finding.what)),
         }
     }
-    let failed = findings.iter().filter(|finding| finding.problem.is_some()).count();
+    let failed = findings
+        .iter()
+        .filter(|finding| finding.problem.is_some() && finding.kind != FindingKind::Http3)
+        .count();
     if failed > 0 {
         return Err(membership::MembershipError::Check { failed, total: findings.len() }.into());
     }

@@ -6,7 +6,7 @@
 //! host with a valid token can request probes. Their number is limited, and they go only to its own addresses.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
@@ -32,6 +32,8 @@ const UNTRIED: &str = "could not be tried: ";
 const PEERS: &str = "peers";
 /// Name of the port for DNS.
 pub(super) const DNS: &str = "dns";
+/// Name of the UDP port for HTTP/3. A node also works without it.
+pub(super) const HTTP3: &str = "http3";
 /// Longest nonce, bytes.
 pub(super) const NONCE_MAX: usize = 64;
 
@@ -104,6 +106,9 @@ pub(super) fn ports(config: &Config) -> Vec<Port> {
     // Behind a proxy, other hosts do not connect to these ports.
     let edge = |bind: SocketAddr| if config.public_port.is_some() { Vec::new() } else { reach(bind) };
     ports.extend(config.https.iter().map(|a| port("https", Transport::Tcp, *a, edge(*a))));
+    ports.extend(
+        config.https.iter().filter(|_| config.http3).map(|a| port(HTTP3, Transport::Udp, *a, edge(*a))),
+    );
     ports.extend(config.http.iter().map(|a| port("http", Transport::Tcp, *a, edge(*a))));
     for a in &config.dns {
         ports.push(port(DNS, Transport::Udp, *a, reach(*a)));
@@ -128,7 +133,8 @@ pub struct Listener {
 pub fn listeners(config: &Config, role: NodeRole) -> Vec<Listener> {
     let is_needed = |port: &Port| role == NodeRole::Data || port.probes.iter().any(Probe::is_peers);
     let listener = |port: Port| Listener { address: port.bind, is_udp: port.transport == Transport::Udp };
-    ports(config).into_iter().filter(is_needed).map(listener).collect()
+    let is_optional = |port: &Port| port.probes.iter().any(|probe| probe.what == HTTP3);
+    ports(config).into_iter().filter(|port| is_needed(port) && !is_optional(port)).map(listener).collect()
 }
 
 /// TCP ports of a node that are not in the state.
@@ -151,6 +157,18 @@ pub(crate) fn public_ports(config: &Config) -> BTreeMap<SocketAddr, String> {
     let traefik =
         traefik.map(|(traefik, ip)| (SocketAddr::new(*ip, traefik.link.public_port), "https".to_owned()));
     probes.filter(is_public).map(|probe| (probe.address, probe.what)).chain(traefik).collect()
+}
+
+/// The UDP addresses for HTTP/3 that other nodes test.
+pub(crate) fn http3_ports(config: &Config) -> BTreeSet<SocketAddr> {
+    let probes = ports(config)
+        .into_iter()
+        .flat_map(|port| port.probes)
+        .filter(|probe| config.check_ports && probe.what == HTTP3);
+    probes
+        .map(|probe| probe.address)
+        .filter(|address| config.public_addresses.contains(&address.ip()))
+        .collect()
 }
 
 /// The public addresses of a port. A socket for all IPv6 addresses also accepts IPv4. If the address of the socket is

@@ -64,6 +64,8 @@ pub enum FindingKind {
     OwnDns,
     /// The DNS port of another node.
     OtherDns,
+    /// The port for HTTP/3. Without it, visitors use TCP.
+    Http3,
     /// Anything else.
     Other,
 }
@@ -190,7 +192,10 @@ pub async fn check(config: &Config, options: &JoinOptions) -> Result<Vec<Finding
     // Visitors don't connect to a witness.
     let is_needed = |probe: &probes::Probe| role != Some(NodeRole::Witness) || probe.is_peers();
     let failed = responders.failed.iter().filter(|(probe, _)| is_needed(probe));
-    findings.extend(failed.map(|(probe, error)| Finding::of(format!("open {probe}"), Some(error.clone()))));
+    findings.extend(failed.map(|(probe, error)| {
+        let kind = if probe.what == probes::HTTP3 { FindingKind::Http3 } else { FindingKind::Other };
+        Finding { kind, ..Finding::of(format!("open {probe}"), Some(error.clone())) }
+    }));
     let what = format!("the cluster lets {} in", config.name);
     findings.push(Finding { kind: FindingKind::Admission, ..Finding::of(what, refusal) });
     let took = before.1.elapsed();
@@ -206,6 +211,7 @@ pub async fn check(config: &Config, options: &JoinOptions) -> Result<Vec<Finding
             let kind = match &*probe.what {
                 _ if probe.is_peers() => FindingKind::Inbound,
                 probes::DNS => FindingKind::OwnDns,
+                probes::HTTP3 => FindingKind::Http3,
                 _ => FindingKind::Other,
             };
             findings.push(Finding { kind, ..finding });

@@ -1,5 +1,6 @@
 //! Finds problems: the checks of this node, and the list that the leader keeps and records.
 
+pub mod http3_ports;
 pub mod ports;
 mod shared;
 pub mod targets;

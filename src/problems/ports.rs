@@ -14,11 +14,11 @@ use crate::{
 };
 
 /// Time between two rounds.
-const INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before a failed connection is repeated. One failure can be a lost packet, or a restart.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// Most ports of one node.
-const PORTS_MAX: usize = 16;
+pub(super) const PORTS_MAX: usize = 16;
 
 /// Runs until shutdown.
 ///

@@ -14,7 +14,7 @@ use pangolin_core::{
     ClusterState, NodeId, Object, Report, ResourceId, TargetId, Timestamp,
     cluster::observation::TargetFailure, model::TargetSpec, problems::ProblemKind, record::Target,
 };
-use pangolin_edge::{Edge, ProbeResult};
+use pangolin_edge::{Edge, ProbeHistory, ProbeResult};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -89,6 +89,7 @@ impl TargetProbes {
         while shutdown.run_until_cancelled(sleep(INTERVAL)).await.is_some() {
             self.probe_failed_targets();
             self.probe_untried_targets();
+            self.report_served_targets();
             self.confirm_recorded_problems(&mut reporters);
         }
         self.tasks.lock().abort_all();
@@ -145,6 +146,24 @@ impl TargetProbes {
         for (_, id) in due {
             self.start(id);
         }
+    }
+
+    /// Reports the targets that have served a visitor here after the probe of another node has failed.
+    fn report_served_targets(&self) {
+        let mut served = BTreeSet::new();
+        for node in self.ctx.cluster.state().nodes().keys().filter(|node| **node != self.ctx.node) {
+            let ages = |report: &Report| -> Vec<_> {
+                report
+                    .failing_targets
+                    .iter()
+                    .map(|(id, failure)| (*id, clock::now().since(failure.since)))
+                    .collect()
+            };
+            for (id, age) in self.ctx.reports.look_at(*node, ages).unwrap_or_default() {
+                served.extend(self.edge.served_at(id).filter(|at| at.elapsed() < age).map(|_| id));
+            }
+        }
+        self.ctx.findings.served_targets.send_replace(served);
     }
 
     /// Results of probes are lost when a node stops. Then the leader tries the targets of recorded problems itself.
@@ -222,7 +241,12 @@ impl TargetProbes {
         let Some((host, path)) = request_for(&self.ctx.cluster.state(), id) else { return };
         let (failing, began) = (&self.ctx.findings.failing_targets, clock::now());
         let has_failed = failing.borrow().contains_key(&id);
-        let result = self.edge.probe_target(id, (&host, &path), has_failed).await;
+        let serves = |node: &NodeId| {
+            self.ctx.reports.look_at(*node, |report| report.served_targets.contains(&id)) == Some(true)
+        };
+        let serves_elsewhere = has_failed && self.ctx.cluster.state().nodes().keys().any(serves);
+        let result =
+            self.edge.probe_target(id, (&host, &path), ProbeHistory { has_failed, serves_elsewhere }).await;
         let has_result = !matches!(result, ProbeResult::Unknown);
         failing.send_if_modified(|failing| match result {
             ProbeResult::Fails(mut reason) if failing.len() < FAILING_MAX || failing.contains_key(&id) => {

@@ -180,6 +180,8 @@ mod tests {
             port,
             health_check: None,
             verification: None,
+            server_name: None,
+            host_header: None,
         };
         let site =
             LocalSite { nodes: vec![NodeId(1)], targets: [(40_000, target)].into(), ..LocalSite::default() };

@@ -1,7 +1,7 @@
 //! Results of this node's checks. Each check writes its own, and the next report contains them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
 };
 
@@ -23,6 +23,9 @@ pub type PortResults = BTreeMap<SocketAddr, Option<String>>;
 #[expect(missing_docs, reason = "the report describes them")]
 pub struct Findings {
     pub failing_targets: Sender<BTreeMap<TargetId, TargetFailure>>,
+    pub served_targets: Sender<BTreeSet<TargetId>>,
+    pub http3_ports: Sender<BTreeSet<SocketAddr>>,
+    pub http3_checks: Sender<BTreeMap<SocketAddr, bool>>,
     pub public_ports: Sender<BTreeMap<SocketAddr, String>>,
     pub port_checks: Sender<BTreeMap<NodeId, PortResults>>,
     pub backup_errors: Sender<BTreeMap<BackupStep, String>>,

@@ -38,9 +38,7 @@ impl Dial for SiteDial {
             if !url.tls {
                 return Ok(Box::new(stream) as BoxConnection);
             }
-            let name = &check.hc_tls_server_name;
-            let name = if name.is_empty() { &url.host } else { name };
-            self.0.unverified(stream, name).await.map_err(|error| error.to_string())
+            self.0.unverified(stream, url.server_name(check)).await.map_err(|error| error.to_string())
         })
     }
 }

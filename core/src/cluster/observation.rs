@@ -168,6 +168,12 @@ pub struct Report {
     pub sign_in_services: BTreeMap<SignInService, LastRequest>,
     /// Targets that have failed for a visitor of this node, and for each probe since then.
     pub failing_targets: BTreeMap<TargetId, TargetFailure>,
+    /// Targets that another node reports as failing, and that have served a visitor of this one since.
+    pub served_targets: BTreeSet<TargetId>,
+    /// The UDP addresses at which it accepts HTTP/3.
+    pub http3_ports: BTreeSet<SocketAddr>,
+    /// Whether those of other nodes have responded to it.
+    pub http3_checks: BTreeMap<SocketAddr, bool>,
     /// The TCP addresses at which visitors reach it, each with its purpose: `https`, `http` or `dns`.
     pub public_ports: BTreeMap<SocketAddr, String>,
     /// Its last connections to the public ports of other nodes, each with the error.
@@ -285,6 +291,9 @@ impl Report {
             sign_in_services: BTreeMap::new(),
             alert_errors: BTreeMap::new(),
             failing_targets: BTreeMap::new(),
+            served_targets: BTreeSet::new(),
+            http3_ports: BTreeSet::new(),
+            http3_checks: BTreeMap::new(),
             public_ports: BTreeMap::new(),
             delegations: BTreeMap::new(),
             traefik: None,

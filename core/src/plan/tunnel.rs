@@ -33,6 +33,10 @@ pub struct TunnelTarget {
     pub health_check: Option<HealthCheck>,
     /// What its certificate must fulfil. `None`: any certificate is accepted.
     pub verification: Option<Arc<Verification>>,
+    /// The TLS server name for the health check, if the operator has set one.
+    pub server_name: Option<Box<str>>,
+    /// The same for the `Host` header.
+    pub host_header: Option<Box<str>>,
 }
 
 /// A site whose tunnel can be at this node. Every node has the WireGuard peer, so another node can take over without
@@ -185,6 +189,7 @@ pub(super) fn targets(state: &ClusterState, site: SiteId) -> Vec<TunnelTarget> {
 
 /// Returns a target as its site has it. `None` if it is disabled.
 pub(crate) fn tunnel_target(state: &ClusterState, target: &Target) -> Option<TunnelTarget> {
+    let checked = target.health_check.as_ref().and_then(|_| state.target_spec(target.id));
     target.enabled.then(|| TunnelTarget {
         id: target.id,
         method: target.method,
@@ -193,5 +198,7 @@ pub(crate) fn tunnel_target(state: &ClusterState, target: &Target) -> Option<Tun
         port: target.port,
         health_check: target.health_check.clone(),
         verification: Verification::of(state, target.id),
+        server_name: checked.and_then(|spec| spec.tls_server_name.as_deref()).map(Box::from),
+        host_header: checked.and_then(|spec| spec.host_header.as_deref()).map(Box::from),
     })
 }

@@ -140,6 +140,10 @@ fn remedy(target: &Target, site: &Site, reason: &str) -> String {
         format!("Run {}.", update("--method https"))
     } else if mentions(&["the method http"]) {
         format!("Run {}.", update("--method http"))
+    } else if mentions(&["the method h2c"]) {
+        format!("Run {}.", update("--method h2c"))
+    } else if mentions(&["--tls-server-name", "UnrecognisedName"]) {
+        format!("Set the name that {place} expects, with {}.", update("--tls-server-name NAME"))
     } else if mentions(&["certificate of the target"]) {
         format!(
             "Renew the certificate at {place}, or correct {}.",

@@ -147,6 +147,8 @@ pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
         situation.reports().filter(|(_, report)| report.serving == Some(true) && !report.stopping)
     {
         let Some(node) = situation.state.nodes().get(&id) else { continue };
+        problems
+            .extend(own.http3_ports.iter().filter_map(|address| blocked_http3(situation, node, *address)));
         let mut results: BTreeMap<SocketAddr, Vec<(NodeId, Option<&String>)>> = BTreeMap::new();
         for (prober, report) in situation.reports() {
             for (address, error) in report.port_checks.get(&id).into_iter().flatten() {
@@ -195,6 +197,20 @@ pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
         }
     }
     problems
+}
+
+fn blocked_http3(situation: &Situation, node: &Node, address: SocketAddr) -> Option<ClusterProblem> {
+    let is_open = situation.reports().filter_map(|(_, report)| report.http3_checks.get(&address)).max()?;
+    let texts = (
+        format!("port {}/udp (HTTP/3) of {} is blocked", address.port(), node.spec.name),
+        format!("no other node gets a response from {address}, so visitors probably use TCP"),
+        "Open the port in the firewalls of the host, its router and its provider, or remove `edge.http3`."
+            .to_owned(),
+    );
+    let key = format!("{}:{address}/udp", node.id);
+    (!is_open).then(|| {
+        ClusterProblem::warning(ProblemKind::BlockedPort, key, node.subject(&situation.state), texts)
+    })
 }
 
 /// Returns the problems that nodes report about their own hosts.

@@ -275,10 +275,11 @@ impl ClientConnection {
             access::clean_set_cookies(response.headers_mut());
         }
         self.context.http3.announce(response.headers_mut(), host, self.can_use_http3);
+        self.context.http3.avoid_for_connection_auth(route.resource, &mut response);
         response = keep_devices_on_tcp(response);
         route.response_fields.apply(response.headers_mut());
         if let Some(negotiation) = negotiation {
-            negotiation.apply(&mut response, &self.context.compressors, trace);
+            negotiation.apply(&mut response, (&self.context.compressors, source), trace);
         }
         Ok(response.map(|body| body.until_withdrawn(open)))
     }

@@ -11,6 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
+use http::{Request, header};
+use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -19,6 +22,8 @@ use tokio::{
     time::{Sleep, sleep},
 };
 use tokio_util::sync::CancellationToken;
+
+use crate::loose_query::QueryEscaper;
 
 /// Value of `head_since` while no byte of the next request has arrived.
 const NEVER: u64 = u64::MAX;
@@ -30,8 +35,18 @@ pub(crate) struct Activity {
     idle_since: AtomicU64,
     /// When the first byte of the next request arrived.
     head_since: AtomicU64,
+    /// The length of the body of the current request, for the [`QueryEscaper`].
+    body_length: Mutex<BodyLength>,
     aborted: CancellationToken,
     retired: Notify,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BodyLength {
+    Expected,
+    Known(u64),
+    /// After chunks, an upgrade or pipelining, for the rest of the connection.
+    Unknown,
 }
 
 /// Result of a timeout check.
@@ -53,6 +68,7 @@ impl Activity {
             running: AtomicU32::new(0),
             idle_since: AtomicU64::new(now),
             head_since: AtomicU64::new(NEVER),
+            body_length: Mutex::new(BodyLength::Expected),
             aborted: CancellationToken::new(),
             retired: Notify::new(),
         }
@@ -93,6 +109,27 @@ impl Activity {
     pub(crate) fn end(&self) {
         self.idle_since.store(self.now(), Relaxed);
         self.running.fetch_sub(1, Relaxed);
+    }
+
+    /// Records where an HTTP/1 request ends.
+    pub(crate) fn note_length(&self, request: &Request<impl http_body::Body>) {
+        let mut known = self.body_length.lock();
+        let is_usual = *known == BodyLength::Expected && !request.headers().contains_key(header::UPGRADE);
+        *known = request
+            .body()
+            .size_hint()
+            .exact()
+            .filter(|_| is_usual)
+            .map_or(BodyLength::Unknown, BodyLength::Known);
+    }
+
+    fn take_length_if(&self, length: u64) -> bool {
+        let mut known = self.body_length.lock();
+        let is_same = *known == BodyLength::Known(length);
+        if is_same {
+            *known = BodyLength::Expected;
+        }
+        is_same
     }
 
     fn received(&self) {
@@ -137,6 +174,9 @@ pub(crate) struct ClientStream<T> {
     socket: fn(&T) -> &TcpStream,
     activity: Arc<Activity>,
     linger: Option<Linger>,
+    escaper: QueryEscaper,
+    /// Its output that was not read yet.
+    escaped: Bytes,
 }
 
 /// The edge has closed its direction of the stream.
@@ -146,8 +186,9 @@ struct Linger {
 }
 
 impl<T> ClientStream<T> {
-    pub(crate) fn new(io: T, socket: fn(&T) -> &TcpStream, activity: Arc<Activity>) -> Self {
-        Self { io, socket, activity, linger: None }
+    pub(crate) fn new(io: T, socket: fn(&T) -> &TcpStream, activity: Arc<Activity>, is_http1: bool) -> Self {
+        let escaper = if is_http1 { QueryEscaper::Start } else { QueryEscaper::Off };
+        Self { io, socket, activity, linger: None, escaper, escaped: Bytes::new() }
     }
 }
 
@@ -166,12 +207,20 @@ impl<T: AsyncRead + Unpin> AsyncRead for ClientStream<T> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        let polled = Pin::new(&mut self.io).poll_read(cx, buf);
-        if buf.filled().len() > before {
-            self.activity.received();
+        let (this, before) = (&mut *self, buf.filled().len());
+        if this.escaped.is_empty() {
+            ready!(Pin::new(&mut this.io).poll_read(cx, buf))?;
+            if buf.filled().len() > before {
+                this.activity.received();
+            }
+            let escaped =
+                this.escaper.escape(&buf.filled()[before..], |length| this.activity.take_length_if(length));
+            let Some(escaped) = escaped else { return Poll::Ready(Ok(())) };
+            buf.set_filled(before);
+            this.escaped = escaped.into();
         }
-        polled
+        buf.put_slice(&this.escaped.split_to(this.escaped.len().min(buf.remaining())));
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -55,6 +55,12 @@ pub(crate) fn is_challenge<B>(response: &Response<B>) -> bool {
         && tokens(response.headers(), &header::WWW_AUTHENTICATE).any(|token| !token.is_empty())
 }
 
+/// Returns whether a response offers or continues a handshake.
+pub(crate) fn is_offer<B>(response: &Response<B>) -> bool {
+    response.status() == StatusCode::UNAUTHORIZED
+        && tokens(response.headers(), &header::WWW_AUTHENTICATE).next().is_some()
+}
+
 /// Returns the text after each of the schemes in a field.
 fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a [u8]> {
     let items = headers.get_all(name).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));

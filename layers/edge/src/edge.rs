@@ -53,7 +53,7 @@ use crate::{
         OpenPorts,
         foreign::{self, ForeignPorts},
     },
-    probe::{ProbeResult, probe_pool},
+    probe::{ProbeHistory, ProbeResult, probe_pool},
     proofs::{Proof, Proofs},
     request_log::RequestQueue,
     resolver::Resolver,
@@ -335,15 +335,27 @@ impl Edge {
             .collect()
     }
 
-    /// Tests whether a target responds to a request with this `Host` and path. `has_failed`: the previous probe has failed.
+    /// Tests whether a target responds to a request with this `Host` and path.
     pub async fn probe_target(
         &self,
         target: TargetId,
         request: (&str, &str),
-        has_failed: bool,
+        history: ProbeHistory,
     ) -> ProbeResult {
         let Some(pool) = self.0.pools.lock().get(target).cloned() else { return ProbeResult::Unknown };
-        probe_pool(&self.0.context.connector, &pool, request, has_failed).await
+        probe_pool(&self.0.context.connector, &pool, request, history).await
+    }
+
+    /// Returns whether the edge accepts HTTP/3.
+    #[must_use]
+    pub fn has_http3(&self) -> bool {
+        self.0.context.http3.is_listening()
+    }
+
+    /// Returns when a target has last served a visitor of this edge.
+    #[must_use]
+    pub fn served_at(&self, target: TargetId) -> Option<Instant> {
+        self.0.pools.lock().get(target)?.served_at()
     }
 
     /// Opens TLS to a target in the same way as for requests. Used by health checks.

@@ -66,6 +66,14 @@ pub(crate) fn wanted_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     (named && !http).then(|| wanted.clone())
 }
 
+/// Returns whether a request is gRPC, which needs HTTP/2. gRPC-Web does not, and comes from scripts that read the HTTP status.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    let rest = headers
+        .get(header::CONTENT_TYPE)
+        .and_then(|value| value.as_bytes().strip_prefix(b"application/grpc"));
+    rest.is_some_and(|rest| !rest.starts_with(b"-web"))
+}
+
 /// Removes fields that clients must not send, and hop-by-hop fields. `upgrade` is the result of [`wanted_upgrade`].
 pub(crate) fn clean_request(headers: &mut HeaderMap, upgrade: Option<HeaderValue>) {
     let trailers = tokens(headers, &header::TE).any(|token| token.eq_ignore_ascii_case("trailers"));
@@ -77,7 +85,7 @@ pub(crate) fn clean_request(headers: &mut HeaderMap, upgrade: Option<HeaderValue
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
     if let Some(protocol) = upgrade {
-        headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(header::UPGRADE, protocol);
     }
     join_cookies(headers);
@@ -112,7 +120,7 @@ pub(crate) fn clean_response(headers: &mut HeaderMap, upgraded: bool) {
     let protocol = headers.get(header::UPGRADE).filter(|_| upgraded).cloned();
     remove_hop_by_hop(headers);
     if let Some(protocol) = protocol {
-        headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(header::UPGRADE, protocol);
     }
 }

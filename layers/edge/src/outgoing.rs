@@ -35,12 +35,12 @@ pub(crate) struct RequestHead<'a> {
 
 impl RequestHead<'_> {
     /// Returns the request for HTTP/2. None if its host is invalid.
-    pub(crate) fn into_http2(self, body: UpstreamBody) -> Option<Request<UpstreamBody>> {
+    pub(crate) fn into_http2(self) -> Option<Request<()>> {
         let mut parts = http::uri::Parts::default();
         parts.scheme = Some(Scheme::HTTP);
         parts.authority = Authority::try_from(self.host.as_bytes()).ok();
         parts.path_and_query = Some(self.path.into_owned());
-        let mut request = Request::new(body);
+        let mut request = Request::new(());
         *request.method_mut() = self.method.clone();
         *request.version_mut() = Version::HTTP_2;
         *request.uri_mut() = Uri::from_parts(parts).ok()?;
@@ -67,7 +67,7 @@ pub(crate) struct OutgoingRequest<'a> {
 
 enum OutgoingBody {
     Empty,
-    /// Idempotent: can be repeated (RFC 9110 §9.2.2).
+    /// Can be repeated if the method is idempotent (RFC 9110 §9.2.2), or the target has not processed it.
     Replay(Replay),
     /// Can only be sent again if no part of it was sent.
     Once(Option<Box<ClientBody>>),
@@ -100,8 +100,7 @@ impl<'a> OutgoingRequest<'a> {
         if let Some(SignedIn { user, assertion }) = client.user {
             add_user_fields(&mut fields, user, assertion.as_ref());
         }
-        let content_type = fields.get(header::CONTENT_TYPE);
-        let grpc = content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+        let grpc = headers::is_grpc(&fields);
         let (method, host, empty) = (head.method, &client.host.value, OutgoingBody::Empty);
         (Self { method, path, host, fields, body: empty, was_sent: false, progress, grpc, cookie }, body)
     }
@@ -122,7 +121,7 @@ impl<'a> OutgoingRequest<'a> {
     pub(crate) fn repeatable(&self) -> bool {
         match &self.body {
             OutgoingBody::Empty => self.method.is_idempotent(),
-            OutgoingBody::Replay(replay) => replay.is_whole(),
+            OutgoingBody::Replay(replay) => self.method.is_idempotent() && replay.is_whole(),
             OutgoingBody::Once(_) => false,
         }
     }
@@ -130,7 +129,7 @@ impl<'a> OutgoingRequest<'a> {
     /// Returns which connections with earlier requests this one can use.
     pub(crate) fn reuse(&self) -> Reuse {
         let repeatable = match &self.body {
-            OutgoingBody::Replay(replay) => replay.fits(),
+            OutgoingBody::Replay(replay) => self.method.is_idempotent() && replay.fits(),
             OutgoingBody::Empty | OutgoingBody::Once(_) => self.repeatable(),
         };
         if repeatable { Reuse::All } else { Reuse::Safe }
@@ -150,7 +149,7 @@ impl<'a> OutgoingRequest<'a> {
         self.was_sent = true;
         let body = match &mut self.body {
             OutgoingBody::Empty => UpstreamBody::Empty,
-            OutgoingBody::Replay(replay) => UpstreamBody::Replay(replay.reader()),
+            OutgoingBody::Replay(replay) => UpstreamBody::Replay(replay.reader()?),
             OutgoingBody::Once(body) => UpstreamBody::Once(body.take()?),
         };
         let mut fields = Cow::Borrowed(&self.fields);
@@ -164,10 +163,26 @@ impl<'a> OutgoingRequest<'a> {
     pub(crate) fn restore(&mut self, body: UpstreamBody) {
         match (body, &mut self.body) {
             (UpstreamBody::Once(body), OutgoingBody::Once(slot)) => *slot = Some(body),
-            (_, OutgoingBody::Empty) => {}
-            // An earlier attempt might have been sent.
-            _ => return,
+            _ => return self.note_unprocessed(),
         }
         self.was_sent = false;
+    }
+
+    /// Keeps the beginning of any body, because an HTTP/2 target can refuse a request that is already on its way.
+    pub(crate) fn keep_body(&mut self) {
+        if let OutgoingBody::Once(body) = &mut self.body
+            && let Some(body) = body.take()
+        {
+            self.body = OutgoingBody::Replay(Replay::new(*body));
+        }
+    }
+
+    /// Records that the last attempt had no effect.
+    pub(crate) fn note_unprocessed(&mut self) {
+        self.was_sent = match &self.body {
+            OutgoingBody::Empty => false,
+            OutgoingBody::Replay(replay) => !replay.is_whole(),
+            OutgoingBody::Once(_) => true,
+        };
     }
 }

@@ -161,6 +161,16 @@ pub(crate) const NO_BODY: Page = page(
     "The request did not arrive",
     "The rest of the request was not sent in time.",
 );
+pub(crate) const NO_PAGE: Page = page(
+    StatusCode::BAD_GATEWAY,
+    "The service has sent no page",
+    "The service behind this address runs, but has refused this request. It might only serve programs, with gRPC or WebSockets.",
+);
+pub(crate) const REDIRECT_LOOP: Page = page(
+    StatusCode::BAD_REQUEST,
+    "The proxy in front must use HTTPS",
+    "It has forwarded this request without encryption. At Cloudflare, change the SSL/TLS mode from Flexible to Full.",
+);
 pub(crate) const NO_UPGRADE: Page = page(
     StatusCode::BAD_GATEWAY,
     "The service speaks HTTP/2 only",

@@ -49,6 +49,11 @@ pub(crate) fn answer<B>(
             return page::response(context, &page::NOT_PUBLISHED, id);
         }
     }
+    // The visitor already uses HTTPS, so a redirect would lead here again.
+    if https_port == 443 && request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
+    {
+        return page::response(context, &page::REDIRECT_LOOP, id);
+    }
     match host.and_then(|host| location(request, &host, https_port)) {
         Err(refusal) => page::refusal(refusal.status(), &refusal.to_string()),
         Ok(location) => {

@@ -57,9 +57,7 @@ const IDLE_TIME_ONCE: Duration = Duration::from_millis(1500);
 const CLOSE_TIME: Duration = Duration::from_millis(250);
 /// How long to keep an HTTP/2 connection without requests.
 const IDLE_TIME_HTTP2: Duration = Duration::from_secs(60);
-/// Number of requests on one HTTP/2 connection before another one is opened. Most servers allow 100 or more.
-const STREAMS_MAX: usize = 100;
-/// Maximum number of HTTP/2 connections to one target.
+/// With this number of HTTP/2 connections to one target, repeated requests also use them instead of opening another one.
 const SHARED_MAX: usize = 8;
 /// How long to wait for the end of an upload whose response was already read.
 const READY_TIMEOUT: Duration = Duration::from_millis(5);
@@ -118,8 +116,12 @@ pub(crate) struct TargetPool {
     problem: Mutex<Option<TargetProblem>>,
     /// When a visitor last stopped waiting for a response.
     abandoned: Mutex<Option<Instant>>,
-    /// When the target last sent data over a connection to a port.
+    /// When the target last responded to a visitor, or sent data over a connection to a port.
     answered: Mutex<Option<Instant>>,
+    /// Whether the last probe has got a response only over HTTP/2.
+    pub(crate) needs_http2: AtomicBool,
+    /// Whether it has got one only to a request for a WebSocket.
+    pub(crate) needs_upgrade: AtomicBool,
     /// Whether any node has a live tunnel to the site.
     reachable: AtomicBool,
     /// Number of active requests and connections.
@@ -173,6 +175,8 @@ impl TargetPool {
             problem: Mutex::default(),
             abandoned: Mutex::default(),
             answered: Mutex::default(),
+            needs_http2: AtomicBool::new(false),
+            needs_upgrade: AtomicBool::new(false),
             reachable: AtomicBool::new(true),
             running: Arc::default(),
             closed: AtomicBool::new(false),
@@ -285,13 +289,18 @@ impl TargetPool {
         }
     }
 
-    /// Records that the target sent data over a connection to a port.
-    pub(crate) fn note_port_data(&self) {
+    /// Records that the target has served a visitor.
+    pub(crate) fn note_served(&self) {
         *self.answered.lock() = Some(Instant::now());
         self.note_success();
     }
 
-    /// Returns whether the target has recently sent data over a connection to a port.
+    /// Returns when the target has last served a visitor.
+    pub(crate) fn served_at(&self) -> Option<Instant> {
+        *self.answered.lock()
+    }
+
+    /// Returns whether that was recently.
     pub(crate) fn answered_recently(&self) -> bool {
         self.answered.lock().is_some_and(|at| at.elapsed() < RECENTLY)
     }
@@ -439,15 +448,14 @@ impl TargetPool {
         new_only: bool,
     ) -> Result<Lease, AcquireError> {
         let own = connector.own_node();
-        if !new_only && let Some(lease) = self.reuse_shared(exclude, own, STREAMS_MAX) {
+        if !new_only && let Some(lease) = self.reuse_shared(exclude, own) {
             return Ok(lease);
         }
         let _opening = self.opening.lock().await;
         // Another request might have opened a connection in the meantime.
         let many = self.shared.lock().len() >= SHARED_MAX;
-        let streams = if many { usize::MAX } else { STREAMS_MAX };
         if (!new_only || many)
-            && let Some(lease) = self.reuse_shared(exclude, own, streams)
+            && let Some(lease) = self.reuse_shared(exclude, own)
         {
             return Ok(lease);
         }
@@ -465,23 +473,14 @@ impl TargetPool {
         Ok(self.lease(Sender::Http2(sender, Some(StreamGuard(shared))), upstream, false))
     }
 
-    fn reuse_shared(
-        self: &Arc<Self>,
-        exclude: &[NodeId],
-        own: Option<NodeId>,
-        streams: usize,
-    ) -> Option<Lease> {
+    fn reuse_shared(self: &Arc<Self>, exclude: &[NodeId], own: Option<NodeId>) -> Option<Lease> {
         let now = Instant::now();
         let mut all = self.shared.lock();
         all.retain(|shared| !shared.sender.is_closed() && shared.upstream.accepts_requests(now));
         let best = all
             .iter()
             .filter(|shared| !is_excluded(shared.upstream.via, exclude, own))
-            .min_by_key(|shared| shared.running.load(Relaxed))?;
-        let running = best.running.load(Relaxed);
-        if running >= streams {
-            return None;
-        }
+            .find(|shared| shared.running.load(Relaxed) < shared.sender.streams_max())?;
         best.running.fetch_add(1, Relaxed);
         let sender = Sender::Http2(best.sender.clone(), Some(StreamGuard(Arc::clone(best))));
         Some(self.lease(sender, Arc::clone(&best.upstream), true))
@@ -620,7 +619,7 @@ async fn next_lost_path(lost: &mut watch::Receiver<Via>, exclude: &[NodeId], own
     std::future::pending().await
 }
 
-fn failed(upstream: &UpstreamConnection, error: &hyper::Error) -> AcquireError {
+fn failed(upstream: &UpstreamConnection, error: &h2::Error) -> AcquireError {
     AcquireError::Dial(DialError::refused(upstream.via, format!("HTTP could not begin: {error}")))
 }
 

@@ -1,12 +1,13 @@
 //! Tests whether a target responds, on the path that requests of visitors use.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use http::StatusCode;
-use pangolin_core::{plan::RouteTarget, record::Method};
+use pangolin_core::{cluster::observation::TargetHealth, plan::RouteTarget, record::Method};
+use pangolin_http::fields::{might_be_response, read_status};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::timeout,
@@ -15,7 +16,7 @@ use tokio::{
 use crate::{
     dial::{Cause, Dialed},
     pool::TargetPool,
-    upstream::{Connector, Protocol},
+    upstream::{Connector, NO_COMMON_VERSION, Protocol},
 };
 
 /// How long an application can take to begin its response.
@@ -26,9 +27,36 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(2);
 const REFUSAL_WAIT: Duration = Duration::from_millis(2500);
 /// The start of an HTTP/2 connection, with empty settings (RFC 9113 §3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// Length of `HTTP/1.1 200`, and of a frame header of HTTP/2.
-const STATUS_LINE: usize = 12;
-const FRAME_HEADER: usize = 9;
+/// The fields that request a WebSocket (RFC 6455 §1.3).
+const UPGRADE_FIELDS: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
+/// Most bytes of a response that a probe needs.
+const START_MAX: usize = 64;
+
+/// How a probe begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Greeting {
+    Nothing,
+    Page,
+    WebSocket,
+    Http2,
+}
+
+/// Why one connection of a probe has failed.
+enum Failure {
+    Offline,
+    Certain(String),
+    /// The target might only refuse this kind of request.
+    Unanswered(String),
+}
+
+/// What else is known about a target.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProbeHistory {
+    /// Whether the previous probe has failed.
+    pub has_failed: bool,
+    /// Whether the target has served a visitor of another node since then.
+    pub serves_elsewhere: bool,
+}
 
 /// The result of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,15 +94,37 @@ impl Drop for Waiting {
     }
 }
 
-/// Probes the target of a pool, and records the result there. `has_failed`: the previous probe has failed.
+/// Probes the target of a pool, and records the result there.
 pub(crate) async fn probe_pool(
     connector: &Connector,
     pool: &TargetPool,
-    (host, path): (&str, &str),
-    has_failed: bool,
+    request: (&str, &str),
+    ProbeHistory { has_failed, serves_elsewhere }: ProbeHistory,
 ) -> ProbeResult {
     let began = Instant::now();
-    let result = probe(connector, &pool.target, host, path).await;
+    let found = probe(connector, &pool.target, request).await;
+    if !matches!(found, Err(Failure::Offline)) {
+        for (flag, greeting) in
+            [(&pool.needs_http2, Greeting::Http2), (&pool.needs_upgrade, Greeting::WebSocket)]
+        {
+            let is_needed = pool.target.method != Method::H2c && found.as_ref().ok() == Some(&greeting);
+            if !flag.swap(is_needed, Relaxed) && is_needed {
+                // The requests that have failed so far were of the wrong kind.
+                pool.note_success();
+            }
+        }
+    }
+    let serves_here = pool.answered_recently() && pool.problem().is_none();
+    let result = match found {
+        Ok(_) => ProbeResult::Works,
+        Err(Failure::Unanswered(_))
+            if serves_here || serves_elsewhere || pool.health() == TargetHealth::Healthy =>
+        {
+            ProbeResult::Works
+        }
+        Err(Failure::Certain(reason) | Failure::Unanswered(reason)) => ProbeResult::Fails(reason),
+        Err(Failure::Offline) => ProbeResult::Unknown,
+    };
     match &result {
         ProbeResult::Fails(reason) => {
             let known = pool
@@ -92,71 +142,138 @@ pub(crate) async fn probe_pool(
     result
 }
 
-/// Sends `HEAD path` to a web application, or only connects to another target.
-async fn probe(connector: &Connector, target: &RouteTarget, host: &str, path: &str) -> ProbeResult {
-    let (request, length) = match target.method {
-        Method::Udp => return ProbeResult::Unknown,
-        Method::Tcp => (Vec::new(), 1),
-        Method::H2c => (HTTP2_PREFACE.to_vec(), FRAME_HEADER),
-        Method::Http | Method::Https => (head_request(host, path).into_bytes(), STATUS_LINE),
+/// Returns the greeting to which a target responds. gRPC and WebSocket servers can close the connection after a request for a page.
+async fn probe(
+    connector: &Connector,
+    target: &RouteTarget,
+    request: (&str, &str),
+) -> Result<Greeting, Failure> {
+    let (usual, greet) =
+        (Greeting::of(target.method), |greeting| greet(connector, target, greeting, request));
+    let others: &[Greeting] = match target.method {
+        Method::Udp => return Err(Failure::Offline),
+        Method::Http => &[Greeting::WebSocket],
+        Method::Https => &[Greeting::WebSocket, Greeting::Http2],
+        Method::Tcp | Method::H2c => &[],
     };
-    let Dialed { mut io, via } = match connector.open(target, Protocol::Http1, &[]).await {
+    let first = greet(usual).await;
+    if let Err(Failure::Unanswered(_)) = first {
+        for other in others {
+            if let Ok(found) = greet(*other).await {
+                // The target might just have started.
+                return greet(usual).await.or(Ok(found));
+            }
+        }
+    }
+    first
+}
+
+/// Opens one connection.
+async fn greet(
+    connector: &Connector,
+    target: &RouteTarget,
+    greeting: Greeting,
+    request: (&str, &str),
+) -> Result<Greeting, Failure> {
+    let protocol = if greeting == Greeting::Http2 { Protocol::Http2 } else { Protocol::Http1 };
+    let Dialed { mut io, via } = match connector.open(target, protocol, &[]).await {
         Ok(dialed) => dialed,
-        Err(error) if error.cause == Cause::Disconnected => return ProbeResult::Unknown,
+        Err(error) if error.cause == Cause::Disconnected => return Err(Failure::Offline),
         Err(error) => {
             // TLS also fails if the connector closes the connection, because the target has refused it.
-            let via = error.via.filter(|_| error.cause == Cause::Tls);
-            let refusal = match via {
-                Some(via) => connector.reason(target, via).await,
-                None => None,
-            };
-            return ProbeResult::Fails(refusal.unwrap_or(error.reason));
+            return Err(match error.via.filter(|_| error.cause == Cause::Tls) {
+                Some(_) if error.reason == NO_COMMON_VERSION => Failure::Unanswered(error.reason),
+                Some(via) => Failure::Certain(connector.reason(target, via).await.unwrap_or(error.reason)),
+                None => Failure::Certain(error.reason),
+            });
         }
     };
-    let (is_tcp, mut start) = (target.method == Method::Tcp, vec![0; length]);
+    let (is_tcp, mut start) = (greeting == Greeting::Nothing, Vec::new());
     let exchange = async {
-        io.write_all(&request).await?;
+        io.write_all(&greeting.bytes(request)).await?;
         io.flush().await?;
-        io.read_exact(&mut start).await
+        while !greeting.is_answered(&start) && io.read_buf(&mut start).await? > 0 {}
+        std::io::Result::Ok(())
     };
     match timeout(if is_tcp { REFUSAL_WAIT } else { RESPONSE_TIMEOUT }, exchange).await {
-        Ok(Ok(_)) => judge(target.method, &start).map_or(ProbeResult::Works, ProbeResult::Fails),
         // Many servers wait for the client to send first.
-        Err(_) if is_tcp => ProbeResult::Works,
-        Err(_) => ProbeResult::Fails(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs())),
-        Ok(Err(_)) => match connector.reason(target, via).await {
-            Some(reason) => ProbeResult::Fails(reason),
-            None if is_tcp => ProbeResult::Fails("the connection was closed immediately".to_owned()),
-            None => ProbeResult::Fails("the connection was closed without a response".to_owned()),
+        Err(_) if is_tcp => Ok(greeting),
+        Err(_) => Err(Failure::Certain(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))),
+        Ok(_) if start.is_empty() => Err(match connector.reason(target, via).await {
+            Some(reason) => Failure::Certain(reason),
+            None if is_tcp => Failure::Certain("the connection was closed immediately".to_owned()),
+            None => Failure::Unanswered("the connection was closed without a response".to_owned()),
+        }),
+        Ok(_) => match judge(greeting, &start) {
+            Some(reason) if is_http2(&start) && target.method == Method::Https => {
+                Err(Failure::Unanswered(reason))
+            }
+            Some(reason) => Err(Failure::Certain(reason)),
+            // Some devices only refuse HEAD.
+            None if greeting == Greeting::WebSocket && status_in(&start) != Some(101) => Ok(Greeting::Page),
+            None => Ok(greeting),
         },
     }
 }
 
-fn head_request(host: &str, path: &str) -> String {
-    let is_plain = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
-    let path = if is_plain(path) && path.starts_with('/') { path } else { "/" };
-    let host = if is_plain(host) { host } else { "localhost" };
-    let agent = concat!("pangolin-node/", env!("CARGO_PKG_VERSION"));
-    format!("HEAD {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: {agent}\r\nconnection: close\r\n\r\n")
+impl Greeting {
+    fn of(method: Method) -> Self {
+        match method {
+            Method::Http | Method::Https => Self::Page,
+            Method::H2c => Self::Http2,
+            Method::Tcp | Method::Udp => Self::Nothing,
+        }
+    }
+
+    fn bytes(self, (host, path): (&str, &str)) -> Vec<u8> {
+        let (method, fields) = match self {
+            Self::Nothing => return Vec::new(),
+            Self::Http2 => return HTTP2_PREFACE.to_vec(),
+            Self::Page => ("HEAD", "Connection: close"),
+            Self::WebSocket => ("GET", UPGRADE_FIELDS),
+        };
+        let is_plain = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+        let path = if is_plain(path) && path.starts_with('/') { path } else { "/" };
+        let host = if is_plain(host) { host } else { "localhost" };
+        let agent = concat!("pangolin-node/", env!("CARGO_PKG_VERSION"));
+        format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\n{fields}\r\n\r\n")
+            .into_bytes()
+    }
+
+    /// Returns whether enough of the response has arrived.
+    fn is_answered(self, start: &[u8]) -> bool {
+        start.len() >= if self == Self::Nothing { 1 } else { START_MAX }
+            || status_in(start).is_some()
+            || !might_be_response(start.trim_ascii_start())
+    }
+}
+
+fn status_in(start: &[u8]) -> Option<u16> {
+    read_status(start.trim_ascii_start()).map(|(_, status)| status)
+}
+
+/// Returns whether this is the SETTINGS frame with which a server begins.
+fn is_http2(start: &[u8]) -> bool {
+    matches!(start, [0, _, _, 4, ..])
 }
 
 /// Returns the error that the first bytes of a response show.
-fn judge(method: Method, start: &[u8]) -> Option<String> {
-    match (method, start) {
-        (Method::Tcp | Method::Udp, _) | (Method::H2c, [_, _, _, 4, ..]) => None,
-        (Method::H2c, _) => {
-            Some("the target does not support HTTP/2 without TLS: use the method http".to_owned())
+fn judge(greeting: Greeting, start: &[u8]) -> Option<String> {
+    let reason = match (greeting, status_in(start)) {
+        (Greeting::Nothing, _) => return None,
+        (Greeting::Http2, _) if is_http2(start) => return None,
+        (Greeting::Http2, _) => "the target does not support HTTP/2 without TLS: use the method http",
+        // A proxy in front of the application responds like this if the application is down.
+        (_, Some(status @ 502..=504)) => {
+            &format!("the target answered {}", StatusCode::from_u16(status).ok()?)
         }
-        (_, [b'H', b'T', b'T', b'P', b'/', _, _, _, b' ', status @ ..]) => {
-            // A proxy in front of the application responds like this if the application is down.
-            let status =
-                StatusCode::from_bytes(status).ok().filter(|status| (502..=504).contains(&status.as_u16()));
-            status.map(|status| format!("the target answered {status}"))
-        }
+        (_, Some(_)) => return None,
         // An alert of TLS.
-        (Method::Http, [0x15, 3, ..]) => Some("the target expects TLS: use the method https".to_owned()),
-        _ => Some("the response of the target is not HTTP: check the port".to_owned()),
-    }
+        _ if start.starts_with(&[0x15, 3]) => "the target expects TLS: use the method https",
+        _ if is_http2(start) => "the target expects HTTP/2: use the method h2c",
+        _ => "the response of the target is not HTTP: check the port",
+    };
+    Some(reason.to_owned())
 }
 
 #[cfg(test)]
@@ -170,7 +287,7 @@ mod tests {
         let cases: [(Method, &[u8], Option<&str>); 9] = [
             (Method::Http, b"HTTP/1.1 200", None),
             (Method::Https, b"HTTP/1.0 501", None),
-            (Method::Http, b"HTTP/1.1 401", None),
+            (Method::Http, b"http/1.1  401", None),
             (Method::Http, b"HTTP/1.1 503", Some("answered 503")),
             (Method::Http, b"SSH-2.0-Open", Some("not HTTP")),
             (Method::Http, b"\x15\x03\x01\0\x02\x02\x32", Some("expects TLS")),
@@ -179,7 +296,7 @@ mod tests {
             (Method::Tcp, b"S", None),
         ];
         for (method, start, expected) in cases {
-            let found = judge(method, start);
+            let found = judge(Greeting::of(method), start);
             assert_eq!(found.is_some(), expected.is_some(), "{start:?}: {found:?}");
             assert!(found.zip(expected).is_none_or(|(found, part)| found.contains(part)), "{start:?}");
         }
@@ -188,7 +305,7 @@ mod tests {
     proptest! {
         #[test]
         fn settings_add_no_lines_to_the_request(host in "(?s).{0,20}", path in "(?s)/?.{0,20}") {
-            prop_assert_eq!(head_request(&host, &path).matches('\n').count(), 5);
+            prop_assert_eq!(Greeting::Page.bytes((&host, &path)).iter().filter(|byte| **byte == b'\n').count(), 5);
         }
     }
 }

@@ -1,6 +1,10 @@
 //! Proxies one request to a target, with retries.
 
-use std::{net::IpAddr, sync::Arc, time::Instant};
+use std::{
+    net::IpAddr,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Instant,
+};
 
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::upgrade::OnUpgrade;
@@ -106,7 +110,8 @@ pub(crate) async fn forward(
         let index = private.unwrap_or(index);
         let pool = &route.targets[index];
         client.open.trace.set_target(&pool.target);
-        let protocol = Protocol::of(pool.target.method, outgoing.grpc, upgrade.is_some());
+        let needs_http2 = outgoing.grpc || pool.needs_http2.load(Relaxed);
+        let protocol = Protocol::of(pool.target.method, needs_http2, upgrade.is_some());
         let next = match acquire(
             context,
             pool,
@@ -145,6 +150,27 @@ pub(crate) async fn forward(
                         return Err(Problem::new(page::TIMED_OUT, reason));
                     }
                     Exchange::NoBody => return Err(page::NO_BODY.into()),
+                    Exchange::Invalid(reason) => return Err(Problem::new(page::BROKEN, reason)),
+                    Exchange::Refused(reason) => {
+                        tracing::info!(
+                            request = client.request_id.to_str().unwrap_or_default(),
+                            reason,
+                            "the target refused a request"
+                        );
+                        client.open.trace.failed(&reason);
+                        let mut response = page::response(context, &page::NO_PAGE, client.request_id);
+                        // This shows `publish` that the target was reached.
+                        response.headers_mut().insert(headers::VIA, headers::via_value(lease.upstream.via));
+                        return Ok(response);
+                    }
+                    Exchange::NotProcessed(reason) => {
+                        outgoing.note_unprocessed();
+                        let next = retries.not_processed(Instant::now(), index);
+                        (
+                            if outgoing.can_be_sent() { next } else { RetryAction::GiveUp },
+                            Problem::new(page::BROKEN, reason),
+                        )
+                    }
                     Exchange::Broken(reason) => {
                         let (via, reused) = (lease.upstream.via, lease.reused);
                         lease.mark_broken();
@@ -206,7 +232,10 @@ async fn acquire(
     tracing::debug!(target_id = %pool.target.id, resource = %route.resource, via = ?error.via, %error, "no connection");
     let now = Instant::now();
     let problem = problem_of(&error);
-    pool.note_problem(Some(problem.page.status), &error.reason);
+    // Otherwise, there is no path only because this request has excluded it, and the earlier reason is the true one.
+    if error.via.is_some() || retries.exclude.is_empty() {
+        pool.note_problem(Some(problem.page.status), &error.reason);
+    }
     let next = match error.via {
         Some(_) if error.by_target() => {
             pool.note_failure(Some(problem.page.status), &error.reason);
@@ -263,6 +292,11 @@ enum Exchange {
     Answered(Response<()>),
     /// Contains the reason.
     Broken(String),
+    /// The target runs, but its response can't be used.
+    Invalid(String),
+    /// The target runs, but does not serve such a request.
+    Refused(String),
+    NotProcessed(String),
     TimedOut,
     /// The client did not send the whole request.
     NoBody,
@@ -275,6 +309,9 @@ async fn exchange(
     outgoing: &mut OutgoingRequest<'_>,
     (protocol, changes): (Protocol, Option<&RequestChanges>),
 ) -> Exchange {
+    if protocol == Protocol::Http2 {
+        outgoing.keep_body();
+    }
     let (is_repeatable, progress) = (outgoing.repeatable(), Arc::clone(&outgoing.progress));
     let Some((head, body)) = outgoing.attempt(changes) else { return Exchange::NoBody };
     progress.sent();
@@ -297,12 +334,22 @@ async fn exchange(
                 | StatusCode::GATEWAY_TIMEOUT) => {
                     lease.pool.note_failure(Some(status), &format!("the target answered {status}"));
                 }
-                _ => lease.pool.note_success(),
+                _ => lease.pool.note_served(),
             }
             outgoing.progress.answered();
             return Exchange::Answered(response);
         }
         Some(Err(SendError::RequestBody)) => return Exchange::NoBody,
+        Some(Err(SendError::NotProcessed(reason))) => return Exchange::NotProcessed(reason),
+        Some(Err(SendError::Reset(reason))) => return Exchange::Refused(reason),
+        Some(Err(SendError::Invalid(error))) => return Exchange::Invalid(error.to_string()),
+        Some(Err(SendError::Broken { reason, .. }))
+            if lease.pool.needs_upgrade.load(Relaxed) && !outgoing.fields.contains_key(header::UPGRADE) =>
+        {
+            // A probe finds out whether it still runs.
+            lease.pool.note_abandoned();
+            return Exchange::Refused(reason);
+        }
         Some(Err(SendError::Broken { reason, unsent })) => {
             tracing::debug!(%via, reused, error = reason, "connection broke before a response");
             unsent.into_iter().for_each(|body| outgoing.restore(body));

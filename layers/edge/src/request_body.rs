@@ -258,16 +258,16 @@ impl Replay {
         !recording.overflowed && recording.length.is_none_or(|length| length <= REPLAY_MAX as u64)
     }
 
-    /// Returns a reader that starts at the beginning. Earlier readers now get an error.
-    pub(crate) fn reader(&self) -> ReplayReader {
+    /// Returns a reader that starts at the beginning. Earlier readers now get an error. None if one of them has read too much.
+    pub(crate) fn reader(&self) -> Option<ReplayReader> {
         let mut recording = self.0.lock();
         recording.readers += 1;
-        ReplayReader {
+        (!recording.overflowed).then(|| ReplayReader {
             recording: Arc::clone(&self.0),
             number: recording.readers,
             next: 0,
             length: recording.length,
-        }
+        })
     }
 }
 

@@ -23,6 +23,8 @@ const PATH_POLL: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct RetryState {
     attempts: u32,
+    /// Attempts that the target has refused without processing them.
+    unprocessed: u32,
     first_failure: Option<Instant>,
     /// Indexes of the route's targets that failed.
     pub(crate) failed_targets: Vec<usize>,
@@ -80,6 +82,16 @@ impl RetryState {
             RetryAction::Immediately
         } else {
             RetryAction::After(PAUSE)
+        }
+    }
+
+    /// Records that an HTTP/2 target asks for the request again. Neither it nor the path has failed.
+    pub(crate) fn not_processed(&mut self, now: Instant, target: usize) -> RetryAction {
+        self.unprocessed += 1;
+        if self.unprocessed <= ATTEMPTS_MAX {
+            RetryAction::Immediately
+        } else {
+            self.target_failed(now, target)
         }
     }
 

@@ -135,8 +135,10 @@ pub(crate) async fn serve_http(
         origin == Origin::Direct && http3::is_direct(&context, stream.get_ref().0.inner().socket());
     let client =
         Arc::new(ClientConnection::new(&context, (peer, permit), (origin, is_direct), tls, &activity));
-    let io = ClientStream::new(stream, |tls| tls.get_ref().0.inner().socket(), Arc::clone(&activity));
+    let io = ClientStream::new(stream, |tls| tls.get_ref().0.inner().socket(), Arc::clone(&activity), !h2);
+    let http1_activity = (!h2).then(|| Arc::clone(&activity));
     let service = service_fn(move |request: Request<Incoming>| {
+        http1_activity.iter().for_each(|activity| activity.note_length(&request));
         let client = Arc::clone(&client);
         // Boxed, because hyper and Tokio move the future several times.
         Box::pin(async move {
@@ -153,6 +155,8 @@ pub(crate) async fn serve_http(
         builder
             .timer(TokioTimer::new())
             .max_concurrent_streams(context.limits.streams_per_connection)
+            // A client can cancel all its requests at once. Only more than that is a flood.
+            .max_pending_accept_reset_streams(2 * context.limits.streams_per_connection as usize)
             .max_header_list_size(context.limits.header_list_size())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
@@ -176,8 +180,9 @@ pub(crate) async fn serve_plain(
 ) {
     let _permit = permit;
     let activity = Arc::new(Activity::new(Instant::now()));
-    let io = TokioIo::new(ClientStream::new(stream, |socket| socket, Arc::clone(&activity)));
+    let io = TokioIo::new(ClientStream::new(stream, |socket| socket, Arc::clone(&activity), true));
     let service = service_fn(|request: Request<Incoming>| {
+        activity.note_length(&request);
         let running = RunningRequest::begin(&activity);
         let (_, id) = request_id();
         let response = plain::answer(&context, &request, https_port, &id);
@@ -196,6 +201,7 @@ fn http1_builder(context: &EdgeContext) -> http1::Builder {
         .timer(TokioTimer::new())
         // [`Activity`] checks this, because hyper does not distinguish a slow header section from an idle connection.
         .header_read_timeout(None)
+        .title_case_headers(true)
         .max_header_size(context.limits.header_bytes)
         // No `pipeline_flush`: with unread bytes in its buffer, hyper would close the connection before it has sent
         // the response.

@@ -2,8 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hyper::client::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use pangolin_core::{
     NodeId,
     plan::{RouteTarget, Verification},
@@ -16,10 +14,8 @@ use tokio_util::task::TaskTracker;
 
 use crate::{
     dial::{BoxedDatagrams, BoxedIo, DialError, Dialed, Dialer, Via},
-    early_response::ReadToEnd,
-    http1,
+    http1, http2,
     old_tls::FirstBytes,
-    request_body::UpstreamBody,
     upstream_connection::UpstreamConnection,
     upstream_tls::UpstreamTls,
 };
@@ -30,18 +26,10 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait until a site reports why a connection failed. Visitors wait for it.
 const REASON_TIMEOUT: Duration = Duration::from_millis(500);
-/// Interval between HTTP/2 pings to targets while there are active requests.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// How long to wait for the response to a ping. On a slow connection, a ping waits behind an upload.
-const PING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of header fields in a response. Each cookie is set in its own field.
 pub(crate) const FIELDS_MAX: usize = 256;
-/// Maximum size of a response's header section over HTTP/2, in bytes.
-const HEAD_MAX: u32 = 256 * 1024;
-/// HTTP/2 flow control window of each stream, in bytes: enough for 100 Mbit/s over 80 ms.
-const STREAM_WINDOW: u32 = 1 << 20;
-/// The same for each connection. Data that stalled clients do not read counts here, and must leave enough for others.
-const CONNECTION_WINDOW: u32 = 64 << 20;
+/// The reason if TLS fails because of ALPN.
+pub(crate) const NO_COMMON_VERSION: &str = "the target refuses this version of HTTP";
 
 /// HTTP version on a connection to a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,11 +40,11 @@ pub(crate) enum Protocol {
 
 impl Protocol {
     /// Returns the version for a request. Upgrades, such as WebSockets, need HTTP/1, and gRPC needs HTTP/2.
-    pub(crate) fn of(method: Method, grpc: bool, upgrade: bool) -> Self {
+    pub(crate) fn of(method: Method, needs_http2: bool, upgrade: bool) -> Self {
         match method {
             _ if upgrade => Self::Http1,
             Method::H2c => Self::Http2,
-            Method::Https if grpc => Self::Http2,
+            Method::Https if needs_http2 => Self::Http2,
             _ => Self::Http1,
         }
     }
@@ -68,7 +56,7 @@ impl Protocol {
 }
 
 pub(crate) type Sender1 = Box<http1::Connection>;
-pub(crate) type Sender2 = http2::SendRequest<UpstreamBody>;
+pub(crate) type Sender2 = http2::Connection;
 
 /// Opens connections to targets.
 pub(crate) struct Connector {
@@ -159,21 +147,8 @@ impl Connector {
         &self,
         io: BoxedIo,
         upstream: Arc<UpstreamConnection>,
-    ) -> Result<Sender2, hyper::Error> {
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_TIMEOUT)
-            .max_header_list_size(HEAD_MAX)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .handshake(TokioIo::new(ReadToEnd::new(io)))
-            .await?;
-        self.tasks.spawn(async move {
-            let _ = connection.await;
-            drop(upstream);
-        });
-        Ok(sender)
+    ) -> Result<Sender2, h2::Error> {
+        http2::Connection::start(io, upstream, &self.tasks).await
     }
 }
 
@@ -190,6 +165,12 @@ fn handshake_failure(error: &std::io::Error) -> String {
         }
         Some(rustls::Error::InvalidCertificate(reason)) => {
             format!("the certificate of the target was refused: {reason}")
+        }
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::UnrecognisedName)) => {
+            "the target refuses the server name (set --tls-server-name)".to_owned()
+        }
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => {
+            NO_COMMON_VERSION.to_owned()
         }
         _ => format!("TLS with the target failed: {error}"),
     }

@@ -1,13 +1,17 @@
 //! Sends one HTTP/1.1 request over a connection, and closes it. The caller sets the `Host` header and a timeout.
 
-use std::{error::Error, pin::pin};
+use std::{error::Error, io, pin::pin};
 
 use bytes::Bytes;
 use http::{Request, Response, response::Parts};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
+};
+
+use crate::fields::{encode_field, might_be_response, read_status, repair_head};
 
 /// Any bidirectional connection.
 pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -44,22 +48,47 @@ pub async fn send(
     drive(connection, response).await
 }
 
-/// Returns the status and headers of the response, without waiting for its body. `head_max` replaces hyper's limit of
-/// about 400 KB for them, and must be at least 8192.
+/// Sends a request without a body. Returns the status and headers of the response, which it repairs as the edge does. `head_max`
+/// replaces the limit of 400 KiB for them.
 ///
 /// # Errors
-/// See [`ExchangeError::Http`].
+/// The connection fails, or the response is not HTTP.
 pub async fn send_for_head(
-    stream: BoxConnection,
+    mut stream: BoxConnection,
     request: Request<Bytes>,
     head_max: Option<usize>,
-) -> Result<Parts, ExchangeError> {
-    let mut builder = http1::Builder::new();
-    if let Some(head_max) = head_max {
-        builder.max_buf_size(head_max);
+) -> io::Result<Parts> {
+    let mut head = format!("{} {} HTTP/1.1\r\n", request.method(), request.uri()).into_bytes();
+    request.headers().iter().for_each(|(name, value)| encode_field(&mut head, name, value));
+    head.extend_from_slice(b"\r\n");
+    stream.write_all(&head).await?;
+    stream.flush().await?;
+    let head_max = head_max.unwrap_or(400 << 10);
+    let mut input = BufReader::new(stream).take(head_max as u64);
+    loop {
+        head.clear();
+        while !matches!(head[..], [.., b'\n', b'\n'] | [.., b'\n', b'\r', b'\n']) && might_be_response(&head)
+        {
+            if input.read_until(b'\n', &mut head).await? == 0 {
+                return Err(io::Error::other(match input.limit() {
+                    0 => format!("the header of the response has more than {head_max} bytes"),
+                    _ => "the connection was closed without a response".to_owned(),
+                }));
+            }
+            if matches!(head[..], [b'\n'] | [b'\r', b'\n']) {
+                head.clear();
+            }
+        }
+        let repaired = repair_head(&head).map_err(io::Error::other)?;
+        let Some((_, status @ (101 | 200..))) = read_status(&repaired) else { continue };
+        let mut response = Response::builder().status(status);
+        for line in repaired.split(|byte| *byte == b'\n') {
+            if let Some(colon) = line.iter().position(|byte| *byte == b':') {
+                response = response.header(&line[..colon], line[colon + 1..].trim_ascii());
+            }
+        }
+        return Ok(response.body(()).map_err(io::Error::other)?.into_parts().0);
     }
-    let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
-    drive(connection, async { Ok(sender.send_request(request.map(Full::new)).await?.into_parts().0) }).await
 }
 
 /// Polls the connection until the response is complete, so that it needs no task and ends with the request.

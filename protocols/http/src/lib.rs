@@ -5,6 +5,7 @@
 
 mod backoff;
 mod exchange;
+pub mod fields;
 mod https;
 mod plain;
 pub mod tls;

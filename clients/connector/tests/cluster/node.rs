@@ -335,5 +335,7 @@ pub(crate) fn target(id: u64, method: Method, address: SocketAddr) -> TunnelTarg
         port: address.port(),
         health_check: Some(health_check),
         verification: None,
+        server_name: None,
+        host_header: None,
     }
 }

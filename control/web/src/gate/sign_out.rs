@@ -37,11 +37,16 @@ impl NodeGate {
         let visit = visit.filter(|visit| {
             !matches!(visit, Visit::User(user) if session(&state, visitor.resource, user) == SessionState::Ended)
         });
-        if let (Some(visit @ Visit::User(_)), Some(settings)) = (&visit, state.settings()) {
+        // Without a cookie of this application, the browser can still have a session.
+        let might_have_session =
+            visit.as_ref().map_or(visitor.access.sign_in.is_some(), |visit| matches!(visit, Visit::User(_)));
+        if let Some(settings) = state.settings().filter(|_| might_have_session) {
             let (host, port) = (&settings.control_host, port_of(visitor.authority));
-            let signed = self.codes.sign(sign_out_scope(host), visit, clock::now() + PAGE_LIFETIME);
+            let signed = visit
+                .map(|visit| self.codes.sign(sign_out_scope(host), &visit, clock::now() + PAGE_LIFETIME));
             let query = Serializer::new(String::new())
-                .extend_pairs([("host", visitor.host.as_str()), (APPLICATION_SESSION, &signed)])
+                .append_pair("host", visitor.host.as_str())
+                .extend_pairs(signed.map(|signed| (APPLICATION_SESSION, signed)))
                 .finish();
             return see_other(&format!("https://{host}{port}/sign-out?{query}"), None);
         }
@@ -52,13 +57,12 @@ impl NodeGate {
             let text = "This browser then needs the PIN, the password, a code or a link again.";
             return page(&format!("Sign out of {}", visitor.host), text, Some("Sign out"));
         }
-        let text = match visitor.access.settings.basic.is_empty() {
-            true => "You can close this tab.",
-            false => {
-                "If you entered a user name and a password in the dialog of your browser, also close the browser."
-            }
+        let response = if visitor.access.settings.basic.is_empty() {
+            page(&format!("You are signed out of {}", visitor.host), "You can close this tab.", None)
+        } else {
+            let text = "If you entered a user name and a password in the dialog of your browser, it keeps them until you close the browser.";
+            page(&format!("Finish signing out of {}", visitor.host), text, None)
         };
-        let response = page(&format!("You are signed out of {}", visitor.host), text, None);
         with_cookies(response, is_post.then(|| cookies::write(cookies::VISIT, "", Some(0))))
     }
 }

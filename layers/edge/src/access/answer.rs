@@ -123,6 +123,15 @@ impl Refused {
     }
 }
 
+/// Returns the script for a browser that checks the service worker of an application for an update, but has to sign in.
+pub(super) fn service_worker() -> Response<EdgeBody> {
+    let mut response = with_type("text/javascript", include_str!("service_worker.js").to_owned());
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // The scope of the registration can be above the directory of its script.
+    response.headers_mut().insert("service-worker-allowed", HeaderValue::from_static("/"));
+    response
+}
+
 fn with_type(content_type: &'static str, text: String) -> Response<EdgeBody> {
     let mut response = Response::new(EdgeBody::full(text));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -9,7 +9,7 @@ use pangolin_core::access::{RequestKind, read_access_key};
 use crate::{
     cookies::cookie_values,
     gate::{OWN_PATHS, TOKEN_PATH},
-    headers::wanted_upgrade,
+    headers::{is_grpc, wanted_upgrade},
     request::path_of,
 };
 
@@ -53,10 +53,7 @@ impl ClientKind {
         if head.version == Version::HTTP_11 && wanted_upgrade(&head.headers).is_some() {
             return Self::WebSocket;
         }
-        // gRPC-Web requests come from scripts, which read the HTTP status.
-        let content_type = text(header::CONTENT_TYPE);
-        if content_type.starts_with(b"application/grpc") && !content_type.starts_with(b"application/grpc-web")
-        {
+        if is_grpc(&head.headers) {
             return Self::Grpc;
         }
         match text(HeaderName::from_static("sec-fetch-mode")) {

@@ -158,6 +158,12 @@ pub(crate) async fn admit(
             } else {
                 tracing::info!(request, host = host.as_str(), status, %reason, "access refused");
             }
+            if refused == Refused::SIGN_IN
+                && has_page
+                && head.headers.get("service-worker").is_some_and(|value| value == "script")
+            {
+                return AccessOutcome::Respond(answer::service_worker());
+            }
             let mut response = refused.response(&*context.gate, &visitor, (client, shows_dialog));
             if let Some(policy) = control.policy.as_ref().filter(|_| client == ClientKind::Fetch) {
                 answer::allow_origin(policy, &head.headers, response.headers_mut());

@@ -4,8 +4,9 @@ use std::io::{self, Write as _};
 
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
-use tokio::sync::OwnedSemaphorePermit;
 use zstd::stream::raw::CParameter;
+
+use crate::limits::Permit;
 
 /// Higher levels need much more time for slightly smaller responses.
 const GZIP_LEVEL: u32 = 4;
@@ -36,7 +37,7 @@ impl Coding {
 /// Compresses one body. It counts towards the limit of compressors until it is dropped.
 pub(super) struct Encoder {
     writer: Writer,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
 enum Writer {
@@ -46,7 +47,7 @@ enum Writer {
 
 impl Encoder {
     /// With the `length` of the body, zstd allocates less memory for small ones.
-    pub(super) fn new(coding: Coding, length: Option<u64>, permit: OwnedSemaphorePermit) -> io::Result<Self> {
+    pub(super) fn new(coding: Coding, length: Option<u64>, permit: Permit) -> io::Result<Self> {
         let writer = match coding {
             Coding::Zstd => {
                 let mut writer = zstd::Encoder::new(Vec::new(), ZSTD_LEVEL)?;

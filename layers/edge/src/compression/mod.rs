@@ -5,29 +5,30 @@ mod coding;
 mod decision;
 mod tags;
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
-use tokio::sync::Semaphore;
 
 use self::{
     body::CompressedBody,
     coding::{Coding, Encoder},
     decision::Decision,
 };
-use crate::{body::EdgeBody, request_log::Trace};
+use crate::{body::EdgeBody, limits::ConnectionLimiter, request_log::Trace};
 
 /// Most responses that an edge compresses at the same time. Each needs up to about 1 MiB. Further ones stay
 /// uncompressed.
 const COMPRESSORS_MAX: usize = 128;
+/// The same for one client address, which could otherwise hold all of them by not reading.
+const CLIENT_COMPRESSORS_MAX: usize = 32;
 
 /// Limits the number of responses that are compressed at the same time.
-pub(crate) struct Compressors(Arc<Semaphore>);
+pub(crate) struct Compressors(Arc<ConnectionLimiter>);
 
 impl Default for Compressors {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(COMPRESSORS_MAX)))
+        Self(ConnectionLimiter::new(COMPRESSORS_MAX, CLIENT_COMPRESSORS_MAX))
     }
 }
 
@@ -61,7 +62,7 @@ impl Negotiation {
     pub(crate) fn apply(
         &self,
         response: &mut Response<EdgeBody>,
-        compressors: &Compressors,
+        (compressors, client): (&Compressors, IpAddr),
         trace: &Arc<Trace>,
     ) {
         let has_body = !self.is_head && !response.body().is_end_stream();
@@ -74,7 +75,7 @@ impl Negotiation {
             self.describe_cached_variant(response.headers_mut());
         }
         let Decision::Compress(coding) = decision else { return };
-        let Ok(permit) = Arc::clone(&compressors.0).try_acquire_owned() else { return };
+        let Some(permit) = compressors.0.admit(client) else { return };
         // This fails only without memory. The response is also valid without compression.
         let Ok(encoder) = Encoder::new(coding, response.body().size_hint().exact(), permit) else { return };
         let fields = response.headers_mut();

@@ -22,8 +22,8 @@ use tokio::task::JoinHandle;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::response::fuzz;
-use self::response::{BodyDecoder, HeadDecoder, InvalidResponse};
-pub(crate) use self::stream::SharedStream;
+use self::response::{BodyDecoder, HeadDecoder};
+pub(crate) use self::{response::InvalidResponse, stream::SharedStream};
 use crate::{
     dial::BoxedIo, outgoing::RequestHead, ports::PrefixedStream, request_body::UpstreamBody,
     upstream_connection::UpstreamConnection,
@@ -123,7 +123,7 @@ impl Connection {
         cx: &Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
         while let Some(body) = self.body.as_mut().filter(|body| !body.is_complete()) {
-            if let Some(frame) = body.decode(&mut self.input)? {
+            if let Some(frame) = body.decode(&mut self.input, &mut self.is_persistent)? {
                 return Poll::Ready(Some(Ok(frame)));
             }
             if body.is_complete() {
@@ -158,7 +158,11 @@ impl Connection {
             self.input.reserve(self.read_size);
             self.is_large |= self.input.capacity() > READ_MIN;
         }
-        let read = ready!(self.stream.poll_read(cx, &mut self.input))?;
+        let read = match ready!(self.stream.poll_read(cx, &mut self.input)) {
+            // Many servers end TLS without `close_notify`. Lengths and chunks still show that a body is incomplete.
+            Err(ExchangeError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
+            read => read?,
+        };
         self.read_size = read.saturating_mul(4).clamp(READ_MIN, READ_MAX);
         Poll::Ready(Ok(read))
     }

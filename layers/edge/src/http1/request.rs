@@ -3,8 +3,9 @@
 use std::{future::poll_fn, io::Write as _, pin::Pin, sync::Arc, task::Poll};
 
 use bytes::{Buf as _, Bytes};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use http::{HeaderMap, HeaderName, Method, header};
 use http_body::Body as _;
+use pangolin_http::fields::encode_field;
 
 use super::{ExchangeError, SharedStream};
 use crate::{headers, outgoing::RequestHead, request_body::UpstreamBody};
@@ -33,7 +34,8 @@ fn encode_head(head: &RequestHead<'_>, length: Option<u64>) -> (Vec<u8>, Framing
         output.extend_from_slice(part.as_bytes());
     }
     encode_field(&mut output, &header::HOST, head.host);
-    let mut has_length = false;
+    // Servers can refuse these methods without a length (RFC 9110 §8.6).
+    let mut has_length = matches!(*head.method, Method::POST | Method::PUT | Method::PATCH);
     for (name, value) in &*head.fields {
         if name == header::CONTENT_LENGTH {
             has_length = true;
@@ -50,19 +52,13 @@ fn encode_head(head: &RequestHead<'_>, length: Option<u64>) -> (Vec<u8>, Framing
             Framing::Length(length)
         }
         None => {
-            output.extend_from_slice(b"transfer-encoding: chunked\r\n");
+            output.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
             let names = headers::tokens(&head.fields, &header::TRAILER);
             Framing::Chunked(names.filter_map(|name| name.parse().ok()).collect())
         }
     };
     output.extend_from_slice(b"\r\n");
     (output, framing)
-}
-
-fn encode_field(output: &mut Vec<u8>, name: &HeaderName, value: &HeaderValue) {
-    for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
-        output.extend_from_slice(part);
-    }
 }
 
 fn encode_last_chunk(output: &mut Vec<u8>, trailers: &HeaderMap, announced: &[HeaderName]) {
@@ -153,6 +149,8 @@ impl Upload {
 mod tests {
     use std::borrow::Cow;
 
+    use http::HeaderValue;
+
     use super::*;
 
     fn fields(list: &[(&'static str, &'static str)]) -> HeaderMap {
@@ -165,13 +163,14 @@ mod tests {
         let false_fields =
             [("content-length", "9"), ("transfer-encoding", "gzip"), ("host", "b"), ("x", "1")];
         for (method, path, list, length, expected) in [
-            ("GET", "/a?b", &[][..], Some(0), "GET /a?b HTTP/1.1|host: a||"),
-            ("GET", "?b", &[], None, "GET /?b HTTP/1.1|host: a||"),
-            ("OPTIONS", "*", &[], Some(0), "OPTIONS * HTTP/1.1|host: a||"),
-            ("GET", "/", &[], Some(3), "GET / HTTP/1.1|host: a|content-length: 3||"),
-            ("POST", "/", &false_fields, Some(0), "POST / HTTP/1.1|host: a|x: 1|content-length: 0||"),
-            ("POST", "/", &false_fields, Some(2), "POST / HTTP/1.1|host: a|x: 1|content-length: 2||"),
-            ("PUT", "/", &false_fields, None, "PUT / HTTP/1.1|host: a|x: 1|transfer-encoding: chunked||"),
+            ("GET", "/a?b", &[][..], Some(0), "GET /a?b HTTP/1.1|Host: a||"),
+            ("GET", "?b", &[], None, "GET /?b HTTP/1.1|Host: a||"),
+            ("POST", "/", &[], Some(0), "POST / HTTP/1.1|Host: a|Content-Length: 0||"),
+            ("OPTIONS", "*", &[], Some(0), "OPTIONS * HTTP/1.1|Host: a||"),
+            ("GET", "/", &[], Some(3), "GET / HTTP/1.1|Host: a|Content-Length: 3||"),
+            ("POST", "/", &false_fields, Some(0), "POST / HTTP/1.1|Host: a|X: 1|Content-Length: 0||"),
+            ("POST", "/", &false_fields, Some(2), "POST / HTTP/1.1|Host: a|X: 1|Content-Length: 2||"),
+            ("PUT", "/", &false_fields, None, "PUT / HTTP/1.1|Host: a|X: 1|Transfer-Encoding: chunked||"),
         ] {
             let head = RequestHead {
                 method: &method.parse().expect("a method"),
@@ -187,6 +186,6 @@ mod tests {
     fn only_announced_trailers_are_sent() {
         let mut output = Vec::new();
         encode_last_chunk(&mut output, &fields(&[("a", "1"), ("b", "2")]), &[HeaderName::from_static("b")]);
-        assert_eq!(output, b"0\r\nb: 2\r\n\r\n");
+        assert_eq!(output, b"0\r\nB: 2\r\n\r\n");
     }
 }

@@ -6,6 +6,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body::Frame;
 use httparse::{Header, ParserConfig, Status};
+use pangolin_http::fields::{RepairError, might_be_response, repair_fields, repair_head};
 
 use crate::{headers::tokens, upstream::FIELDS_MAX};
 
@@ -25,7 +26,7 @@ pub(crate) enum InvalidResponse {
     Syntax(httparse::Error),
     #[error("the header of the response has more than {FIELDS_MAX} fields or {SECTION_MAX} bytes")]
     TooLarge,
-    #[error("the length of the response is invalid")]
+    #[error("the Content-Length or Transfer-Encoding of the response is invalid")]
     Length,
     #[error("a chunk of the response is invalid")]
     Chunk,
@@ -34,6 +35,12 @@ pub(crate) enum InvalidResponse {
 impl From<httparse::Error> for InvalidResponse {
     fn from(error: httparse::Error) -> Self {
         if error == httparse::Error::TooManyHeaders { Self::TooLarge } else { Self::Syntax(error) }
+    }
+}
+
+impl From<RepairError> for InvalidResponse {
+    fn from(error: RepairError) -> Self {
+        if error == RepairError::Protocol { Self::Protocol } else { Self::Length }
     }
 }
 
@@ -66,7 +73,10 @@ impl Section {
 
 /// Decodes the status line and the header section.
 #[derive(Default)]
-pub(super) struct HeadDecoder(Section);
+pub(super) struct HeadDecoder {
+    section: Section,
+    has_repaired: bool,
+}
 
 impl HeadDecoder {
     /// Returns none if it needs more input. Skips interim responses, except for 101.
@@ -75,15 +85,20 @@ impl HeadDecoder {
         input: &mut BytesMut,
         method: &Method,
     ) -> Result<Option<Head>, InvalidResponse> {
-        while let Some(section) = self.0.take(input)? {
-            let is_empty_line = section.len() <= 2 && section.trim_ascii().is_empty();
-            if !is_empty_line && let Some(head) = parse_head(&section, method)? {
-                return Ok(Some(head));
+        while let Some(section) = self.section.take(input)? {
+            if section.len() <= 2 && section.trim_ascii().is_empty() {
+                continue;
+            }
+            let mut parsed = parse_head(&section, method);
+            if let Err(InvalidResponse::Syntax(_) | InvalidResponse::Protocol) = parsed {
+                self.has_repaired = true;
+                parsed = parse_head(&repair_head(&section)?.into(), method);
+            }
+            if let Some(head) = parsed? {
+                return Ok(Some(Head { is_persistent: head.is_persistent && !self.has_repaired, ..head }));
             }
         }
-        // Other protocols might never send an empty line.
-        let is_http = input.iter().zip(b"HTTP/1.").all(|(one, other)| one == other);
-        if is_http || input[..] == *b"\r" { Ok(None) } else { Err(InvalidResponse::Protocol) }
+        if might_be_response(input) { Ok(None) } else { Err(InvalidResponse::Protocol) }
     }
 }
 
@@ -114,24 +129,44 @@ fn parse_head(section: &Bytes, method: &Method) -> Result<Option<Head>, InvalidR
     // RFC 9112 §6.3
     let body = if is_upgrade || method == Method::HEAD || matches!(status.as_u16(), 204 | 304) {
         is_persistent &= !is_upgrade;
+        if content_length(&mut fields).is_err() {
+            fields.remove(header::CONTENT_LENGTH);
+            is_persistent = false;
+        }
         BodyDecoder::Length(0)
-    } else if fields.contains_key(header::TRANSFER_ENCODING) {
+    } else if is_chunked(&fields)? {
         if is_old {
             return Err(InvalidResponse::Length);
         }
         // A target that sends both might not agree about the end.
         is_persistent &= fields.remove(header::CONTENT_LENGTH).is_none();
-        match tokens(&fields, &header::TRANSFER_ENCODING).last() {
-            Some(coding) if coding.eq_ignore_ascii_case("chunked") => BodyDecoder::ChunkLine,
-            _ => BodyDecoder::UntilClose,
-        }
+        is_persistent &= tokens(&fields, &header::TRANSFER_ENCODING).count() == 1;
+        BodyDecoder::ChunkLine
     } else {
+        is_persistent &= !fields.contains_key(header::TRANSFER_ENCODING);
         content_length(&mut fields)?.map_or(BodyDecoder::UntilClose, BodyDecoder::Length)
     };
     is_persistent &= !matches!(body, BodyDecoder::UntilClose);
     let mut response = Response::new(());
     (*response.status_mut(), *response.headers_mut()) = (status, fields);
     Ok(Some(Head { response, body, is_persistent }))
+}
+
+/// Returns whether `Transfer-Encoding` means chunks. Visitors could not decode another coding, because they don't get this field.
+fn is_chunked(fields: &HeaderMap) -> Result<bool, InvalidResponse> {
+    let mut has_chunks = false;
+    let values = fields.get_all(header::TRANSFER_ENCODING).iter();
+    for coding in
+        values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+    {
+        let is = |name: &str| coding.eq_ignore_ascii_case(name.as_bytes());
+        if is("chunked") {
+            has_chunks = true;
+        } else if has_chunks || !["identity", "binary", "8bit", "none", ""].into_iter().any(is) {
+            return Err(InvalidResponse::Length);
+        }
+    }
+    Ok(has_chunks)
 }
 
 /// The values share the memory of `section`.
@@ -185,8 +220,12 @@ impl BodyDecoder {
         matches!(self, Self::Length(0))
     }
 
-    /// Returns none if it needs more input, or is complete.
-    pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Frame<Bytes>>, InvalidResponse> {
+    /// Returns none if it needs more input, or is complete. Clears `is_persistent` if the body is untidy.
+    pub(super) fn decode(
+        &mut self,
+        input: &mut BytesMut,
+        is_persistent: &mut bool,
+    ) -> Result<Option<Frame<Bytes>>, InvalidResponse> {
         while !input.is_empty() {
             match self {
                 Self::Length(0) => break,
@@ -195,6 +234,10 @@ impl BodyDecoder {
                     [b'\r', b'\n', ..] => {
                         input.advance(2);
                         *self = Self::ChunkLine;
+                    }
+                    [b'\n', ..] => {
+                        input.advance(1);
+                        (*self, *is_persistent) = (Self::ChunkLine, false);
                     }
                     _ => return Err(InvalidResponse::Chunk),
                 },
@@ -205,13 +248,18 @@ impl BodyDecoder {
                 }
                 Self::UntilClose => return Ok(Some(Frame::data(input.split().freeze()))),
                 Self::ChunkLine => {
-                    let Some(size) = take_chunk_line(input)? else { break };
+                    let Some(size) = take_chunk_line(input, is_persistent)? else { break };
                     *self = if size == 0 { Self::Trailers(Section::default()) } else { Self::Chunk(size) };
                 }
                 Self::Trailers(section) => {
                     let Some(section) = section.take(input)? else { break };
                     *self = Self::Length(0);
-                    return Ok(parse_trailers(&section)?.map(Frame::trailers));
+                    return Ok(parse_trailers(&section)
+                        .or_else(|_| {
+                            *is_persistent = false;
+                            parse_trailers(&repair_fields(&section)?.into())
+                        })?
+                        .map(Frame::trailers));
                 }
             }
         }
@@ -220,13 +268,20 @@ impl BodyDecoder {
 }
 
 /// Returns the size of the next chunk.
-fn take_chunk_line(input: &mut BytesMut) -> Result<Option<u64>, InvalidResponse> {
+fn take_chunk_line(input: &mut BytesMut, is_persistent: &mut bool) -> Result<Option<u64>, InvalidResponse> {
     let Some(end) = memchr::memchr(b'\n', &input[..input.len().min(CHUNK_LINE_MAX)]) else {
         return if input.len() < CHUNK_LINE_MAX { Ok(None) } else { Err(InvalidResponse::Chunk) };
     };
-    match httparse::parse_chunk_size(&input[..=end]) {
-        Ok(Status::Complete((length, size))) if input[0].is_ascii_hexdigit() => {
-            input.advance(length);
+    // Within an extension, programs disagree on whether LF alone ends the line.
+    let size = if input[..end].ends_with(b"\r") || input[..end].contains(&b';') {
+        httparse::parse_chunk_size(&input[..=end])
+    } else {
+        *is_persistent = false;
+        httparse::parse_chunk_size(&[&input[..end], b"\r\n"].concat())
+    };
+    match size {
+        Ok(Status::Complete((_, size))) if input[0].is_ascii_hexdigit() => {
+            input.advance(end + 1);
             Ok(Some(size))
         }
         _ => Err(InvalidResponse::Chunk),
@@ -254,7 +309,7 @@ fn describe(bytes: &[u8], method: &Method, piece: usize) -> Result<String, Inval
             head = decoder.decode(&mut input, method)?;
         }
         while let Some(head) = &mut head
-            && let Some(frame) = head.body.decode(&mut input)?
+            && let Some(frame) = head.body.decode(&mut input, &mut head.is_persistent)?
         {
             let trailers = |frame: Frame<Bytes>| format!("{:?}", frame.trailers_ref().map(HeaderMap::len));
             body.extend(frame.into_data().unwrap_or_else(|frame| trailers(frame).into()));
@@ -266,11 +321,15 @@ fn describe(bytes: &[u8], method: &Method, piece: usize) -> Result<String, Inval
     Ok(format!("{} [{}] {end} {next}", response.status().as_u16(), String::from_utf8_lossy(&body)))
 }
 
-/// Called by [`crate::fuzz`]: the result does not depend on how the bytes arrive.
+/// Called by [`crate::fuzz`]: the result does not depend on how the bytes arrive, and a repair gives a valid header.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz(bytes: &[u8]) {
     let [whole, single] = [usize::MAX, 1].map(|piece| describe(bytes, &Method::GET, piece).ok());
     assert_eq!(whole, single);
+    if let Ok(repaired) = repair_head(bytes) {
+        let parsed = parse_head(&repaired.into(), &Method::GET);
+        assert!(!matches!(parsed, Err(InvalidResponse::Syntax(_) | InvalidResponse::Protocol)));
+    }
 }
 
 #[cfg(test)]
@@ -290,7 +349,7 @@ mod tests {
 
     #[test]
     fn the_end_of_a_response_is_found() {
-        use InvalidResponse::{Length, Protocol, Syntax};
+        use InvalidResponse::{Length, Protocol};
         for (text, expected) in [
             ("HTTP/1.1 200 OK|Content-Length: 2||ab", Ok("200 [ab] ends keep")),
             ("|HTTP/1.1 200\ncontent-length:2\n\nab", Ok("200 [ab] ends keep")),
@@ -306,7 +365,11 @@ mod tests {
             ("HTTP/1.0 200 OK|Connection: Keep-Alive|Content-Length: 0||", Ok("200 [] ends keep")),
             ("HTTP/1.0 200 OK|Transfer-Encoding: chunked||", Err(Length)),
             ("HTTP/1.1 200 OK||ab", Ok("200 [ab] continues close")),
-            ("HTTP/1.1 200 OK|Transfer-Encoding: chunked, gzip||0||", Ok("200 [0\r\n\r\n] continues close")),
+            ("HTTP/1.1 200 OK|Transfer-Encoding: chunked, gzip||0||", Err(Length)),
+            ("HTTP/1.1 200 OK|Transfer-Encoding: gzip, chunked||0||", Err(Length)),
+            ("HTTP/1.1 200 OK|Transfer-Encoding: identity|Content-Length: 1||a", Ok("200 [a] ends close")),
+            ("HTTP/1.1  200  OK|A : 1|Content-Length: 1||a", Ok("200 [a] ends close")),
+            ("HTTP/1.1 100 Continue|A : 1||HTTP/1.1 204 None||", Ok("204 [] ends close")),
             ("HTTP/1.1 200 OK|Transfer-Encoding: chunked|Content-Length: 9||0||", Ok("200 [] ends close")),
             ("HTTP/1.1 304 Not Modified|Content-Length: 9||", Ok("304 [] ends keep")),
             (
@@ -316,9 +379,9 @@ mod tests {
             ("HTTP/1.1 101 Switching|Upgrade: websocket||", Ok("101 [] ends close")),
             ("HTTP/1.1 200 OK|Server: a|", Ok("waits")),
             ("SSH-2.0-OpenSSH|", Err(Protocol)),
-            ("HTTP/2.0 200 OK||", Err(Protocol)),
-            ("HTTP/1.1 099 Low||", Err(Syntax(httparse::Error::Status))),
-            ("HTTP/1.1 200 OK|Content-Length : 1||", Err(Syntax(httparse::Error::HeaderName))),
+            ("RTSP/1.0 200 OK||", Err(Protocol)),
+            ("HTTP/1.1 099 Low||", Err(Protocol)),
+            ("HTTP/1.1 200 OK|Content-Length : 1||", Err(Length)),
         ] {
             check(&Method::GET, text, &expected);
         }
@@ -336,7 +399,9 @@ mod tests {
             ("0||x", Ok("200 [] ends close")),
             ("1|ab|0||", Err(Chunk)),
             ("|", Err(Chunk)),
-            ("1\na|0||", Err(Chunk)),
+            ("1\na\n0||", Ok("200 [a] ends close")),
+            ("1;x\na|0||", Err(Chunk)),
+            ("0|Sum : 1||", Ok("200 [Some(1)] ends close")),
             ("-1|", Err(Chunk)),
             ("10000000000000000|", Err(Chunk)),
             (&format!("1;{}|", "x".repeat(CHUNK_LINE_MAX)), Err(Chunk)),
@@ -357,8 +422,8 @@ mod tests {
     proptest! {
         #[test]
         fn random_responses_are_decoded_in_the_same_way_in_any_pieces(
-            text in "(\r?\n)?(HTTP/1\\.[01] (200|204|100) A\r?\n\
-                ((content-length: [0-9, ]{0,3}|transfer-encoding: chunked|connection: close|[a-z: ]{0,5})\r?\n){0,3}\r?\n){1,2}\
+            text in "(\r?\n)?( ?HTTP/1\\.[012]  ?(200|204|100) A\r?\n\
+                (( ?content-length ?: [0-9, ]{0,3}|transfer-encoding: (chunked|identity)|connection: close|[a-z: \r\x01]{0,5})\r?\n){0,3}\r?\n){1,2}\
                 ([0-3a;]{0,3}\r?\n){0,6}"
         ) {
             fuzz(text.as_bytes());

@@ -15,13 +15,14 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
+use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, Response, header};
 pub(crate) use listener::listen;
-use pangolin_core::model::traffic::PortKind;
+use pangolin_core::{ResourceId, model::traffic::PortKind};
 use tokio::net::TcpStream;
 
-use crate::{context::EdgeContext, request::Host};
+use crate::{connection_auth::is_offer, context::EdgeContext, request::Host};
 
 /// Browsers try HTTP/3 for an hour after the last response, so they soon notice when it is turned off.
 const ALT_SVC: HeaderValue = HeaderValue::from_static("h3=\":443\"; ma=3600");
@@ -32,6 +33,8 @@ pub(crate) struct Http3 {
     /// Each address with the key of its stateless resets.
     addresses: Vec<(SocketAddr, hmac::Key)>,
     is_listening: AtomicBool,
+    /// The resources that have offered Windows authentication since the start of the node.
+    with_connection_auth: ArcSwap<imbl::OrdSet<ResourceId>>,
 }
 
 impl Http3 {
@@ -42,7 +45,7 @@ impl Http3 {
             let key = hmac::sign(&secret, format!("{node} {address}").as_bytes());
             (*address, hmac::Key::new(hmac::HMAC_SHA256, key.as_ref()))
         };
-        Self { addresses: addresses.iter().map(with_key).collect(), is_listening: AtomicBool::new(false) }
+        Self { addresses: addresses.iter().map(with_key).collect(), ..Self::default() }
     }
 
     /// Returns whether all ports are bound, and accept connections.
@@ -65,6 +68,18 @@ impl Http3 {
             Some(value) => response.insert(header::ALT_SVC, value),
             None => response.remove(header::ALT_SVC),
         };
+    }
+
+    /// Moves the visitors of a resource with Windows authentication to TCP before its handshake begins. Chromium does not repeat a
+    /// request after `H3_VERSION_FALLBACK`. Another node might have announced HTTP/3, so this does not depend on this one.
+    pub(crate) fn avoid_for_connection_auth<B>(&self, resource: ResourceId, response: &mut Response<B>) {
+        if !self.with_connection_auth.load().contains(&resource) {
+            if !is_offer(response) {
+                return;
+            }
+            self.with_connection_auth.rcu(|known| known.update(resource));
+        }
+        response.headers_mut().insert(header::ALT_SVC, HeaderValue::from_static("clear"));
     }
 
     /// Replaces the announcement, so that browsers also forget earlier ones for this name (RFC 7838 §3).

@@ -10,13 +10,13 @@ use std::{
 use bytes::Bytes;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 
 use super::{Claim, RunningGuard, SharedConnection, TargetPool};
 use crate::{
     counters::bump,
     dial::BoxedIo,
-    http1::ExchangeError,
+    http1::{ExchangeError, InvalidResponse},
+    http2::ResponseBody,
     outgoing::RequestHead,
     ports::PrefixedStream,
     request_body::{BodyError, UpstreamBody},
@@ -58,13 +58,19 @@ pub(crate) struct Lease {
     pub(crate) reused: bool,
     pub(super) after: AfterResponse,
     /// The body of a response over HTTP/2.
-    body: Option<Incoming>,
+    body: Option<ResponseBody>,
 }
 
 /// Why a request has got no response.
 pub(crate) enum SendError {
     /// The client did not send all of it.
     RequestBody,
+    /// The target has said that it has not processed the request, so any request can be repeated.
+    NotProcessed(String),
+    /// The target runs, but has ended the HTTP/2 stream without a response.
+    Reset(String),
+    /// The target runs, but this response can't be used.
+    Invalid(InvalidResponse),
     Broken {
         reason: String,
         /// The body, if nothing was sent.
@@ -103,18 +109,16 @@ impl Lease {
                 connection.begin(&head, body, &self.upstream);
                 connection.response(head.method).await.map_err(|error| match error {
                     ExchangeError::RequestBody | ExchangeError::Revoked => SendError::RequestBody,
+                    // On a used connection, the bytes might belong to the previous response.
+                    ExchangeError::Invalid(error) if !self.reused && error != InvalidResponse::Protocol => {
+                        SendError::Invalid(error)
+                    }
                     error => SendError::Broken { reason: error.to_string(), unsent: None },
                 })
             }
             Sender::Http2(sender, _) => {
-                let sending =
-                    Box::pin(sender.try_send_request(head.into_http2(body).ok_or(SendError::RequestBody)?));
-                let (mut head, body) = sending.await.map_err(http2_error)?.into_parts();
-                self.body = Some(body);
-                let mut response = Response::new(());
-                (*response.status_mut(), *response.headers_mut()) =
-                    (head.status, std::mem::take(&mut head.headers));
-                Ok(response)
+                let response = Box::pin(sender.send(head, body)).await?;
+                Ok(response.map(|body| self.body = Some(body)))
             }
         }
     }
@@ -160,15 +164,6 @@ impl Lease {
     }
 }
 
-fn http2_error(mut error: hyper::client::conn::TrySendError<http::Request<UpstreamBody>>) -> SendError {
-    // Only the request body can cause an error of this kind.
-    if error.error().is_user() {
-        return SendError::RequestBody;
-    }
-    let unsent = error.take_message().map(http::Request::into_body);
-    SendError::Broken { reason: error.error().to_string(), unsent }
-}
-
 impl Body for Lease {
     type Data = Bytes;
     type Error = BodyError;
@@ -180,7 +175,7 @@ impl Body for Lease {
         let this = self.get_mut();
         match (&mut this.sender, &mut this.body) {
             (Sender::Http1(connection), _) => connection.poll_frame(cx).map_err(Into::into),
-            (Sender::Http2(..), Some(body)) => Pin::new(body).poll_frame(cx).map_err(Into::into),
+            (Sender::Http2(..), Some(body)) => body.poll_frame(cx).map_err(Into::into),
             (Sender::Http2(..), None) => Poll::Ready(None),
         }
     }
@@ -188,14 +183,14 @@ impl Body for Lease {
     fn is_end_stream(&self) -> bool {
         match &self.sender {
             Sender::Http1(connection) => connection.is_end_stream(),
-            Sender::Http2(..) => self.body.as_ref().is_none_or(Body::is_end_stream),
+            Sender::Http2(..) => self.body.as_ref().is_none_or(ResponseBody::is_end_stream),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.sender {
             Sender::Http1(connection) => connection.size_hint(),
-            Sender::Http2(..) => self.body.as_ref().map(Body::size_hint).unwrap_or_default(),
+            Sender::Http2(..) => self.body.as_ref().map(ResponseBody::size_hint).unwrap_or_default(),
         }
     }
 }

@@ -174,9 +174,9 @@ async fn responses_beyond_the_limit_stay_uncompressed() {
     let requests = lab.edge.requests();
     let mut clients = [lab.http2(HOST).await, lab.http2(HOST).await];
     let mut streams = Vec::new();
-    for number in 0..=128 {
+    for number in 0..=32 {
         let (upload, response) = open(&mut clients[number % 2], "zstd").await;
-        assert_eq!(response.headers().contains_key("content-encoding"), number < 128, "{number}");
+        assert_eq!(response.headers().contains_key("content-encoding"), number < 32, "{number}");
         streams.push((upload, response));
     }
     let (upload, response) = streams.remove(0);

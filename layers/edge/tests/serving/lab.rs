@@ -673,3 +673,34 @@ pub(crate) fn config(address: SocketAddr) -> EdgeConfig {
         render_page: |page, info| format!("{} {} {} {}", page.title, page.text, info.node, info.request_id),
     }
 }
+
+/// Starts a target that turns each header section into the bytes of a response, and whether the connection stays open. It ends TLS
+/// without `close_notify`.
+pub(crate) async fn raw_target(
+    has_tls: bool,
+    respond: impl Fn(&str) -> (Vec<u8>, bool) + Clone + Send + 'static,
+) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let respond = respond.clone();
+            tokio::spawn(async move {
+                let mut stream: pangolin_http::BoxConnection =
+                    if has_tls { Box::new(target_tls().accept(stream).await?) } else { Box::new(stream) };
+                loop {
+                    let mut head = Vec::new();
+                    while !head.ends_with(b"\r\n\r\n") {
+                        head.push(stream.read_u8().await?);
+                    }
+                    let (response, stays_open) = respond(&String::from_utf8_lossy(&head));
+                    stream.write_all(&response).await?;
+                    if !stays_open {
+                        return stream.flush().await;
+                    }
+                }
+            });
+        }
+    });
+    address
+}

@@ -47,6 +47,11 @@ async fn http(check: &Check, dial: &impl Dial, agent: &'static str) -> Result<()
             Some(location) if check.hc_follow_redirects && is_redirect(status) => {
                 let next = url.follow(location);
                 url = next.ok_or_else(|| format!("redirected to the invalid address {location:?}"))?;
+                // The target uses the name that it has received, which might lead elsewhere or nowhere.
+                let start = CheckUrl::of(check);
+                if url.tls == start.tls && check.hc_headers.get("Host") == Some(&url.authority()) {
+                    url = CheckUrl { path: url.path, ..start };
+                }
             }
             _ if is_expected(status, check.hc_status) => return Ok(()),
             _ => return Err(format!("returned status {status}")),
@@ -126,6 +131,16 @@ impl CheckUrl {
         (self.tls, &self.host, self.port) == (other.tls, &other.host, other.port)
     }
 
+    /// The name to send in the TLS handshake.
+    #[must_use]
+    pub fn server_name<'a>(&'a self, check: &'a Check) -> &'a str {
+        if check.hc_tls_server_name.is_empty() || self.host != check.hc_hostname {
+            &self.host
+        } else {
+            &check.hc_tls_server_name
+        }
+    }
+
     /// Host and port for a `Host` header.
     #[must_use]
     pub fn authority(&self) -> String {
@@ -147,7 +162,7 @@ fn build_request(check: &Check, url: &CheckUrl, agent: &'static str) -> Result<R
         .header(header::USER_AGENT, agent)
         .body(Bytes::new())
         .map_err(|error| error.to_string())?;
-    for (name, value) in &check.hc_headers {
+    for (name, value) in check.hc_headers.iter().filter(|_| url.host == check.hc_hostname) {
         let invalid = || format!("invalid header {name:?} of the health check");
         let name: HeaderName = name.parse().map_err(|_| invalid())?;
         request.headers_mut().insert(name, HeaderValue::from_str(value).map_err(|_| invalid())?);

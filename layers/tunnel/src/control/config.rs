@@ -175,10 +175,10 @@ impl Check {
             hc_interval: check.interval,
             hc_unhealthy_interval: check.interval,
             hc_timeout: check.timeout,
-            hc_headers: BTreeMap::new(),
+            hc_headers: target.host_header.iter().map(|host| ("Host".to_owned(), host.to_string())).collect(),
             hc_follow_redirects: true,
             hc_status: 0,
-            hc_tls_server_name: String::new(),
+            hc_tls_server_name: target.server_name.as_deref().unwrap_or_default().to_owned(),
             hc_healthy_threshold: 1,
             hc_unhealthy_threshold: check.unhealthy_threshold,
         })

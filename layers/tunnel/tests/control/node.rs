@@ -139,6 +139,8 @@ pub(crate) fn target(id: u64, port: u16) -> TunnelTarget {
         port: 8080,
         health_check: Some(health_check),
         verification: None,
+        server_name: None,
+        host_header: None,
     }
 }
 

@@ -59,9 +59,10 @@ if start_newt n2 ipv6 http://127.0.0.1:8080; then NAME=newt.lab.example.com page
 run site "echo 'https_proxy = \"http://ada:s3cret@203.0.113.41:3128\"' >> /etc/pangolin-connector/connector.toml"
 run site "systemctl restart pangolin-connector"
 nft 'add table inet blocked; add chain inet blocked through { type filter hook forward priority filter; }
-    add rule inet blocked through udp dport 51820 drop'
+    add rule inet blocked through udp dport { 443, 51820 } drop'
 for host in site ipv6; do expect "$host" "pangolin-connector status" "(over TLS: alive.*){3}"; done
 ! grep -q 203.0.113.20 "$WORK/tinyproxy.log" || fail "a site has used a proxy that it does not need" "$WORK/tinyproxy.log"
+expect n2 "pangolinctl status" "port 443/udp .HTTP/3. of n1 is blocked"
 nft delete table inet blocked
 opened="$EPOCHREALTIME"
 until on site "pangolin-connector status | grep -Ezq '(over UDP: alive.*){3}'"; do
@@ -71,6 +72,7 @@ done
 echo "UDP works again: the tunnels return to it within $(seconds_since "$opened") s."
 expect ipv6 "pangolin-connector status" "(over UDP: alive.*){3}"
 all_pages 60 "${ADDRESSES[n2]}"
+wait_on n2 "! pangolinctl status | grep HTTP/3"
 
 power_off n1 "${ADDRESSES[n1]}"
 ip route replace blackhole 2001:db8::1

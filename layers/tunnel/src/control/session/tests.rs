@@ -53,6 +53,8 @@ fn target(id: u64, port: u16, host: &str) -> TunnelTarget {
         port: 8080,
         health_check: Some(health_check),
         verification: None,
+        server_name: None,
+        host_header: None,
     }
 }
 

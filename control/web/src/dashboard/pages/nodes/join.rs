@@ -186,7 +186,11 @@ impl JoinProgress {
 }
 
 fn failures(check: &JoinCheck) -> usize {
-    let ports = check.ports.iter().filter(|port| !port.failures.is_empty()).count();
+    let ports = check
+        .ports
+        .iter()
+        .filter(|port| !port.failures.is_empty() && !port.port.starts_with("http3 "))
+        .count();
     ports + check.unavailable.len() + usize::from(check.refusal.is_some())
 }
 
