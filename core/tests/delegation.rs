@@ -431,7 +431,7 @@ fn other_addresses_are_no_problem_if_they_might_be_a_proxy() {
         lab.answer("shop.test", ParentAnswer::Alias(host("cdn.else.test")));
         assert_eq!(lab.problems(), []);
         lab.answer("shop.test", ParentAnswer::Missing);
-        assert_eq!(lab.only_problem().summary, "shop.test points to other hosts");
+        assert_eq!(lab.only_problem().summary, "shop.test has no DNS records for the nodes");
     }
 }
 

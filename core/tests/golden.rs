@@ -166,7 +166,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 147;
+const VARIANTS: usize = 148;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -1195,4 +1195,15 @@ fn golden_commands_can_be_decoded() {
         let read: Command = codec::decode(&bytes, codec::COMMAND_MAX).expect("decoded");
         assert_eq!(&read, command);
     }
+}
+
+/// Nodes of other versions read the fields of a report by their position.
+#[test]
+fn new_fields_of_reports_follow_those_of_0_4() {
+    let text = format!("{:#?}", pangolin_core::Report::default());
+    let mut fields = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("    "))
+        .filter(|line| line.starts_with(char::is_alphabetic));
+    assert_eq!(fields.nth(30), Some("traefik: None,"));
 }

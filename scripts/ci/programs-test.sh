@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests real programs through two nodes and a connector: grpcio, nginx, Mosquitto and Chromium. It takes about three minutes.
+# Tests real programs through three nodes and a connector: grpcio, nginx, Mosquitto and Chromium. It takes about three minutes.
 #
 #     programs-test.sh [DIR [OPTION...]]     the directory with the programs of the cluster (default: target/debug), and options
 #                                            of `node --test`

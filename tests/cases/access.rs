@@ -28,7 +28,7 @@ pub(crate) async fn ask(
     stream.write_all(format!("{head}{body}").as_bytes()).await.expect("sent");
     let mut text = Vec::new();
     let _ = timeout(TIMEOUT, stream.read_to_end(&mut text)).await.expect("a response");
-    String::from_utf8_lossy(&text).into_owned()
+    crate::hosts::response_text(&text)
 }
 
 pub(crate) fn status(response: &str) -> &str {

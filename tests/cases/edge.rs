@@ -94,7 +94,7 @@ async fn an_early_answer_passes_a_connector_and_a_relay() {
         .await;
         for round in 0..5 {
             let text = upload(&https, node.https(), &host).await;
-            let id = text.lines().find_map(|line| line.strip_prefix("x-request-id: ")).unwrap_or("?");
+            let id = text.lines().find_map(|line| line.strip_prefix("X-Request-Id: ")).unwrap_or("?");
             let log = std::fs::read_to_string(node.log()).expect("a log");
             let logged: Vec<&str> = log.lines().filter(|line| line.contains(id)).collect();
             assert!(text.starts_with("HTTP/1.1 413"), "round {round} at {}: {text:?} {logged:?}", node.name);

@@ -128,7 +128,7 @@ impl Browser {
         stream.write_all(head.as_bytes()).await.expect("sent");
         let mut text = Vec::new();
         let _ = timeout(TIMEOUT, stream.read_to_end(&mut text)).await.expect("a response");
-        let text = String::from_utf8_lossy(&text).into_owned();
+        let text = super::response_text(&text);
         let field = |name: &str| {
             let lines = text.lines().take_while(|line| !line.is_empty());
             lines.filter_map(|line| line.strip_prefix(name)).map(str::to_owned).collect::<Vec<_>>()

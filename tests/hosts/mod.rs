@@ -183,3 +183,14 @@ pub(crate) fn use_resolver(cluster: &Cluster, server: std::net::SocketAddr) {
         std::fs::write(node.config(), text).expect("written");
     }
 }
+
+/// Returns a response as text, with the names of its fields in lower case. Versions differ in that.
+pub(crate) fn response_text(response: &[u8]) -> String {
+    let text = String::from_utf8_lossy(response);
+    let (head, body) = text.split_at(text.find("\r\n\r\n").unwrap_or(text.len()));
+    let lower = |line: &str| {
+        line.split_once(':')
+            .map_or(line.to_owned(), |(name, value)| format!("{}:{value}", name.to_lowercase()))
+    };
+    head.split_inclusive('\n').map(lower).collect::<String>() + body
+}

@@ -12,7 +12,7 @@ const { setHttp3, start } = require('./support');
 
 /** The second message of NTLM, with Unicode and without information about the target. */
 const CHALLENGE = Buffer.from('4e544c4d53535000020000000000000030000000018200000123456789abcdef00000000000000000000000030000000', 'hex');
-const WORKER = `oninstall = event => event.waitUntil(caches.open('app').then(cache => cache.add('/')).then(() => skipWaiting()));
+const WORKER = `oninstall = event => event.waitUntil(caches.open('app').then(cache => cache.add('/')));
   onfetch = event => event.request.mode === 'navigate' && event.respondWith(caches.match('/'));`;
 let cluster, browser;
 

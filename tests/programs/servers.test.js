@@ -29,7 +29,8 @@ before(async () => {
     http { access_log off; client_max_body_size 0; ${folders} ssl_certificate target.pem; ssl_certificate_key target.key;
       server { listen 127.0.0.1:${ports.nginx} http2; keepalive_requests 100; location / { grpc_pass 127.0.0.1:${ports.plain}; } location = / { return 200; } }
       server { listen 127.0.0.1:${ports.named} ssl; ssl_reject_handshake on; return 404; }
-      server { listen 127.0.0.1:${ports.named} ssl; server_name inner.lan; location = /moved { return 302 https://inner.lan/; } location / { return 200; } } }`);
+      server { listen 127.0.0.1:${ports.named} ssl; server_name inner.lan; location = /moved { return 302 https://inner.lan/again; }
+        location = /again { return 302 /; } location / { return 200; } } }`);
   cluster.daemon('nginx', 'nginx', ['-p', '.', '-e', 'stderr', '-c', 'nginx.conf']);
 });
 

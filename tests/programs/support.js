@@ -1,4 +1,4 @@
-// Two nodes with HTTP/3, and a site with a connector. scripts/ci/programs-test.sh runs the tests.
+// Three nodes with HTTP/3, and a site with a connector. scripts/ci/programs-test.sh runs the tests.
 const fs = require('node:fs');
 const path = require('node:path');
 const { Cluster } = require('../dashboard/support/cluster');
@@ -13,7 +13,7 @@ async function start() {
   const cluster = await Cluster.init(path.join(createRunDirectory(), 'cluster'), process.env.PROGRAMS, 'real.test');
   await setHttp3(cluster.nodes[0]);
   await until('HTTPS', () => cluster.api('GET', '/whoami'));
-  await cluster.grow(2);
+  await cluster.grow(3);
   const run = line => cluster.ctl(...line.split(' '));
   await run('org create real');
   await cluster.connectSite('real', 'home');
@@ -21,7 +21,7 @@ async function start() {
   return Object.assign(cluster, {
     run,
     file,
-    publish: (name, to, options = '--public') => run(`publish ${name}.real.test --to ${to} --wait 30s ${options}`),
+    publish: (name, to, options = '--public') => run(`publish ${name}.real.test --to ${to} ${options}`),
     daemon: (name, program, words) => new Daemon(file(`${name}.log`), program, words, { cwd: cluster.directory }).spawn(),
   });
 }

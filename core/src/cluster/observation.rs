@@ -168,12 +168,6 @@ pub struct Report {
     pub sign_in_services: BTreeMap<SignInService, LastRequest>,
     /// Targets that have failed for a visitor of this node, and for each probe since then.
     pub failing_targets: BTreeMap<TargetId, TargetFailure>,
-    /// Targets that another node reports as failing, and that have served a visitor of this one since.
-    pub served_targets: BTreeSet<TargetId>,
-    /// The UDP addresses at which it accepts HTTP/3.
-    pub http3_ports: BTreeSet<SocketAddr>,
-    /// Whether those of other nodes have responded to it.
-    pub http3_checks: BTreeMap<SocketAddr, bool>,
     /// The TCP addresses at which visitors reach it, each with its purpose: `https`, `http` or `dns`.
     pub public_ports: BTreeMap<SocketAddr, String>,
     /// Its last connections to the public ports of other nodes, each with the error.
@@ -198,6 +192,12 @@ pub struct Report {
     pub forwarded_addresses: BTreeMap<IpAddr, HostAddress>,
     /// Other addresses than its public ones at which connectors say that they have reached it, the latest first.
     pub reached_at: Vec<IpAddr>,
+    /// Targets that another node reports as failing, and that have served a visitor of this one since.
+    pub served_targets: BTreeSet<TargetId>,
+    /// The UDP addresses at which it accepts HTTP/3.
+    pub http3_ports: BTreeSet<SocketAddr>,
+    /// Whether those of other nodes have responded to it.
+    pub http3_checks: BTreeMap<SocketAddr, bool>,
 }
 
 /// An address of an interface of a node's host.

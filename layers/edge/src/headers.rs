@@ -294,7 +294,7 @@ mod tests {
         assert_eq!(headers, map(&[("trailer", "z")]));
         let mut headers = map(&fields);
         clean_response(&mut headers, true);
-        assert_eq!(headers, map(&[("trailer", "z"), ("connection", "upgrade"), ("upgrade", "websocket")]));
+        assert_eq!(headers, map(&[("trailer", "z"), ("connection", "Upgrade"), ("upgrade", "websocket")]));
     }
 
     proptest! {

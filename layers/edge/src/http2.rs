@@ -10,15 +10,15 @@ use std::{
 
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream, client};
-use http::{Method, Response, header};
+use http::{Method, Request, Response, header};
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::{
-    dial::BoxedIo, early_response::ReadToEnd, outgoing::RequestHead, pool::SendError,
-    request_body::UpstreamBody, upstream_connection::UpstreamConnection,
+    dial::BoxedIo, early_response::ReadToEnd, pool::SendError, request_body::UpstreamBody,
+    upstream_connection::UpstreamConnection,
 };
 
 /// Interval at which the target must acknowledge a SETTINGS frame. gRPC servers close a connection that sends pings this often.
@@ -89,10 +89,9 @@ impl Connection {
     /// Sends a request, and waits for the beginning of its response.
     pub(crate) async fn send(
         &self,
-        head: RequestHead<'_>,
+        mut request: Request<()>,
         body: UpstreamBody,
     ) -> Result<Response<ResponseBody>, SendError> {
-        let mut request = head.into_http2().ok_or(SendError::RequestBody)?;
         let needs_length = matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH);
         if let Some(length) = body.size_hint().exact().filter(|length| needs_length || *length > 0) {
             request.headers_mut().entry(header::CONTENT_LENGTH).or_insert(length.into());
@@ -150,6 +149,10 @@ async fn upload(mut body: UpstreamBody, mut stream: SendStream<Bytes>) -> Option
         while stream.capacity() == 0 {
             poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
         }
+        // Tomcat takes small frames that are not the last one for an attack.
+        if body.is_end_stream() {
+            return stream.send_data(data, true).ok();
+        }
         stream.send_data(data, false).ok()?;
     }
     stream.send_data(Bytes::new(), true).ok()
@@ -178,10 +181,7 @@ impl ResponseBody {
             Some(Err(error)) => Err(error),
             None => ready!(self.stream.poll_trailers(cx)).map(|trailers| trailers.map(Frame::trailers)),
         };
-        // A target that has responded can stop the upload like this (RFC 9113 §8.1).
-        let is_end =
-            frame.as_ref().is_err_and(|error| error.is_reset() && error.reason() == Some(Reason::NO_ERROR));
-        Poll::Ready(frame.transpose().filter(|_| !is_end))
+        Poll::Ready(frame.transpose())
     }
 
     pub(crate) fn is_end_stream(&self) -> bool {

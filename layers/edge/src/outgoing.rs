@@ -35,9 +35,9 @@ pub(crate) struct RequestHead<'a> {
 
 impl RequestHead<'_> {
     /// Returns the request for HTTP/2. None if its host is invalid.
-    pub(crate) fn into_http2(self) -> Option<Request<()>> {
+    pub(crate) fn into_http2(self, has_tls: bool) -> Option<Request<()>> {
         let mut parts = http::uri::Parts::default();
-        parts.scheme = Some(Scheme::HTTP);
+        parts.scheme = Some(if has_tls { Scheme::HTTPS } else { Scheme::HTTP });
         parts.authority = Authority::try_from(self.host.as_bytes()).ok();
         parts.path_and_query = Some(self.path.into_owned());
         let mut request = Request::new(());

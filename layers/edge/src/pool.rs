@@ -59,6 +59,8 @@ const CLOSE_TIME: Duration = Duration::from_millis(250);
 const IDLE_TIME_HTTP2: Duration = Duration::from_secs(60);
 /// With this number of HTTP/2 connections to one target, repeated requests also use them instead of opening another one.
 const SHARED_MAX: usize = 8;
+/// How long a request waits for the HTTP/2 connections that others open. They fail one after the other if the target is down.
+const OPENING_WAIT: Duration = Duration::from_secs(1);
 /// How long to wait for the end of an upload whose response was already read.
 const READY_TIMEOUT: Duration = Duration::from_millis(5);
 
@@ -122,6 +124,8 @@ pub(crate) struct TargetPool {
     pub(crate) needs_http2: AtomicBool,
     /// Whether it has got one only to a request for a WebSocket.
     pub(crate) needs_upgrade: AtomicBool,
+    /// Whether it has ever responded to a request for a page over HTTP/2. Then a reset is a failure.
+    pub(crate) has_pages: AtomicBool,
     /// Whether any node has a live tunnel to the site.
     reachable: AtomicBool,
     /// Number of active requests and connections.
@@ -177,6 +181,7 @@ impl TargetPool {
             answered: Mutex::default(),
             needs_http2: AtomicBool::new(false),
             needs_upgrade: AtomicBool::new(false),
+            has_pages: AtomicBool::new(false),
             reachable: AtomicBool::new(true),
             running: Arc::default(),
             closed: AtomicBool::new(false),
@@ -451,7 +456,7 @@ impl TargetPool {
         if !new_only && let Some(lease) = self.reuse_shared(exclude, own) {
             return Ok(lease);
         }
-        let _opening = self.opening.lock().await;
+        let _opening = timeout(OPENING_WAIT, self.opening.lock()).await;
         // Another request might have opened a connection in the meantime.
         let many = self.shared.lock().len() >= SHARED_MAX;
         if (!new_only || many)

@@ -114,14 +114,12 @@ pub(crate) async fn probe_pool(
             }
         }
     }
-    let serves_here = pool.answered_recently() && pool.problem().is_none();
+    // A port that a forwarder keeps open passes a health check, so this counts only while no visitor fails.
+    let serves_here =
+        (pool.answered_recently() || pool.health() == TargetHealth::Healthy) && pool.problem().is_none();
     let result = match found {
         Ok(_) => ProbeResult::Works,
-        Err(Failure::Unanswered(_))
-            if serves_here || serves_elsewhere || pool.health() == TargetHealth::Healthy =>
-        {
-            ProbeResult::Works
-        }
+        Err(Failure::Unanswered(_)) if serves_here || serves_elsewhere => ProbeResult::Works,
         Err(Failure::Certain(reason) | Failure::Unanswered(reason)) => ProbeResult::Fails(reason),
         Err(Failure::Offline) => ProbeResult::Unknown,
     };
@@ -159,6 +157,10 @@ async fn probe(
     let first = greet(usual).await;
     if let Err(Failure::Unanswered(_)) = first {
         for other in others {
+            // The server of a broken application also starts HTTP/2.
+            if *other == Greeting::Http2 && connector.offers_http1(target).await {
+                break;
+            }
             if let Ok(found) = greet(*other).await {
                 // The target might just have started.
                 return greet(usual).await.or(Ok(found));

@@ -150,6 +150,13 @@ pub(crate) async fn forward(
                         return Err(Problem::new(page::TIMED_OUT, reason));
                     }
                     Exchange::NoBody => return Err(page::NO_BODY.into()),
+                    Exchange::Invalid(reason) | Exchange::Refused(reason)
+                        if outgoing.can_be_sent()
+                            && retries.failed_targets.is_empty()
+                            && route.targets.len() > 1 =>
+                    {
+                        (retries.target_failed(Instant::now(), index), Problem::new(page::BROKEN, reason))
+                    }
                     Exchange::Invalid(reason) => return Err(Problem::new(page::BROKEN, reason)),
                     Exchange::Refused(reason) => {
                         tracing::info!(
@@ -166,6 +173,9 @@ pub(crate) async fn forward(
                     Exchange::NotProcessed(reason) => {
                         outgoing.note_unprocessed();
                         let next = retries.not_processed(Instant::now(), index);
+                        if retries.failed_targets.contains(&index) {
+                            pool.note_failure(Some(page::BROKEN.status), &reason);
+                        }
                         (
                             if outgoing.can_be_sent() { next } else { RetryAction::GiveUp },
                             Problem::new(page::BROKEN, reason),
@@ -336,15 +346,29 @@ async fn exchange(
                 }
                 _ => lease.pool.note_served(),
             }
+            if protocol == Protocol::Http2 && !outgoing.grpc && !headers::is_grpc(response.headers()) {
+                lease.pool.has_pages.store(true, Relaxed);
+            }
             outgoing.progress.answered();
             return Exchange::Answered(response);
         }
         Some(Err(SendError::RequestBody)) => return Exchange::NoBody,
         Some(Err(SendError::NotProcessed(reason))) => return Exchange::NotProcessed(reason),
-        Some(Err(SendError::Reset(reason))) => return Exchange::Refused(reason),
+        Some(Err(SendError::Reset(reason))) if !outgoing.grpc && !lease.pool.has_pages.load(Relaxed) => {
+            return Exchange::Refused(reason);
+        }
+        Some(Err(SendError::Reset(reason))) => {
+            // gRPC servers also reset a call at its deadline.
+            if !(outgoing.grpc && reused) {
+                lease.pool.note_failure(Some(page::BROKEN.status), &reason);
+            }
+            reason
+        }
         Some(Err(SendError::Invalid(error))) => return Exchange::Invalid(error.to_string()),
         Some(Err(SendError::Broken { reason, .. }))
-            if lease.pool.needs_upgrade.load(Relaxed) && !outgoing.fields.contains_key(header::UPGRADE) =>
+            if !reused
+                && lease.pool.needs_upgrade.load(Relaxed)
+                && !outgoing.fields.contains_key(header::UPGRADE) =>
         {
             // A probe finds out whether it still runs.
             lease.pool.note_abandoned();

@@ -212,7 +212,7 @@ impl Body for UpstreamBody {
         match self {
             Self::Empty => true,
             Self::Once(body) => body.is_end_stream(),
-            Self::Replay(_) => false,
+            Self::Replay(reader) => reader.is_end_stream(),
         }
     }
 
@@ -331,6 +331,14 @@ pub(crate) struct ReplayReader {
 }
 
 impl ReplayReader {
+    fn is_end_stream(&self) -> bool {
+        let recording = self.recording.lock();
+        recording.readers == self.number
+            && self.next >= recording.chunks.len()
+            && recording.trailers.is_none()
+            && recording.source.is_end_stream()
+    }
+
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut recording = self.recording.lock();
         if recording.readers != self.number {

@@ -88,6 +88,7 @@ impl RetryState {
     /// Records that an HTTP/2 target asks for the request again. Neither it nor the path has failed.
     pub(crate) fn not_processed(&mut self, now: Instant, target: usize) -> RetryAction {
         self.unprocessed += 1;
+        self.new_only |= self.unprocessed > 1;
         if self.unprocessed <= ATTEMPTS_MAX {
             RetryAction::Immediately
         } else {

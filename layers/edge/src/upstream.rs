@@ -9,7 +9,7 @@ use pangolin_core::{
 };
 use rustls::pki_types::ServerName;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::task::TaskTracker;
 
 use crate::{
@@ -122,6 +122,25 @@ impl Connector {
         protocol: Protocol,
         io: BoxedIo,
     ) -> Result<BoxedIo, String> {
+        Ok(Box::new(self.handshake(host, verification, protocol, io).await?))
+    }
+
+    /// Returns whether an `https` target says in its handshake that it supports HTTP/1.1.
+    pub(crate) async fn offers_http1(&self, target: &RouteTarget) -> bool {
+        let Ok(Ok(Dialed { io, .. })) = timeout(DIAL_TIMEOUT, self.dialer.dial(target, &[])).await else {
+            return false;
+        };
+        let stream = self.handshake(&target.host, target.verification.as_deref(), Protocol::Http1, io).await;
+        stream.is_ok_and(|stream| stream.get_ref().1.alpn_protocol().is_some())
+    }
+
+    async fn handshake(
+        &self,
+        host: &str,
+        verification: Option<&Verification>,
+        protocol: Protocol,
+        io: BoxedIo,
+    ) -> Result<TlsStream<FirstBytes<BoxedIo>>, String> {
         let host = verification.map_or(host, |verification| &verification.name);
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| format!("{host:?} is not a valid TLS server name"))?;
@@ -137,7 +156,7 @@ impl Connector {
                 if protocol == Protocol::Http2 && stream.get_ref().1.alpn_protocol() != Some(b"h2") {
                     return Err("the target does not offer HTTP/2, which gRPC needs".into());
                 }
-                Ok(Box::new(stream))
+                Ok(stream)
             }
         }
     }

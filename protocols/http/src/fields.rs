@@ -34,6 +34,9 @@ pub enum RepairError {
     /// Programs could disagree about its end.
     #[error("the Content-Length or Transfer-Encoding of the response is malformed")]
     Framing,
+    /// A cookie or security field follows a bare CR. The target might mean it, or a visitor might have injected it.
+    #[error("a line of the response ends with CR alone")]
+    HiddenField,
 }
 
 /// Appends a field with the usual capitals, because small servers compare names exactly.
@@ -95,14 +98,17 @@ pub fn repair_head(head: &[u8]) -> Result<Vec<u8>, RepairError> {
 /// lines that browsers ignore.
 ///
 /// # Errors
-/// See [`RepairError::Framing`].
+/// See [`RepairError`].
 pub fn repair_fields(section: &[u8]) -> Result<Vec<u8>, RepairError> {
     let mut fields: Vec<Vec<u8>> = Vec::new();
     for line in section.split(|byte| *byte == b'\n') {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
+        if line.split(|byte| *byte == b'\r').skip(1).any(|rest| protective_name(rest).is_some()) {
+            return Err(RepairError::HiddenField);
+        }
         match (line, fields.last_mut()) {
             ([], _) => {}
-            ([b' ' | b'\t', ..], Some(field)) if protective_name(line).is_none() => {
+            ([b' ' | b'\t', ..], Some(field)) => {
                 field.push(b'\r');
                 field.extend_from_slice(line.trim_ascii_start());
             }
@@ -172,7 +178,9 @@ mod tests {
         for (fields, expected) in [
             ("X-Frame-Options : DENY|Content-Length: 1|", Some("x-frame-options: DENY|content-length: 1|")),
             ("Set-Cookie: a=\x01b;|\tSecure|", Some("set-cookie: a= b; Secure|")),
-            ("A: 1| Set Cookie: a=b|", Some("a: 1|set-cookie: a=b|")),
+            ("Set Cookie: a=b|", Some("set-cookie: a=b|")),
+            ("A: 1| Set-Cookie: a=b|", Some("a: 1 Set-Cookie: a=b|")),
+            ("A: 1\rX-Frame-Options: DENY|", None),
             ("A: 1\rB: 2|", Some("a: 1 B: 2|")),
             ("Vary: a,| Content-Length|", Some("vary: a, Content-Length|")),
             ("no colon|Odd Name: 1| more|: 1|", Some("")),

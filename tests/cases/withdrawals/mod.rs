@@ -42,10 +42,10 @@ async fn serve(listener: TcpListener) {
             let mut stream = BufReader::new(stream);
             let head = read_head(&mut stream).await;
             let start = match () {
-                () if head.contains("upgrade: websocket") => {
+                () if head.contains("Upgrade: websocket") => {
                     "101 OK\r\nconnection: upgrade\r\nupgrade: websocket"
                 }
-                () if head.contains("x-stream") => "200 OK\r\ntransfer-encoding: chunked",
+                () if head.contains("X-Stream") => "200 OK\r\ntransfer-encoding: chunked",
                 () => "200 OK\r\nconnection: close\r\ncontent-length: 0",
             };
             let seen = head.lines().next().unwrap_or_default();
@@ -143,7 +143,7 @@ impl Trial {
         let host = self.lab.resource.full_domain.as_str();
         let (head, _) = self.send(host, start, &format!("origin: https://{host}\r\n"), form).await;
         let cookie =
-            head.split("set-cookie: __Host-pangolin_visit=").nth(1).and_then(|rest| rest.split(';').next());
+            head.split("Set-Cookie: __Host-pangolin_visit=").nth(1).and_then(|rest| rest.split(';').next());
         format!("cookie: __Host-pangolin_visit={}\r\n", cookie.unwrap_or_else(|| panic!("no cookie: {head}")))
     }
 
@@ -296,7 +296,7 @@ async fn the_edge_admits_what_the_model_admits() {
     trial.set_access(json!({ "access": "public", "rules": { "9": "off" } })).await;
     let host = trial.lab.resource.full_domain.clone();
     wait_for("the new target responds", || async {
-        trial.send(host.as_str(), "GET /", "", "").await.0.contains("x-seen").then_some(())
+        trial.send(host.as_str(), "GET /", "", "").await.0.contains("X-Seen").then_some(())
     })
     .await;
     trial.set_access(json!({ "access": "protected" })).await;

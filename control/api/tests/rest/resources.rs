@@ -107,7 +107,7 @@ async fn a_renamed_resource_leaves_a_redirect_that_ends_when_it_returns() {
     assert_eq!(renamed["targetIds"], before["resources"][0]["targetIds"]);
     let old = server.ok(list, Value::Null).await["resources"][1].clone();
     assert_eq!((&old["fullDomain"], &old["targetIds"]), (&json!("app.lab.example.org"), &json!([])));
-    assert_eq!(old["redirects"][0]["to"], "https://new.lab.example.org/");
+    assert_eq!(old["redirects"][0]["to"], "https://new.lab.example.org:8443/");
     for name in ["app.other.example.org", "*.lab.example.org"] {
         let refused = TestCaller::operator()
             .call(&server, &path, json!({ "fullDomain": name, "redirect": true }))

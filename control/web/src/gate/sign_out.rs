@@ -57,11 +57,18 @@ impl NodeGate {
             let text = "This browser then needs the PIN, the password, a code or a link again.";
             return page(&format!("Sign out of {}", visitor.host), text, Some("Sign out"));
         }
-        let response = if visitor.access.settings.basic.is_empty() {
+        let unfinished = format!("Finish signing out of {}", visitor.host);
+        let response = if visitor.access.sign_in.is_some() {
+            page(
+                &unfinished,
+                "If you have not signed in with an account, you can close this tab.",
+                Some("Sign out of my account"),
+            )
+        } else if visitor.access.settings.basic.is_empty() {
             page(&format!("You are signed out of {}", visitor.host), "You can close this tab.", None)
         } else {
             let text = "If you entered a user name and a password in the dialog of your browser, it keeps them until you close the browser.";
-            page(&format!("Finish signing out of {}", visitor.host), text, None)
+            page(&unfinished, text, None)
         };
         with_cookies(response, is_post.then(|| cookies::write(cookies::VISIT, "", Some(0))))
     }

@@ -510,7 +510,9 @@ impl ClusterState {
         if let Some(other) = self.index.resource_at(host) {
             return Err(Refusal::NameTaken { name: host.to_string(), by: Object::Resource(other) });
         }
-        if self.settings.as_ref().is_some_and(|s| s.control_host == *host) {
+        let is_reserved = self.second_name().is_some_and(|second| second.name.host == *host)
+            || self.removed_control_hosts().contains(host);
+        if is_reserved || self.settings.as_ref().is_some_and(|s| s.control_host == *host) {
             return Err(Refusal::NameTaken { name: host.to_string(), by: Object::Cluster });
         }
         let node = self.nodes.values().find(|node| {

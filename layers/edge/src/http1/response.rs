@@ -40,7 +40,11 @@ impl From<httparse::Error> for InvalidResponse {
 
 impl From<RepairError> for InvalidResponse {
     fn from(error: RepairError) -> Self {
-        if error == RepairError::Protocol { Self::Protocol } else { Self::Length }
+        match error {
+            RepairError::Protocol => Self::Protocol,
+            RepairError::Framing => Self::Length,
+            RepairError::HiddenField => Self::Syntax(httparse::Error::NewLine),
+        }
     }
 }
 
@@ -162,7 +166,7 @@ fn is_chunked(fields: &HeaderMap) -> Result<bool, InvalidResponse> {
         let is = |name: &str| coding.eq_ignore_ascii_case(name.as_bytes());
         if is("chunked") {
             has_chunks = true;
-        } else if has_chunks || !["identity", "binary", "8bit", "none", ""].into_iter().any(is) {
+        } else if !is("") && (has_chunks || !["identity", "binary", "8bit", "none"].into_iter().any(is)) {
             return Err(InvalidResponse::Length);
         }
     }

@@ -10,6 +10,7 @@ use std::{
 use bytes::Bytes;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
+use pangolin_core::record::Method;
 
 use super::{Claim, RunningGuard, SharedConnection, TargetPool};
 use crate::{
@@ -117,7 +118,10 @@ impl Lease {
                 })
             }
             Sender::Http2(sender, _) => {
-                let response = Box::pin(sender.send(head, body)).await?;
+                let request = head
+                    .into_http2(self.pool.target.method == Method::Https)
+                    .ok_or(SendError::RequestBody)?;
+                let response = Box::pin(sender.send(request, body)).await?;
                 Ok(response.map(|body| self.body = Some(body)))
             }
         }

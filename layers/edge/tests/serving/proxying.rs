@@ -325,8 +325,8 @@ async fn plain_http_redirects_and_responds_to_pings() {
     };
     let text = ask(format!("GET /x?y HTTP/1.1\r\nhost: {HOST}:80\r\nconnection: close\r\n\r\n")).await;
     assert!(text.starts_with("HTTP/1.1 308"), "{text}");
-    assert!(text.contains(&format!("location: https://{HOST}:{}/x?y\r\n", lab.https.port())), "{text}");
-    assert!(text.contains("x-pangolin-node: n1\r\n"), "{text}");
+    assert!(text.contains(&format!("Location: https://{HOST}:{}/x?y\r\n", lab.https.port())), "{text}");
+    assert!(text.contains("X-Pangolin-Node: n1\r\n"), "{text}");
     for (request, status, part) in [
         (
             format!("GET / HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n\r\n", lab.http),

@@ -49,7 +49,9 @@ async fn http(check: &Check, dial: &impl Dial, agent: &'static str) -> Result<()
                 url = next.ok_or_else(|| format!("redirected to the invalid address {location:?}"))?;
                 // The target uses the name that it has received, which might lead elsewhere or nowhere.
                 let start = CheckUrl::of(check);
-                if url.tls == start.tls && check.hc_headers.get("Host") == Some(&url.authority()) {
+                let is_named =
+                    |host: &String| *host == url.authority() || (*host == url.host && url.port == start.port);
+                if url.tls == start.tls && check.hc_headers.get("Host").is_some_and(is_named) {
                     url = CheckUrl { path: url.path, ..start };
                 }
             }

@@ -272,7 +272,11 @@ fn warns(warnings: &str, state: &ClusterState, visit: &Visit, resource: Resource
 async fn whatever_a_change_opens_is_named_or_has_a_warning() {
     let seed: u64 = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
     let (mut succeeded, mut opened) = (BTreeSet::new(), BTreeSet::new());
-    for sequence in 0..SEQUENCES {
+    for sequence in 0..4 * SEQUENCES {
+        // Further ones run only until the rare requests have succeeded, too.
+        if sequence >= SEQUENCES && REQUESTS.iter().all(|(route, ..)| succeeded.contains(route)) {
+            break;
+        }
         let (mut lab, mut dice) =
             (Lab::start().await, Dice(seed.wrapping_mul(SEQUENCES).wrapping_add(sequence)));
         for _ in 0..STEPS {

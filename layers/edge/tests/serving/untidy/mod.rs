@@ -1,5 +1,7 @@
 //! Devices and clients that don't follow the RFCs.
 
+#![expect(clippy::print_stdout, reason = "the comparison is for people to read")]
+
 mod peers;
 
 use std::{net::SocketAddr, sync::atomic::Ordering::Relaxed, time::Duration};
