@@ -139,8 +139,11 @@ fn the_configuration_with_defaults_has_the_same_values() {
         for key in ["listen = \"127.0.0.1:7420\"", "https = [\"127.0.0.1:443\"]", "archive_seconds = 10"] {
             assert!(explained.contains(key), "{key} is not in {explained}");
         }
-        let [before, after] =
+        let [before, mut after] =
             [&text, &explained].map(|text| Config::parse(text, &path).expect("a configuration"));
+        // These two only record that the file named no addresses to listen on.
+        after.follows_host = before.follows_host;
+        after.host_addresses.clone_from(&before.host_addresses);
         assert_eq!(format!("{before:?}"), format!("{after:?}"), "{explained}");
     }
 }

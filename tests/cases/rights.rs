@@ -36,7 +36,7 @@ async fn fetch(
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut text = Vec::new();
     let _ = timeout(TIMEOUT, stream.read_to_end(&mut text)).await.expect("a response");
-    String::from_utf8_lossy(&text).into_owned()
+    crate::hosts::response_text(&text)
 }
 
 #[tokio::test]

@@ -268,7 +268,7 @@ impl Trial {
         let (start, fields) =
             (format!("{} {}", request.method, request.text), format!("{kind}{}", self.lines[&credentials]));
         let (head, open) = self.send(self.lab.resource.full_domain.as_str(), &start, &fields, "").await;
-        let seen = head.split("x-seen: ").nth(1).and_then(|line| line.split(' ').nth(1));
+        let seen = head.split("X-Seen: ").nth(1).and_then(|line| line.split(' ').nth(1));
         assert_eq!(seen.is_some(), self.model.admits(&request), "{request:?}\n{head}\n{:#?}", self.model);
         assert_eq!(seen?.trim_start_matches('/'), request.text.trim_start_matches('/'));
         Some((request, open))

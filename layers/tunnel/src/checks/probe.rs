@@ -293,7 +293,7 @@ mod tests {
             Case {
                 what: "endless headers",
                 change: |check| check.hc_path = "/endless".into(),
-                error: Some("too large"),
+                error: Some("more than 16384 bytes"),
             },
             Case {
                 what: "no response",

@@ -272,9 +272,12 @@ fn warns(warnings: &str, state: &ClusterState, visit: &Visit, resource: Resource
 async fn whatever_a_change_opens_is_named_or_has_a_warning() {
     let seed: u64 = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
     let (mut succeeded, mut opened) = (BTreeSet::new(), BTreeSet::new());
+    let writers = ["site", "PutManifest", "PostUndo", "PostRestore"];
     for sequence in 0..4 * SEQUENCES {
         // Further ones run only until the rare requests have succeeded, too.
-        if sequence >= SEQUENCES && REQUESTS.iter().all(|(route, ..)| succeeded.contains(route)) {
+        let is_complete = REQUESTS.iter().all(|(route, ..)| succeeded.contains(route))
+            && writers.iter().all(|writer| opened.contains(writer));
+        if sequence >= SEQUENCES && is_complete {
             break;
         }
         let (mut lab, mut dice) =
@@ -291,7 +294,7 @@ async fn whatever_a_change_opens_is_named_or_has_a_warning() {
         let unused: BTreeSet<_> =
             REQUESTS.iter().map(|(route, ..)| route).filter(|route| !succeeded.contains(*route)).collect();
         assert!(unused.is_empty(), "these requests never succeed: {unused:?}");
-        for writer in ["site", "PutManifest", "PostUndo", "PostRestore"] {
+        for writer in writers {
             assert!(opened.contains(writer), "{writer} never opens anything");
         }
     }
