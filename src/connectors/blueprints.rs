@@ -208,6 +208,7 @@ impl Publisher {
         {
             return None;
         }
+        tracing::debug!(site = %self.site, source = self.source.as_str(), "planning what the site declares");
         (self.last, self.basis) = (Some((content.clone(), allowed)), basis);
         let errors = match self.apply(&content, gone).await {
             Ok((errors, missing)) => {
