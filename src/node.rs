@@ -506,6 +506,8 @@ async fn start_layers(
             node: core.config.name.clone(),
             keyring: keyring.clone(),
             plan: edge_plan.clone(),
+            cluster: core.ctx.cluster.clone(),
+            certificates: Default::default(),
         }),
         None => None,
     };

@@ -48,13 +48,16 @@ struct Traefik {
     directory: PathBuf,
     /// The node's listener for it.
     listener: SocketAddr,
+    /// Trusts only the wildcard certificate of its own route.
+    own_client: Https,
 }
 
 /// Starts Traefik with a route and a middleware of its own, and adds it to the configuration of the node.
 fn start_traefik(program: &Path, cluster: &Cluster, position: usize) -> Traefik {
     let node = &cluster.nodes[position];
     let (own_host, directory) = (own_host(cluster), cluster.dir().join(format!("traefik-{}", node.name)));
-    let own = json!({ "http": {
+    let (pair, _) = self_signed(&own_host, &["demo.test", "*.demo.test"]);
+    let own = json!({ "tls": { "certificates": [{ "certFile": pair["chain"], "keyFile": pair["key"] }] }, "http": {
         "routers": { "own": { "rule": format!("Host(`{own_host}`)"), "service": "ping@internal", "tls": {} } },
         "middlewares": { "mark": { "headers": { "customResponseHeaders": { "x-mark": "yes" } } } },
     } });
@@ -90,7 +93,8 @@ fn start_traefik(program: &Path, cluster: &Cluster, position: usize) -> Traefik 
     ]);
     let process =
         Process::spawn("traefik", command, &directory.with_extension("log")).expect("Traefik starts");
-    Traefik { process, directory, listener }
+    let own_client = Https::trusting(pair["chain"].as_str().expect("PEM")).expect("the certificate");
+    Traefik { process, directory, listener, own_client }
 }
 
 fn own_host(cluster: &Cluster) -> String {
@@ -166,7 +170,7 @@ async fn traefik_applies_middlewares_in_both_arrangements() {
         assert_eq!(https.websocket(at, host, "a word", TIMEOUT).await.expect("an echo"), "a word");
         expect(&https, at, (host, "Authorization: NTLM TlRM\r\n"), &["http/1.1 403", "ntlm and negotiate"])
             .await;
-        check_addresses_and_names(&cluster, &https, at, host).await;
+        check_addresses_and_names(&cluster, (&https, &traefik.own_client), at, host).await;
         check_listener(traefik).await;
     }
     let redirect =
@@ -281,14 +285,67 @@ async fn an_imported_certificate_cannot_take_the_name_of_another_organisation() 
     assert!(about_traefik.len() == 1 && about_traefik[0].contains(own), "{remarks:?}");
 }
 
-/// Checks the address of the visitor, Traefik's own route, and the control host. One certificate contains all these names.
-async fn check_addresses_and_names(cluster: &Cluster, https: &Https, at: SocketAddr, host: &str) {
+#[tokio::test]
+#[expect(clippy::print_stdout, reason = "a skipped test says so")]
+async fn each_name_keeps_its_trusted_certificate_through_reloads() {
+    let Some(program) = find_traefik() else {
+        println!("skipped: traefik is not installed (set TRAEFIK_BIN, or add it to PATH)");
+        return;
+    };
+    let mut cluster = Cluster::prepare(stable_leader_options(1)).expect("configuration files");
+    let traefik = start_traefik(&program, &cluster, 0);
+    cluster.init().await.expect("a cluster");
+    Site::create_org(&cluster).await.expect("an organisation and a domain");
+    let run = |line: &str| {
+        pangolinctl(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).ok(line).expect("done").stdout
+    };
+    let (mut clients, operator) =
+        (vec![(own_host(&cluster), traefik.own_client)], cluster.nodes[0].client().with_deadline(TIMEOUT));
+    // In each domain, another resource has only the internal certificate.
+    for (domain, imported, host, other) in
+        [("a.test", "*.a.test", "wiki.a.test", "a.test"), ("b.test", "b.test", "b.test", "*.b.test")]
+    {
+        for line in [
+            format!("domain create {domain}"),
+            format!("resource create {host}"),
+            format!("resource create {other}"),
+        ] {
+            run(&line);
+        }
+        let (request, _) = self_signed(imported, &[imported]);
+        operator.put::<_, Value>("/certificate", &request).await.expect("imported");
+        clients.push((
+            host.to_owned(),
+            Https::trusting(request["chain"].as_str().expect("PEM")).expect("the certificate"),
+        ));
+    }
+    let (https, at) = (cluster.https_client().await.expect("the authority"), cluster.nodes[0].https());
+    for round in 0..20 {
+        let new = format!("r{round}.demo.test");
+        run(&format!("resource create {new}"));
+        for host in [&new, "a.test", "any.b.test"] {
+            wait_for(host, || certificate(&https, at, host)).await;
+        }
+        for (host, client) in &clients {
+            assert!(certificate(client, at, host).await.is_some(), "{host} after reload {round}");
+        }
+    }
+    assert!(run("problems").contains("own sites that match *.b.test"));
+}
+
+/// Checks the address of the visitor, Traefik's own route, and the control host.
+async fn check_addresses_and_names(
+    cluster: &Cluster,
+    (https, own_client): (&Https, &Https),
+    at: SocketAddr,
+    host: &str,
+) {
     let page = https.get_on(connect_from(VISITOR, at).await, host, "/headers", TIMEOUT).await;
     let fields: Value = serde_json::from_slice(&page.expect("a page").body).expect("JSON");
     assert_eq!(fields["x-forwarded-for"], VISITOR.to_string(), "at {at}");
     assert!(fields["x-pangolin-middlewares"].is_null(), "{fields}");
 
-    let own = expect(https, at, (&own_host(cluster), ""), &["http/1.1 200"]).await;
+    let own = expect(own_client, at, (&own_host(cluster), ""), &["http/1.1 200"]).await;
     assert!(!own.contains("x-pangolin-node"), "{own}");
 
     let control = format!("control.{}", cluster.options.zone);

@@ -8,7 +8,14 @@ use pangolin_peer::keys::{AuthorityKey, Keyring};
 use crate::seal;
 
 /// How long an internal certificate is valid.
-const LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
+pub(crate) const LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// Decrypts the key of the issuer.
+pub(crate) fn open_issuer(state: &ClusterState, keyring: &Keyring) -> Result<AuthorityKey, String> {
+    let issuer = &state.cluster().ok_or("there is no cluster yet")?.issuer;
+    let key = keyring.open(&issuer.key, seal::ISSUER).map_err(|error| error.to_string())?;
+    AuthorityKey::from_parts(issuer.certificate.clone(), &key).map_err(|error| error.to_string())
+}
 
 /// Issues a certificate for `names` that is valid from `now` on. Its key is encrypted.
 pub(super) async fn issue(
@@ -17,10 +24,8 @@ pub(super) async fn issue(
     names: Vec<HostName>,
     now: Timestamp,
 ) -> Result<CertificateIssued, String> {
-    let issuer = state.cluster().ok_or("there is no cluster yet")?.issuer.clone();
+    let issuer = open_issuer(state, &keyring)?;
     let make = move || {
-        let key = keyring.open(&issuer.key, seal::ISSUER).map_err(|error| error.to_string())?;
-        let issuer = AuthorityKey::from_parts(issuer.certificate, &key).map_err(|error| error.to_string())?;
         let now = UNIX_EPOCH + Duration::from_millis(now.0);
         let issued = issuer.issue(&names, now, LIFETIME).map_err(|error| error.to_string())?;
         let key =

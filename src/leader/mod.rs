@@ -1,7 +1,7 @@
 //! Tasks of the leader. They start with its term and are dropped at its end.
 
 mod blueprints;
-mod certificates;
+pub(crate) mod certificates;
 pub mod delegation;
 mod distance;
 mod dns_providers;

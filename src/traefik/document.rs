@@ -2,22 +2,17 @@
 //!
 //! All inserted names are checked host names, or names of Traefik. They can't end a rule or begin a template action.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use pangolin_core::{
-    HostName,
-    model::traffic::PortKind,
-    plan::{EdgePlan, PlannedCertificate},
-};
-use pangolin_edge::{
-    OpenKey,
-    traefik::{MIDDLEWARES_FIELD, PASSTHROUGH_NAME, PLAIN_HTTP, REQUESTS_NAME, middlewares_value},
+use pangolin_core::{HostName, model::traffic::PortKind, plan::EdgePlan};
+use pangolin_edge::traefik::{
+    MIDDLEWARES_FIELD, PASSTHROUGH_NAME, PLAIN_HTTP, REQUESTS_NAME, middlewares_value,
 };
 use pangolin_peer::keys::IssuedCertificate;
 use serde_json::{Value, json};
 
-use super::{TraefikConfig, withheld_because};
+use super::TraefikConfig;
 
 /// Name of the services and transports, and the start of all other names.
 const OWN: &str = "pangolin-cluster";
@@ -31,8 +26,8 @@ pub(super) fn build(
     config: &TraefikConfig,
     plan: &EdgePlan,
     client: &IssuedCertificate,
-    open: &OpenKey<'_>,
-) -> Result<Value, String> {
+    certificates: Vec<Value>,
+) -> Value {
     let mut document = services(config, client);
     let tls_ports = plan.ports.iter().filter(|port| port.kind == PortKind::Tls).map(|port| &port.host);
     let passed: BTreeSet<&HostName> =
@@ -79,15 +74,13 @@ pub(super) fn build(
             document["http"]["routers"][name("http")] = http;
         }
     }
-    let pair = |certificate: &PlannedCertificate| Ok(key_pair(&certificate.chain, &open(certificate)?));
-    let certificates = served_certificates(plan).map(pair).collect::<Result<Vec<Value>, String>>()?;
     if !certificates.is_empty() {
         document["tls"]["certificates"] = certificates.into();
     }
-    Ok(document)
+    document
 }
 
-/// Returns whether two plans are equal in everything that [`build`] reads.
+/// Returns whether two plans are equal in everything that the file depends on.
 pub(super) fn is_same_for(a: &EdgePlan, b: &EdgePlan) -> bool {
     let mut routes = a.routes.changes(&b.routes).map(|change| change.before.zip(change.after));
     a.control_host == b.control_host
@@ -136,28 +129,8 @@ fn pattern(host: &HostName) -> String {
     host.as_str().replace('.', r"\.").replace('*', "[^.]+")
 }
 
-/// Returns the certificates that the edge would select for the names of resources. Traefik does not get other keys.
-fn served_certificates(plan: &EdgePlan) -> impl Iterator<Item = &PlannedCertificate> {
-    let mut ranked: Vec<&PlannedCertificate> = plan
-        .certificates
-        .iter()
-        .filter(|certificate| certificate.is_internal || withheld_because(&certificate.chain).is_none())
-        .collect();
-    ranked.sort_by_key(|certificate| (!certificate.is_internal, certificate.id));
-    let mut by_name = BTreeMap::new();
-    for certificate in ranked {
-        by_name.extend(certificate.names.iter().map(|name| (name.clone(), certificate)));
-    }
-    let find = |host: &HostName| {
-        by_name.get(host).or_else(|| by_name.get(&host.parent()?.wildcard().ok()?)).copied()
-    };
-    let served: BTreeMap<_, _> =
-        plan.routes.keys().filter_map(find).map(|certificate| (certificate.id, certificate)).collect();
-    served.into_values()
-}
-
 /// Traefik accepts the content of a file instead of its path.
-fn key_pair(chain: &[Vec<u8>], pkcs8: &[u8]) -> Value {
+pub(super) fn key_pair(chain: &[Vec<u8>], pkcs8: &[u8]) -> Value {
     let chain: String = chain.iter().map(|der| pem("CERTIFICATE", der)).collect();
     json!({ "certFile": chain, "keyFile": pem("PRIVATE KEY", pkcs8) })
 }
@@ -205,7 +178,7 @@ mod tests {
         let (not_before, not_after) = (Timestamp(0), Timestamp(0));
         let client =
             IssuedCertificate { chain: vec![vec![1]], key_pkcs8: vec![2].into(), not_before, not_after };
-        let document = build(&config, &plan, &client, &|_| Err(String::new())).expect("a document");
+        let document = build(&config, &plan, &client, Vec::new());
         for (name, http, tcp) in [
             ("wiki.a.test", "Host(`wiki.a.test`)", None),
             ("*.a.test", r"HostRegexp(`^[^.]+\.a\.test\.?$`)", None),

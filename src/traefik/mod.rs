@@ -2,6 +2,7 @@
 //!
 //! It is one file that contains the certificates itself. So Traefik never reads half of a change, and notices each renewal.
 
+mod certificates;
 mod document;
 mod file;
 mod withheld;
@@ -15,21 +16,21 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use pangolin_core::{
-    Revision, Slug,
-    plan::{EdgePlan, PlannedCertificate},
-};
+use pangolin_core::{Revision, Slug, plan::EdgePlan};
 use pangolin_edge::traefik::TraefikLink;
 use pangolin_peer::keys::IssuedCertificate;
+use pangolin_raft::Cluster;
+use parking_lot::Mutex;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 pub use self::{
+    certificates::SingleCertificates,
     file::TraefikFile,
     withheld::{withheld_because, withheld_certificates},
 };
-use crate::{keys::Keys, membership::check::reaches, pace::rest_after, reports::findings::Findings, seal};
+use crate::{keys::Keys, membership::check::reaches, pace::rest_after, reports::findings::Findings};
 
 /// Time between two checks of the file and of Traefik's port, if no change of the plan affects the file.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -55,6 +56,10 @@ pub struct TraefikSync {
     pub node: Slug,
     /// The certificate with which Traefik connects to the edge.
     pub client: IssuedCertificate,
+    /// The state, with the internal issuer.
+    pub cluster: Cluster,
+    /// Empty at the start.
+    pub certificates: Mutex<SingleCertificates>,
     /// Decrypts private keys.
     pub keyring: Keys,
     /// The plan that the edge has applied.
@@ -109,12 +114,9 @@ impl TraefikSync {
     }
 
     fn write(&self, plan: &EdgePlan) -> Result<(), String> {
-        let keyring = self.keyring.now();
-        let open = |certificate: &PlannedCertificate| {
-            let key = keyring.open(&certificate.key, &seal::certificate(&certificate.names));
-            key.map_err(|error| format!("cannot decrypt the key of certificate {}: {error}", certificate.id))
-        };
-        let document = document::build(&self.config, plan, &self.client, &open)?;
+        let certificates =
+            self.certificates.lock().select(plan, &self.cluster.state(), &self.keyring.now())?;
+        let document = document::build(&self.config, plan, &self.client, certificates);
         // JSON is also YAML. Indented, it has no two braces in a row, which would begin an action of a Go template.
         TraefikFile::new(&self.config.directory, &self.node).replace(&format!("{document:#}\n"))
     }

@@ -326,6 +326,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         services::sign_in,
         alerts::failing_channels,
         traefik::nodes,
+        traefik::overlaps,
         databases::supervised,
         state_size::nearly_full,
         rules::without_database,

@@ -1,7 +1,9 @@
-//! Nodes that refuse requests because of the Traefik on their host, or because they have none.
+//! Nodes that refuse requests because of the Traefik on their host, or because they have none, and certificates that affect its own sites.
 
 use super::{ClusterProblem, ProblemKind, Situation};
-use crate::{id::ResourceId, model::ResourceSpec, state::changes::Record as _};
+use crate::{
+    certificates::served_certificate, id::ResourceId, model::ResourceSpec, state::changes::Record as _,
+};
 
 pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
@@ -55,4 +57,25 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
         ClusterProblem { fails: vec![resource.id], ..problem }.critical_if(true)
     }));
     problems
+}
+
+/// Returns the wildcard resources whose internal certificate Traefik also uses for its own sites.
+pub(super) fn overlaps(situation: &Situation) -> Vec<ClusterProblem> {
+    let state = &situation.state;
+    if situation.reports().all(|(_, report)| report.traefik.is_none()) {
+        return Vec::new();
+    }
+    let wildcards =
+        state.resources().values().filter(|resource| resource.enabled && resource.host.is_wildcard());
+    let problems = wildcards.filter_map(|resource| {
+        let host = &resource.host;
+        served_certificate(state, host).filter(|found| !state.issuance().sources.contains_key(&found.id))?;
+        let texts = (
+            format!("Traefik's own sites that match {host} can get an untrusted certificate"),
+            "this resource has only an internal certificate, which Traefik uses for all such names without one of their own".to_owned(),
+            format!("Get a certificate for {host} with `pangolinctl dns provider connect` or `cert import`, or publish single names."),
+        );
+        Some(ClusterProblem::warning(ProblemKind::Traefik, host, resource.subject(state), texts))
+    });
+    problems.collect()
 }
