@@ -78,6 +78,7 @@ impl Services for Hashes {
 enum Content {
     Text(Arc<str>),
     Containers(Arc<[Container]>),
+    Unreadable(Arc<str>),
 }
 
 impl Content {
@@ -86,6 +87,7 @@ impl Content {
         match (self, other) {
             (Self::Text(one), Self::Text(other)) => Arc::ptr_eq(one, other),
             (Self::Containers(one), Self::Containers(other)) => Arc::ptr_eq(one, other),
+            (Self::Unreadable(one), Self::Unreadable(other)) => one == other,
             _ => false,
         }
     }
@@ -135,8 +137,15 @@ pub(super) async fn publish(
     let mut publishers = sources.map(|source| Publisher::new(ctx.clone(), site, source));
     let mut warned_at = None::<Instant>;
     loop {
-        let Declared { is_active, has_sent, file, provisioning, containers } =
-            declared.borrow_and_update().clone();
+        let Declared {
+            is_active,
+            has_sent,
+            file,
+            provisioning,
+            containers,
+            unreadable_file,
+            unreadable_socket,
+        } = declared.borrow_and_update().clone();
         if has_sent && warned_at.is_none_or(|at| at.elapsed() >= RETRY_REFUSED) {
             let warning = blueprint::sent_without_permission(&ctx.cluster.state(), site);
             if let Some(batch) = warning {
@@ -151,8 +160,11 @@ pub(super) async fn publish(
             }
         }
         let allowed = blueprint::permission(&ctx.cluster.state(), site).filter(|_| is_active).cloned();
-        let contents =
-            [file.map(Content::Text), provisioning.map(Content::Text), containers.map(Content::Containers)];
+        let contents = [
+            file.map(Content::Text).or(unreadable_file.map(Content::Unreadable)),
+            provisioning.map(Content::Text),
+            containers.map(Content::Containers).or(unreadable_socket.map(Content::Unreadable)),
+        ];
         let has_content = has_sent || contents.iter().any(Option::is_some);
         for (publisher, content) in publishers.iter_mut().zip(contents) {
             let Some(input) = content.zip(allowed.clone()) else {
@@ -279,6 +291,7 @@ impl Publisher {
                 let input = match &content {
                     Content::Text(text) => Input::Text(text),
                     Content::Containers(containers) => Input::Containers(containers),
+                    Content::Unreadable(name) => Input::Unreadable(name),
                 };
                 let request = Request { site, source, input, gone: &gone, now: clock::now() };
                 let outcome = blueprint::plan(&base, request, &hashes);

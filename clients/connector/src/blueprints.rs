@@ -1,38 +1,36 @@
 //! Reads the blueprint file and the labels of Docker's containers, for the control socket.
-//!
-//! Both are polled. Unlike events, this also detects containers that crash, and files that are replaced by a mount.
 
 use std::{
-    collections::BTreeMap,
-    future::Future,
     io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use pangolin_core::{
-    blueprint::{BLUEPRINT_MAX, Container, ContainerPort, insert_variables, is_own_label},
+    blueprint::{BLUEPRINT_MAX, insert_variables},
     decode_text,
 };
-use pangolin_tunnel::control::messages::{BlueprintText, ContainerList, FromConnector};
+use pangolin_tunnel::control::messages::{BlueprintText, FromConnector, UnreadableSource};
 use pangolin_wire::yaml;
-use serde::Deserialize;
 use serde_json::Value;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
-    net::{TcpStream, UnixStream},
+    io::{AsyncRead, AsyncReadExt as _},
     sync::watch,
     time::{sleep, timeout},
 };
 
-/// Time between two readings.
+use crate::{docker::Docker, status::Status};
+
+/// Shortest time between two readings. The file is polled, because a mount can replace it without an event.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two lists of containers if Docker's events are not available.
+const WITHOUT_EVENTS: Duration = Duration::from_secs(4);
 /// Time limit for one reading.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum length of the file, and of Docker's response, in bytes.
 const READ_MAX: u64 = 16 << 20;
-/// With HTTP/1.0, the body is not chunked, and ends with the connection. A path without a version works with all versions.
-const REQUEST: &[u8] = b"GET /containers/json HTTP/1.0\r\nHost: docker\r\n\r\n";
+/// The cluster learns of this number of failures in a row. Fewer are usual while a file is saved, or Docker restarts.
+const FAILURES_REPORTED: u32 = 3;
 
 /// Where the connector finds resources to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,48 +45,74 @@ pub struct Sources {
 pub(crate) type Latest = watch::Sender<Option<FromConnector>>;
 
 /// Keeps the messages up to date. Never returns.
-pub(crate) async fn run(Sources { file, docker }: Sources, blueprint: Latest, containers: Latest) {
+pub(crate) async fn run(
+    Sources { file, docker }: Sources,
+    blueprint: Latest,
+    containers: Latest,
+    status: watch::Sender<Status>,
+) {
+    let source = |name, is_docker, latest| Source {
+        name: UnreadableSource { name, is_docker },
+        latest,
+        status: &status,
+        failures: 0,
+    };
     let file = async {
-        if let Some(path) = &file {
-            poll(&path.display().to_string(), &blueprint, || read_file(path)).await;
+        let Some(path) = file else { return };
+        let mut source = source(path.display().to_string(), false, blueprint);
+        loop {
+            source.read(read_file(&path)).await;
+            sleep(INTERVAL).await;
         }
     };
     let docker = async {
-        if let Some(socket) = &docker {
-            poll(socket, &containers, || list_containers(socket)).await;
+        let Some(socket) = docker else { return };
+        let mut source = source(socket.clone(), true, containers);
+        loop {
+            let mut docker = Docker::open(&socket).await;
+            while source.read(docker.containers()).await && docker.wait_for_change().await {
+                sleep(INTERVAL).await;
+            }
+            sleep(WITHOUT_EVENTS).await;
         }
     };
     tokio::join!(file, docker, std::future::pending::<()>());
 }
 
-/// After a failure, the last message stays, so nothing is unpublished.
-async fn poll<F: Future<Output = Result<FromConnector, String>>>(
-    source: &str,
-    latest: &Latest,
-    read: impl Fn() -> F,
-) {
-    let mut failure = None;
-    loop {
-        match timeout(READ_TIMEOUT, read()).await.unwrap_or_else(|_| Err("no response".to_owned())) {
-            Ok(message) => {
-                failure = None;
-                latest.send_if_modified(|known| known.replace(message.clone()) != Some(message));
-            }
-            Err(error) if failure.as_ref() == Some(&error) => {}
-            Err(error) => {
-                tracing::warn!(
-                    source,
-                    error,
-                    "can't read what to publish; the published resources stay as they are"
-                );
-                failure = Some(error);
-            }
+/// Passes on the results of one source.
+struct Source<'a> {
+    name: UnreadableSource,
+    latest: Latest,
+    status: &'a watch::Sender<Status>,
+    failures: u32,
+}
+
+impl Source<'_> {
+    /// Returns whether the reading has succeeded. The reason of a failure stays on this host, because it can quote a secret.
+    async fn read(&mut self, reading: impl Future<Output = Result<FromConnector, String>>) -> bool {
+        let result = timeout(READ_TIMEOUT, reading).await.unwrap_or_else(|_| Err("no response".to_owned()));
+        let (source, error) = (&self.name.name, result.as_ref().err().cloned());
+        self.failures = if error.is_some() { self.failures.saturating_add(1) } else { 0 };
+        let is_new = self.status.send_if_modified(|status| {
+            status.sources.insert(source.clone(), error.clone()).as_ref() != Some(&error)
+        });
+        if let Some(error) = error.filter(|_| is_new) {
+            tracing::warn!(
+                source,
+                error,
+                "can't read what to publish; the published resources stay as they are"
+            );
         }
-        sleep(INTERVAL).await;
+        let lasting =
+            || (self.failures >= FAILURES_REPORTED).then(|| FromConnector::Unreadable(self.name.clone()));
+        if let Some(message) = result.ok().or_else(lasting) {
+            self.latest.send_if_modified(|known| known.replace(message.clone()) != Some(message));
+        }
+        self.failures == 0
     }
 }
 
-async fn read_all(from: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_all(from: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if from.take(READ_MAX).read_to_end(&mut bytes).await? as u64 == READ_MAX {
         return Err(io::Error::other(format!("it is too large: the limit is {} MiB", READ_MAX >> 20)));
@@ -98,7 +122,9 @@ async fn read_all(from: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
 
 async fn read_file(path: &Path) -> Result<FromConnector, String> {
     let read = async || read_all(tokio::fs::File::open(path).await?).await;
-    let bytes = read().await.map_err(|error| error.to_string())?;
+    let bytes = read().await.map_err(|error| {
+        format!("{error}; the packaged service can only read files outside of /home, /root and /tmp")
+    })?;
     // The first part of a file can lack resources, or their protection.
     sleep(INTERVAL / 4).await;
     if read().await.ok().as_ref() != Some(&bytes) {
@@ -117,81 +143,9 @@ pub(crate) fn parse_file(bytes: &[u8]) -> Result<String, String> {
         .ok_or_else(|| format!("it is too large: the limit is {} KiB", BLUEPRINT_MAX >> 10))
 }
 
-async fn list_containers(socket: &str) -> Result<FromConnector, String> {
-    let response = async {
-        match socket.split_once("://").unwrap_or(("unix", socket)) {
-            ("unix", path) => request(UnixStream::connect(path).await?).await,
-            ("tcp" | "http", address) => {
-                request(TcpStream::connect(address.trim_end_matches('/')).await?).await
-            }
-            _ => Err(io::Error::other("invalid socket: use a path, unix://PATH or tcp://HOST:PORT")),
-        }
-    };
-    let containers = parse_containers(&response.await.map_err(|error| error.to_string())?)?;
-    Ok(FromConnector::Containers(ContainerList { containers: Some(containers) }))
-}
-
-async fn request(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<Vec<u8>> {
-    stream.write_all(REQUEST).await?;
-    read_all(stream).await
-}
-
-/// A container in Docker's list.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listed {
-    names: Vec<String>,
-    state: String,
-    ports: Option<Vec<ContainerPort>>,
-    labels: Option<BTreeMap<String, String>>,
-}
-
-/// Returns the containers that have labels for the cluster, with only these labels. They are sorted, unlike Docker's list.
-pub(crate) fn parse_containers(response: &[u8]) -> Result<Vec<Container>, String> {
-    let text = String::from_utf8_lossy(response);
-    let (head, body) = text.split_once("\r\n\r\n").ok_or("this is not a response of Docker")?;
-    if let Some(status) = head.split(' ').nth(1).filter(|status| *status != "200") {
-        return Err(format!("the response to GET /containers/json has the status {status:.3}"));
-    }
-    // The text of the error could contain the value of a label.
-    let listed: Vec<Listed> = serde_json::from_str(body).map_err(|_| "the list of containers is invalid")?;
-    let convert = |Listed { names, state, mut ports, labels }: Listed| {
-        // Links add names such as `/other/alias`.
-        let name = names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'))?;
-        let labels = labels.into_iter().flatten().filter(|(label, _)| is_own_label(label));
-        if let Some(ports) = &mut ports {
-            ports.sort_unstable();
-        }
-        Some(Container { name: name.to_owned(), state, ports, labels: labels.collect() })
-    };
-    let mut containers: Vec<Container> = listed.into_iter().filter_map(convert).collect();
-    containers.retain(|container| !container.labels.is_empty());
-    containers.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(containers)
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-
-    #[test]
-    fn only_the_labels_for_the_cluster_are_sent() {
-        let list = json!([
-            { "Names": ["/db"], "State": "running", "Ports": null, "Labels": { "password": "secret" } },
-            { "Names": ["/db/link", "/web"], "State": "running", "Ports": [{ "PrivatePort": 80, "Type": "tcp" }],
-              "Labels": { "password": "secret", "pangolin.a": "b", "Pangolin.c": "d" } },
-        ]);
-        let containers = parse_containers(format!("HTTP/1.0 200 OK\r\n\r\n{list}\n").as_bytes()).unwrap();
-        let web = json!({ "name": "web", "state": "running", "ports": [{ "privatePort": 80 }], "labels": { "pangolin.a": "b", "Pangolin.c": "d" } });
-        assert_eq!(json!(containers), json!([web]));
-        for (response, error) in
-            [("HTTP/1.1 403 Forbidden\r\n\r\n[]", "403"), ("HTTP/1.0 200 OK\r\n\r\n[", "invalid")]
-        {
-            assert!(parse_containers(response.as_bytes()).unwrap_err().contains(error));
-        }
-    }
 
     #[test]
     fn files_are_read_as_editors_save_them() {

@@ -72,6 +72,11 @@ pub async fn run_checks(options: &Options, status_file: Option<&Path>) -> Vec<Fi
             return findings;
         }
     };
+    // The service can have fewer rights than this command.
+    findings.extend(status.sources.iter().map(|(source, error)| match error {
+        Some(error) => Finding::failed(format!("the connector can't read {source}: {error}")),
+        None => Finding::ok(format!("the connector reads {source}")),
+    }));
     findings.extend(other_connectors_finding(&status));
     if status.refused.is_some() {
         return findings;

@@ -20,6 +20,7 @@ pub mod delay;
 pub mod desired;
 pub mod dial;
 pub mod distances;
+mod docker;
 pub mod doctor;
 pub mod endpoint;
 mod forward;
@@ -129,9 +130,10 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         stop.run_until_cancelled(checks::run(desired_receiver, healths, options.tls)).await;
         ("checks", Ok(()))
     });
-    let stop = all.clone();
+    let (stop, reading) =
+        (all.clone(), Box::pin(blueprints::run(options.blueprints, blueprint, containers, status.clone())));
     parts.spawn(async move {
-        stop.run_until_cancelled(Box::pin(blueprints::run(options.blueprints, blueprint, containers))).await;
+        stop.run_until_cancelled(reading).await;
         ("blueprints", Ok(()))
     });
     if let Some(path) = options.status_file {

@@ -53,6 +53,9 @@ pub struct Status {
     /// The MTU of the tunnels, if larger packets are lost.
     #[serde(default)]
     pub smaller_mtu: Option<u16>,
+    /// The blueprint file and Docker's socket, each with the reason if it can't be read.
+    #[serde(default)]
+    pub sources: std::collections::BTreeMap<String, Option<String>>,
     /// The connector locks this file while it runs.
     #[serde(default)]
     pub locked: bool,

@@ -27,8 +27,8 @@ pub struct Container {
     /// The ports that it exposes.
     #[serde(default)]
     pub ports: Option<Vec<ContainerPort>>,
-    /// Its labels for which [`is_own_label`] is true.
-    #[serde(default, deserialize_with = "own_labels")]
+    /// Its [`own_labels`].
+    #[serde(default, deserialize_with = "read_labels")]
     pub labels: BTreeMap<String, String>,
 }
 
@@ -41,10 +41,17 @@ pub struct ContainerPort {
     pub private_port: u16,
 }
 
-/// Returns whether a label begins with `pangolin.`. Capitals count too, so that such a mistake is reported.
+/// Returns the labels that begin with `pangolin.`. Capitals count too, so that such a mistake is reported. A container of
+/// `docker compose run` has none, because it only inherits those of its service.
 #[must_use]
-pub fn is_own_label(label: &str) -> bool {
-    label.get(..LABEL_PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(LABEL_PREFIX))
+pub fn own_labels(all: Option<BTreeMap<String, String>>) -> BTreeMap<String, String> {
+    let mut all = all
+        .filter(|all| all.get("com.docker.compose.oneoff").is_none_or(|value| value != "True"))
+        .unwrap_or_default();
+    all.retain(|label, _| {
+        label.get(..LABEL_PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(LABEL_PREFIX))
+    });
+    all
 }
 
 /// Returns the key of the resource that a label describes, and the path of the field.
@@ -59,9 +66,10 @@ pub(super) fn declared_names(containers: &[Container]) -> BTreeSet<Slug> {
     running.flat_map(|one| one.labels.keys()).filter_map(|label| short_name(field_of(label)?.0)).collect()
 }
 
-fn own_labels<'de, D: Deserializer<'de>>(from: D) -> std::result::Result<BTreeMap<String, String>, D::Error> {
-    let all = Option::<BTreeMap<String, String>>::deserialize(from)?;
-    Ok(all.into_iter().flatten().filter(|(name, _)| is_own_label(name)).collect())
+fn read_labels<'de, D: Deserializer<'de>>(
+    from: D,
+) -> std::result::Result<BTreeMap<String, String>, D::Error> {
+    Option::deserialize(from).map(own_labels)
 }
 
 /// The labels of one container for one resource.

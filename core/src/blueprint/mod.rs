@@ -21,7 +21,7 @@ mod target;
 use std::collections::BTreeMap;
 
 pub use hand_over::hand_over;
-pub use labels::{Container, ContainerPort, convert_labels, is_own_label};
+pub use labels::{Container, ContainerPort, convert_labels, own_labels};
 pub use names::imported_name;
 pub use permission::{NO_PERMISSION, permission, sent_without_permission, withdrawn};
 pub use plan::{Input, Outcome, Request, plan};

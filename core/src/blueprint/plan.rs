@@ -40,6 +40,8 @@ pub enum Input<'a> {
     Text(&'a str),
     /// All containers.
     Containers(&'a [Container]),
+    /// The connector can't read the file or socket with this name. Its resources stay as they are.
+    Unreadable(&'a str),
 }
 
 /// A request of a site to publish.
@@ -161,6 +163,11 @@ fn check_size(batch: &Batch) -> Result<()> {
 fn read(input: Input<'_>, defaults: Defaults<'_>) -> Result<Blueprint> {
     let blueprint = match input {
         Input::Containers(containers) => convert_labels(containers, defaults)?,
+        Input::Unreadable(name) => {
+            return Err(format!(
+                "the connector can't read {name}: `pangolin-connector doctor` there shows why"
+            ));
+        }
         Input::Text(text) if text.len() > BLUEPRINT_MAX => {
             return Err(format!("the blueprint is too large: the limit is {} KiB", BLUEPRINT_MAX >> 10));
         }

@@ -9,12 +9,17 @@ use tokio::{
     time::Instant,
 };
 
-use super::{SiteControl, messages::BlueprintResult};
+use super::{
+    SiteControl,
+    messages::{BlueprintResult, UnreadableSource},
+};
 
 /// Interval of requests for the containers. Newt does not report one that crashes, and stops reporting when Docker restarts.
 const FETCH_INTERVAL: Duration = Duration::from_secs(30);
 /// Newt sends its provisioning blueprint directly after its file. It sends a changed file after 500 ms at the earliest.
 const PROVISIONING_WITHIN: Duration = Duration::from_millis(400);
+/// Most bytes of the name of a source in a warning.
+const NAME_MAX: usize = 200;
 /// The response to a blueprint if the site has no permission.
 pub(super) const NOT_ALLOWED: &str = "blueprints are off for this site: to allow them, run \
                                       `pangolinctl site blueprints SITE --allow DOMAIN`";
@@ -32,6 +37,10 @@ pub struct Declared {
     pub provisioning: Option<Arc<str>>,
     /// Its latest list of containers with labels.
     pub containers: Option<Arc<[Container]>>,
+    /// The name of its file. It explains why `file` is missing.
+    pub unreadable_file: Option<Arc<str>>,
+    /// The same for Docker's socket and `containers`.
+    pub unreadable_socket: Option<Arc<str>>,
 }
 
 /// The blueprints of one socket. The task ends when this is dropped.
@@ -69,9 +78,17 @@ impl Blueprints {
             let is_new = declared.containers.as_deref() != Some(&containers[..]);
             if is_new {
                 declared.has_sent |= !containers.is_empty();
-                declared.containers = Some(containers.into());
+                (declared.containers, declared.unreadable_socket) = (Some(containers.into()), None);
             }
             is_new
+        });
+    }
+
+    pub(super) fn set_unreadable(&self, UnreadableSource { name, is_docker }: &UnreadableSource) {
+        let name = Some(name[..name.floor_char_boundary(NAME_MAX)].into());
+        self.declared.send_modify(|declared| match is_docker {
+            true => (declared.containers, declared.unreadable_socket) = (None, name),
+            false => (declared.file, declared.unreadable_file) = (None, name),
         });
     }
 

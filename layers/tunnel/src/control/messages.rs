@@ -78,6 +78,9 @@ pub enum FromConnector {
     /// All containers of the connector's host. Their labels can also declare resources.
     #[serde(rename = "newt/socket/containers")]
     Containers(ContainerList),
+    /// The connector can't read its blueprint or the containers, until it sends them.
+    #[serde(rename = "pangolin/unreadable")]
+    Unreadable(UnreadableSource),
     /// The connector is shutting down.
     #[serde(rename = "newt/disconnecting")]
     Disconnecting(Nothing),
@@ -217,6 +220,16 @@ pub struct Distances {
 pub struct BlueprintText {
     /// The blueprint as JSON.
     pub blueprint: String,
+}
+
+/// `pangolin/unreadable`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UnreadableSource {
+    /// The path or address.
+    pub name: String,
+    /// Otherwise, it is the blueprint file.
+    pub is_docker: bool,
 }
 
 /// `newt/socket/containers`.
@@ -495,6 +508,7 @@ impl ProtocolMessage for FromConnector {
         "newt/healthcheck/status",
         "newt/blueprint/apply",
         "newt/socket/containers",
+        "pangolin/unreadable",
         "newt/disconnecting",
         "pangolin/distances",
     ];

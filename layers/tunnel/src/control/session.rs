@@ -265,7 +265,10 @@ impl Session {
             Event::Received(FromConnector::Register(register), _) => self.register(view, site, register),
             Event::Received(FromConnector::HealthStatus(status), _) => self.update_health(site, &status),
             // `socket` passes them to the node.
-            Event::Received(FromConnector::Blueprint(_) | FromConnector::Containers(_), _) => Vec::new(),
+            Event::Received(
+                FromConnector::Blueprint(_) | FromConnector::Containers(_) | FromConnector::Unreadable(_),
+                _,
+            ) => Vec::new(),
             // The message has the current version, so the changes of this version must arrive first.
             Event::Send(message) => {
                 let changes = if self.is_configured() { self.plan_changed(view, site) } else { Vec::new() };

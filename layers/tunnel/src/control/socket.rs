@@ -291,6 +291,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         };
         match received {
             Ok(Received::Known(FromConnector::Blueprint(file), _)) => self.blueprint(&file.blueprint).await,
+            Ok(Received::Known(FromConnector::Unreadable(source), _)) => {
+                self.blueprints.set_unreadable(&source);
+                Ok(())
+            }
             Ok(Received::Known(FromConnector::Containers(list), _)) => {
                 self.blueprints.set_containers(list.containers.unwrap_or_default());
                 Ok(())
