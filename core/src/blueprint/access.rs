@@ -10,7 +10,12 @@ use super::{
 /// Returns `access`. As in Pangolin, a resource without a method to sign in is public.
 pub(super) fn access(auth: Option<Fields>, warnings: &mut Vec<String>) -> Result<Value> {
     let Some(mut auth) = auth else { return Ok("public".into()) };
-    auth.refuse(&["auto-login-idp", "mtls"])?;
+    auth.refuse(&["mtls"])?;
+    // It only skips the choice of a provider. Without the sign-in, its author might take it for a protection.
+    if auth.is_true("sso-enabled") {
+        auth.skip(&["auto-login-idp"], warnings);
+    }
+    auth.refuse(&["auto-login-idp"])?;
     let secret = |value: String| json!({ "value": value });
     let mut access = Value::Null;
     set(&mut access, "pin", auth.pin("pincode")?.map(secret));

@@ -74,8 +74,17 @@ impl Fields {
     }
 
     pub(super) fn flag(&mut self, name: &'static str) -> Result<Option<bool>> {
-        let parse = |value: &Value| value.as_bool().or_else(|| text(value)?.to_lowercase().parse().ok());
-        self.read(name, "true or false", parse)
+        self.read(name, "true or false", flag)
+    }
+
+    /// Looks at a flag without reading it.
+    pub(super) fn is_true(&self, name: &str) -> bool {
+        self.rest.get(name).and_then(flag) == Some(true)
+    }
+
+    /// Removes the fields that only hold anchors of YAML, as in Compose files.
+    pub(super) fn remove_extensions(&mut self) {
+        self.rest.retain(|name, _| !name.starts_with("x-"));
     }
 
     pub(super) fn number(&mut self, name: &'static str) -> Result<Option<u32>> {
@@ -135,6 +144,10 @@ impl Fields {
     pub(super) fn into_entries(self) -> Map<String, Value> {
         self.rest
     }
+}
+
+fn flag(value: &Value) -> Option<bool> {
+    value.as_bool().or_else(|| text(value)?.to_lowercase().parse().ok())
 }
 
 fn text(value: &Value) -> Option<String> {

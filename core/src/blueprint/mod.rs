@@ -83,6 +83,7 @@ pub fn convert(document: &Value, defaults: Defaults<'_>) -> Result<Blueprint> {
             blueprint.add(&key, Ok(resource), defaults);
         }
     }
+    top.remove_extensions();
     top.skip(&SKIPPED, &mut blueprint.warnings);
     top.finish().map(|()| blueprint)
 }

@@ -61,7 +61,7 @@ pub(super) fn convert(
         targets.map(|target| target::convert(target, &mode, shared.clone(), defaults.site, warnings));
     entry["targets"] = targets.collect::<Result<Value>>()?;
     fields.finish()?;
-    let host = host.ok_or_else(|| fields.error("", "missing field full-domain"))?;
+    let host = host.ok_or_else(|| fields.error("", "missing field full-domain; targets alone can't extend the resource of another site: publish it with a manifest"))?;
     let host = host_name(&host).map_err(|error| fields.error("full-domain", &error.to_string()))?;
     entry["host"] = host.as_str().into();
     Ok(entry)

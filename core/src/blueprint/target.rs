@@ -66,8 +66,9 @@ fn paths(fields: &mut Fields, entry: &mut Value) -> Result<()> {
         }
         _ => fields.text("rewrite-path")?,
     };
-    set(entry, "path", fields.text("path")?);
-    set(entry, "path_match_type", kind);
+    let path = fields.text("path")?;
+    set(entry, "path_match_type", kind.filter(|_| path.is_some()));
+    set(entry, "path", path);
     set(entry, "rewrite_path", rewrite);
     Ok(())
 }
@@ -80,7 +81,7 @@ fn health_check(
     if fields.flag("enabled")? == Some(false) {
         return Ok(None);
     }
-    fields.refuse(&["headers"])?;
+    let mut differing = Vec::from_iter(fields.take("headers").map(|_| "headers"));
     let skipped = [
         "name",
         "unhealthy-interval",
@@ -99,7 +100,7 @@ fn health_check(
         ("status", "200"),
     ] {
         if fields.text(name)?.is_some_and(|value| !value.eq_ignore_ascii_case(only)) {
-            return Err(fields.error(name, &format!("only {only} is supported for this target")));
+            differing.push(name);
         }
     }
     let mut check = json!({});
@@ -107,6 +108,13 @@ fn health_check(
         None | Some("http") => check["path"] = fields.text("path")?.as_deref().unwrap_or("/").into(),
         Some("tcp") => fields.skip(&["path"], warnings),
         Some(_) => return Err(fields.error("mode", "use http or tcp")),
+    }
+    // Another request than the intended one could make a working target unhealthy.
+    for name in differing {
+        check = json!({});
+        warnings.push(
+            fields.error(name, &format!("the check only connects to the target; {}", super::NO_EFFECT)),
+        );
     }
     for name in ["interval", "timeout", "unhealthy-threshold"] {
         set(&mut check, &name.replace('-', "_"), fields.number(name)?);

@@ -88,7 +88,6 @@ fn resources_are_converted_or_refused() {
             "/targets/0/health_check",
             json!({ "path": "/", "interval": 5 }),
         ),
-        (target(json!({ "healthcheck": { "port": 81 } })), ERROR, json!("only 80")),
     ] {
         resource["full-domain"] = "Wiki.example.com".into();
         let document = json!({ "proxy-resources": { "Wiki": resource } });
@@ -221,4 +220,22 @@ fn variables_are_inserted() {
     let expected = "a: {b: {c: 1}} {{x}}\n # {{env.B}}";
     assert_eq!(insert("a: {b: {c: {{ env.A }}}} {{x}}\n # {{env.B}}").as_deref(), Ok(expected));
     assert!(insert("a: {{env.B}}").is_err());
+}
+
+#[test]
+fn fields_that_protect_nothing_do_not_refuse_a_resource() {
+    for has_sign_in in [true, false] {
+        let target = json!({ "site": "a", "hostname": "web", "port": 80, "path-match": "prefix", "healthcheck": { "port": 9000, "path": "/up" } });
+        let app = json!({ "full-domain": "app.test", "auth": { "sso-enabled": has_sign_in, "auto-login-idp": 1 }, "targets": [target] });
+        let found =
+            convert(&json!({ "x-auth": {}, "public-resources": { "app": app } }), Defaults::default())
+                .expect("a blueprint");
+        let targets =
+            found.resources.into_values().next().and_then(|entry| Some(entry.ok()?["targets"].clone()));
+        assert_eq!(
+            targets,
+            has_sign_in.then(|| json!([{ "site": "a", "url": "http://web:80", "health_check": {} }]))
+        );
+        assert_eq!(found.warnings.len(), if has_sign_in { 2 } else { 0 });
+    }
 }
