@@ -152,6 +152,7 @@ impl ChannelTask {
             deliveries.retry.filter(|_| is_partial == was_partial).map_or(0, |(failures, _)| failures);
         let is_last = is_partial && failures + 1 >= PARTIAL_ATTEMPTS_MAX;
         let is_repeated = failure.as_ref().is_some_and(|failure| !failure.is_final && !is_last);
+        let asked = failure.as_ref().map_or(Duration::ZERO, |failure| failure.retry_after);
         // Two channels with refused recipients must not report each other forever.
         let is_about_channels = alert.problems.iter().all(|(problem, _)| problem.kind == ProblemKind::Alert);
         match failure {
@@ -163,7 +164,7 @@ impl ChannelTask {
             }
         }
         if is_repeated {
-            deliveries.retry = Some((failures.saturating_add(1), now + pause(failures)));
+            deliveries.retry = Some((failures.saturating_add(1), now + pause(failures).max(asked)));
             return;
         }
         info!(channel = %self.name, alert = alert.id, "sent an alert");

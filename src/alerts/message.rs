@@ -18,7 +18,7 @@ pub(super) const USER_AGENT: &str = concat!("pangolind/", env!("CARGO_PKG_VERSIO
 const TITLE_MAX: usize = 160;
 /// Most bytes of a text. With the title, it stays below the 4,096 bytes from which ntfy sends a file instead.
 const TEXT_MAX: usize = 3500;
-/// Most bytes of the title and the text in the form of Slack, after escaping. Discord rejects more than 2,000 characters.
+/// Most bytes of the title and the text for Slack and Discord, after escaping. Discord rejects more than 2,000 characters.
 const SLACK_MAX: usize = 2000;
 /// Most bytes of a line. The texts of recorded problems are not longer.
 const LINE_MAX: usize = 512;
@@ -31,6 +31,8 @@ pub(crate) struct Message<'a> {
     pub(crate) cluster: String,
     /// Name of the node that sends it.
     pub(crate) node: String,
+    /// Address of the dashboard.
+    pub(crate) link: String,
     pub(crate) alert: &'a Alert,
     /// Whether it has only the title and the ID, because a webhook has refused the details.
     pub(crate) is_short: bool,
@@ -89,7 +91,7 @@ impl Message<'_> {
             (0, _) => String::new(),
             _ => format!("And {left} more: see `pangolinctl events`.\n\n"),
         };
-        format!("{remark}Alert {}, sent by node {}\n", self.id(), self.node)
+        format!("{remark}{}\nAlert {}, sent by node {}\n", self.link, self.id(), self.node)
     }
 
     /// Returns the request for a webhook.
@@ -128,9 +130,50 @@ impl Message<'_> {
                     json!({ "text": text, "mrkdwn": false, "unfurl_links": false }).to_string(),
                 )
             }
+            AlertFormat::Discord => ("application/json", self.discord().to_string()),
+            AlertFormat::Telegram => ("application/json", self.telegram().to_string()),
+            AlertFormat::Gotify => ("application/json", self.gotify().to_string()),
+            AlertFormat::Teams => ("application/json", self.teams().to_string()),
             AlertFormat::Json | AlertFormat::Mail => ("application/json", self.json().to_string()),
         };
         request.header(header::CONTENT_TYPE, content_type).body(body.into())
+    }
+
+    fn discord(&self) -> Value {
+        const WITHOUT_PREVIEWS: u8 = 4;
+        let title = self.title();
+        let escape = |c: char| "\\*_~`|[]<>#".contains(c).then_some('\\').into_iter().chain([c]);
+        let escaped = |text: &str| format!("{title}\n\n{text}").chars().flat_map(escape).collect::<String>();
+        let content = escaped(&self.text_within(|text| escaped(text).len() <= SLACK_MAX));
+        json!({ "content": content, "allowed_mentions": { "parse": [] }, "flags": WITHOUT_PREVIEWS })
+    }
+
+    /// Without `parse_mode`, the text is plain. The URL contains the chat.
+    fn telegram(&self) -> Value {
+        json!({ "text": format!("{}\n\n{}", self.title(), self.text()), "link_preview_options": { "is_disabled": true } })
+    }
+
+    fn gotify(&self) -> Value {
+        let priority = match (self.alert.event, self.severity()) {
+            (AlertEvent::Resolved, _) => 2,
+            (_, Severity::Warning) => 5,
+            (_, Severity::Critical) => 8,
+        };
+        let extras = json!({ "client::notification": { "click": { "url": self.link } } });
+        json!({ "title": self.title(), "message": self.text(), "priority": priority, "extras": extras })
+    }
+
+    /// An Adaptive Card. Unlike a `TextBlock`, a `TextRun` has no Markdown.
+    fn teams(&self) -> Value {
+        let block = |text: &str, weight| {
+            let run = json!({ "type": "TextRun", "text": text, "weight": weight });
+            json!({ "type": "RichTextBlock", "inlines": [run] })
+        };
+        let mut body = vec![block(&self.title(), "bolder")];
+        body.extend(self.text().lines().filter(|line| !line.is_empty()).map(|line| block(line, "default")));
+        let open = json!({ "type": "Action.OpenUrl", "title": "Open the dashboard", "url": self.link });
+        let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": body, "actions": [open] });
+        json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "content": card }] })
     }
 
     fn json(&self) -> Value {
@@ -157,6 +200,7 @@ impl Message<'_> {
             "severity": self.severity(),
             "title": self.title(),
             "text": self.text(),
+            "link": self.link,
             "problems": problems.collect::<Vec<_>>(),
             "more": self.alert.problems.len().saturating_sub(listed),
         })
@@ -219,8 +263,13 @@ mod tests {
         let problem = ClusterProblem { since: Some(Timestamp(1500)), ..problem };
         let alert =
             Alert { id: "1".to_owned(), event: AlertEvent::Started, problems: vec![(problem, None); count] };
-        let message =
-            Message { cluster: "lab".to_owned(), node: "n1".to_owned(), alert: &alert, is_short: false };
+        let message = Message {
+            cluster: "lab".to_owned(),
+            node: "n1".to_owned(),
+            link: "https://control.test/".to_owned(),
+            alert: &alert,
+            is_short: false,
+        };
         let webhook = Webhook { url: "https://hooks.test/a".to_owned(), token: None };
         message.request(format, &webhook).expect("a request")
     }
@@ -234,8 +283,7 @@ mod tests {
         let request = request(AlertFormat::Ntfy, "ü\r\nx", 1);
         assert_eq!(request.headers()["x-title"], "=?UTF-8?B?W2xhYl0gY3JpdGljYWw6IMO8IHg=?=");
         assert_eq!(request.headers()["x-priority"], "high");
-        let text =
-            "ü x\nSince: 1970-01-01 00:00:01 UTC\nCause: ü x\nRemedy: ü x\n\nAlert lab-1, sent by node n1\n";
+        let text = "ü x\nSince: 1970-01-01 00:00:01 UTC\nCause: ü x\nRemedy: ü x\n\nhttps://control.test/\nAlert lab-1, sent by node n1\n";
         assert_eq!(request.body(), text);
     }
 
@@ -253,6 +301,12 @@ mod tests {
         #[test]
         fn no_text_breaks_a_form_or_its_limit(text in "(<!channel>|[\\x00-\\x7f]|\\PC){0,700}", count in 1..8_usize) {
             prop_assert!(request(AlertFormat::Ntfy, &text, count).body().len() < 4096);
+            for (format, field, limit) in [(AlertFormat::Discord, "content", 2000), (AlertFormat::Telegram, "text", 4096), (AlertFormat::Gotify, "message", 4096)] {
+                let sent = body(format, &text, count);
+                prop_assert!(sent[field].as_str().is_some_and(|text| text.len() <= limit && text.contains("\nhttps://control.test/\n")));
+            }
+            let card = &body(AlertFormat::Teams, &text, count)["attachments"][0]["content"];
+            prop_assert!(card.to_string().len() < 28_000 && card["actions"][0]["url"] == "https://control.test/");
             let slack = body(AlertFormat::Slack, &text, count);
             prop_assert!(slack["text"].as_str().is_some_and(|text| !text.contains(['<', '>'])));
             prop_assert!(slack["text"].as_str().is_some_and(|text| text.len() <= 2000 && text.ends_with("node n1\n")));

@@ -4,13 +4,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use http::{Response, StatusCode};
+use http::{Response, StatusCode, header};
 use pangolin_api::Webhook;
 use pangolin_core::{
     ClusterState, Slug,
     alerts::{Alert, AlertEvent},
     model::{AlertChannelSpec, Key},
-    record::Sealed,
+    record::{NodeRole, Sealed},
 };
 use pangolin_http::{HttpsClient, HttpsError, send_plain};
 use pangolin_identity::mail::{Mail, MailError};
@@ -30,6 +30,8 @@ use crate::{context::NodeContext, keys::Keys};
 const EXCERPT_MAX: usize = 160;
 /// Most bytes of the reason for a failure. Reports and problems contain it.
 const REASON_MAX: usize = 400;
+/// Longest pause that a webhook can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(15 * 60);
 /// Shorter parts of a URL, such as `v1`, are not secret.
 const SECRET_MIN: usize = 3;
 
@@ -43,11 +45,19 @@ pub(crate) struct SendFailure {
     pub(crate) is_final: bool,
     /// Whether a webhook has refused the content, so that it might accept a shorter alert.
     is_about_content: bool,
+    /// The pause that a webhook has asked for.
+    pub(crate) retry_after: Duration,
 }
 
 impl SendFailure {
     fn new(reason: &str, remedy: &'static str) -> Self {
-        Self { reason: one_line(reason, REASON_MAX), remedy, is_final: false, is_about_content: false }
+        Self {
+            reason: one_line(reason, REASON_MAX),
+            remedy,
+            is_final: false,
+            is_about_content: false,
+            retry_after: Duration::ZERO,
+        }
     }
 }
 
@@ -71,7 +81,17 @@ impl Sender<'_> {
         let state = self.ctx.cluster.state();
         let cluster = state.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
         let node = state.node_name(self.ctx.node).to_string();
-        let message = Message { cluster, node, alert, is_short: false };
+        let host = state.settings().map_or("", |settings| settings.control_host.as_str());
+        let link = match state
+            .nodes()
+            .values()
+            .find(|node| node.spec.role == NodeRole::Data)
+            .map(|node| node.spec.https_port)
+        {
+            None | Some(443) => format!("https://{host}/"),
+            Some(port) => format!("https://{host}:{port}/"),
+        };
+        let message = Message { cluster, node, link, alert, is_short: false };
         let Some(webhook) = &self.spec.webhook else {
             return Box::pin(self.mail(&state, &message, reached)).await;
         };
@@ -179,7 +199,10 @@ fn refusal(server: &str, response: &Response<Bytes>, webhook: &Webhook) -> SendF
         excerpt if excerpt.is_empty() => format!("{server} responded with {status}"),
         excerpt => format!("{server} responded with {status}: {excerpt}"),
     };
+    let seconds =
+        response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
     SendFailure {
+        retry_after: Duration::from_secs(seconds.unwrap_or(0)).min(RETRY_AFTER_MAX),
         is_about_content: matches!(status.as_u16(), 400 | 413 | 422),
         ..SendFailure::new(&reason, remedy)
     }

@@ -78,6 +78,14 @@ enum WebhookFormat {
     Ntfy,
     /// An incoming webhook of Slack, or of a compatible service
     Slack,
+    /// A webhook of a Discord channel
+    Discord,
+    /// A Telegram bot
+    Telegram,
+    /// An application of Gotify
+    Gotify,
+    /// A workflow of Microsoft Teams
+    Teams,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -122,7 +130,9 @@ impl Add {
             (Some(_), Some(file)) => Some(secret::read_file(file)?),
             (Some(format), None) if is_interactive() => {
                 let url = secret::ask("URL of the webhook: ")?;
-                if token.is_none() && !matches!(format, WebhookFormat::Slack) {
+                if token.is_none()
+                    && matches!(format, WebhookFormat::Json | WebhookFormat::Ntfy | WebhookFormat::Gotify)
+                {
                     token = Some(secret::ask("Token (empty for none): ")?).filter(|typed| !typed.is_empty());
                 }
                 Some(url)
@@ -139,6 +149,10 @@ impl Add {
                 Some(WebhookFormat::Json) => AlertFormat::Json,
                 Some(WebhookFormat::Ntfy) => AlertFormat::Ntfy,
                 Some(WebhookFormat::Slack) => AlertFormat::Slack,
+                Some(WebhookFormat::Discord) => AlertFormat::Discord,
+                Some(WebhookFormat::Telegram) => AlertFormat::Telegram,
+                Some(WebhookFormat::Gotify) => AlertFormat::Gotify,
+                Some(WebhookFormat::Teams) => AlertFormat::Teams,
             },
             severity: Some(match self.severity {
                 LowestSeverity::Warning => Severity::Warning,

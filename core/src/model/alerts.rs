@@ -9,7 +9,12 @@ use super::{
     Der, InvalidSetting, Key, Secret, Settings,
     invalid::{Checked, at_most, in_field, text},
 };
-use crate::{problems::Severity, record::Sealed, typed::mail_address};
+use crate::{
+    feature::{self, FeatureLevel},
+    problems::Severity,
+    record::Sealed,
+    typed::mail_address,
+};
 
 /// Most channels of a cluster. Each one needs a task, and two log entries for each group of alerts.
 pub const ALERT_CHANNELS_MAX: usize = 20;
@@ -28,6 +33,24 @@ pub enum AlertFormat {
     Ntfy,
     /// An incoming webhook of Slack, or of a compatible service.
     Slack,
+    /// A webhook of a Discord channel.
+    Discord,
+    /// A Telegram bot.
+    Telegram,
+    /// An application of Gotify.
+    Gotify,
+    /// A workflow of Microsoft Teams.
+    Teams,
+}
+
+impl AlertFormat {
+    /// Returns the feature level from which all nodes know it.
+    pub(super) fn feature_level(self) -> FeatureLevel {
+        match self {
+            Self::Mail | Self::Json | Self::Ntfy | Self::Slack => feature::THIRD,
+            Self::Discord | Self::Telegram | Self::Gotify | Self::Teams => feature::FIFTH,
+        }
+    }
 }
 
 impl fmt::Display for AlertFormat {
@@ -37,6 +60,10 @@ impl fmt::Display for AlertFormat {
             Self::Json => "json",
             Self::Ntfy => "ntfy",
             Self::Slack => "slack",
+            Self::Discord => "discord",
+            Self::Telegram => "telegram",
+            Self::Gotify => "gotify",
+            Self::Teams => "teams",
         })
     }
 }

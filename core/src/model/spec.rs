@@ -184,7 +184,8 @@ impl Spec {
     /// Returns the feature level that the fields in use need.
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
-        self.kind().shape().level_of(&self.without_defaults())
+        let level = self.kind().shape().level_of(&self.without_defaults());
+        if let Self::AlertChannel(channel) = self { level.max(channel.format.feature_level()) } else { level }
     }
 
     /// Returns the settings with the changes of a client. See [`Shape::merge`].

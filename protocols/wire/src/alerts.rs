@@ -50,7 +50,7 @@ response! {
     AlertChannel {
         /// Its name.
         channel_id: Slug,
-        /// `mail`, `json`, `ntfy` or `slack`. Later versions can have more.
+        /// `mail`, `json`, `ntfy`, `slack`, `discord`, `telegram`, `gotify` or `teams`. Later versions can have more.
         format: String,
         /// The lowest severity that causes an alert.
         severity: Severity,

@@ -76,8 +76,8 @@ async fn set(call: CallTo<PutAlertChannel>) -> Reply<PutAlertChannel> {
         let webhook =
             Webhook { url: url.trim().to_owned(), token: token.map(|token| token.trim().to_owned()) };
         let url = webhook.check()?;
-        if format == AlertFormat::Ntfy && url.path() == "/" {
-            return Err(ApiFailure::invalid("the URL has no topic: use https://HOST/TOPIC").field("url"));
+        if let Some(reason) = wrong_url(format, &url) {
+            return Err(ApiFailure::invalid(reason).field("url"));
         }
         let secret =
             serde_json::to_string(&webhook).map_err(|error| ApiFailure::internal(error.to_string()))?;
@@ -96,6 +96,22 @@ async fn set(call: CallTo<PutAlertChannel>) -> Reply<PutAlertChannel> {
     let verb = if call.state.spec(&key).is_some() { "replaced" } else { "added" };
     let channel = render(&changed.state, &name, changed.state.alert_channel(&name).unwrap_or(&spec));
     Ok(ApiResponse::new(changed.revision, format!("{key} {verb}"), channel).with_warnings(warning))
+}
+
+/// Returns why a receiver would show no alert, although it might respond with a success.
+fn wrong_url(format: AlertFormat, url: &Uri) -> Option<&'static str> {
+    let (path, has_chat) =
+        (url.path().to_lowercase(), url.query().is_some_and(|query| query.contains("chat_id=")));
+    Some(match format {
+        AlertFormat::Ntfy if path == "/" => "the URL has no topic: use https://HOST/TOPIC",
+        AlertFormat::Gotify if !path.ends_with("/message") => {
+            "invalid URL for Gotify: use https://HOST/message"
+        }
+        AlertFormat::Telegram if !path.ends_with("/sendmessage") || !has_chat => {
+            "invalid URL for Telegram: use https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID"
+        }
+        _ => return None,
+    })
 }
 
 /// Warns about a webhook to which secrets travel through a network without TLS.

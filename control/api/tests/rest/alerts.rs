@@ -13,6 +13,8 @@ async fn invalid_channels_are_refused_without_showing_secrets() {
     let url = "https://hooks.test/s3cr3t";
     for (mut body, reason) in [
         (json!({ "format": "slack" }), "needs a URL"),
+        (json!({ "format": "telegram", "url": "https://hooks.test/bot1/getMe" }), "chat_id=ID"),
+        (json!({ "format": "gotify", "url": "https://hooks.test/" }), "HOST/message"),
         (json!({ "format": "ntfy", "url": "https://ntfy.test/" }), "no topic"),
         (json!({ "format": "json", "url": url, "recipients": ["a@example.com"] }), "no recipients"),
         (json!({ "format": "json", "url": url, "token": "s3cr3t\r\nx-more: 1" }), "invalid token"),

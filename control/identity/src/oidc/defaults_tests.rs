@@ -91,6 +91,7 @@ fn providers() -> [Value; 9] {
             "ended": [
                 [400, { "error": "Refresh token is invalid or expired" }],
                 [403, { "error": "User account is disabled" }],
+                [403, { "error": "You're not allowed to access this service" }],
             ],
             "wrongSecret": [400, { "error": "Invalid client secret" }],
             "scopes": "email groups openid profile", "needsTrust": true, "secondFactor": true,

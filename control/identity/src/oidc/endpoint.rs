@@ -13,10 +13,11 @@ use super::{OidcError, shortened};
 const REFUSALS: [&str; 5] =
     ["invalid_grant", "interaction_required", "login_required", "consent_required", "access_denied"];
 /// Texts of providers that refuse a user with another code, in lower case: Dex and Pocket ID, then Zitadel.
-const REFUSAL_TEXTS: [&str; 6] = [
+const REFUSAL_TEXTS: [&str; 7] = [
     "refresh token is invalid",
     "refresh token expired",
     "user account is disabled",
+    "not allowed to access this service",
     "errors.oidcsession.refreshtokeninvalid",
     "errors.user.refreshtoken.invalid",
     "errors.user.notactive",

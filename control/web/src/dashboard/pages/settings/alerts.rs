@@ -132,6 +132,10 @@ pub(super) fn webhook_form(known: Option<&AlertChannel>) -> ChangeForm {
     let formats = [
         (AlertFormat::Ntfy, "ntfy: notifications on a phone"),
         (AlertFormat::Slack, "Slack, or a compatible service"),
+        (AlertFormat::Discord, "Discord"),
+        (AlertFormat::Telegram, "Telegram"),
+        (AlertFormat::Gotify, "Gotify"),
+        (AlertFormat::Teams, "Teams"),
         (AlertFormat::Json, "JSON with all details, for your own programs"),
     ];
     let fields = vec![
