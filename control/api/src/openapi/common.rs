@@ -5,7 +5,7 @@ use schemars::JsonSchema as _;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::schemas::Schemas;
+use super::schemas::{Schemas, visit};
 
 pub(super) const INTRODUCTION: &str = "Every node serves this API on the control host. `PUT` creates, `POST` changes, \
     `GET` reads and `DELETE` removes; `HEAD` works wherever `GET` does. A request body is a JSON object of at most \
@@ -101,6 +101,14 @@ fn error(status: u16, description: &str) -> Value {
     names.extend((status == Code::Unauthorized.status()).then_some("WWW-Authenticate"));
     names.extend((status == Code::Behind.status()).then_some("Retry-After"));
     json!({ "description": description, "headers": headers(&names), "content": content(reference("schemas", "Failure")) })
+}
+
+/// Returns the schema `Success` with this data. Some generators of clients ignore fields next to `allOf`.
+pub(super) fn success(schemas: &mut Schemas, data: Value) -> Value {
+    let mut schema = envelopes(schemas)["Success"].take();
+    visit(&mut schema, &mut |object| drop(object.remove("description")));
+    schema["properties"]["data"] = data;
+    schema
 }
 
 /// The schemas `Success` and `Failure`, each with the fields of [`Envelope`] that it uses.

@@ -138,9 +138,7 @@ fn responses(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) ->
     let data = (shape.response)(&mut schemas.responses);
     let schema = match declaration.options.bare_response {
         true => json!({ "type": "object" }),
-        false => {
-            json!({ "allOf": [common::reference("schemas", "Success")], "properties": { "data": data } })
-        }
+        false => common::success(schemas, data.to_value()),
     };
     let has_tag = tags::is_supported(declaration.path);
     let mut headers = vec!["Pangolin-Request-Id", "Pangolin-Revision"];

@@ -48,6 +48,7 @@ impl Schemas {
             }
         }
         visit(document, &mut |object| {
+            join_constants(object);
             let target = object.get("$ref").and_then(Value::as_str);
             if let Some(name) = target.and_then(|target| target.strip_prefix('#')?.strip_prefix(REQUESTS)) {
                 let suffix = if renamed.iter().any(|known| known == name) { "Input" } else { "" };
@@ -57,8 +58,31 @@ impl Schemas {
     }
 }
 
+/// Replaces a `oneOf` of texts with an `enum`, because some generated clients accept only its first alternative.
+fn join_constants(schema: &mut serde_json::Map<String, Value>) -> Option<()> {
+    let (mut values, mut description) =
+        (Vec::new(), schema.get("description").and_then(Value::as_str).unwrap_or_default().to_owned());
+    for option in schema.get("oneOf")?.as_array()? {
+        match (option["const"].as_str(), option["description"].as_str()) {
+            (Some(value), meaning) => {
+                values.push(Value::from(value));
+                description.extend(meaning.map(|meaning| format!("\n- `{value}`: {meaning}")));
+            }
+            (None, _) => {
+                values.extend(option["enum"].as_array().filter(|_| option["type"] == "string")?.clone())
+            }
+        }
+    }
+    schema.remove("oneOf");
+    schema.extend(
+        [("type", "string".into()), ("enum", values.into()), ("description", description.into())]
+            .map(|(name, value)| (name.to_owned(), value)),
+    );
+    Some(())
+}
+
 /// Calls `change` for each object in a value.
-fn visit(value: &mut Value, change: &mut dyn FnMut(&mut serde_json::Map<String, Value>)) {
+pub(super) fn visit(value: &mut Value, change: &mut dyn FnMut(&mut serde_json::Map<String, Value>)) {
     match value {
         Value::Object(object) => {
             change(object);
