@@ -79,6 +79,10 @@ impl ControlHost {
             if is_former && AccountPages::serves_at_former_name(request.uri().path()) {
                 return self.accounts.handle(request, peer).await;
             }
+            // An open page can't follow a redirect of its updates. Without a session, it asks the user to reload.
+            if is_former && Dashboard::is_live(request.uri().path()) {
+                return self.dashboard.handle(request, None, peer).await;
+            }
             let mut response = Response::new(EdgeBody::new(Full::<bytes::Bytes>::default()));
             *response.status_mut() = StatusCode::FOUND;
             response.headers_mut().insert(header::LOCATION, location);

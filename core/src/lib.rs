@@ -33,6 +33,7 @@ pub mod name;
 mod narrow;
 pub mod openings;
 pub mod outcome;
+pub mod pangolin;
 pub mod plan;
 pub mod problems;
 pub mod recent;

@@ -638,8 +638,9 @@ fn revoked_certificates_are_replaced_but_imported_ones_are_not_renewed() {
     assert_eq!((cluster.step(), cluster.status().0), (None, CertificateStatus::Valid));
     assert!(matches!(cluster.change(C::RenewalWanted(id)), Outcome::Refused(Refusal::Invalid(_))));
     assert!(
-        matches!(cluster.step_at(NOW + 91 * DAY), Some(Step::Plan { .. })),
-        "the cluster replaces an expired certificate"
+        matches!(cluster.step_at(NOW + 84 * DAY), Some(Step::Plan { .. }))
+            && cluster.step_at(NOW + 82 * DAY).is_none(),
+        "the cluster replaces it in its last week"
     );
 }
 

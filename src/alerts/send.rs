@@ -31,7 +31,8 @@ const EXCERPT_MAX: usize = 160;
 /// Most bytes of the reason for a failure. Reports and problems contain it.
 const REASON_MAX: usize = 400;
 /// Longest pause that a webhook can ask for.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(15 * 60);
+/// Discord can send milliseconds instead of seconds, and critical alerts must not wait that long.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(120);
 /// Shorter parts of a URL, such as `v1`, are not secret.
 const SECRET_MIN: usize = 3;
 

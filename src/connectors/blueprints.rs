@@ -16,7 +16,7 @@ use pangolin_core::{
     Actor, Body, Cause, ClusterState, FeatureLevel, Fence, HostName, SiteId, Slug,
     blueprint::{self, Container, Input, Outcome, Request},
     manifest::{SecretKind, Services},
-    model::{BlueprintSource, BlueprintSpec, RestrictionSpec},
+    model::{Batch, BlueprintSource, BlueprintSpec, RestrictionSpec},
     record::{RecordData, RecordKind},
 };
 use pangolin_identity::password;
@@ -135,7 +135,7 @@ pub(super) async fn publish(
 ) {
     let sources = [BlueprintSource::File, BlueprintSource::Provisioning, BlueprintSource::Labels];
     let mut publishers = sources.map(|source| Publisher::new(ctx.clone(), site, source));
-    let mut warned_at = None::<Instant>;
+    let (mut warned_at, began) = (None::<Instant>, Instant::now());
     loop {
         let Declared {
             is_active,
@@ -150,13 +150,7 @@ pub(super) async fn publish(
             let warning = blueprint::sent_without_permission(&ctx.cluster.state(), site);
             if let Some(batch) = warning {
                 warned_at = Some(Instant::now());
-                let cause =
-                    Cause::new(Actor::Connector(site), "it sent a blueprint or labels without permission");
-                let proposal =
-                    Proposal { request: None, cause, fence: Fence::None, body: Body::Batch(Box::new(batch)) };
-                if let Err(error) = Box::pin(ctx.cluster.propose(proposal)).await {
-                    tracing::debug!(%site, %error, "failed to store a warning about blueprints, trying again");
-                }
+                store_warnings(&ctx, site, batch, "it sent a blueprint or labels without permission").await;
             }
         }
         let allowed = blueprint::permission(&ctx.cluster.state(), site).filter(|_| is_active).cloned();
@@ -170,6 +164,15 @@ pub(super) async fn publish(
             let Some(input) = content.zip(allowed.clone()) else {
                 publisher.last = None;
                 publisher.missing.clear();
+                // By then, the connector has reported each source that it has.
+                if allowed.is_some()
+                    && began.elapsed() >= 2 * RETRY_REFUSED
+                    && let Some(batch) =
+                        blueprint::source_removed(&ctx.cluster.state(), site, publisher.source)
+                {
+                    store_warnings(&ctx, site, batch, "it no longer has a source that it could not read")
+                        .await;
+                }
                 continue;
             };
             if let Some(result) = Box::pin(publisher.update(input)).await
@@ -183,6 +186,14 @@ pub(super) async fn publish(
         if matches!(timeout(wait, declared.changed()).await, Ok(Err(_))) {
             return;
         }
+    }
+}
+
+async fn store_warnings(ctx: &NodeContext, site: SiteId, batch: Batch, reason: &str) {
+    let cause = Cause::new(Actor::Connector(site), reason);
+    let proposal = Proposal { request: None, cause, fence: Fence::None, body: Body::Batch(Box::new(batch)) };
+    if let Err(error) = Box::pin(ctx.cluster.propose(proposal)).await {
+        tracing::debug!(%site, %error, "failed to store a warning about blueprints, trying again");
     }
 }
 

@@ -194,8 +194,8 @@ fn local_checks(node: NodeId, plan: &EdgePlan) -> PlannedChecks {
 fn check_of(site: SiteId, target: &TunnelTarget) -> Option<(u64, (Check, Destination))> {
     let mut check = Check::of(target)?;
     check.hc_timeout = check.hc_timeout.min(TIMEOUT_MAX);
-    let destination =
-        Destination { site, port: target.tunnel_port, verification: target.verification.clone() };
+    let verification = target.verification.clone().filter(|_| !target.is_checked_elsewhere());
+    let destination = Destination { site, port: target.tunnel_port, verification };
     Some((check.id, (check, destination)))
 }
 
@@ -220,11 +220,15 @@ impl UnreportedTargets {
             if reported.contains(&target.id) {
                 continue;
             }
-            let Some(check) = check_of(site, target) else { continue };
+            let Some((id, (mut check, destination))) = check_of(site, target) else { continue };
+            // The tunnel leads only to the target itself.
+            if target.is_checked_elsewhere() {
+                check.hc_mode = "tcp".into();
+            }
             let began = self.0.get(&target.id).copied().unwrap_or(now);
             since.insert(target.id, began);
             if now.duration_since(began) >= REPORT_TIMEOUT {
-                planned.extend([check]);
+                planned.insert(id, (check, destination));
             }
         }
         self.0 = since;
@@ -305,6 +309,7 @@ mod tests {
             verification: None,
             server_name: None,
             host_header: None,
+            health_request: None,
         }
     }
 

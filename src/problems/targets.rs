@@ -239,8 +239,12 @@ impl TargetProbes {
     async fn probe(&self, id: TargetId) {
         let Some(spec) = self.ctx.cluster.state().target_spec(id).cloned() else { return };
         let Some((host, path)) = request_for(&self.ctx.cluster.state(), id) else { return };
-        let (failing, began) = (&self.ctx.findings.failing_targets, clock::now());
+        let failing = &self.ctx.findings.failing_targets;
         let has_failed = failing.borrow().contains_key(&id);
+        // The failure begins with the request, so that a success at another node before this probe counts.
+        let request = (!has_failed).then(|| self.edge.failed_targets().remove(&id)).flatten();
+        let began =
+            clock::now() - request.map(|at| at.elapsed().min(PROBE_GAP + INTERVAL)).unwrap_or_default();
         let serves = |node: &NodeId| {
             self.ctx.reports.look_at(*node, |report| report.served_targets.contains(&id)) == Some(true)
         };
@@ -269,6 +273,9 @@ fn request_for(state: &ClusterState, id: TargetId) -> Option<(String, String)> {
     let (target, spec) = (state.targets().get(&id)?, state.target_spec(id)?);
     let published = state.resources().get(&target.resource)?.host.as_str().replace('*', "www");
     let checked = target.health_check.as_ref().and_then(|check| check.path.as_ref());
-    let path = checked.or(spec.rewrite_path.as_ref()).or(spec.path.as_ref());
+    let path = checked
+        .filter(|_| !spec.health_request.is_set())
+        .or(spec.rewrite_path.as_ref())
+        .or(spec.path.as_ref());
     Some((spec.host_header.clone().unwrap_or(published), path.cloned().unwrap_or_else(|| "/".to_owned())))
 }

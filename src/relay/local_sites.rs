@@ -84,7 +84,14 @@ impl LocalSites {
     /// # Errors
     /// This node does not reach the site, or the target refuses or does not respond.
     pub async fn connect_to_check(&self, site: SiteId, port: u16) -> Result<TcpStream, DialError> {
-        let target = self.target(site, port)?;
+        let (mut target, plan) = (self.target(site, port)?, self.plan.load_full());
+        let planned = plan.local_sites.get(&site).and_then(|site| site.targets.get(&port));
+        if let Some(own) =
+            planned.filter(|one| one.is_checked_elsewhere()).and_then(|one| one.health_request.as_ref())
+        {
+            target.host = own.host.clone().unwrap_or(target.host);
+            (target.port, target.own) = (own.port.unwrap_or(target.port), Some(own_networks(&plan)));
+        }
         self.open(&target).await.map_err(|error| dial_error(&target, &error))
     }
 
@@ -182,6 +189,7 @@ mod tests {
             verification: None,
             server_name: None,
             host_header: None,
+            health_request: None,
         };
         let site =
             LocalSite { nodes: vec![NodeId(1)], targets: [(40_000, target)].into(), ..LocalSite::default() };

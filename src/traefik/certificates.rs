@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::SystemTime};
 
 use pangolin_core::{
     CertificateId, ClusterState, HostName,
+    certificates::uses_certificate,
     plan::{EdgePlan, PlannedCertificate},
 };
 use pangolin_peer::keys::Keyring;
@@ -31,10 +32,11 @@ impl SingleCertificates {
         let trusted = by_name(plan, |one| !one.is_internal && withheld_because(&one.chain).is_none());
         let (internal, issuer) = (by_name(plan, |one| one.is_internal), open_issuer(state, keyring)?);
         let (mut whole, mut earlier) = (BTreeMap::new(), std::mem::take(&mut self.0));
+        let is_web = |host| state.resource_for(host).is_none_or(|resource| uses_certificate(state, resource));
         for host in plan.routes.keys() {
             if let Some(certificate) = find(&trusted, host) {
                 whole.insert(certificate.id, certificate);
-            } else if let Some(certificate) = find(&internal, host) {
+            } else if let Some(certificate) = find(&internal, host).filter(|_| is_web(host)) {
                 let key = (host.clone(), certificate.id, certificate.generation);
                 let issue = || {
                     issuer

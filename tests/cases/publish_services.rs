@@ -198,6 +198,11 @@ async fn the_certificate_of_a_target_is_verified_for_requests_and_health_checks(
         (verified.clone(), 204, "health checks pass"),
         ("--tls-server-name other.internal".to_owned(), 502, "not valid for name"),
         ("--tls-verify false".to_owned(), 204, "health checks pass"),
+        ("--health-status 401".to_owned(), 204, "returned status 204"),
+        ("--health-status 204 --health-method head".to_owned(), 204, "health checks pass"),
+        // A check can't reach more than a target can.
+        ("--health-port 1".to_owned(), 204, "leads only to services that were published"),
+        ("--health-port=".to_owned(), 204, "health checks pass"),
         // The system does not know the authority. It might have none at all.
         ("--tls-verify --tls-server-name app.internal".to_owned(), 502, "health checks fail"),
     ] {

@@ -286,6 +286,8 @@ test('administrators of an organisation see only their names, and viewers get no
 test('with several nodes and A records, the page of a domain says that failover needs a person', async () => {
   direct.add('fixed.test');
   await api('PUT', '/org/shop/domain', { baseDomain: 'fixed.test' });
+  await own.nodes[0].ctl('cert', 'renew', '*.names.test');
+  await until('an internal certificate', () => own.request('/'));
   await own.grow(3);
   const page = await openOwn();
   await until('the note', async () => /Failover needs a person/.test(await visit(page, '/dns/fixed.test')));

@@ -192,6 +192,16 @@ test('an identity provider is added, changed and removed', async context => {
   await screenshot(page, 'people-provider');
   await submit(page, `${provider}/roles/remove?claim=groups&value=it&role=${roles[0].roleId}`);
   assert.deepEqual((await read()).roles, []);
+
+  const resources = { direct: { host: 'direct.lab.test', access: { sign_in: { members: true } } } };
+  await api('PUT', '/org/lab/manifest/direct', { version: 1, manifest: 'direct', org: 'lab', resources });
+  assert.match((await submit(page, '/resources/lab/direct/edit', { signInProvider: 'corp' })).command, /--sign-in-provider corp/);
+  const visitor = await open(null);
+  const started = visitor.waitForResponse(/sign-in\/with\/corp.*fragment=stored/);
+  await visitor.goto(`${cluster.url('direct.lab.test')}/a#b`, { waitUntil: 'commit' });
+  assert.ok((await started).headers().location.startsWith(`${issuer}/authorize`));
+  await visitor.close();
+  await api('DELETE', '/org/lab/manifest/direct');
   await submit(page, `${provider}/remove`, { _confirmation: 'corp' });
   assert.equal(await read(), undefined);
 });

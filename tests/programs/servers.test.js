@@ -19,7 +19,7 @@ before(async () => {
   cluster = await start();
   const request = 'req -x509 -newkey rsa:2048 -nodes -subj /CN=inner.lan -out target.pem -keyout target.key';
   await succeed('openssl', request.split(' '), { cwd: cluster.directory });
-  for (const name of ['plain', 'tls', 'limited', 'nginx', 'named', 'mqtt', 'socket']) ports[name] = await freePort();
+  for (const name of ['plain', 'tls', 'limited', 'nginx', 'named', 'status', 'mqtt', 'socket']) ports[name] = await freePort();
   for (const kind of ['plain', 'tls', 'limited']) {
     cluster.daemon(kind, 'python3', [PEER, 'serve', ports[kind], kind]);
     await cluster.publish(kind, `${kind === 'tls' ? 'https' : 'h2c'}://127.0.0.1:${ports[kind]}`);
@@ -28,6 +28,7 @@ before(async () => {
   fs.writeFileSync(cluster.file('nginx.conf'), `daemon off; master_process off; pid pid; events {}
     http { access_log off; client_max_body_size 0; ${folders} ssl_certificate target.pem; ssl_certificate_key target.key;
       server { listen 127.0.0.1:${ports.nginx} http2; keepalive_requests 100; location / { grpc_pass 127.0.0.1:${ports.plain}; } location = / { return 200; } }
+      server { listen 127.0.0.1:${ports.status}; if ($request_method = HEAD) { return 401; } return 200; }
       server { listen 127.0.0.1:${ports.named} ssl; ssl_reject_handshake on; return 404; }
       server { listen 127.0.0.1:${ports.named} ssl; server_name inner.lan; location = /moved { return 302 https://inner.lan/again; }
         location = /again { return 302 /; } location / { return 200; } } }`);
@@ -58,4 +59,13 @@ test('a health check sends the server name and the host of its target', async ()
   await cluster.run(`target update ${id} --tls-server-name inner.lan --host-header inner.lan`);
   await until('the check', async () => /\bhealthy/.test(await cluster.run('target list --resource named.real.test')));
   await works('named');
+});
+
+test('a connector checks another port, for the expected status', async () => {
+  const list = () => cluster.run('target list --resource named.real.test');
+  const [id] = (await list()).match(/\d+/);
+  await cluster.run(`target update ${id} --health-path / --health-interval 1 --health-port ${ports.status} --health-tls false --health-status 401`);
+  await until('the wrong status', async () => /unhealthy/.test(await list()));
+  await cluster.run(`target update ${id} --health-method HEAD`);
+  await until('the expected status', async () => /\bhealthy/.test(await list()));
 });

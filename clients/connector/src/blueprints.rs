@@ -67,7 +67,12 @@ pub(crate) async fn run(
     };
     let docker = async {
         let Some(socket) = docker else { return };
-        let mut source = source(socket.clone(), true, containers);
+        // The name reaches the cluster, so it must not contain a password.
+        let name = socket
+            .rsplit_once('@')
+            .filter(|_| socket.contains("://"))
+            .map_or(&*socket, |(_, address)| address);
+        let mut source = source(name.to_owned(), true, containers);
         loop {
             let mut docker = Docker::open(&socket).await;
             while source.read(docker.containers()).await && docker.wait_for_change().await {
@@ -123,7 +128,10 @@ pub(crate) async fn read_all(from: impl AsyncRead + Unpin) -> io::Result<Vec<u8>
 async fn read_file(path: &Path) -> Result<FromConnector, String> {
     let read = async || read_all(tokio::fs::File::open(path).await?).await;
     let bytes = read().await.map_err(|error| {
-        format!("{error}; the packaged service can only read files outside of /home, /root and /tmp")
+        match ["/home", "/root", "/tmp"].iter().find(|hidden| path.starts_with(hidden)) {
+            Some(hidden) => format!("{error}; the packaged service can't read files in {hidden}"),
+            None => error.to_string(),
+        }
     })?;
     // The first part of a file can lack resources, or their protection.
     sleep(INTERVAL / 4).await;

@@ -1,7 +1,7 @@
 //! Fuzz targets for all decoders of responses and messages from nodes, and of this program's files. Compiled only for
 //! fuzzing and tests. The tests run each target with random bytes.
 
-use crate::{blueprints, desired, endpoint::Endpoint, options, provision, sign_in, status};
+use crate::{blueprints, desired, docker, endpoint::Endpoint, options, provision, sign_in, status};
 
 /// Sign-in responses and messages of the control channel.
 pub fn from_nodes(bytes: &[u8]) {
@@ -14,7 +14,7 @@ pub fn from_nodes(bytes: &[u8]) {
 pub fn files(bytes: &[u8]) {
     provision::fuzz(bytes);
     let _ = serde_json::from_slice::<crate::learned::Stored>(bytes);
-    let _ = (blueprints::parse_file(bytes), blueprints::parse_containers(bytes));
+    let _ = (blueprints::parse_file(bytes), docker::parse_containers(bytes), docker::parse_version(bytes));
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     options::fuzz(text);
     status::fuzz(text);

@@ -64,6 +64,9 @@ pub(crate) enum Verb {
         /// Whether nodes compress its responses with zstd or gzip
         #[arg(long, value_name = "true|false")]
         compression: Option<bool>,
+        /// Send visitors directly to this identity provider to sign in. An empty value lets them choose
+        #[arg(long, value_name = "NAME")]
+        sign_in_provider: Option<String>,
         /// Let Traefik apply this middleware, such as crowdsec@file (can be repeated). Replaces all middlewares; '' removes
         /// them
         #[arg(long, value_name = "NAME")]
@@ -207,6 +210,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("subdomain", or_dash(resource.subdomain)),
                     ("enabled", yes(resource.enabled).to_owned()),
                     ("access", print::word(resource.access)),
+                    ("sign-in provider", or_dash(resource.sign_in_provider)),
                     ("targets", list(&resource.target_ids)),
                     ("traffic", traffic),
                     ("request log", yes(resource.request_log).to_owned()),
@@ -223,11 +227,19 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 ])
             })
         }
-        Verb::Update { resource, name, enabled, request_log, compression, middleware } => {
+        Verb::Update { resource, name, enabled, request_log, compression, sign_in_provider, middleware } => {
             let id = names::resource(session, &resource).await?;
             let middlewares =
                 middleware.map(|names| names.into_iter().filter(|name| !name.is_empty()).collect());
-            let update = UpdateResource { name, enabled, request_log, compression, middlewares };
+            let parse = |name: String| {
+                (!name.is_empty()).then(|| pangolin_core::typed::short_name(&name)).transpose()
+            };
+            let sign_in_provider = sign_in_provider
+                .map(parse)
+                .transpose()
+                .map_err(|error| Failure::usage(format!("--sign-in-provider: {error}")))?;
+            let update =
+                UpdateResource { sign_in_provider, name, enabled, request_log, compression, middlewares };
             session.done(&session.send(PostResource(id), &update).await?)
         }
         Verb::Rename { resource, host: full_domain, redirect, name, nice_id } => {

@@ -23,7 +23,7 @@ use crate::{
     port::port_number,
     print::{self, cell, or_dash, yes},
     session::Session,
-    target_check::Check,
+    target_check::{self, Check},
     target_tls::{TargetTls, verification},
 };
 
@@ -50,7 +50,7 @@ pub(crate) enum Verb {
         #[arg(long, value_name = "true|false")]
         enabled: Option<bool>,
         #[command(flatten)]
-        check: Check,
+        check: Box<Check>,
         #[command(flatten)]
         share: Share,
         #[command(flatten)]
@@ -87,7 +87,7 @@ pub(crate) enum Verb {
         #[arg(long, value_name = "true|false")]
         enabled: Option<bool>,
         #[command(flatten)]
-        check: Check,
+        check: Box<Check>,
         /// Disable the health checks
         #[arg(long, conflicts_with_all = [
             "health_path", "health_tcp", "health_interval", "health_timeout", "health_threshold"
@@ -146,10 +146,15 @@ pub(crate) struct Routing {
 
 impl Routing {
     /// The settings that have no field of their own in requests.
-    fn settings(&self, site: Option<SiteId>) -> Result<Option<SettingsChange<TargetSpec>>, Failure> {
+    fn settings(
+        &self,
+        site: Option<SiteId>,
+        check: &Check,
+    ) -> Result<Option<SettingsChange<TargetSpec>>, Failure> {
         let own = [
             ("siteId", site.map(|site| site.0.into())),
             ("restorePrefix", self.restore_prefix.map(Into::into)),
+            ("healthRequest", check.request()),
             ("publicPort", self.public_port.clone()),
         ];
         Ok(SettingsChange::of(own.into_iter().chain(self.tls.settings()?)))
@@ -216,7 +221,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 enabled,
                 weight,
                 priority,
-                settings: routing.settings(None)?,
+                settings: routing.settings(None, &check)?,
                 path: given(routing.path),
                 path_match_type: routing.path_match,
                 rewrite_path: given(routing.rewrite_path),
@@ -240,7 +245,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                         cell(target.weight),
                         cell(target.priority),
                         cell(path(target)),
-                        cell(health(target)),
+                        cell(target_check::describe(target)),
                         state_cell(target),
                         cell(target.state.as_ref().map_or("-", |state| state.reason.as_str())),
                     ]
@@ -277,7 +282,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("address", format!("{}:{}", url_host(&target.ip), target.port)),
                     ("tunnel port", target.internal_port.to_string()),
                     ("enabled", yes(target.enabled).to_owned()),
-                    ("health check", health(&target)),
+                    ("health check", target_check::describe(&target)),
                     ("weight", target.weight.to_string()),
                     ("priority", target.priority.to_string()),
                     ("path", path(&target)),
@@ -305,7 +310,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 health_check,
                 weight,
                 priority,
-                settings: routing.settings(site)?,
+                settings: routing.settings(site, &check)?,
                 path: changed(routing.path),
                 path_match_type: routing.path_match,
                 rewrite_path: changed(routing.rewrite_path),
@@ -350,11 +355,4 @@ fn path(target: &Target) -> String {
     let rule = target.path.clone().zip(target.path_match_type);
     let port = target.public_port.map(|port| format!("port {port}"));
     port.unwrap_or_else(|| or_dash(rule.map(|(path, kind)| PathRule { kind, path })))
-}
-
-fn health(target: &Target) -> String {
-    target.health_check.as_ref().map_or_else(
-        || "-".to_owned(),
-        |check| format!("{} every {} s", check.path.as_deref().unwrap_or("tcp"), check.interval),
-    )
 }

@@ -72,6 +72,7 @@ pub(crate) struct App {
 }
 
 /// An authenticated request with a state that is new enough.
+#[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) app: Arc<App>,
     /// The caller, with the rights that count for this request: for a change, only those to administer.

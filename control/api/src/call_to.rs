@@ -8,7 +8,7 @@ use pangolin_wire::{
     limits::check_values,
 };
 
-use crate::{body, call::Call, failure::ApiFailure, response::ApiResponse};
+use crate::{body, call::Call, failure::ApiFailure, response::ApiResponse, routes::pangolin};
 
 /// The result of the handler of an endpoint.
 pub(crate) type Reply<E> = Result<ApiResponse<<E as Endpoint>::Response>, ApiFailure>;
@@ -31,7 +31,11 @@ impl<E: Endpoint> CallTo<E> {
 
     /// Parses the query.
     pub(crate) fn query(&self) -> Result<E::Query, ApiFailure> {
-        Ok(E::Query::parse(&self.call.query_pairs())?)
+        let mut pairs = self.call.query_pairs();
+        if self.call.request.is_pangolin && pangolin::SEARCHABLE.contains(&E::DECLARATION.name) {
+            pairs.retain(|(name, _)| name != pangolin::SEARCH);
+        }
+        Ok(E::Query::parse(&pairs)?)
     }
 
     /// Parses the body.

@@ -79,9 +79,10 @@ async fn call_handler(
         .query_pairs()
         .iter()
         .any(|(name, value)| Some(&**name) == route.preview_parameter && value == "true");
+    let of_script = request.is_pangolin.then(|| call.clone());
     let mut response = handler(call).await?;
-    if request.is_pangolin {
-        response.change_data(|data| pangolin::add_fields(app, declaration.name, data));
+    if let Some(call) = of_script {
+        response.change_data(pangolin::added_fields(call, declaration.name).await);
     }
     if !request.method.is_safe() && declaration.options.waits_for_postgres && !is_preview {
         wait_for_postgres(app).await.map_err(|failure| response.add_warnings_to(failure))?;

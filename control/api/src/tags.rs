@@ -14,13 +14,9 @@ type ParseObject = fn(&str) -> Option<Object>;
 /// The parser for the last parameter of a path, if this kind of object has an `ETag`.
 fn parser(pattern: &str) -> Option<ParseObject> {
     // Access settings and maintenance are part of the `ETag` of their resource.
-    let last = pattern
-        .strip_suffix("/access")
-        .or(pattern.strip_suffix("/settings"))
-        .or(pattern.strip_suffix("/maintenance"))
-        .unwrap_or(pattern)
-        .rsplit('/')
-        .next()?;
+    let object =
+        ["/access", "/settings", "/maintenance", "/rename"].iter().find_map(|end| pattern.strip_suffix(end));
+    let last = object.unwrap_or(pattern).rsplit('/').next()?;
     Some(match last {
         "{orgId}" => |text| text.parse().ok().map(Object::Org),
         "{userId}" => |text| text.parse().ok().map(Object::User),

@@ -3,19 +3,16 @@
 use serde_json::{Value, json};
 
 use super::{
-    Result, convert_rule,
+    Result,
     fields::{Fields, filled, set},
 };
+use crate::pangolin::{Row, convert_rule};
 
 /// Returns `access`. As in Pangolin, a resource without a method to sign in is public.
-pub(super) fn access(auth: Option<Fields>, warnings: &mut Vec<String>) -> Result<Value> {
+pub(super) fn access(auth: Option<Fields>, row: &mut Row, warnings: &mut Vec<String>) -> Result<Value> {
     let Some(mut auth) = auth else { return Ok("public".into()) };
     auth.refuse(&["mtls"])?;
-    // It only skips the choice of a provider. Without the sign-in, its author might take it for a protection.
-    if auth.is_true("sso-enabled") {
-        auth.skip(&["auto-login-idp"], warnings);
-    }
-    auth.refuse(&["auto-login-idp"])?;
+    row.set("skipToIdpId", auth.text("auto-login-idp")?);
     let secret = |value: String| json!({ "value": value });
     let mut access = Value::Null;
     set(&mut access, "pin", auth.pin("pincode")?.map(secret));
@@ -33,10 +30,11 @@ pub(super) fn access(auth: Option<Fields>, warnings: &mut Vec<String>) -> Result
     set(&mut sign_in, "users", filled(auth.texts("sso-users")?));
     let has_accounts = auth.flag("sso-enabled")? == Some(true);
     auth.finish()?;
-    if !has_accounts && sign_in != json!({}) {
-        return Err(
-            auth.error("sso-enabled", "sso-roles and sso-users have no effect without it: set it to true")
-        );
+    if !has_accounts && (sign_in != json!({}) || row.is_set("skipToIdpId")) {
+        return Err(auth.error(
+            "sso-enabled",
+            "sso-roles, sso-users and auto-login-idp have no effect without it: set it to true",
+        ));
     }
     set(&mut access, "sign_in", has_accounts.then_some(sign_in));
     Ok(if access.is_null() { "public".into() } else { access })

@@ -5,20 +5,31 @@ use serde_json::{Map, Value};
 use super::Result;
 use crate::{
     manifest::{join, unknown_field},
+    pangolin::{Converted, Difference, Row},
     why::decision::cut,
 };
+
+/// Fields of a resource that are read separately, with their names in a row.
+const NESTED: [(&str, &str); 4] = [
+    ("maintenance.type", "maintenanceModeType"),
+    ("auth.auto-login-idp", "skipToIdpId"),
+    ("request-headers", "requestHeaders"),
+    ("response-headers", "responseHeaders"),
+];
 
 /// The fields that were not read yet.
 pub(super) struct Fields {
     rest: Map<String, Value>,
     path: String,
     known: Vec<&'static str>,
+    /// The fields that were moved to a row, with their names there.
+    columns: Vec<(&'static str, &'static str)>,
 }
 
 impl Fields {
     pub(super) fn of(value: Value, path: String) -> Result<Self> {
         match value {
-            Value::Object(rest) => Ok(Self { rest, path, known: Vec::new() }),
+            Value::Object(rest) => Ok(Self { rest, path, known: Vec::new(), columns: Vec::new() }),
             _ => Err(format!("{path}: expected fields in the form `name: value`")),
         }
     }
@@ -31,6 +42,11 @@ impl Fields {
 
     pub(super) fn take(&mut self, name: &'static str) -> Option<Value> {
         self.known.push(name);
+        self.rest.remove(name)
+    }
+
+    /// Removes a field that people don't write.
+    pub(super) fn remove(&mut self, name: &str) -> Option<Value> {
         self.rest.remove(name)
     }
 
@@ -77,9 +93,33 @@ impl Fields {
         self.read(name, "true or false", flag)
     }
 
-    /// Looks at a flag without reading it.
-    pub(super) fn is_true(&self, name: &str) -> bool {
-        self.rest.get(name).and_then(flag) == Some(true)
+    /// Moves optional texts and numbers to a row for the converter. Each has its name here, and that in the row.
+    pub(super) fn texts_into(&mut self, row: &mut Row, names: &[(&'static str, &'static str)]) -> Result<()> {
+        self.columns.extend(names);
+        names.iter().try_for_each(|(name, column)| self.text(name).map(|text| row.set(column, text)))
+    }
+
+    /// The same for flags.
+    pub(super) fn flags_into(&mut self, row: &mut Row, names: &[(&'static str, &'static str)]) -> Result<()> {
+        self.columns.extend(names);
+        names.iter().try_for_each(|(name, column)| self.flag(name).map(|flag| row.set(column, flag)))
+    }
+
+    /// The same for values of any type, which can be empty.
+    pub(super) fn values_into(&mut self, row: &mut Row, names: &[(&'static str, &'static str)]) {
+        self.columns.extend(names);
+        names.iter().for_each(|(name, column)| row.set(column, self.take(name)));
+    }
+
+    /// Reports the result of the converter with the names of the blueprint.
+    pub(super) fn report(&self, converted: Converted, warnings: &mut Vec<String>) -> Result<()> {
+        let describe = |Difference { field, text }| {
+            let known = self.columns.iter().chain(&NESTED).find(|(_, column)| *column == field);
+            self.error(known.map_or(field, |(name, _)| name), &text)
+        };
+        let ignored = converted.map_err(describe)?.into_iter().map(describe);
+        warnings.extend(ignored.map(|text| format!("{text}; {}", super::NO_EFFECT)));
+        Ok(())
     }
 
     /// Removes the fields that only hold anchors of YAML, as in Compose files.

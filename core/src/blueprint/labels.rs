@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
-use super::{Blueprint, Defaults, Result, SECTIONS, SKIPPED, short_name};
+use super::{Blueprint, Defaults, Result, SECTIONS, SKIPPED, short_name, target::EXPOSED};
 use crate::{model::BlueprintNeeds, name::Slug, why::decision::cut};
 
 /// The start of all labels that are used. Others are dropped when they are read, because they can contain passwords.
@@ -228,7 +228,7 @@ fn merge(parts: Vec<Part<'_>>) -> Result<Option<Value>> {
     Ok(Some(fields.into()))
 }
 
-/// Adds the name of the container, and its port if it exposes only one.
+/// Adds the name of the container, and its port if it exposes only one. Docker lists several in no fixed order.
 fn with_defaults(mut target: Value, container: &Container) -> Value {
     if let Value::Object(fields) = &mut target {
         fields.entry("hostname").or_insert_with(|| container.name.as_str().into());
@@ -236,6 +236,7 @@ fn with_defaults(mut target: Value, container: &Container) -> Value {
         if let Some(port) = ports.first().filter(|_| ports.len() == 1) {
             fields.entry("port").or_insert_with(|| (*port).into());
         }
+        fields.insert(EXPOSED.to_owned(), ports.into_iter().take(10).collect());
     }
     target
 }

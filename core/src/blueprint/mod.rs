@@ -15,7 +15,6 @@ mod plan;
 mod refusals;
 mod resource;
 mod restrict;
-mod rules;
 mod target;
 
 use std::collections::BTreeMap;
@@ -23,14 +22,14 @@ use std::collections::BTreeMap;
 pub use hand_over::hand_over;
 pub use labels::{Container, ContainerPort, convert_labels, own_labels};
 pub use names::imported_name;
-pub use permission::{NO_PERMISSION, permission, sent_without_permission, withdrawn};
+pub use permission::{NO_PERMISSION, permission, sent_without_permission, source_removed, withdrawn};
 pub use plan::{Input, Outcome, Request, plan};
 pub use refusals::{refusals, warnings};
-pub use rules::{PRIVATE_NETWORKS, convert_match, convert_rule};
 use serde_json::Value;
 
 use self::{fields::Fields, names::short_name};
 use crate::{
+    feature::{self, FeatureLevel},
     name::{HostName, Slug},
     why::decision::cut,
 };
@@ -44,6 +43,9 @@ const SKIPPED: [&str; 4] = ["private-resources", "client-resources", "public-pol
 
 /// The end of each warning about a part that is skipped.
 const NO_EFFECT: &str = "not supported, so it has no effect";
+
+/// The start of the warning about a file or socket.
+const UNREADABLE: &str = "the connector can't read";
 
 /// The text of an error begins with the path of the field. It contains no secrets.
 type Result<T> = std::result::Result<T, String>;
@@ -89,6 +91,30 @@ pub fn convert(document: &Value, defaults: Defaults<'_>) -> Result<Blueprint> {
 }
 
 impl Blueprint {
+    /// Leaves out the settings that nodes of earlier versions don't know. They protect nothing.
+    fn at_level(mut self, level: FeatureLevel) -> Self {
+        let remove = |entry: &mut Value, field| {
+            entry.as_object_mut().and_then(|fields| fields.remove(field)).is_some()
+        };
+        for (name, entry) in self.resources.iter_mut().filter(|_| level < feature::FIFTH) {
+            let Ok(entry) = entry else { continue };
+            let mut warn = |field| {
+                self.warnings
+                    .push(format!("{name}: until `pangolinctl upgrade finish`, {field} is {NO_EFFECT}"))
+            };
+            if remove(entry, "sign_in_provider") {
+                warn("auto-login-idp");
+            }
+            for target in entry["targets"].as_array_mut().into_iter().flatten() {
+                if remove(target, "health_request") {
+                    remove(&mut target["health_check"], "path");
+                    warn("the request of its health check");
+                }
+            }
+        }
+        self
+    }
+
     fn add(&mut self, key: &str, resource: Result<Value>, defaults: Defaults<'_>) {
         let Some(name) = short_name(key) else {
             return self

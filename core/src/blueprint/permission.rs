@@ -4,11 +4,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::Value;
 
-use super::Result;
+use super::{Result, UNREADABLE};
 use crate::{
     feature,
     id::{ResourceId, SiteId},
-    model::{Action, Batch, BlueprintNeeds, BlueprintSpec, Key, Origin, ResourceSpec},
+    model::{Action, Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Origin, ResourceSpec},
     moment::Moment,
     name::HostName,
     plan::blocks_wildcard,
@@ -50,6 +50,18 @@ pub fn sent_without_permission(state: &ClusterState, id: SiteId) -> Option<Batch
     );
     let (mut site, mut batch) = (site.clone(), Batch::default());
     site.blueprint_warnings.insert(NO_PERMISSION.to_owned(), vec![text]);
+    batch.put(state, Key::Site(id), &site.into());
+    Some(batch)
+}
+
+/// Returns the batch that removes the warning about an unreadable source, which the connector no longer has.
+#[must_use]
+pub fn source_removed(state: &ClusterState, id: SiteId, source: BlueprintSource) -> Option<Batch> {
+    let site = state.site_spec(id)?;
+    site.blueprint_warnings.get(source.as_str())?.iter().find(|text| text.contains(UNREADABLE))?;
+    let (mut site, mut batch) = (site.clone(), Batch::default());
+    site.blueprint_warnings.remove(source.as_str());
+    site.blueprint_refusals.remove(source.as_str());
     batch.put(state, Key::Site(id), &site.into());
     Some(batch)
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::{
-    BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, convert, convert_labels,
+    BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, UNREADABLE, convert, convert_labels,
     labels::declared_names,
     permission::{NO_PERMISSION, is_disabled_by_operator, must_stay, permission, unpublished},
     refusals,
@@ -115,7 +115,7 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
         Planner { state, request, site, existing, declared, accepted, refused, unmoved, waiting_for, absent };
     let (mut mistakes, mut skipped) = (Vec::new(), Vec::new());
     let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first() };
-    let blueprint = read(request.input, defaults);
+    let blueprint = read(request.input, defaults).map(|blueprint| blueprint.at_level(state.feature_level()));
     if let (Err(_), Input::Containers(containers)) = (&blueprint, request.input) {
         // Containers that have gone are unpublished, also if the others exceed a limit.
         let declared = declared_names(containers);
@@ -164,9 +164,7 @@ fn read(input: Input<'_>, defaults: Defaults<'_>) -> Result<Blueprint> {
     let blueprint = match input {
         Input::Containers(containers) => convert_labels(containers, defaults)?,
         Input::Unreadable(name) => {
-            return Err(format!(
-                "the connector can't read {name}: `pangolin-connector doctor` there shows why"
-            ));
+            return Err(format!("{UNREADABLE} {name}: `pangolin-connector doctor` there shows why"));
         }
         Input::Text(text) if text.len() > BLUEPRINT_MAX => {
             return Err(format!("the blueprint is too large: the limit is {} KiB", BLUEPRINT_MAX >> 10));

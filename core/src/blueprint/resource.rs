@@ -7,7 +7,16 @@ use super::{
     fields::{Fields, filled, set},
     target,
 };
-use crate::{name::Slug, typed::host_name, why::decision::cut};
+use crate::{
+    id::DomainId,
+    model::ResourceSpec,
+    name::Slug,
+    pangolin::{Row, TargetNames, convert_resource, fields_of},
+    typed::host_name,
+    why::decision::cut,
+};
+
+const NO_HOST: &str = "missing field full-domain; targets alone can't extend the resource of another site: publish it with a manifest";
 
 /// Returns the entry of a manifest.
 pub(super) fn convert(
@@ -16,15 +25,8 @@ pub(super) fn convert(
     defaults: Defaults<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Value> {
-    fields.refuse(&[
-        "policy",
-        "mtls",
-        "auth-daemon",
-        "ai-providers",
-        "ai-budget",
-        "forward-identity-headers",
-    ])?;
-    fields.skip(&["labels", "scheme", "match-base-domain"], warnings);
+    fields.refuse(&["policy", "mtls", "auth-daemon", "ai-providers", "ai-budget"])?;
+    fields.skip(&["labels", "scheme"], warnings);
     for (old, new) in [
         ("protocol", "mode"),
         ("headers", "request-headers"),
@@ -36,16 +38,13 @@ pub(super) fn convert(
     let mut entry = json!({});
     set(&mut entry, "name", fields.text("name")?);
     set(&mut entry, "enabled", fields.flag("enabled")?);
-    set(&mut entry, "balancing", balancing(&mut fields)?);
+    let mut row = Row::default();
+    fields.texts_into(&mut row, &[("load-balancing-strategy", "loadBalancingStrategy")])?;
+    fields.values_into(&mut row, &[("match-base-domain", "matchBaseDomain")]);
     let mode = fields.text("mode")?.map_or_else(|| "http".to_owned(), |mode| mode.to_lowercase());
     let mut host = fields.text("full-domain")?;
-    let mut shared = json!({});
     match mode.as_str() {
-        "http" => {
-            http(&mut fields, &mut entry, warnings)?;
-            set(&mut shared, "host_header", fields.text("host-header")?);
-            set(&mut shared, "tls_server_name", fields.text("tls-server-name")?);
-        }
+        "http" => http(&mut fields, &mut entry, &mut row, warnings)?,
         "tcp" | "udp" => {
             fields.skip(&["ssl"], warnings);
             entry["ports"] = ports(&mut fields, &mode)?;
@@ -56,54 +55,55 @@ pub(super) fn convert(
             return Err(fields.error("mode", &reason));
         }
     }
-    let targets = fields.objects("targets")?.into_iter();
-    let targets =
-        targets.map(|target| target::convert(target, &mode, shared.clone(), defaults.site, warnings));
+    let (targets, names) = (fields.objects("targets")?.into_iter(), TargetNames::of(&row));
+    let targets = targets.map(|target| target::convert(target, &mode, &names, defaults.site, warnings));
     entry["targets"] = targets.collect::<Result<Value>>()?;
     fields.finish()?;
-    let host = host.ok_or_else(|| fields.error("", "missing field full-domain; targets alone can't extend the resource of another site: publish it with a manifest"))?;
+    let host = host.ok_or_else(|| fields.error("", NO_HOST))?;
     let host = host_name(&host).map_err(|error| fields.error("full-domain", &error.to_string()))?;
     entry["host"] = host.as_str().into();
+    let mut spec = ResourceSpec::new(name.clone(), DomainId(0), host);
+    fields.report(convert_resource(&row, &mut spec), warnings)?;
+    if let Value::Object(settings) = fields_of(&spec.into(), &["orgId", "domainId", "fullDomain", "name"]) {
+        settings.into_iter().for_each(|(setting, value)| entry[setting] = value);
+    }
     Ok(entry)
 }
 
-fn balancing(fields: &mut Fields) -> Result<Option<&'static str>> {
-    match fields.text("load-balancing-strategy")?.as_deref() {
-        None | Some("wrr") => Ok(None),
-        Some("p2c" | "leasttime") => Ok(Some("least-connections")),
-        Some("hrw") => Ok(Some("address")),
-        Some(_) => Err(fields.error("load-balancing-strategy", "use wrr, p2c, leasttime or hrw")),
-    }
-}
-
-fn http(fields: &mut Fields, entry: &mut Value, warnings: &mut Vec<String>) -> Result<()> {
-    if fields.flag("ssl")? == Some(false) {
-        return Err(fields.error("ssl", "resources always use HTTPS: remove this field"));
-    }
-    entry["access"] = access::access(fields.object("auth")?, warnings)?;
+fn http(fields: &mut Fields, entry: &mut Value, row: &mut Row, warnings: &mut Vec<String>) -> Result<()> {
+    fields.flags_into(row, &[("ssl", "ssl"), ("forward-identity-headers", "forwardIdentityHeaders")])?;
+    fields.texts_into(
+        row,
+        &[
+            ("host-header", "setHostHeader"),
+            ("tls-server-name", "tlsServerName"),
+            ("post-auth-path", "postAuthPath"),
+        ],
+    )?;
+    entry["access"] = access::access(fields.object("auth")?, row, warnings)?;
     set(entry, "rules", filled(access::rules(fields.objects("rules")?)?));
-    for (from, to) in [("request-headers", "request_headers"), ("response-headers", "response_headers")] {
+    for (from, to) in [("request-headers", "requestHeaders"), ("response-headers", "responseHeaders")] {
         let header = |mut header: Fields| -> Result<Value> {
             let converted = json!({ "name": header.required("name")?, "value": header.required("value")? });
             header.finish().map(|()| converted)
         };
-        set(entry, to, filled(fields.objects(from)?.into_iter().map(header).collect::<Result<Vec<_>>>()?));
+        row.set(to, filled(fields.objects(from)?.into_iter().map(header).collect::<Result<Vec<_>>>()?));
     }
-    set(entry, "maintenance", fields.object("maintenance")?.map(maintenance).transpose()?.flatten());
-    Ok(())
-}
-
-fn maintenance(mut fields: Fields) -> Result<Option<Value>> {
-    let switch = match fields.text("type")?.as_deref() {
-        None | Some("forced") => "enabled",
-        Some("automatic") => "automatic",
-        Some(_) => return Err(fields.error("type", "use forced or automatic")),
-    };
-    let lines = ["title", "message", "estimated-time"].map(|name| fields.take(name));
-    let lines: Vec<&str> = lines.iter().flatten().filter_map(Value::as_str).collect();
-    let is_enabled = fields.flag("enabled")? == Some(true);
-    fields.finish()?;
-    Ok(is_enabled.then(|| json!({ switch: true, "text": lines.join("\n") })))
+    let (Some(mut page), mut parts) = (fields.object("maintenance")?, Row::default()) else { return Ok(()) };
+    page.flags_into(row, &[("enabled", "maintenanceModeEnabled")])?;
+    page.texts_into(row, &[("type", "maintenanceModeType")])?;
+    page.values_into(
+        &mut parts,
+        &[
+            ("title", "maintenanceTitle"),
+            ("message", "maintenanceMessage"),
+            ("estimated-time", "maintenanceEstimatedTime"),
+        ],
+    );
+    if row.is_set("maintenanceModeEnabled") {
+        row.0.extend(parts.0);
+    }
+    page.finish()
 }
 
 fn ports(fields: &mut Fields, mode: &str) -> Result<Value> {

@@ -1,28 +1,28 @@
 //! Converts one target.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{
-    Result,
-    fields::{Fields, set},
-    imported_name,
-};
+use super::{Result, fields::Fields, imported_name};
 use crate::{
-    name::{Slug, url_host},
+    id::{ResourceId, SiteId},
+    model::TargetSpec,
+    name::Slug,
+    pangolin::{PRIORITY, Row, TargetNames, convert_check, convert_paths, target_entry},
     typed::target_address,
 };
 
-/// Pangolin's default priority. There, it orders paths. Here, the longest path always wins.
-const PRIORITY: u32 = 100;
+/// A field that the reader of labels adds: the ports of the container.
+pub(super) const EXPOSED: &str = " exposed";
 
-/// Adds a target's fields to `entry`, which has those that Pangolin sets for the whole resource.
+/// Returns the entry of a manifest.
 pub(super) fn convert(
     mut fields: Fields,
     mode: &str,
-    mut entry: Value,
+    names: &TargetNames,
     site: Option<&Slug>,
     warnings: &mut Vec<String>,
 ) -> Result<Value> {
+    let exposed = fields.remove(EXPOSED).filter(|ports| ports.get(1).is_some());
     fields.skip(&["internal-port"], warnings);
     let method = match (mode, fields.text("method")?.map(|method| method.to_lowercase())) {
         (_, None) => mode.to_owned(),
@@ -35,8 +35,21 @@ pub(super) fn convert(
             fields.error("priority", "not supported, because the longest path always wins: remove it")
         );
     }
-    set(&mut entry, "enabled", fields.flag("enabled")?);
-    paths(&mut fields, &mut entry)?;
+    let (enabled, mut paths) = (fields.flag("enabled")?, Row::default());
+    fields.alias("rewritePath", "rewrite-path")?;
+    fields.texts_into(
+        &mut paths,
+        &[
+            ("path", "path"),
+            ("path-match", "pathMatchType"),
+            ("rewrite-path", "rewritePath"),
+            ("rewrite-match", "rewritePathType"),
+        ],
+    )?;
+    if paths.text("path").is_some_and(|path| path != "/") && !paths.has("pathMatchType") {
+        let text = "only this prefix goes to the target: add path-match; in Pangolin, a path without it is";
+        warnings.push(fields.error("path", &format!("{text} {}", super::NO_EFFECT)));
+    }
     // After an import, labels and blueprints still contain the name that the site had in Pangolin.
     let is_own =
         |old: &String| site.is_some() && Slug::from_title(&imported_name("site", old)).as_ref() == site;
@@ -45,79 +58,60 @@ pub(super) fn convert(
     let (host, port, check) = (fields.text("hostname")?, fields.port("port")?, fields.object("healthcheck")?);
     fields.finish()?;
     let missing = |name: &str| fields.error("", &format!("missing field {name}"));
-    let (host, port) = (host.ok_or_else(|| missing("hostname"))?, port.ok_or_else(|| missing("port"))?);
+    let (host, port) = (
+        host.ok_or_else(|| missing("hostname"))?,
+        port.ok_or_else(|| {
+            missing(
+                &exposed.map_or_else(|| "port".to_owned(), |ports| format!("port: choose one of {ports}")),
+            )
+        })?,
+    );
     let address = target_address(&host).map_err(|error| fields.error("hostname", &error.to_string()))?;
-    entry["site"] = site.ok_or_else(|| missing("site"))?.into();
-    entry["url"] = format!("{method}://{}:{port}", url_host(&address)).into();
+    let mut target = TargetSpec::new(ResourceId(0), SiteId(0), address, port);
+    target.method =
+        serde_json::from_value(method.into()).map_err(|error| fields.error("method", &error.to_string()))?;
+    target.enabled = enabled.unwrap_or(true);
+    names.apply(&TargetNames::default(), &mut target);
+    fields.report(convert_paths(&paths, &mut target).map(|()| Vec::new()), warnings)?;
     if let Some(check) = check {
-        set(&mut entry, "health_check", health_check(check, (&method, &host, port), warnings)?);
+        health_check(check, &mut target, warnings)?;
     }
-    Ok(entry)
+    Ok(target_entry(target, &site.ok_or_else(|| missing("site"))?))
 }
 
-fn paths(fields: &mut Fields, entry: &mut Value) -> Result<()> {
-    fields.alias("rewritePath", "rewrite-path")?;
-    let kind = fields.text("path-match")?;
-    let rewrite = match (fields.text("rewrite-match")?.as_deref(), kind.as_deref().unwrap_or("prefix")) {
-        (_, "regex") => return Err(fields.error("path-match", "regex is not supported: use prefix or exact")),
-        (Some("stripPrefix"), _) => fields.text("rewrite-path")?.or_else(|| Some("/".to_owned())),
-        (Some(rewritten), matched) if rewritten != matched => {
-            return Err(fields.error("rewrite-match", "use stripPrefix, or the value of path-match"));
-        }
-        _ => fields.text("rewrite-path")?,
-    };
-    let path = fields.text("path")?;
-    set(entry, "path_match_type", kind.filter(|_| path.is_some()));
-    set(entry, "path", path);
-    set(entry, "rewrite_path", rewrite);
-    Ok(())
-}
-
-fn health_check(
-    mut fields: Fields,
-    (method, host, port): (&str, &str, u16),
-    warnings: &mut Vec<String>,
-) -> Result<Option<Value>> {
+fn health_check(mut fields: Fields, target: &mut TargetSpec, warnings: &mut Vec<String>) -> Result<()> {
     if fields.flag("enabled")? == Some(false) {
-        return Ok(None);
+        return Ok(());
     }
-    let mut differing = Vec::from_iter(fields.take("headers").map(|_| "headers"));
-    let skipped = [
-        "name",
-        "unhealthy-interval",
-        "unhealthyInterval",
-        "healthy-threshold",
-        "follow-redirects",
-        "followRedirects",
-    ];
-    fields.skip(&skipped, warnings);
-    let scheme = if method == "https" { "https" } else { "http" };
-    for (name, only) in [
-        ("hostname", host),
-        ("port", &port.to_string()),
-        ("scheme", scheme),
-        ("method", "GET"),
-        ("status", "200"),
-    ] {
-        if fields.text(name)?.is_some_and(|value| !value.eq_ignore_ascii_case(only)) {
-            differing.push(name);
-        }
-    }
-    let mut check = json!({});
-    match fields.text("mode")?.as_deref() {
-        None | Some("http") => check["path"] = fields.text("path")?.as_deref().unwrap_or("/").into(),
-        Some("tcp") => fields.skip(&["path"], warnings),
-        Some(_) => return Err(fields.error("mode", "use http or tcp")),
-    }
-    // Another request than the intended one could make a working target unhealthy.
-    for name in differing {
-        check = json!({});
-        warnings.push(
-            fields.error(name, &format!("the check only connects to the target; {}", super::NO_EFFECT)),
-        );
-    }
-    for name in ["interval", "timeout", "unhealthy-threshold"] {
-        set(&mut check, &name.replace('-', "_"), fields.number(name)?);
-    }
-    fields.finish().map(|()| Some(check))
+    let mut row = Row::default();
+    row.set("hcEnabled", Some(true));
+    fields.skip(&["name"], warnings);
+    fields.texts_into(
+        &mut row,
+        &[
+            ("mode", "hcMode"),
+            ("scheme", "hcScheme"),
+            ("hostname", "hcHostname"),
+            ("port", "hcPort"),
+            ("method", "hcMethod"),
+            ("status", "hcStatus"),
+            ("interval", "hcInterval"),
+            ("timeout", "hcTimeout"),
+            ("unhealthy-threshold", "hcUnhealthyThreshold"),
+        ],
+    )?;
+    fields.values_into(
+        &mut row,
+        &[
+            ("path", "hcPath"),
+            ("headers", "hcHeaders"),
+            ("healthy-threshold", "hcHealthyThreshold"),
+            ("unhealthy-interval", "hcUnhealthyInterval"),
+            ("unhealthyInterval", "hcUnhealthyInterval"),
+            ("follow-redirects", "hcFollowRedirects"),
+            ("followRedirects", "hcFollowRedirects"),
+        ],
+    );
+    fields.finish()?;
+    fields.report(convert_check(&row, target), warnings)
 }

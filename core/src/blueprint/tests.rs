@@ -55,7 +55,9 @@ fn resources_are_converted_or_refused() {
         (json!({ "auth": { "sso-roles": ["staff"] } }), ERROR, json!("sso-enabled")),
         (json!({ "auth": { "mtls": {} } }), ERROR, json!("not supported")),
         (json!({ "policy": "staff" }), ERROR, json!("not supported")),
-        (json!({ "ssl": false }), ERROR, json!("always use HTTPS")),
+        (json!({ "ssl": false, "forward-identity-headers": false }), "/access", json!("public")),
+        (json!({ "auth": { "auto-login-idp": 1 } }), ERROR, json!("sso-enabled")),
+        (target(json!({ "path-match": "exact" })), ERROR, json!("path-match: without a path")),
         (json!({ "mode": "ssh" }), ERROR, json!("use http, tcp or udp")),
         (
             json!({ "rules": [deny("/a", 9), deny("/b", 1)] }),
@@ -127,7 +129,7 @@ fn labels_are_converted_or_refused() {
     };
     for (containers, pointer, expected) in [
         (vec![web(&[80, 80], "")], "/targets/0/url", json!("http://web:80")),
-        (vec![web(&[80, 81], "")], ERROR, json!("missing field port")),
+        (vec![web(&[80, 81], "")], ERROR, json!("missing field port: choose one of [80,81]")),
         (vec![web(&[], "targets[0].port=81 name=2048")], "/name", json!("2048")),
         (vec![web(&[80], "auth.pincode=012345")], "/access/pin/value", json!("012345")),
         (
@@ -169,41 +171,6 @@ fn labels_are_converted_or_refused() {
 }
 
 #[test]
-fn rules_are_converted_or_refused() {
-    for (kind, value, expected) in [
-        ("IP", "2001:db8::1", Some("deny net 2001:db8::1")),
-        ("cidr", "192.0.2.7/24", Some("deny net 192.0.2.0/24")),
-        ("PATH", "admin//*/", Some("deny path /admin/*")),
-        ("path", "/a,/my docs", Some("deny path /a%2C/my%20docs")),
-        ("COUNTRY", "de", Some("deny country DE")),
-        ("country", "ALL", Some("deny net not PRIVATE")),
-        ("country_is_not", "DE", Some("deny net PRIVATE; deny country not DE")),
-        ("COUNTRY_IS_NOT", "ALL", Some("")),
-        ("asn", "AS64496", Some("deny asn 64496")),
-        ("asn", "AS0", Some("deny net not PRIVATE")),
-        ("method", "post, put", Some("deny method POST,PUT")),
-        ("METHOD", "GET", Some("deny method GET and method not HEAD")),
-        ("method", "not,GET", None),
-        ("method", "not GET", None),
-        ("path", "/a?*", None),
-        ("path", "/a/**", None),
-        ("path", "", None),
-        ("country", "DE and path /a", None),
-        ("country", "ZZ", None),
-        ("country", "all", None),
-        ("ip", "not 192.0.2.7", None),
-        ("ip", "0.0.0.0/0", None),
-        ("region", "150", None),
-        ("weather", "rain", None),
-    ] {
-        let found = convert_rule("deny", kind, value).ok();
-        let found = found.map(|rules| rules.join("; ").replace(PRIVATE_NETWORKS, "PRIVATE"));
-        assert_eq!(found.as_deref(), expected, "{kind} {value}");
-    }
-    assert!(convert_rule("block", "ip", "192.0.2.7").is_err());
-}
-
-#[test]
 fn keys_become_distinct_short_names() {
     let name = |key: &str| short_name(key).map(String::from);
     assert_eq!(
@@ -223,19 +190,20 @@ fn variables_are_inserted() {
 }
 
 #[test]
-fn fields_that_protect_nothing_do_not_refuse_a_resource() {
-    for has_sign_in in [true, false] {
-        let target = json!({ "site": "a", "hostname": "web", "port": 80, "path-match": "prefix", "healthcheck": { "port": 9000, "path": "/up" } });
-        let app = json!({ "full-domain": "app.test", "auth": { "sso-enabled": has_sign_in, "auto-login-idp": 1 }, "targets": [target] });
-        let found =
-            convert(&json!({ "x-auth": {}, "public-resources": { "app": app } }), Defaults::default())
-                .expect("a blueprint");
-        let targets =
-            found.resources.into_values().next().and_then(|entry| Some(entry.ok()?["targets"].clone()));
+fn newer_settings_are_left_out_during_an_upgrade() {
+    let target = json!({ "hostname": "web", "port": 80, "path-match": "prefix", "healthcheck": { "port": 9000, "path": "/up" } });
+    let app = json!({ "full-domain": "app.test", "auth": { "sso-enabled": true, "auto-login-idp": 1 }, "targets": [target] });
+    let document = json!({ "x-auth": {}, "public-resources": { "app": app } });
+    for (level, expected) in [
+        (feature::FOURTH, json!([2, null, {}, null])),
+        (feature::FIFTH, json!([0, "1", { "path": "/up" }, { "port": 9000 }])),
+    ] {
+        let found = with_defaults(|defaults| convert(&document, defaults)).unwrap().at_level(level);
+        let (warnings, entry) = (found.warnings.len(), only(Ok(found)).unwrap());
+        let target = &entry["targets"][0];
         assert_eq!(
-            targets,
-            has_sign_in.then(|| json!([{ "site": "a", "url": "http://web:80", "health_check": {} }]))
+            json!([warnings, entry["sign_in_provider"], target["health_check"], target["health_request"]]),
+            expected
         );
-        assert_eq!(found.warnings.len(), if has_sign_in { 2 } else { 0 });
     }
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use sha2::{Digest as _, Sha256};
 
-use super::{CertificatesChange, RenewalState, Source, validated_name};
+use super::{CertificatesChange, RenewalState, Source, next::imported_until, validated_name};
 use crate::{
     cluster::delegation::{Delegations, Validation},
     feature,
@@ -99,7 +99,8 @@ pub fn served_certificate<'a>(state: &'a ClusterState, name: &HostName) -> Optio
 }
 
 /// Returns whether visitors of a resource get a certificate of the cluster. TCP, UDP and TLS passthrough need none.
-pub(crate) fn uses_certificate(state: &ClusterState, resource: &Resource) -> bool {
+#[must_use]
+pub fn uses_certificate(state: &ClusterState, resource: &Resource) -> bool {
     let is_web =
         state.targets_of(resource.id).map(|target| !matches!(target.method, Method::Tcp | Method::Udp));
     let redirects = || state.resource_spec(resource.id).is_some_and(|spec| !spec.redirects.is_empty());
@@ -156,7 +157,8 @@ pub fn direct_names_change(delegations: &Delegations<'_>, now: Timestamp) -> Opt
     };
     let by_dns =
         |name: &HostName| matches!(delegations.dns_validation(&[base(name)]), Validation::Possible(_));
-    let imported = CoveredNames::of(state, |c, source| *source == Source::Imported && c.not_after > now);
+    let imported =
+        CoveredNames::of(state, |c, source| *source == Source::Imported && imported_until(c) > now);
     let others = CoveredNames::of(state, |c, _| c.not_after > now && !is_direct(state, &c.names));
     let recent = CoveredNames::of(state, |c, _| is_direct(state, &c.names) && now.since(c.not_before) < KEPT);
     let is_published = |name: &HostName| {

@@ -31,9 +31,10 @@ use crate::{
 pub use budget::order_planned;
 pub(crate) use budget::{buckets, validated_name, zones};
 pub use change::{CertificatesChange, OrderStep};
-pub(crate) use direct::{CoveredNames, DIRECT_CHANGE_MAX, is_direct, published_names, uses_certificate};
+pub(crate) use direct::{CoveredNames, DIRECT_CHANGE_MAX, is_direct, published_names};
 pub use direct::{
-    ProofMethod, TEST_TOKEN, direct_names_change, is_fallback, proof_methods, served_certificate, test_answer,
+    ProofMethod, TEST_TOKEN, direct_names_change, is_fallback, proof_methods, served_certificate,
+    test_answer, uses_certificate,
 };
 pub(crate) use next::ends_soon;
 pub use next::{Step, Task, account_keys_due, next_wake, renew_at, tasks};

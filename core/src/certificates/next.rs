@@ -127,7 +127,7 @@ fn next_tasks(state: &ClusterState, parents: Option<&ParentAnswers>, now: Timest
 
 /// Data for the tasks of all certificates.
 struct Context<'a> {
-    /// Names with a valid imported certificate.
+    /// Names with an imported certificate that needs no successor yet.
     imported: BTreeSet<&'a HostName>,
     /// Names with a valid certificate that is not from the internal issuer.
     trusted: CoveredNames<'a>,
@@ -164,11 +164,16 @@ fn is_outdated(
         && issuance.sources.get(&renewal.id) != Some(&Source::Imported)
 }
 
-/// Returns the names with a valid imported certificate.
+/// Returns when the cluster orders the successor of an imported certificate. Until then, operators can import one.
+pub(crate) fn imported_until(certificate: &Certificate) -> Timestamp {
+    certificate.not_after - (certificate.not_after.since(certificate.not_before) / 10).min(7 * DAY)
+}
+
+/// Returns the names with an imported certificate that needs no successor yet.
 fn imported(state: &ClusterState, now: Timestamp) -> BTreeSet<&HostName> {
     let sources = state.issuance().sources.iter().filter(|(_, source)| **source == Source::Imported);
     let certificates = sources.filter_map(|(id, _)| state.certificates().get(id));
-    certificates.filter(|certificate| certificate.not_after > now).flat_map(|c| &c.names).collect()
+    certificates.filter(|certificate| imported_until(certificate) > now).flat_map(|c| &c.names).collect()
 }
 
 fn next_task(
@@ -313,10 +318,9 @@ pub fn renew_at(issuance: &Issuance, certificate: &Certificate, renewal: Option<
     }
     let from_issuer = matches!(issuance.sources.get(&certificate.id), Some(Source::Issuer(_)));
     if !from_issuer {
-        // Visitors do not trust an internal certificate, so it is replaced immediately. An imported one is replaced
-        // after it has expired.
+        // Visitors do not trust an internal certificate, so it is replaced immediately.
         return match issuance.sources.get(&certificate.id) {
-            Some(Source::Imported) => certificate.not_after,
+            Some(Source::Imported) => imported_until(certificate),
             _ => Timestamp::default(),
         };
     }

@@ -40,7 +40,9 @@ pub fn certificates_due(state: &ClusterState, now: Timestamp) -> Vec<Vec<HostNam
         (asked.contains(&**names) && !has_public_issuers)
             || current.get(&**names).is_none_or(|certificate| match issuance.sources.get(&certificate.id) {
                 // Operators renew imported certificates themselves.
-                Some(Source::Imported) => certificate.not_after <= now && !has_public_issuers,
+                Some(Source::Imported) => {
+                    certificate.not_after <= now && (!has_public_issuers || is_fallback(state, names))
+                }
                 Some(Source::Issuer(_)) if has_public_issuers => {
                     certificate.not_after <= now && is_fallback(state, names)
                 }
@@ -59,7 +61,12 @@ pub fn certificates_unneeded(state: &ClusterState, now: Timestamp) -> Vec<Certif
     let issuance = state.issuance();
     let soon = now + IMPORTED_MARGIN;
     let public = CoveredNames::of(state, |c, source| *source != Source::Imported && c.not_after > soon);
-    let is_replaced = |c: &Certificate| c.not_after <= soon && c.names.iter().all(|name| public.covers(name));
+    // Without a delegation, the published names get single certificates instead of a wildcard.
+    let is_split = |name: &HostName| name.is_wildcard() && state.direct_names().contains(name);
+    let is_replaced = |c: &Certificate| {
+        c.not_after <= soon
+            && c.names.iter().all(|name| public.covers(name) || (c.not_after <= now && is_split(name)))
+    };
     let needed = |certificate: &&Certificate| {
         wanted.contains(&certificate.names)
             || (issuance.sources.get(&certificate.id) == Some(&Source::Imported)

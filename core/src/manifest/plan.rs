@@ -173,6 +173,7 @@ impl Planner<'_> {
 
     /// Adds an object with its final settings to the batch.
     fn put(&mut self, key: Key, mut spec: Spec, path: &str) -> Result<()> {
+        spec.keep_sent_values(self.state.spec(&key));
         let (mut written, located) = (spec.clone(), |error| in_object(key.kind(), path, &error));
         spec.prepare(&key, self.state.spec(&key)).map_err(located)?;
         // `prepare` removes current values that contradict new ones. In a document, they are mistakes.

@@ -95,7 +95,7 @@ impl Batch {
             return self.keep(base, key);
         }
         let settings = spec.without_defaults();
-        self.level = self.level.max(spec.kind().shape().level_of(&settings));
+        self.level = self.level.max(spec.level_of(&settings));
         self.push(base, key, Action::Put { settings: settings.to_string(), created });
     }
 

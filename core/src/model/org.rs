@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Der, InvalidSetting, Key, Settings,
+    Der, InvalidSetting, Key, SentValues, Settings,
     invalid::{Checked, at_most, title},
 };
 use crate::access::{
@@ -35,6 +35,10 @@ pub struct OrgSpec {
     #[serde(default)]
     #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "common"))]
     pub device_authorities: Vec<Der>,
+    /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    pub sent_values: SentValues,
 }
 
 impl Settings for OrgSpec {

@@ -10,6 +10,7 @@ use super::{
     invalid::{Checked, at_most, in_range, text},
 };
 use crate::{
+    ClusterState, ResourceId,
     access::identity::{ClaimRole, IdentityProvider, MailEncryption, MailServer},
     name::Slug,
     record::Sealed,
@@ -126,6 +127,16 @@ impl From<IdentityProvider> for ProviderSpec {
             roles: provider.roles,
             ..Self::default()
         }
+    }
+}
+
+impl ClusterState {
+    /// Returns the provider to which the visitors of a resource go directly.
+    #[must_use]
+    pub fn direct_provider(&self, resource: ResourceId) -> Option<&Slug> {
+        let (name, all) =
+            (self.resource_spec(resource)?.sign_in_provider.as_ref()?, &self.identity().providers);
+        all.keys().find(|id| *id == name || (all.len() == 1 && name.as_str().parse::<u64>().is_ok()))
     }
 }
 

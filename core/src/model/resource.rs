@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessSpec, InvalidSetting, Key, MaintenanceSpec, Origin, PortName, PortSpec, Settings,
+    AccessSpec, InvalidSetting, Key, MaintenanceSpec, Origin, PortName, PortSpec, SentValues, Settings,
     dns::AnswerPolicy,
     invalid::{Checked, at_most, fixed, in_field, refused, title},
     routing::{HeaderField, PATHS_MAX, PathMatch, PathRule, Redirect, header_fields},
@@ -67,6 +67,11 @@ pub struct ResourceSpec {
     #[serde(default)]
     #[schemars(extend("x-restore" = "stricter"))]
     pub access: AccessSpec,
+    /// The identity provider to which visitors go directly to sign in. A number, as in Pangolin, means the cluster's only
+    /// provider. This restricts nobody. Null, or no such provider: visitors choose.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-restore" = "earlier"))]
+    pub sign_in_provider: Option<Slug>,
     /// The `ruleId` of each access rule by its number, if the two differ. The cluster maintains it: an empty map changes nothing,
     /// and entries without a rule or with a repeated ID are dropped.
     #[serde(default)]
@@ -113,6 +118,10 @@ pub struct ResourceSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub manifest: Option<Slug>,
+    /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    pub sent_values: SentValues,
 }
 
 /// A redirect of a resource, or of some of its paths.
@@ -189,6 +198,8 @@ impl ResourceSpec {
             middlewares: Vec::new(),
             origin: None,
             manifest: None,
+            sign_in_provider: None,
+            sent_values: SentValues::default(),
         }
     }
 

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BlueprintRefusals, BlueprintSpec, InvalidSetting, Key, Secret, Settings,
+    BlueprintRefusals, BlueprintSpec, InvalidSetting, Key, Secret, SentValues, Settings,
     invalid::{Checked, fixed, in_field, title},
 };
 use crate::{id::NodeId, name::Slug, record::Digest, typed::check_short_name};
@@ -68,6 +68,10 @@ pub struct SiteSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
     pub manifest: Option<Slug>,
+    /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    pub sent_values: SentValues,
 }
 
 impl SiteSpec {
@@ -88,6 +92,7 @@ impl SiteSpec {
             blueprint_warnings: BTreeMap::new(),
             blueprint_refusals: BTreeMap::new(),
             manifest: None,
+            sent_values: SentValues::default(),
         }
     }
 }

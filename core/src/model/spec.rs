@@ -184,7 +184,12 @@ impl Spec {
     /// Returns the feature level that the fields in use need.
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
-        let level = self.kind().shape().level_of(&self.without_defaults());
+        self.level_of(&self.without_defaults())
+    }
+
+    /// Like [`Self::level`], for a caller who already has the settings without defaults.
+    pub(super) fn level_of(&self, settings: &Value) -> FeatureLevel {
+        let level = self.kind().shape().level_of(settings);
         if let Self::AlertChannel(channel) = self { level.max(channel.format.feature_level()) } else { level }
     }
 

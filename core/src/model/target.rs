@@ -4,9 +4,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Der, InvalidSetting, Key, Settings,
+    Der, HealthRequest, InvalidSetting, Key, SentValues, Settings,
+    health::check_health,
     invalid::{Checked, at_most, fixed, in_field, in_range, refused},
-    routing::{PATH_MAX, PathMatch, PathRule, host_header, server_name, typed_path},
+    routing::{PathMatch, PathRule, host_header, server_name, typed_path},
     traffic::WEIGHT_MAX,
 };
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
     name::HostName,
     record::{HealthCheck, Method},
     typed::target_address,
-    why::decision::cut,
 };
 
 /// Maximum number of certificates that are trusted for one target.
@@ -50,6 +50,10 @@ pub struct TargetSpec {
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
     pub health_check: Option<HealthCheck>,
+    /// Where the health check differs from a `GET` at the target itself.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-restore" = "earlier"))]
+    pub health_request: HealthRequest,
     /// Share of the traffic, relative to the weights of the other targets.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = WEIGHT_MAX), extend("x-restore" = "earlier"))]
@@ -94,6 +98,10 @@ pub struct TargetSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier"), range(min = 1))]
     pub public_port: Option<u16>,
+    /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    pub sent_values: SentValues,
 }
 
 fn http() -> Method {
@@ -127,6 +135,8 @@ impl TargetSpec {
             tls_verify: false,
             tls_roots: Vec::new(),
             public_port: None,
+            health_request: HealthRequest::default(),
+            sent_values: SentValues::default(),
         }
     }
 
@@ -221,6 +231,10 @@ impl Settings for TargetSpec {
         in_range("port", "port", self.port, 1..=u16::MAX)?;
         in_range("weight", "weight", self.weight, 1..=WEIGHT_MAX)?;
         self.health_check.iter().try_for_each(check_health).map_err(|error| error.within("healthCheck"))?;
+        let request = before.map(|before| &before.health_request);
+        self.health_request
+            .prepare(self.health_check.as_ref(), request)
+            .map_err(|error| error.within("healthRequest"))?;
         self.prepare_paths(before)?;
         self.prepare_tls(before)?;
         self.prepare_public_port(before)?;
@@ -240,24 +254,6 @@ impl Settings for TargetSpec {
         self.tls_server_name = name.map(String::from);
         Ok(())
     }
-}
-
-fn check_health(check: &HealthCheck) -> Checked {
-    let is_valid = |path: &str| {
-        path.starts_with('/')
-            && path.len() <= PATH_MAX
-            && !path.contains(|c: char| c.is_control() || c == ' ')
-    };
-    if let Some(path) = check.path.as_deref().filter(|path| !is_valid(path)) {
-        let reason = format!(
-            "invalid path {:?} to check: begin it with /, and use at most {PATH_MAX} bytes without spaces",
-            cut(path, 100)
-        );
-        return Err(InvalidSetting::new("path", reason));
-    }
-    in_range("interval", "interval of the health check", check.interval, 1..=86_400)?;
-    in_range("timeout", "timeout of the health check", check.timeout, 1..=86_400)?;
-    in_range("unhealthyThreshold", "threshold of the health check", check.unhealthy_threshold, 1..=100)
 }
 
 #[cfg(test)]

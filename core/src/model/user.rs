@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    InvalidSetting, Key, Secret, Settings,
+    InvalidSetting, Key, Secret, SentValues, Settings,
     invalid::{Checked, fixed, in_field, title},
 };
 use crate::{
@@ -94,13 +94,17 @@ pub struct RoleSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "off"))]
     pub viewers: bool,
+    /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    pub sent_values: SentValues,
 }
 
 impl RoleSpec {
     /// Returns a role with the defaults.
     #[must_use]
     pub fn new(org_id: Slug, name: String) -> Self {
-        Self { org_id, name, administrators: false, viewers: false }
+        Self { org_id, name, administrators: false, viewers: false, sent_values: SentValues::default() }
     }
 }
 

@@ -71,9 +71,21 @@ impl Judge<'_> {
     fn compare_target(&mut self, key: &Key) {
         let (Key::Target(id), Some(new)) = (key, self.after.get::<TargetSpec>(key)) else { return };
         let is_same = self.before.get::<TargetSpec>(key).is_some_and(|old| {
-            let TargetSpec { enabled, health_check, weight, priority, tls_verify, tls_roots, .. } =
-                new.clone();
+            let TargetSpec {
+                enabled,
+                health_check,
+                weight,
+                priority,
+                tls_verify,
+                tls_roots,
+                sent_values,
+                ..
+            } = new.clone();
+            // A check with its own request reaches another service, like a target.
+            let health_request = if new.health_request.is_set() { old } else { new }.health_request.clone();
             *new == TargetSpec {
+                health_request,
+                sent_values,
                 enabled,
                 health_check,
                 weight,

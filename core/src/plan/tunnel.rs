@@ -11,6 +11,7 @@ use ipnet::Ipv4Net;
 use super::{SharedMap, edge::Verification};
 use crate::{
     id::{Epoch, NodeId, SiteId, TargetId},
+    model::HealthRequest,
     name::Slug,
     record::{AdminState, HealthCheck, Method, Node, NodeHealth, NodeRole, Site, Target, TunnelKey},
     state::ClusterState,
@@ -31,12 +32,25 @@ pub struct TunnelTarget {
     pub port: u16,
     /// Health check. `None`: the target always counts as healthy.
     pub health_check: Option<HealthCheck>,
+    /// Where the check differs from a `GET` at the target itself.
+    pub health_request: Option<Box<HealthRequest>>,
     /// What its certificate must fulfil. `None`: any certificate is accepted.
     pub verification: Option<Arc<Verification>>,
     /// The TLS server name for the health check, if the operator has set one.
     pub server_name: Option<Box<str>>,
     /// The same for the `Host` header.
     pub host_header: Option<Box<str>>,
+}
+
+impl TunnelTarget {
+    /// Returns whether its health check has another host or port.
+    #[must_use]
+    pub fn is_checked_elsewhere(&self) -> bool {
+        self.health_request.as_ref().is_some_and(|own| {
+            own.host.as_ref().is_some_and(|host| *host != self.host)
+                || own.port.is_some_and(|port| port != self.port)
+        })
+    }
 }
 
 /// A site whose tunnel can be at this node. Every node has the WireGuard peer, so another node can take over without
@@ -197,6 +211,9 @@ pub(crate) fn tunnel_target(state: &ClusterState, target: &Target) -> Option<Tun
         host: target.host.clone(),
         port: target.port,
         health_check: target.health_check.clone(),
+        health_request: checked
+            .filter(|spec| spec.health_request.is_set())
+            .map(|spec| Box::new(spec.health_request.clone())),
         verification: Verification::of(state, target.id),
         server_name: checked.and_then(|spec| spec.tls_server_name.as_deref()).map(Box::from),
         host_header: checked.and_then(|spec| spec.host_header.as_deref()).map(Box::from),

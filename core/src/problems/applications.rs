@@ -154,6 +154,11 @@ fn remedy(target: &Target, site: &Site, reason: &str) -> String {
             "Check the application at {place}. If it works, correct the check with {}.",
             update("--health-path PATH")
         )
+    } else if mentions(&["closed without a response"]) {
+        format!(
+            "Start the application at {place}. If it runs, but serves only some paths, name one with {}.",
+            update("--health-path PATH")
+        )
     } else if mentions(&["lookup", "resolve"]) {
         format!("Check the name of {place}, and DNS there. To change it, use {}.", update("--ip ADDRESS"))
     } else if mentions(&["no response within", "answered 50"]) {
@@ -242,8 +247,16 @@ fn failing_targets(situation: &Situation) -> BTreeMap<TargetId, Failure> {
     let unhealthy = health.into_iter().filter(|(_, health)| *health == TargetHealth::Unhealthy);
     for target in unhealthy.filter_map(|(id, _)| situation.state.targets().get(&id)) {
         let Some(check) = &target.health_check else { continue };
-        let reason =
-            format!("the health check of {}{} fails", url(target), check.path.as_deref().unwrap_or_default());
+        let own = situation
+            .state
+            .target_spec(target.id)
+            .map(|spec| &spec.health_request)
+            .filter(|own| own.is_elsewhere());
+        let place = own.map(|own| {
+            format!(" at {}:{}", own.host.as_ref().unwrap_or(&target.host), own.port.unwrap_or(target.port))
+        });
+        let path = check.path.as_deref().unwrap_or_default();
+        let reason = format!("the health check of {}{}{path} fails", url(target), place.unwrap_or_default());
         failures.entry(target.id).or_insert(Failure { reason, since: None });
     }
     failures

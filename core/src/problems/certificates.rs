@@ -172,7 +172,7 @@ fn problem(
     let (cause, remedy) = match concern {
         Concern::ImportedEndsSoon => (
             format!(
-                "it is valid until {}, and the cluster does not renew imported certificates",
+                "it is valid until {}, and only with a public issuer does the cluster replace it, in its last week",
                 certificate.not_after
             ),
             "Import the next one with `pangolinctl cert import`.".to_owned(),

@@ -2,7 +2,10 @@
 
 use super::{ClusterProblem, ProblemKind, Situation};
 use crate::{
-    certificates::served_certificate, id::ResourceId, model::ResourceSpec, state::changes::Record as _,
+    certificates::{served_certificate, uses_certificate},
+    id::ResourceId,
+    model::ResourceSpec,
+    state::changes::Record as _,
 };
 
 pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
@@ -65,15 +68,17 @@ pub(super) fn overlaps(situation: &Situation) -> Vec<ClusterProblem> {
     if situation.reports().all(|(_, report)| report.traefik.is_none()) {
         return Vec::new();
     }
-    let wildcards =
-        state.resources().values().filter(|resource| resource.enabled && resource.host.is_wildcard());
+    let wildcards = state
+        .resources()
+        .values()
+        .filter(|resource| resource.host.is_wildcard() && uses_certificate(state, resource));
     let problems = wildcards.filter_map(|resource| {
         let host = &resource.host;
         served_certificate(state, host).filter(|found| !state.issuance().sources.contains_key(&found.id))?;
         let texts = (
             format!("Traefik's own sites that match {host} can get an untrusted certificate"),
             "this resource has only an internal certificate, which Traefik uses for all such names without one of their own".to_owned(),
-            format!("Get a certificate for {host} with `pangolinctl dns provider connect` or `cert import`, or publish single names."),
+            format!("Get a certificate for {host} with `pangolinctl dns provider connect` or `cert import`."),
         );
         Some(ClusterProblem::warning(ProblemKind::Traefik, host, resource.subject(state), texts))
     });

@@ -42,8 +42,9 @@ impl Members<'_> {
 impl ResourceSpec {
     /// Returns these settings with those of `other` that no site can declare, and that need no restriction to stay.
     pub(crate) fn with_operator_fields(self, other: &Self) -> Self {
-        let Self { answers, redirects, request_log, compression, middlewares, .. } = other.clone();
-        Self { answers, redirects, request_log, compression, middlewares, ..self }
+        let Self { answers, redirects, request_log, compression, middlewares, sent_values, .. } =
+            other.clone();
+        Self { answers, redirects, request_log, compression, middlewares, sent_values, ..self }
     }
 }
 
@@ -145,6 +146,8 @@ impl RestrictionSpec {
             origin: _,
             manifest: _,
             rule_ids: _,
+            sign_in_provider: _,
+            sent_values: _,
         } = new;
         let had_exemptions = self.limits_exemptions();
         self.record_rules(&old.access, access);

@@ -2,7 +2,7 @@
 
 use pangolin_core::certificates::{
     Phase, ProofMethod, Rate, certificates_due, certificates_unneeded, certificates_wanted,
-    direct_names_change, proof_methods,
+    direct_names_change, proof_methods, served_certificate,
 };
 
 use super::*;
@@ -285,5 +285,25 @@ fn the_long_message_of_a_limit_is_kept_only_from_level_5_on() {
             park: false,
         }]);
         assert_eq!(lab.only_problem().cause.contains(&"x".repeat(700)), is_kept);
+    }
+}
+
+#[test]
+fn single_certificates_replace_an_imported_wildcard_before_it_expires() {
+    for names in [names(), vec![host("*.demo.test")]] {
+        let (mut lab, end) = (Lab::with_wildcard(), START + HOUR * 24 * 20);
+        let mut own = certificate(names);
+        (own.not_before, own.not_after) = (end - HOUR * 24 * 90, end);
+        lab.change(C::Imported(own));
+        assert_eq!(lab.settle(), [""; 0]);
+        lab.now = end - HOUR * 24 * 6;
+        lab.answer_all(&addresses(&[1, 2]));
+        lab.settle();
+        let served =
+            |lab: &Lab| served_certificate(&lab.state, &host(CONTROL)).expect("a certificate").not_after;
+        assert_eq!(served(&lab), end, "no internal certificate hides it");
+        assert_eq!(lab.due(), [CONTROL, &lab.application()]);
+        lab.issue_all();
+        assert!(served(&lab) > end);
     }
 }

@@ -107,6 +107,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "orgId": "full", "niceId": "wiki", "name": "Our wiki", "domainId": domain, "fullDomain": "wiki.full.example",
                 "enabled": false, "answers": "nearest", "balancing": "cookie", "requestLog": false, "manifest": "all",
                 "middlewares": ["crowdsec@file", "compress"], "compression": true, "ruleIds": { "10": 7 },
+                "signInProvider": "sso",
                 "access": {
                     "pin": hash, "password": hash, "basic": { "ci": hash }, "guests": ["*@example.org"],
                     "signIn": { "members": true, "users": [user], "roles": [role], "secondFactor": true },
@@ -141,6 +142,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             json!({
                 "resourceId": resource, "siteId": site, "method": "https", "ip": "10.0.0.5", "port": 8443, "enabled": false,
                 "healthCheck": { "path": "/health", "interval": 7, "timeout": 2, "unhealthyThreshold": 1 },
+                "healthRequest": { "host": "status", "port": 9000, "tls": false, "method": "HEAD", "status": 204 },
                 "weight": 3, "priority": 1, "path": "/app", "pathMatchType": "prefix", "rewritePath": "/",
                 "hostHeader": "inner.example", "tlsServerName": "inner.example", "tlsVerify": true, "tlsRoots": ["AQID"],
             }),
@@ -211,6 +213,7 @@ fn set_named_options(shape: &Shape, value: &mut Value) {
             (Some(_), Some(Value::Bool(default)), None) => {
                 drop(values.insert(name.clone(), (!default).into()))
             }
+            _ if name == "sentValues" => drop(values.insert(name.clone(), "{}".into())),
             _ => {}
         }
     }

@@ -124,6 +124,8 @@ pub(crate) struct TargetPool {
     pub(crate) needs_http2: AtomicBool,
     /// Whether it has got one only to a request for a WebSocket.
     pub(crate) needs_upgrade: AtomicBool,
+    /// Whether the last probe got no response.
+    pub(crate) ignores_probes: AtomicBool,
     /// Whether it has ever responded to a request for a page over HTTP/2. Then a reset is a failure.
     pub(crate) has_pages: AtomicBool,
     /// Whether any node has a live tunnel to the site.
@@ -181,6 +183,7 @@ impl TargetPool {
             answered: Mutex::default(),
             needs_http2: AtomicBool::new(false),
             needs_upgrade: AtomicBool::new(false),
+            ignores_probes: AtomicBool::new(false),
             has_pages: AtomicBool::new(false),
             reachable: AtomicBool::new(true),
             running: Arc::default(),

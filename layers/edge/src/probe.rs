@@ -114,9 +114,11 @@ pub(crate) async fn probe_pool(
             }
         }
     }
+    // If it has ignored the last probe too, and that problem has ended since, it only serves other paths.
+    let is_selective = pool.ignores_probes.swap(matches!(found, Err(Failure::Unanswered(_))), Relaxed);
     // A port that a forwarder keeps open passes a health check, so this counts only while no visitor fails.
-    let serves_here =
-        (pool.answered_recently() || pool.health() == TargetHealth::Healthy) && pool.problem().is_none();
+    let serves_here = (is_selective || pool.answered_recently() || pool.health() == TargetHealth::Healthy)
+        && pool.problem().is_none();
     let result = match found {
         Ok(_) => ProbeResult::Works,
         Err(Failure::Unanswered(_)) if serves_here || serves_elsewhere => ProbeResult::Works,

@@ -317,6 +317,9 @@ response! {
         /// Whether nodes compress its responses.
         #[serde(default)]
         compression: bool,
+        /// The identity provider to which visitors go directly; none = they choose.
+        #[serde(default)]
+        sign_in_provider: Option<Slug>,
         /// The middlewares that Traefik applies to its requests.
         #[serde(default)]
         middlewares: Vec<String>,
@@ -353,6 +356,9 @@ response! {
         enabled: bool,
         /// Its health check; none = not checked.
         health_check: Option<HealthCheck>,
+        /// Where the check differs from a `GET` at the target itself.
+        #[serde(default)]
+        health_request: pangolin_core::model::HealthRequest,
         /// Share of the traffic, relative to the weights of the other targets.
         weight: u16,
         /// 0 = normal use, 1 = backup, 2 = backup of the backup.
@@ -583,6 +589,9 @@ request! {
         /// On = nodes compress its responses with zstd or gzip.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         compression: Option<bool>,
+        /// The identity provider to which visitors go directly; null = they choose.
+        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
+        sign_in_provider: Option<Option<Slug>>,
         /// Replaces the middlewares that Traefik applies to its requests. Only for administrators of the cluster.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         middlewares: Option<Vec<String>>,

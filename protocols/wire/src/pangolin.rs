@@ -60,7 +60,7 @@ response! {
         rule_id: u32,
         /// The resource.
         resource_id: ResourceId,
-        /// What it does; none if it is disabled.
+        /// What it does; can be none if it is disabled.
         action: Option<RuleAction>,
         /// What it compares; none if Pangolin has no such rule.
         #[serde(rename = "match")]
@@ -118,7 +118,7 @@ request! {
         /// The value to compare with.
         #[serde(default)]
         value: Option<String>,
-        /// A number from 1 that no other rule of the resource has. The lowest is checked first.
+        /// The lowest is checked first. Among equal ones, the order is `DROP`, `PASS`, `ACCEPT`.
         #[serde(default)]
         priority: Option<u32>,
         /// Whether it is used.

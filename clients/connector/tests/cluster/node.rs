@@ -337,5 +337,6 @@ pub(crate) fn target(id: u64, method: Method, address: SocketAddr) -> TunnelTarg
         verification: None,
         server_name: None,
         host_header: None,
+        health_request: None,
     }
 }

@@ -136,6 +136,7 @@ mod tests {
             internal_port: 40_000,
             enabled: true,
             health_check: None,
+            health_request: Default::default(),
             weight: 1,
             priority: 0,
             path: path.map(str::to_owned),

@@ -22,10 +22,7 @@ pub(super) fn prepare(
     level: FeatureLevel,
 ) -> Result<(), ApiFailure> {
     let kept = stored.iter().filter(|rule| keeps_others && !is_named(changes, rule)).count();
-    if kept + changes.values().flatten().count() > ACCESS_RULES_MAX {
-        let text = format!("too many rules: a resource has at most {ACCESS_RULES_MAX} rules");
-        return Err(ApiFailure::limit(text));
-    }
+    check_count(kept + changes.values().flatten().count())?;
     for (number, rule) in changes {
         let Some(rule) = rule else { continue };
         // Programs send back what they have read, also rules that an earlier version has accepted.
@@ -36,7 +33,16 @@ pub(super) fn prepare(
     Ok(())
 }
 
-fn text_to_store(number: u32, rule: &str, level: FeatureLevel) -> Result<String, ApiFailure> {
+pub(super) fn check_count(count: usize) -> Result<(), ApiFailure> {
+    match count {
+        ..=ACCESS_RULES_MAX => Ok(()),
+        _ => {
+            Err(ApiFailure::limit(format!("too many rules: a resource has at most {ACCESS_RULES_MAX} rules")))
+        }
+    }
+}
+
+pub(super) fn text_to_store(number: u32, rule: &str, level: FeatureLevel) -> Result<String, ApiFailure> {
     let text = format!("{number} {}", rule.trim());
     let invalid = |message: String| ApiFailure::invalid(message).field(format!("rules.{number}"));
     if text.len() > ACCESS_RULE_MAX {

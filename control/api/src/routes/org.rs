@@ -29,16 +29,17 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn create(call: CallTo<PutOrg>) -> Reply<PutOrg> {
-    let (CreateOrg { org_id, name }, warning) = call.body_with(pangolin::new_org)?;
+    let (CreateOrg { org_id, name }, more) = call.body_with(pangolin::new_org)?;
     let name = name.unwrap_or_else(|| org_id.to_string());
-    let spec = OrgSpec { name, ..OrgSpec::default() };
+    let mut spec = OrgSpec { name, ..OrgSpec::default() };
+    more.iter().try_for_each(|more| more.apply(&call, &Key::Org(org_id.clone()), &mut spec))?;
     let changed = call.create_object(|_| Key::Org(org_id.clone()), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::Org(id) => Some(id.clone()),
         _ => None,
     })?;
     let org = render(call.view_of(&changed).org(&id)?);
-    Ok(ApiResponse::new(changed.revision, format!("org {id} created"), org).with_warnings(warning.flatten()))
+    Ok(ApiResponse::new(changed.revision, format!("org {id} created"), org))
 }
 
 async fn list(call: CallTo<GetOrgs>) -> Reply<GetOrgs> {

@@ -2,7 +2,9 @@
 
 use pangolin_core::{
     ClusterState, DomainId, HostName, Object, ResourceId, Slug, TargetId,
-    model::{AccessSpec, Batch, Key, ResourceSpec, STORED, Secret, Spec, TargetSpec, UsersSpec},
+    model::{
+        AccessSpec, Batch, Key, ResourceSpec, STORED, Secret, Settings as _, Spec, TargetSpec, UsersSpec,
+    },
     record,
 };
 use pangolin_wire::{
@@ -53,7 +55,7 @@ async fn create(call: CallTo<PutResource>) -> Reply<PutResource> {
     assign(&mut spec.name, &name);
     assign(&mut spec.enabled, &enabled);
     if let Some(more) = &more {
-        more.apply(call.view(), &mut spec)?;
+        more.apply(&call, &Key::Resource(ResourceId(0)), &mut spec)?;
     }
     if access == Some(AccessMode::Public) || (access.is_none() && more.is_none()) {
         spec.access = AccessSpec::public();
@@ -149,7 +151,12 @@ pub(super) fn domain_and_host(
 
 async fn list(call: CallTo<GetResources>) -> Reply<GetResources> {
     let GetResources(org) = call.path();
-    let resources = call.state.resources().values().filter(|resource| resource.org == org);
+    let is_found = pangolin::search(&call);
+    let resources = call
+        .state
+        .resources()
+        .values()
+        .filter(|one| one.org == org && is_found(&[&one.name, one.nice_id.as_str(), one.host.as_str()]));
     let render = |resource| render_for(call.view(), resource);
     let (resources, pagination) = call.list(resources, |resource| resource.id, render)?;
     let message = format!("resources of org {org}");
@@ -173,20 +180,25 @@ async fn show(call: CallTo<GetResource>) -> Reply<GetResource> {
 
 async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     let PostResource(id) = call.path();
-    let (UpdateResource { name, enabled, request_log, compression, middlewares }, more) =
+    let (UpdateResource { name, enabled, request_log, compression, middlewares, sign_in_provider }, more) =
         call.body_with(ResourceChange::read)?;
     if name.is_none()
         && enabled.is_none()
         && request_log.is_none()
         && compression.is_none()
         && middlewares.is_none()
+        && sign_in_provider.is_none()
         && more.is_none()
     {
         return Err(ApiFailure::invalid(
-            "nothing to change: set name, enabled, requestLog, compression or middlewares",
+            "nothing to change: set name, enabled, requestLog, compression, middlewares or signInProvider",
         ));
     }
-    let change = |resource: &mut ResourceSpec| {
+    let key = Key::Resource(id);
+    let change = |state: &ClusterState| {
+        let before = state.resource_spec(id).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
+        let (mut resource, mut batch) = (before.clone(), Batch::default());
+        assign(&mut resource.sign_in_provider, &sign_in_provider);
         assign(&mut resource.name, &name);
         if let Some(enabled) = enabled {
             resource.set_enabled(enabled);
@@ -194,12 +206,21 @@ async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
         assign(&mut resource.request_log, &request_log);
         assign(&mut resource.compression, &compression);
         assign(&mut resource.middlewares, &middlewares);
-        more.as_ref().map_or(Ok(()), |more| more.apply(call.view(), resource))
+        more.iter().try_for_each(|more| more.apply(&call, &key, &mut resource))?;
+        resource.prepare(&key, Some(before))?;
+        pangolin::pass_on_names(state, id, [before, &resource], &mut batch)?;
+        batch.put(state, key.clone(), &resource.into());
+        Ok(batch)
     };
-    let changed = call.update(Key::Resource(id), change).await?;
+    let changed = call.propose_from_latest(&key, change).await?;
     let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
     let response = ApiResponse::new(changed.revision, format!("resource {id} updated"), resource);
-    Ok(response.with_warnings(settings::warnings(&call, &changed, id)))
+    let mut warnings = settings::warnings(&call, &changed, id);
+    let provider = changed.state.resource_spec(id).and_then(|spec| spec.sign_in_provider.as_ref());
+    if let Some(name) = provider.filter(|_| changed.state.direct_provider(id).is_none()) {
+        warnings.push(format!("there is no identity provider {name}, so visitors choose how to sign in"));
+    }
+    Ok(response.with_warnings(warnings))
 }
 
 async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
@@ -246,6 +267,7 @@ pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resou
         balancing: spec.balancing,
         request_log: spec.request_log,
         compression: spec.compression,
+        sign_in_provider: spec.sign_in_provider,
         middlewares: spec.middlewares,
         maintenance: Maintenance::new(spec.maintenance, access::now()),
         ports: spec.ports.keys().map(ToString::to_string).collect(),

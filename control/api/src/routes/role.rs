@@ -10,11 +10,13 @@ use pangolin_wire::{
     endpoints::{DeleteRole, GetRole, GetRoles, PostRole, PutRole},
 };
 
+use super::pangolin::{self, ObjectChange};
 use crate::{
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::assign,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -27,13 +29,10 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn create(call: CallTo<PutRole>) -> Reply<PutRole> {
     let PutRole(org) = call.path();
-    let CreateRole { name, viewers } = call.body()?;
-    if name.contains(',') {
-        return Err(ApiFailure::invalid("invalid name of a role: it must not contain a comma")
-            .field("name")
-            .hint("Applications get the roles of a user as a list with commas, in Remote-Role."));
-    }
-    let spec = RoleSpec { viewers, ..RoleSpec::new(org, name) };
+    let (CreateRole { name, viewers }, more) = call.body_with(pangolin::new_role)?;
+    check_name(&name)?;
+    let mut spec = RoleSpec { viewers, ..RoleSpec::new(org, name) };
+    more.iter().try_for_each(|more| more.apply(&call, &Key::Role(RoleId(0)), &mut spec))?;
     let changed = call.create_object(|id| Key::Role(RoleId(id)), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::Role(id) => Some(*id),
@@ -43,9 +42,19 @@ async fn create(call: CallTo<PutRole>) -> Reply<PutRole> {
     Ok(ApiResponse::new(changed.revision, format!("role {} created with id {id}", role.name), role))
 }
 
+fn check_name(name: &str) -> Result<(), ApiFailure> {
+    if name.contains(',') {
+        return Err(ApiFailure::invalid("invalid name of a role: it must not contain a comma")
+            .field("name")
+            .hint("Applications get the roles of a user as a list with commas, in Remote-Role."));
+    }
+    Ok(())
+}
+
 async fn list(call: CallTo<GetRoles>) -> Reply<GetRoles> {
     let GetRoles(org) = call.path();
-    let roles = call.state.roles().values().filter(|role| role.org == org);
+    let is_found = pangolin::search(&call);
+    let roles = call.state.roles().values().filter(|role| role.org == org && is_found(&[&role.name]));
     let (roles, pagination) = call.list(roles, |role| role.id, |role| render(&call.state, role))?;
     Ok(ApiResponse::new(call.state.revision(), format!("roles of org {org}"), RoleList { roles, pagination }))
 }
@@ -74,11 +83,24 @@ async fn show(call: CallTo<GetRole>) -> Reply<GetRole> {
 
 async fn update(call: CallTo<PostRole>) -> Reply<PostRole> {
     let PostRole(id) = call.path();
-    let UpdateRole { viewers } = call.body()?;
-    let changed = call.set(Key::Role(id), |role: &mut RoleSpec| role.viewers = viewers).await?;
+    let (UpdateRole { viewers }, more) = call.body_with(pangolin::role_change)?;
+    let (more, name, has_viewers) = more.unwrap_or_else(|| (ObjectChange::default(), None, true));
+    name.as_deref().map(check_name).transpose()?;
+    let change = |role: &mut RoleSpec| {
+        if role.administrators && name.as_ref().is_some_and(|name| *name != role.name) {
+            return Err(ApiFailure::invalid("the role of the administrators can't be renamed").field("name"));
+        }
+        assign(&mut role.name, &name);
+        assign(&mut role.viewers, &has_viewers.then_some(viewers));
+        more.apply(&call, &Key::Role(id), role)
+    };
+    let changed = call.update(Key::Role(id), change).await?;
     let role = render(&changed.state, call.view_of(&changed).role(id)?);
     let can = if viewers { "now gives" } else { "no longer gives" };
-    let message = format!("role {} {can} the right to read org {}", role.name, role.org_id);
+    let message = match has_viewers {
+        true => format!("role {} {can} the right to read org {}", role.name, role.org_id),
+        false => format!("role {id} updated"),
+    };
     Ok(ApiResponse::new(changed.revision, message, role))
 }
 

@@ -61,7 +61,12 @@ async fn create(call: CallTo<PutSite>) -> Reply<PutSite> {
 
 async fn list(call: CallTo<GetSites>) -> Reply<GetSites> {
     let GetSites(org) = call.path();
-    let sites = call.state.sites().values().filter(|site| site.org == org);
+    let is_found = pangolin::search(&call);
+    let sites = call
+        .state
+        .sites()
+        .values()
+        .filter(|site| site.org == org && is_found(&[&site.name, site.nice_id.as_str()]));
     let (sites, pagination) = call.list(sites, |site| site.id, |site| render(&call.state, site))?;
     Ok(ApiResponse::new(call.state.revision(), format!("sites of org {org}"), SiteList { sites, pagination }))
 }
@@ -82,17 +87,19 @@ async fn show(call: CallTo<GetSite>) -> Reply<GetSite> {
 
 async fn update(call: CallTo<PostSite>) -> Reply<PostSite> {
     let PostSite(id) = call.path();
-    let (UpdateSite { name, enabled }, nice_id) = call.body_with(pangolin::site_change)?;
+    let (UpdateSite { name, enabled }, more) = call.body_with(pangolin::site_change)?;
+    let (more, nice_id) = more.unzip();
     let nice_id = nice_id.flatten().map(Some);
-    if name.is_none() && enabled.is_none() && nice_id.is_none() {
+    if name.is_none() && enabled.is_none() && more.is_none() {
         return Err(ApiFailure::invalid("nothing to change: set name or enabled"));
     }
     let change = |site: &mut SiteSpec| {
         assign(&mut site.name, &name);
         assign(&mut site.enabled, &enabled);
         assign(&mut site.nice_id, &nice_id);
+        more.iter().try_for_each(|more| more.apply(&call, &Key::Site(id), site))
     };
-    let changed = call.set(Key::Site(id), change).await?;
+    let changed = call.update(Key::Site(id), change).await?;
     let site = render(&changed.state, call.view_of(&changed).site(id)?);
     Ok(ApiResponse::new(changed.revision, format!("site {id} updated"), site))
 }

@@ -30,10 +30,17 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn create(call: CallTo<PutTarget>) -> Reply<PutTarget> {
     let PutTarget(resource) = call.path();
-    let (wanted, _) = call.body_with(|fields| pangolin::target(fields, &call.state, resource, None))?;
+    let (wanted, more) = call.body_with(|fields| pangolin::target(fields, &call.state, resource, true))?;
     call.view().site(wanted.site_id)?;
-    let usual = TargetSpec::new(resource, wanted.site_id, wanted.ip.clone(), wanted.port);
-    let changed = call.create_object(|id| Key::Target(TargetId(id)), merged(&usual.into(), &wanted)?).await?;
+    let mut usual = TargetSpec::new(resource, wanted.site_id, wanted.ip.clone(), wanted.port);
+    pangolin::inherit_names(&call.state, &mut usual);
+    let spec = pangolin::change_target(
+        &call,
+        more.as_ref(),
+        &Key::Target(TargetId(0)),
+        merged(&usual.into(), &wanted)?,
+    )?;
+    let changed = call.create_object(|id| Key::Target(TargetId(id)), spec).await?;
     let id = changed.created(|object| match object {
         Object::Target(id) => Some(*id),
         _ => None,
@@ -61,15 +68,17 @@ async fn show(call: CallTo<GetTarget>) -> Reply<GetTarget> {
 
 async fn update(call: CallTo<PostTarget>) -> Reply<PostTarget> {
     let PostTarget(id) = call.path();
-    let (resource, before) = (call.view().target(id)?.resource, call.state.target_spec(id));
-    let (update, _) = call.body_with(|fields| pangolin::target(fields, &call.state, resource, before))?;
-    if update == UpdateTarget::default() {
+    let (resource, key) = (call.view().target(id)?.resource, Key::Target(id));
+    let (update, more) = call.body_with(|fields| pangolin::target(fields, &call.state, resource, false))?;
+    if update == UpdateTarget::default() && more.is_none() {
         return Err(ApiFailure::invalid(
             "nothing to change: set ip, port, method, enabled, healthCheck, weight, priority, path, pathMatchType, \
              rewritePath, hostHeader or tlsServerName",
         ));
     }
-    let changed = call.change_settings(&Key::Target(id), |before| merged(before, &update)).await?;
+    let change =
+        |before: &Spec| pangolin::change_target(&call, more.as_ref(), &key, merged(before, &update)?);
+    let changed = call.change_settings(&key, change).await?;
     let target = render(&call, &changed.state, call.view_of(&changed).target(id)?);
     Ok(ApiResponse::new(changed.revision, format!("target {id} updated"), target))
 }
@@ -109,6 +118,7 @@ pub(super) fn render(call: &Call, state: &ClusterState, target: &record::Target)
         internal_port: target.tunnel_port,
         enabled: target.enabled,
         health_check: target.health_check.clone().map(Into::into),
+        health_request: spec.health_request.clone(),
         weight: spec.weight,
         priority: spec.priority,
         tls_server_name: spec.server_name(),

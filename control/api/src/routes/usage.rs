@@ -1,6 +1,6 @@
 //! Usage of resources, the load of nodes, and the paths to a site.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use pangolin_core::{
     ClusterState, NodeId, ResourceId, SiteId, TargetId, Timestamp,
@@ -105,6 +105,19 @@ async fn usage(call: CallTo<GetUsage>) -> Reply<GetUsage> {
     };
     let response = ApiResponse::new(call.state.revision(), format!("usage by {}", filter.by.name()), usage);
     Ok(response.with_warnings(restart_warning(&call, &filter, &in_memory)))
+}
+
+/// Returns the traffic of each site in the last day, as far as the nodes have it in memory.
+pub(super) async fn by_site(call: &Call) -> BTreeMap<u64, Counts> {
+    let (from, until) = (Step::Hour.start_of(now() - 24 * BY_MINUTE), Timestamp(u64::MAX));
+    let filter =
+        UsageFilter { resources: None, site: None, from, until, step: Step::Hour, by: Grouping::Site };
+    let found = |reply| if let TrafficReply::Usage(found) = reply { Some(found.sums) } else { None };
+    let (replies, _) =
+        call.ask_nodes(|node| has_edge(node).then(|| TrafficQuery::Usage(filter.clone())), found).await;
+    let mut sums = UsageSums::default();
+    replies.iter().for_each(|(_, found)| sums.merge(found));
+    sums.groups
 }
 
 /// Names the nodes that have started within the selected minutes, which only their memory contains.

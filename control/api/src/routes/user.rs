@@ -54,7 +54,12 @@ async fn list(call: CallTo<GetUsers>) -> Reply<GetUsers> {
 /// The members of an organisation. Their memberships in other organisations are not shown.
 async fn members(call: CallTo<GetOrgUsers>) -> Reply<GetOrgUsers> {
     let GetOrgUsers(org) = call.path();
-    let members = call.state.users().values().filter(|user| user.memberships.contains_key(&org));
+    let is_found = super::pangolin::search(&call);
+    let members = call
+        .state
+        .users()
+        .values()
+        .filter(|user| user.memberships.contains_key(&org) && is_found(&[&user.name, &user.email]));
     let render = |user| {
         let mut user = render(&call.state, user);
         user.memberships.retain(|membership| membership.org_id == org);

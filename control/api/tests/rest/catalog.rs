@@ -235,6 +235,7 @@ async fn a_resource_is_published_by_its_full_name_or_below_a_domain() {
         enabled: Some(false),
         request_log: None,
         compression: None,
+        sign_in_provider: None,
         middlewares: None,
     };
     let updated: Resource = client.post(&path, &update).await.expect("an update");

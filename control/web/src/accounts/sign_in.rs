@@ -53,8 +53,26 @@ impl AccountPages {
                 self.continue_to(request, login, destination.as_ref())
             }
             Some(login) => self.ask_again(request, login, destination.as_ref(), None),
-            None => self.ask_password(request, destination.as_ref(), None),
+            None => self
+                .skip_choice(request, destination.as_ref())
+                .unwrap_or_else(|| self.ask_password(request, destination.as_ref(), None)),
         }
+    }
+
+    /// Continues to the provider of the resource. After a sign-out, that would sign the visitor in again.
+    fn skip_choice(
+        &self,
+        request: &PageRequest,
+        destination: Option<&Destination>,
+    ) -> Option<Response<String>> {
+        let (state, to) =
+            (self.cluster.state(), destination.filter(|_| request.form.find(SIGNED_OUT).is_none())?);
+        let resource = state
+            .resource_for(&to.host)
+            .filter(|_| matches!(Destination::goal(destination, &state), Goal::Service(_)))?;
+        let address =
+            Destination::keep(destination, &format!("{START}{}", state.direct_provider(resource.id)?));
+        Some(html(StatusCode::OK, account::go_to_provider(&address)))
     }
 
     /// Asks a signed-in user to sign in with the strongest factor of the account.

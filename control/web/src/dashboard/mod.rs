@@ -89,6 +89,12 @@ impl Dashboard {
         path == live::PATH || assets::serves(path) || self.routes.find(path).is_some() || is_unknown_page
     }
 
+    /// Returns whether this is the path of live updates.
+    #[must_use]
+    pub fn is_live(path: &str) -> bool {
+        path == live::PATH
+    }
+
     /// Responds to a request. `session` is that of its verified login cookie.
     pub async fn handle(
         self: &Arc<Self>,

@@ -218,6 +218,16 @@ pub fn restore_fragment(next: &str) -> String {
     page("Signing in", &content)
 }
 
+/// Continues to an identity provider. A redirect would lose the fragment of the address.
+#[must_use]
+pub fn go_to_provider(address: &str) -> String {
+    let content = html! {
+        h1 { "Signing in" }
+        p { a .button .primary href=(address) data-fragment="store" data-follow { "Continue" } }
+    };
+    page("Signing in", &content)
+}
+
 /// Asks a user whose second factor is a passkey to use it.
 #[must_use]
 pub fn use_passkey(form: &PasskeyForm, goal: Goal<'_>, fields: Hidden<'_>) -> String {
@@ -317,6 +327,7 @@ mod tests {
             sign_out(evil, evil, hidden),
             no_access(evil, evil, evil, hidden),
             restore_fragment(evil),
+            go_to_provider(evil),
         ] {
             let page = page.replace(SCRIPT, "").replace(FRAGMENT_SCRIPT, "").replace("<script></script>", "");
             assert!(!page.contains("<script") && !page.contains("\">&lt;script"), "{page}");

@@ -27,4 +27,6 @@
   }
   addEventListener('hashchange', keep);
   if (location.hash) keep();
+  const provider = document.querySelector('a[data-follow]');
+  if (provider instanceof HTMLAnchorElement) location.replace(provider.href);
 })();

@@ -10,7 +10,7 @@ use super::{
     records::address_record,
 };
 use crate::{
-    certificates::{CoveredNames, Source, is_direct, published_names, uses_certificate},
+    certificates::{CoveredNames, Source, ends_soon, is_direct, published_names, uses_certificate},
     name::HostName,
     plan::CHALLENGE_LABEL,
     record::{Node, NodeHealth, Resource},
@@ -101,7 +101,7 @@ impl<'a> Delegations<'a> {
             return waiting;
         }
         let supplied = CoveredNames::of(state, |certificate, source| match source {
-            Source::Imported => certificate.not_after > state.time(),
+            Source::Imported => !ends_soon(certificate, state.time()),
             Source::Issuer(_) => {
                 issuance.renewals.get(&certificate.id).is_none_or(|renewal| renewal.failures == 0)
                     && (is_direct(state, &certificate.names)

@@ -35,6 +35,9 @@ async fn a_websocket_server_without_pages_works() {
 async fn visitors_count_more_than_an_unanswered_probe_but_not_more_than_a_refused_connection() {
     let lab = lab("/secret", 200).await;
     assert!(!works(&lab, false).await && works(&lab, true).await);
+    assert!(works(&lab, false).await, "no visitor has failed since");
+    assert_eq!(lab.get(HOST, "/").await.status, 502);
+    assert!(!works(&lab, false).await);
     assert_eq!(lab.get(HOST, "/secret").await.status, 200);
     assert!(works(&lab, false).await);
     lab.dialer.set(1, &[(Via::Local, ([127, 0, 0, 1], 0).into())]);

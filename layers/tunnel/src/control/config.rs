@@ -142,16 +142,25 @@ fn target_text(target: &TunnelTarget) -> String {
 
 /// Whether the connector checks this target. Many Newts send an HTTP request even if only a TCP connection is
 /// configured, and report other protocols as unhealthy. The nodes check such targets instead. They also check those whose
-/// certificate is verified, because connectors accept any certificate.
+/// certificate is verified, because connectors accept any certificate, unless the check has another address.
 pub(super) fn is_checked(target: &TunnelTarget, of_cluster: bool) -> bool {
     target.health_check.is_some()
         && target.method != Method::Udp
-        && if check_path(target).is_some() { target.verification.is_none() } else { of_cluster }
+        && if check_path(target).is_some() {
+            target.verification.is_none() || target.is_checked_elsewhere()
+        } else {
+            of_cluster
+        }
 }
 
 /// Path of the HTTP check; none for a TCP check. Newt does not support HTTP/2 without TLS.
 fn check_path(target: &TunnelTarget) -> Option<&str> {
-    target.health_check.as_ref()?.path.as_deref().filter(|_| target.method != Method::H2c)
+    target
+        .health_check
+        .as_ref()?
+        .path
+        .as_deref()
+        .filter(|_| target.method != Method::H2c || target.is_checked_elsewhere())
 }
 
 impl Check {
@@ -162,23 +171,27 @@ impl Check {
         if target.method == Method::Udp {
             return None;
         }
-        let path = check_path(target);
+        let (path, own) = (check_path(target), target.health_request.clone().unwrap_or_default());
+        // The names of the target don't apply to another host.
+        let [host_header, server_name] = [&target.host_header, &target.server_name]
+            .map(|name| name.as_deref().filter(|_| own.host.is_none()));
         Some(Self {
             id: target.id.0,
             hc_enabled: true,
             hc_mode: if path.is_some() { "http" } else { "tcp" }.into(),
-            hc_scheme: if target.method == Method::Https { "https" } else { "http" }.into(),
-            hc_hostname: target.host.clone(),
-            hc_port: target.port,
+            hc_scheme: if own.tls.unwrap_or(target.method == Method::Https) { "https" } else { "http" }
+                .into(),
+            hc_hostname: own.host.unwrap_or_else(|| target.host.clone()),
+            hc_port: own.port.unwrap_or(target.port),
             hc_path: path.unwrap_or_default().to_owned(),
-            hc_method: "GET".into(),
+            hc_method: own.method.unwrap_or_else(|| "GET".into()),
             hc_interval: check.interval,
             hc_unhealthy_interval: check.interval,
             hc_timeout: check.timeout,
-            hc_headers: target.host_header.iter().map(|host| ("Host".to_owned(), host.to_string())).collect(),
-            hc_follow_redirects: true,
-            hc_status: 0,
-            hc_tls_server_name: target.server_name.as_deref().unwrap_or_default().to_owned(),
+            hc_headers: host_header.into_iter().map(|host| ("Host".to_owned(), host.to_owned())).collect(),
+            hc_follow_redirects: !matches!(own.status, Some(300..400)),
+            hc_status: own.status.unwrap_or(0),
+            hc_tls_server_name: server_name.unwrap_or_default().to_owned(),
             hc_healthy_threshold: 1,
             hc_unhealthy_threshold: check.unhealthy_threshold,
         })

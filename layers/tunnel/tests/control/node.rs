@@ -141,6 +141,7 @@ pub(crate) fn target(id: u64, port: u16) -> TunnelTarget {
         verification: None,
         server_name: None,
         host_header: None,
+        health_request: None,
     }
 }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use pangolin_core::{
     Slug,
     access::{imported::check_imported_hash, ipv6_warning},
-    blueprint::convert_rule,
     model::STORED,
+    pangolin::{convert_rule, merge_networks},
     state::{ACCESS_RULES_MAX, SIGN_IN_LIST_MAX},
 };
 use serde_json::{Map, Value, json};
@@ -25,6 +25,8 @@ pub(super) struct Access<'a> {
     pub(super) fields: Map<String, Value>,
     pub(super) guests: BTreeSet<String>,
     pub(super) rules: Vec<String>,
+    /// The provider for a direct sign-in, from its policy.
+    pub(super) provider: Option<Slug>,
     /// Hashes by their field.
     pub(super) hashes: Vec<(&'static str, &'a str)>,
 }
@@ -87,6 +89,9 @@ impl<'a> Protected<'a> {
         let numbered: Vec<String> = converted.iter().map(|rule| format!("1 {rule}")).collect();
         notes.extend(ipv6_warning(&numbered));
         if converted.len() > ACCESS_RULES_MAX {
+            merge_networks(&mut converted);
+        }
+        if converted.len() > ACCESS_RULES_MAX {
             return Err(format!("it needs more than {ACCESS_RULES_MAX} rules"));
         }
         Ok(converted)
@@ -113,16 +118,11 @@ impl Import {
         if let Some(table) = needed.find(|table| !database.0.contains_key(table)) {
             return Err(format!("the table {table} is missing, so its protection is unknown"));
         }
-        if resource.is_set("blockAccess") {
-            return Err("Pangolin blocks all access to it".to_owned());
-        }
-        if resource.is_set("mtlsEnabled") || protected.is_on("mtlsEnabled") {
+        if protected.is_on("mtlsEnabled") {
             return Err("it requires client certificates: set up devices for it".to_owned());
         }
-        if policy.is_some_and(|policy| policy.is_set("idpId")) && !resource.is_set("skipToIdpId") {
-            notes.push("visitors are no longer sent directly to the identity provider".to_owned());
-        }
-        let mut access = Access { rules: protected.rules(notes)?, ..Access::default() };
+        let provider = policy.and_then(|policy| policy.id("idpId").parse().ok());
+        let mut access = Access { rules: protected.rules(notes)?, provider, ..Access::default() };
         let mut lost = Vec::new();
         for (field, table, column) in
             [("pin", "Pincode", "pincodeHash"), ("password", "Password", "passwordHash")]

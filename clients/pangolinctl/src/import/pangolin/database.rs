@@ -9,8 +9,9 @@ use std::{
     thread,
 };
 
+pub(super) use pangolin_core::pangolin::Row;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::schema;
 use crate::{escape, failure::Failure, session};
@@ -19,59 +20,6 @@ use crate::{escape, failure::Failure, session};
 const SQLITE: &[u8; 16] = b"SQLite format 3\0";
 /// The column that queries add to each row, with the name of its table.
 const TABLE: &str = "_table";
-
-/// A row. SQLite has numbers where Postgres has booleans.
-#[derive(Default, Deserialize)]
-#[serde(transparent)]
-pub(super) struct Row(pub(super) Map<String, Value>);
-
-/// Returns a number without a fraction. Some programs write 3 as `3.0`.
-fn whole_number(value: &Value) -> Option<i64> {
-    value
-        .as_i64()
-        .or_else(|| value.as_f64().filter(|number| number.fract() == 0.0).map(|number| number as i64))
-}
-
-impl Row {
-    /// Returns a text that is not empty.
-    pub(super) fn text(&self, column: &str) -> Option<&str> {
-        self.0.get(column)?.as_str().filter(|text| !text.is_empty())
-    }
-
-    pub(super) fn number(&self, column: &str) -> Option<i64> {
-        whole_number(self.0.get(column)?).or_else(|| self.text(column)?.parse().ok())
-    }
-
-    /// Returns a boolean. `None`: the column is null or missing.
-    pub(super) fn flag(&self, column: &str) -> Option<bool> {
-        Some(match self.0.get(column)? {
-            Value::Null => return None,
-            Value::Bool(value) => *value,
-            Value::Number(number) => number.as_f64() != Some(0.0),
-            Value::String(text) => !["", "0", "f", "false", "[]", "{}", "null"].contains(&text.as_str()),
-            Value::Array(_) | Value::Object(_) => true,
-        })
-    }
-
-    /// Returns whether a column has a value other than null, false, zero or empty.
-    pub(super) fn is_set(&self, column: &str) -> bool {
-        self.flag(column) == Some(true)
-    }
-
-    /// Returns a key as text. It is empty if the column is null or missing.
-    pub(super) fn id(&self, column: &str) -> String {
-        match self.0.get(column) {
-            None | Some(Value::Null) => String::new(),
-            Some(Value::String(text)) => text.clone(),
-            Some(other) => whole_number(other).map_or_else(|| other.to_string(), |number| number.to_string()),
-        }
-    }
-
-    /// Returns the short name. Resources of early versions have only a display name.
-    pub(super) fn short_name(&self) -> &str {
-        self.text("niceId").or_else(|| self.text("name")).unwrap_or_default()
-    }
-}
 
 /// Rows by table.
 #[derive(Deserialize)]
@@ -93,7 +41,7 @@ impl Database {
         let (id, number) = (id.to_owned(), id.parse::<i64>().ok());
         self.rows(table).iter().filter(move |row| match row.0.get(column) {
             Some(Value::String(text)) => !id.is_empty() && *text == id,
-            Some(other) => number.is_some() && whole_number(other) == number,
+            Some(_) => number.is_some() && row.number(column) == number,
             None => false,
         })
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use pangolin_core::{
     DomainId, HostName, ResourceId, Slug,
     model::{
-        Key, MAINTENANCE_TEXT_MAX, PortName, PortSpec, ProxyVersion, ResourceSpec, Settings as _, Spec,
-        routing::{HeaderField, is_reserved},
+        Key, MAINTENANCE_TEXT_MAX, PortName, PortSpec, ProxyVersion, ResourceSpec, Settings as _,
         traffic::Balancing,
     },
+    pangolin::{convert_resource, fields_of},
     typed::host_name,
 };
 use serde_json::{Value, json};
@@ -34,30 +34,6 @@ struct Named<'a> {
 pub(super) fn mode(resource: &Row) -> &str {
     let early = || if resource.flag("http") == Some(false) { resource.text("protocol") } else { None };
     resource.text("mode").or_else(early).unwrap_or("http")
-}
-
-/// Returns settings as a manifest names them, without defaults and without the `derived` ones.
-pub(super) fn fields_of(spec: &Spec, derived: &[&str]) -> Value {
-    let mut settings = spec.without_defaults();
-    if let Value::Object(fields) = &mut settings {
-        fields.retain(|name, _| !derived.contains(&name.as_str()));
-    }
-    in_snake_case(settings)
-}
-
-fn in_snake_case(value: Value) -> Value {
-    let rename = |name: String| -> String {
-        name.chars()
-            .flat_map(|c| c.is_ascii_uppercase().then_some('_').into_iter().chain([c.to_ascii_lowercase()]))
-            .collect()
-    };
-    match value {
-        Value::Array(items) => items.into_iter().map(in_snake_case).collect(),
-        Value::Object(fields) => {
-            fields.into_iter().map(|(name, value)| (rename(name), in_snake_case(value))).collect()
-        }
-        other => other,
-    }
 }
 
 impl Import {
@@ -163,6 +139,12 @@ impl Import {
         if mode(row) == "http" {
             access = self.access(database, (org, *row), notes)?;
             set_http(&mut spec, row, notes)?;
+            spec.sign_in_provider = access.provider.or(spec.sign_in_provider);
+            if spec.sign_in_provider.is_some() {
+                notes.push(
+                    "visitors go directly to the identity provider if the cluster has exactly one".to_owned(),
+                );
+            }
         } else {
             set_port(&mut spec, row, ports)?;
             notes.push(format!("its port has the host name {host}"));
@@ -185,47 +167,12 @@ impl Import {
 }
 
 fn set_http(spec: &mut ResourceSpec, row: &Row, notes: &mut Vec<String>) -> Result<(), String> {
-    spec.balancing = match row.text("loadBalancingStrategy") {
-        _ if row.is_set("stickySession") => Balancing::Cookie,
-        Some("p2c" | "leasttime") => Balancing::LeastConnections,
-        Some("hrw") => Balancing::Address,
-        _ => Balancing::RoundRobin,
-    };
-    spec.request_headers = headers(row.text("requestHeaders").or_else(|| row.text("headers")), notes)?;
-    spec.response_headers = headers(row.text("responseHeaders"), notes)?;
-    if row.is_set("maintenanceModeEnabled") {
-        spec.maintenance.automatic = row.text("maintenanceModeType") == Some("automatic");
-        spec.maintenance.enabled = !spec.maintenance.automatic;
-        let parts = ["maintenanceTitle", "maintenanceMessage", "maintenanceEstimatedTime"];
-        let parts: Vec<&str> = parts.iter().filter_map(|column| row.text(column)).collect();
-        spec.maintenance.text = parts.join("\n").chars().take(MAINTENANCE_TEXT_MAX).collect();
-    }
-    let differences = [
-        (row.flag("ssl") == Some(false), "it is now served with HTTPS"),
-        (row.is_set("matchBaseDomain"), "the wildcard no longer includes its base domain"),
-        (row.is_set("skipToIdpId"), "visitors are no longer sent directly to the identity provider"),
-        (
-            row.is_set("postAuthPath"),
-            "after the sign-in, visitors return to the page that they have requested",
-        ),
-        (row.flag("forwardIdentityHeaders") == Some(false), "its targets now receive the name of the user"),
-    ];
-    notes.extend(differences.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()));
-    Ok(())
-}
-
-fn headers(text: Option<&str>, notes: &mut Vec<String>) -> Result<Vec<HeaderField>, String> {
-    let fields = serde_json::from_str::<Option<Vec<HeaderField>>>(text.unwrap_or("null"));
-    let fields = fields.map_err(|_| "its header fields can't be read")?.unwrap_or_default();
-    let (left_out, kept): (Vec<_>, Vec<_>) = fields.into_iter().partition(|field| {
-        is_reserved(&field.name.to_lowercase()) && HeaderField::new(&field.name, &field.value).is_err()
-    });
     notes.extend(
-        left_out
-            .iter()
-            .map(|field| format!("the header field {} is left out: only the edge can set it", field.name)),
+        convert_resource(row, spec).map_err(|error| error.to_string())?.iter().map(ToString::to_string),
     );
-    Ok(kept)
+    let length = if spec.maintenance.is_set() { MAINTENANCE_TEXT_MAX } else { 0 };
+    spec.maintenance.text = spec.maintenance.text.chars().take(length).collect();
+    Ok(())
 }
 
 fn set_port(spec: &mut ResourceSpec, row: &Row, ports: &mut BTreeSet<PortName>) -> Result<(), String> {

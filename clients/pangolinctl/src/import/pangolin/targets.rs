@@ -4,11 +4,8 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     ResourceId, SiteId, Slug, TargetId,
-    model::{
-        Key, Settings as _, Spec, TargetSpec,
-        routing::{PathMatch, PathRule},
-    },
-    name::url_host,
+    model::{Key, Settings as _, TargetSpec, routing::PathRule},
+    pangolin::{TargetNames, convert_check, convert_paths, target_entry},
     record::HealthCheck,
 };
 use serde_json::Value;
@@ -16,7 +13,7 @@ use serde_json::Value;
 use super::{
     Import,
     database::{Database, Row},
-    resources::{fields_of, mode},
+    resources::mode,
 };
 
 impl Import {
@@ -51,23 +48,20 @@ impl Import {
             let scheme = crate::print::word(spec.method);
             let check = database.find("targetHealthCheck", "targetId", &row.id("targetId")).next();
             if let Some(check) = check.filter(|check| check.is_set("hcEnabled") && scheme != "udp") {
-                let (converted, is_same) = health_check(check, &spec, &scheme);
-                spec.health_check = Some(converted);
                 notes.extend(
-                    (!is_same).then(|| format!("the health check of {label} only connects to the target")),
+                    add_check(check, &mut spec)
+                        .iter()
+                        .map(|note| format!("the health check of {label}: {note}")),
                 );
             }
-            let url = format!("{scheme}://{}:{}", url_host(&spec.ip), spec.port);
-            if !seen.insert((site, url.clone(), spec.rule())) {
+            if !seen.insert((site, scheme, spec.ip.clone(), spec.port, spec.rule())) {
                 continue;
             }
             if is_enabled {
                 is_usable = true;
                 routes.insert((row.number("priority").unwrap_or(100), spec.rule()));
             }
-            let mut fields = fields_of(&Spec::from(spec), &["resourceId", "siteId", "method", "ip", "port"]);
-            (fields["site"], fields["url"]) = (site.as_str().into(), url.into());
-            targets.push(fields);
+            targets.push(target_entry(spec, site.as_str()));
         }
         // Here, the most specific path wins.
         if routes.iter().any(|route| routes.iter().any(|other| hides(route, other))) {
@@ -99,54 +93,33 @@ fn target(row: &Row, resource: &Row) -> Result<TargetSpec, String> {
     let scheme = if is_http { row.text("method").unwrap_or("http") } else { mode(resource) };
     spec.method = serde_json::from_value(scheme.into()).map_err(|_| format!("{scheme} is not supported"))?;
     spec.enabled = row.flag("enabled") != Some(false);
-    if let Some((path, kind)) = path(row).filter(|_| is_http) {
-        spec.path = Some(path.to_owned());
-        spec.path_match_type = Some(
-            kind.parse::<PathMatch>().map_err(|_| format!("paths of the type {kind} are not supported"))?,
-        );
-        spec.rewrite_path = match (kind, row.text("rewritePathType"), row.text("rewritePath")) {
-            ("prefix", Some("stripPrefix"), to) => Some(to.unwrap_or("/").to_owned()),
-            (_, None, _) | (_, _, None) => None,
-            ("prefix", Some("prefix"), Some(to)) | ("exact", Some("exact" | "prefix"), Some(to)) => {
-                Some(to.to_owned())
-            }
-            (_, Some(other), _) => {
-                return Err(format!("rewriting a path of the type {kind} as {other} is not supported"));
-            }
-        };
+    if is_http && path(row).is_some() {
+        // Pangolin also ignores half of a rewrite.
+        let mut row = row.clone();
+        let is_complete = row
+            .text("rewritePathType")
+            .is_some_and(|kind| kind == "stripPrefix" || row.text("rewritePath").is_some());
+        row.0.retain(|column, _| is_complete || !column.starts_with("rewrite"));
+        convert_paths(&row, &mut spec).map_err(|error| error.to_string())?;
     }
     if is_http {
-        spec.host_header = resource.text("setHostHeader").map(str::to_owned);
-        spec.tls_server_name =
-            resource.text("tlsServerName").filter(|_| scheme == "https").map(str::to_owned);
+        TargetNames::of(resource).apply(&TargetNames::default(), &mut spec);
+        spec.tls_server_name.take_if(|_| scheme != "https");
     }
     spec.prepare(&Key::Target(TargetId(0)), None).map_err(|error| error.reason)?;
     Ok(spec)
 }
 
-/// Returns a check, and whether it is the same. One with a request that the cluster can't send only connects.
-fn health_check(row: &Row, target: &TargetSpec, scheme: &str) -> (HealthCheck, bool) {
-    let usual = HealthCheck::default();
-    let number = |column: &str, default: u32, max: u32| {
-        row.number(column)
-            .and_then(|number| u32::try_from(number).ok())
-            .map_or(default, |number| number.clamp(1, max))
-    };
-    let is_target = row.text("hcHostname").is_none_or(|host| host == target.ip)
-        && row.number("hcPort").is_none_or(|port| port == i64::from(target.port));
-    let only_connects = row.text("hcMode") == Some("tcp");
-    let path = format!("/{}", row.id("hcPath").trim_start_matches('/'));
-    let is_plain = scheme.starts_with('h')
-        && row.text("hcScheme").is_none_or(|own| own == scheme)
-        && row.text("hcMethod").is_none_or(|method| method == "GET")
-        && row.number("hcStatus").is_none_or(|status| [0, 200].contains(&status))
-        && !row.is_set("hcHeaders")
-        && path.bytes().all(|byte| byte.is_ascii_graphic());
-    let check = HealthCheck {
-        path: (is_target && is_plain && !only_connects).then_some(path),
-        interval: number("hcInterval", usual.interval, 86_400),
-        timeout: number("hcTimeout", usual.timeout, 86_400),
-        unhealthy_threshold: number("hcUnhealthyThreshold", 1, 100),
-    };
-    (check, is_target && (is_plain || only_connects))
+/// Adds a check, and returns how it differs. An invalid one only connects, so that the target stays.
+fn add_check(row: &Row, target: &mut TargetSpec) -> Vec<String> {
+    target.health_check = Some(HealthCheck { unhealthy_threshold: 1, ..HealthCheck::default() });
+    let mut checked = target.clone();
+    let converted = convert_check(row, &mut checked).map_err(|error| error.to_string());
+    match checked.prepare(&Key::Target(TargetId(0)), None).map_err(|error| error.reason).and(converted) {
+        Ok(warnings) => {
+            *target = checked;
+            warnings.iter().map(ToString::to_string).collect()
+        }
+        Err(reason) => vec![format!("it only connects to the target: {reason}")],
+    }
 }

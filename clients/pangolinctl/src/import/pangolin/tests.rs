@@ -161,3 +161,18 @@ fn organisations_that_share_a_domain_get_one_for_each_name() {
     );
     assert!(import.report.to_string().contains("resource a/r2: example.com overlaps with b.example.com"));
 }
+
+#[test]
+fn host_fields_checks_and_long_lists_of_addresses_are_kept() {
+    let rules = (1..=120).map(|at| rule("resourceId", at, "DROP", "IP", &format!("192.0.2.{at}")));
+    let checks = json!([{ "targetId": 1, "hcEnabled": 1, "hcPort": 9000, "hcStatus": 401 }]);
+    let resource =
+        json!({ "applyRules": 1, "skipToIdpId": 3, "headers": r#"[{"name":"Host","value":"inner.lan"}]"# });
+    let import =
+        convert(&resource, &json!({ "resourceRules": Vec::from_iter(rules), "targetHealthCheck": checks }));
+    let (rules, target) = (wiki(&import)["rules"].to_string(), &wiki(&import)["targets"][0]);
+    assert_eq!([rules.matches("deny").count(), rules.matches("192.0.2.").count()], [3, 120]);
+    assert_eq!(target["host_header"], "inner.lan");
+    assert_eq!(target["health_request"], json!({ "port": 9000, "status": 401 }));
+    assert_eq!(wiki(&import)["sign_in_provider"], "3");
+}

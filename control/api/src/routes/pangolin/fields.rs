@@ -1,5 +1,6 @@
 //! Separates Pangolin's fields of a request body from those that the route declares.
 
+use pangolin_core::pangolin::Row;
 use pangolin_wire::endpoints::Endpoint;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -29,6 +30,23 @@ impl Fields {
         self.is_pangolin = true;
         let invalid = |error| ApiFailure::invalid(format!("invalid request at {name}: {error}")).field(name);
         serde_json::from_value(value).map(Some).map_err(invalid)
+    }
+
+    /// Moves fields of one type to a row. Null stays null.
+    pub(super) fn move_to<T: DeserializeOwned>(
+        &mut self,
+        row: &mut Row,
+        names: &[&str],
+    ) -> Result<(), ApiFailure> {
+        names.iter().try_for_each(|name| {
+            row.set(name, self.rest.get(*name).cloned());
+            self.take::<T>(name).map(drop)
+        })
+    }
+
+    /// Copies fields of the route to a row, unless they are null.
+    pub(super) fn copy_to(&self, row: &mut Row, names: &[&str]) {
+        names.iter().for_each(|name| row.set(name, self.get(name).cloned()));
     }
 
     /// Removes a field that has no setting here. It must be null, or a value that describes what the cluster does anyway.

@@ -9,25 +9,34 @@ mod methods;
 mod people;
 mod resource;
 mod responses;
+mod role;
+mod rule_list;
+mod rule_text;
 mod rules;
+mod sent;
 mod site;
 mod target;
 
 use http::Uri;
-use pangolin_wire::{BASE_PATH, PANGOLIN_BASE_PATH, endpoints::Parameter};
+use pangolin_wire::{BASE_PATH, PAGE_MAX, PANGOLIN_BASE_PATH, endpoints::Parameter};
 
-pub(crate) use self::responses::add_fields;
+pub(crate) use self::responses::added_fields;
 pub(super) use self::{
     deletion::delete,
-    resource::{ResourceChange, new_resource},
+    resource::{ResourceChange, new_resource, pass_on_names},
+    role::{new_role, role_change},
     rules::applies_rules,
+    sent::ObjectChange,
     site::{new_org, new_site, site_change},
-    target::target,
+    target::{change_target, inherit_names, target},
 };
-use crate::{failure::ApiFailure, route_table::Routes};
+use crate::{call::Call, failure::ApiFailure, route_table::Routes};
 
 /// Number of entries on a page if a query only has `page`.
 const PAGE_SIZE: u64 = 20;
+/// The parameter for a search, and the lists that accept it.
+pub(crate) const SEARCH: &str = "query";
+pub(crate) const SEARCHABLE: [&str; 4] = ["GetSites", "GetResources", "GetOrgUsers", "GetRoles"];
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(site::defaults);
@@ -39,6 +48,15 @@ pub(super) fn routes(routes: &mut Routes) {
 /// Returns whether a path belongs to Pangolin's API.
 pub(crate) fn is_below_prefix(path: &str) -> bool {
     path.strip_prefix(PANGOLIN_BASE_PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Returns a function that finds out whether one of an object's names contains the searched text, in any case.
+pub(super) fn search(call: &Call) -> impl Fn(&[&str]) -> bool + use<> {
+    let wanted =
+        call.query_pairs().into_iter().find(|(name, _)| name == SEARCH).map(|(_, text)| text.to_lowercase());
+    move |names| {
+        wanted.as_ref().is_none_or(|wanted| names.iter().any(|name| name.to_lowercase().contains(wanted)))
+    }
 }
 
 /// Converts an address of Pangolin's API to that of the route.
@@ -56,13 +74,16 @@ pub(crate) fn native_uri(uri: &Uri) -> Result<Uri, ApiFailure> {
     text.parse().map_err(|error| ApiFailure::invalid(format!("invalid address: {error}")))
 }
 
-/// Replaces `page` and `pageSize` with `limit` and `offset`.
+/// Replaces `page` and `pageSize` with `limit` and `offset`. A larger page than the maximum gets the maximum.
 fn native_query(query: &str) -> Result<String, ApiFailure> {
     let (mut page, mut size, mut others) = (None, None, Vec::new());
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         match pair.split_once('=') {
             Some((name @ "page", text)) => page = Some(<u64 as Parameter>::parse(name, text)?),
             Some((name @ "pageSize", text)) => size = Some(<u64 as Parameter>::parse(name, text)?),
+            Some(("limit", text)) if text.parse().is_ok_and(|limit: usize| limit > PAGE_MAX) => {
+                others.push(format!("limit={PAGE_MAX}"))
+            }
             _ => others.push(pair.to_owned()),
         }
     }
@@ -75,7 +96,7 @@ fn native_query(query: &str) -> Result<String, ApiFailure> {
     }
     let skipped =
         page.unwrap_or(1).checked_sub(1).ok_or_else(|| invalid("invalid page 0: the first is 1"))?;
-    let size = size.unwrap_or(PAGE_SIZE);
+    let size = size.unwrap_or(PAGE_SIZE).min(PAGE_MAX as u64);
     others.push(format!("limit={size}&offset={}", skipped.saturating_mul(size)));
     Ok(others.join("&"))
 }

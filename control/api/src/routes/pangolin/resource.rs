@@ -1,37 +1,26 @@
 //! Pangolin's requests that create and change a resource.
 
 use pangolin_core::{
-    ClusterState, DomainId, ResourceId, Slug,
+    ClusterState, DomainId, ResourceId, SiteId, Slug, TargetId, feature,
     model::{
-        PortName, ProxyVersion, ResourceSpec,
+        Batch, Key, PortName, ProxyVersion, ResourceSpec, SentValues, Settings as _, TargetSpec,
         routing::HeaderField,
         traffic::{Balancing, PortKind},
     },
+    pangolin::{Converted, Difference, Row, TargetNames, convert_resource, is_sticky},
     record::Method,
 };
+use pangolin_raft::ProposeError;
 use serde_json::{Value, json};
 
 use super::{
     fields::{Fields, unsupported},
     methods, rules,
+    sent::{ObjectChange, PangolinObject},
 };
-use crate::{failure::ApiFailure, routes::resource::domain_and_host, settings::assign, view::View};
+use crate::{call::Call, failure::ApiFailure, routes::resource::domain_and_host, settings::assign};
 
-/// Fields without a setting here: the name, the value that describes what the cluster does, and why others are refused.
-const FIXED: [(&str, Option<bool>, &str); 12] = [
-    ("ssl", Some(true), "resources are only served over HTTPS"),
-    ("blockAccess", Some(false), "set enabled to false instead"),
-    ("matchBaseDomain", Some(false), "create a second resource for the base domain"),
-    ("forwardIdentityHeaders", Some(true), "applications always receive the identity of a user"),
-    ("mtlsEnabled", Some(false), "set device in /resource/ID/access instead"),
-    ("tlsServerName", None, "set tlsServerName for each target instead"),
-    ("setHostHeader", None, "set hostHeader for each target instead"),
-    ("skipToIdpId", None, "visitors choose the identity provider on the sign-in page"),
-    ("postAuthPath", None, "after the sign-in, visitors return to the page that they have requested"),
-    ("resourcePolicyId", None, "there are no shared policies: set the access of each resource"),
-    ("maintenanceTitle", None, "the page has one text: use maintenanceMessage"),
-    ("maintenanceEstimatedTime", None, "set end in /resource/ID/maintenance instead"),
-];
+const MAINTENANCE_TEXTS: [&str; 3] = ["maintenanceTitle", "maintenanceMessage", "maintenanceEstimatedTime"];
 
 /// The settings that only Pangolin's fields change.
 #[derive(Default)]
@@ -42,13 +31,8 @@ pub(crate) struct ResourceChange {
     sso: Option<bool>,
     guests: Option<bool>,
     rules: Option<bool>,
-    sticky: Option<bool>,
-    request_headers: Option<Vec<HeaderField>>,
-    response_headers: Option<Vec<HeaderField>>,
-    maintenance: Option<bool>,
-    /// Whether the maintenance page is only shown if no target works.
-    automatic: Option<bool>,
-    maintenance_text: Option<String>,
+    /// The fields for the converter.
+    common: ObjectChange,
     /// The port of a new resource.
     new_port: Option<PortKind>,
     /// Another number for the existing port.
@@ -76,9 +60,8 @@ pub(crate) fn new_resource(
     org: &Slug,
 ) -> Result<ResourceChange, ApiFailure> {
     let (mode, protocol) = (fields.take::<String>("mode")?, fields.take::<String>("protocol")?);
-    let (number, sticky) = (fields.take::<u16>("proxyPort")?, fields.take("stickySession")?);
-    check_fixed(fields)?;
-    let mut change = ResourceChange { sticky, ..ResourceChange::default() };
+    let number = fields.take::<u16>("proxyPort")?;
+    let mut change = ResourceChange { common: common(fields)?, ..ResourceChange::default() };
     if !fields.is_pangolin {
         return Ok(change);
     }
@@ -112,10 +95,37 @@ pub(crate) fn new_resource(
     Ok(change)
 }
 
-fn check_fixed(fields: &mut Fields) -> Result<(), ApiFailure> {
-    FIXED.iter().try_for_each(|(name, allowed, reason)| {
-        fields.only(name, &[allowed.map_or_else(|| json!(""), Value::Bool)], reason)
-    })
+fn common(fields: &mut Fields) -> Result<ObjectChange, ApiFailure> {
+    let mut row = Row::default();
+    fields.only(
+        "resourcePolicyId",
+        &[json!("")],
+        "there are no shared policies: set the access of each resource",
+    )?;
+    fields.copy_to(&mut row, &["proxyProtocolVersion"]);
+    fields.move_to::<bool>(
+        &mut row,
+        &[
+            "ssl",
+            "blockAccess",
+            "mtlsEnabled",
+            "matchBaseDomain",
+            "forwardIdentityHeaders",
+            "stickySession",
+            "maintenanceModeEnabled",
+        ],
+    )?;
+    fields.move_to::<String>(&mut row, &["loadBalancingStrategy", "maintenanceModeType"])?;
+    // Null only resets the following ones.
+    row.0.retain(|_, value| !value.is_null());
+    fields.move_to::<String>(&mut row, &["setHostHeader", "tlsServerName", "postAuthPath"])?;
+    fields.move_to::<String>(&mut row, &MAINTENANCE_TEXTS)?;
+    fields.move_to::<Value>(&mut row, &["skipToIdpId"])?;
+    fields.move_to::<Vec<HeaderField>>(&mut row, &["headers", "requestHeaders", "responseHeaders"])?;
+    match row.0.remove("headers").and_then(|list| row.0.insert("requestHeaders".to_owned(), list)) {
+        Some(_) => Err(unsupported("headers", "use either headers or requestHeaders")),
+        None => Ok(ObjectChange::new(row)),
+    }
 }
 
 /// Removes the ID of the domain, which is a text in Pangolin.
@@ -128,35 +138,14 @@ fn domain(fields: &mut Fields) -> Result<Option<DomainId>, ApiFailure> {
 impl ResourceChange {
     /// Converts a change of a resource.
     pub(crate) fn read(fields: &mut Fields) -> Result<Self, ApiFailure> {
-        check_fixed(fields)?;
-        fields.only("loadBalancingStrategy", &[json!("wrr")], "use /resource/ID/balancing instead")?;
-        let mut headers = |name| fields.take_nullable(name).map(|list| list.map(Option::unwrap_or_default));
-        let request_headers: Option<Vec<HeaderField>> =
-            match (headers("requestHeaders")?, headers("headers")?) {
-                (Some(_), Some(_)) => {
-                    return Err(unsupported("headers", "use either headers or requestHeaders"));
-                }
-                (new, old) => new.or(old),
-            };
-        let response_headers = headers("responseHeaders")?;
         Ok(Self {
+            common: common(fields)?,
             nice_id: fields.take("niceId")?,
             domain: domain(fields)?,
             subdomain: fields.take_nullable("subdomain")?,
             sso: fields.take("sso")?,
             guests: fields.take("emailWhitelistEnabled")?,
             rules: fields.take("applyRules")?,
-            sticky: fields.take("stickySession")?,
-            request_headers,
-            response_headers,
-            maintenance: fields.take("maintenanceModeEnabled")?,
-            automatic: match fields.take::<String>("maintenanceModeType")?.as_deref() {
-                None => None,
-                Some("forced") => Some(false),
-                Some("automatic") => Some(true),
-                Some(_) => return Err(unsupported("maintenanceModeType", "use forced or automatic")),
-            },
-            maintenance_text: fields.take_nullable("maintenanceMessage")?.map(Option::unwrap_or_default),
             new_port: None,
             port: fields.take("proxyPort")?,
             proxy_protocol: fields.take("proxyProtocol")?,
@@ -170,44 +159,25 @@ impl ResourceChange {
     }
 
     /// Changes the settings of a resource.
-    pub(crate) fn apply(&self, view: View<'_>, spec: &mut ResourceSpec) -> Result<(), ApiFailure> {
+    pub(crate) fn apply(&self, call: &Call, key: &Key, spec: &mut ResourceSpec) -> Result<(), ApiFailure> {
         assign(&mut spec.nice_id, &self.nice_id.clone().map(Some));
         if self.domain.is_some() || self.subdomain.is_some() {
             let domain = self.domain.unwrap_or(spec.domain_id);
             let subdomain = self.subdomain.as_ref().and_then(Option::as_deref);
             (spec.domain_id, spec.full_domain) =
-                domain_and_host(view, &spec.org_id, None, Some(domain), subdomain)?;
+                domain_and_host(call.view(), &spec.org_id, None, Some(domain), subdomain)?;
         }
         methods::switch(&mut spec.access, self.sso, self.guests);
         if let Some(applies) = self.rules {
             rules::switch(&mut spec.access, applies)?;
         }
-        assign(&mut spec.request_headers, &self.request_headers);
-        assign(&mut spec.response_headers, &self.response_headers);
-        self.apply_maintenance(spec)?;
         self.apply_port(spec)?;
-        match self.sticky {
-            Some(true) if spec.ports.is_empty() => spec.balancing = Balancing::Cookie,
-            Some(true) => spec.balancing = Balancing::Address,
-            Some(false) if is_sticky(spec) => spec.balancing = Balancing::RoundRobin,
-            _ => {}
+        // Targets that are added later need the stored names.
+        let (needed, committed) = (feature::FIFTH, call.state.feature_level());
+        if committed < needed && TargetNames::of(&self.common.row) != TargetNames::default() {
+            return Err(ProposeError::Level { what: "a name for all targets", needed, committed }.into());
         }
-        Ok(())
-    }
-
-    fn apply_maintenance(&self, spec: &mut ResourceSpec) -> Result<(), ApiFailure> {
-        let page = &mut spec.maintenance;
-        assign(&mut page.text, &self.maintenance_text);
-        if self.maintenance.is_none() && self.automatic.is_none() {
-            return Ok(());
-        }
-        if self.maintenance.is_none() && !page.is_set() {
-            return Err(unsupported("maintenanceModeType", "send it together with maintenanceModeEnabled"));
-        }
-        let (is_on, automatic) = (self.maintenance.unwrap_or(true), self.automatic.unwrap_or(page.automatic));
-        (page.enabled, page.automatic, page.start, page.end) =
-            (is_on && !automatic, is_on && automatic, None, None);
-        Ok(())
+        self.common.apply(call, key, spec)
     }
 
     fn apply_port(&self, spec: &mut ResourceSpec) -> Result<(), ApiFailure> {
@@ -226,9 +196,6 @@ impl ResourceChange {
             PortKind::Udp(number) => PortKind::Udp(self.port.unwrap_or(number)),
             PortKind::Tls => return Err(no_port()),
         };
-        if self.proxy_protocol.is_none() && self.proxy_version.is_some() && port.proxy_protocol.is_none() {
-            return Err(unsupported("proxyProtocolVersion", "send it together with proxyProtocol"));
-        }
         let version = self.proxy_version.or(port.proxy_protocol).unwrap_or(ProxyVersion::V1);
         port.proxy_protocol = self.proxy_protocol.unwrap_or(port.proxy_protocol.is_some()).then_some(version);
         spec.ports.insert(PortName(kind), port);
@@ -236,7 +203,68 @@ impl ResourceChange {
     }
 }
 
-/// Returns whether a visitor always gets the same target.
-pub(super) fn is_sticky(spec: &ResourceSpec) -> bool {
-    matches!(spec.balancing, Balancing::Cookie | Balancing::Address)
+/// Adds the targets to a batch that changes `setHostHeader` or `tlsServerName` of their resource.
+pub(crate) fn pass_on_names(
+    state: &ClusterState,
+    id: ResourceId,
+    [old, new]: [&ResourceSpec; 2],
+    batch: &mut Batch,
+) -> Result<(), ApiFailure> {
+    let [old, new] = [old, new].map(|spec| TargetNames::of(&spec.shown()));
+    for target in state.targets_of(id).filter(|_| old != new) {
+        let (key, Some(before)) = (Key::Target(target.id), state.target_spec(target.id)) else { continue };
+        let mut spec = before.clone();
+        new.apply(&old, &mut spec);
+        spec.prepare(&key, Some(before))?;
+        batch.put(state, key, &spec.into());
+    }
+    Ok(())
+}
+
+impl PangolinObject for ResourceSpec {
+    fn describe(&self) -> Value {
+        let (page, proxy) = (&self.maintenance, self.ports.values().find_map(|port| port.proxy_protocol));
+        let strategy = match self.balancing {
+            Balancing::LeastConnections => "p2c",
+            Balancing::Address if self.ports.is_empty() => "hrw",
+            _ => "wrr",
+        };
+        json!({
+            "ssl": null, "matchBaseDomain": false, "forwardIdentityHeaders": true, "postAuthPath": null,
+            "setHostHeader": null, "tlsServerName": null,
+            "requestHeaders": self.request_headers, "responseHeaders": self.response_headers,
+            "stickySession": is_sticky(self), "loadBalancingStrategy": strategy,
+            "skipToIdpId": self.sign_in_provider.as_ref().and_then(|name| name.as_str().parse::<u64>().ok()),
+            "proxyProtocol": proxy.is_some(), "proxyProtocolVersion": if proxy == Some(ProxyVersion::V2) { 2 } else { 1 },
+            "maintenanceModeEnabled": page.enabled || page.automatic,
+            "maintenanceModeType": if page.automatic && !page.enabled { "automatic" } else { "forced" },
+            "maintenanceMessage": Some(&page.text).filter(|text| !text.is_empty()),
+            "maintenanceTitle": null, "maintenanceEstimatedTime": null,
+        })
+    }
+
+    fn sent_values(&mut self) -> &mut SentValues {
+        &mut self.sent_values
+    }
+
+    fn convert(&mut self, request: &mut Row) -> Converted {
+        let mut earlier = self.shown();
+        let has_text = MAINTENANCE_TEXTS.iter().any(|name| request.has(name));
+        let kind = request.has("maintenanceModeEnabled").then_some("maintenanceModeType");
+        for name in MAINTENANCE_TEXTS.into_iter().filter(|_| has_text).chain(kind) {
+            request.0.entry(name).or_insert_with(|| earlier.0.remove(name).unwrap_or_default());
+        }
+        // Clients send back what they have read, and can't read the name of a provider.
+        if earlier.0.get("skipToIdpId") == request.0.get("skipToIdpId") {
+            request.0.remove("skipToIdpId");
+        }
+        // A resource without targets must not store names that none can have.
+        let mut target = TargetSpec::new(ResourceId(0), SiteId(0), "localhost".to_owned(), 80);
+        TargetNames::of(request).apply(&TargetNames::default(), &mut target);
+        target.prepare(&Key::Target(TargetId(0)), None).map_err(|error| Difference {
+            field: if error.field == "hostHeader" { "setHostHeader" } else { "tlsServerName" },
+            text: error.reason,
+        })?;
+        convert_resource(request, self)
+    }
 }

@@ -1,27 +1,59 @@
 //! Adds the fields that scripts read from Pangolin's responses.
 
-use pangolin_core::{ClusterState, ResourceId, SiteId};
+use std::collections::BTreeMap;
+
+use pangolin_core::{
+    ClusterState, Object, ResourceId, RoleId, SiteId, TargetId,
+    model::{Key, OrgSpec, RoleSpec, SiteSpec, TargetSpec},
+    pangolin::PRIORITY,
+    record::Target,
+    traffic::Counts,
+};
+use pangolin_wire::TargetCondition;
 use serde_json::{Value, json};
 
-use super::{
-    resource::{is_sticky, raw_port},
-    rules::applies_rules,
-    target::PRIORITY,
+use super::{resource::raw_port, rules::applies_rules, sent::PangolinObject};
+use crate::{
+    call::Call,
+    routes::{site_status, usage},
 };
-use crate::{call::App, routes::site_status};
 
-/// Adds fields to the data of a response below `/v1`. `endpoint` is the name of its type.
-pub(crate) fn add_fields(app: &App, endpoint: &str, data: &mut Value) {
+/// Returns the function that adds fields to the data of a response below `/v1`. `endpoint` is the name of its type.
+pub(crate) async fn added_fields(call: Call, endpoint: &'static str) -> impl FnOnce(&mut Value) {
+    let traffic = if endpoint == "GetSites" { usage::by_site(&call).await } else { BTreeMap::new() };
+    move |data| add_fields(&Call { state: call.app.cluster.state(), ..call }, endpoint, &traffic, data)
+}
+
+fn add_fields(call: &Call, endpoint: &str, traffic: &BTreeMap<u64, Counts>, data: &mut Value) {
+    let (state, id) = (&call.state, |object: &Value, name: &str| object[name].as_u64().unwrap_or_default());
     match endpoint {
-        "GetOrg" => extend(data, json!({ "org": data })),
+        "PutOrg" | "GetOrg" | "PostOrg" | "GetOrgs" => {
+            let key = |org: &Value| org["orgId"].as_str()?.parse().ok().map(Key::Org);
+            each(data, "orgs", |org| key(org).map(|key| shown::<OrgSpec>(state, &key)).unwrap_or_default());
+            if endpoint == "GetOrg" {
+                extend(data, json!({ "org": data }));
+            }
+        }
+        "PutRole" | "GetRole" | "PostRole" | "GetRoles" | "GetResourceRoles" => {
+            each(data, "roles", |role| shown::<RoleSpec>(state, &Key::Role(RoleId(id(role, "roleId")))));
+        }
         "PutSite" | "GetSite" | "GetSiteByName" | "PostSite" | "GetSites" => {
-            let online = site_status::online(&app.node.situation());
+            let online = site_status::online(&call.app.node.situation());
             each(data, "sites", |site| {
-                json!({
+                let id = SiteId(id(site, "siteId"));
+                let mut fields = json!({
                     "type": if site["local"].is_null() { "newt" } else { "local" },
-                    "online": site["siteId"].as_u64().is_some_and(|id| online.contains(&SiteId(id))),
+                    "online": online.contains(&id),
                     "newtVersion": site["connector"]["version"],
-                })
+                });
+                if endpoint == "GetSites" {
+                    let bytes =
+                        traffic.get(&id.0).map_or([0; 2], |counts| [counts.bytes_in, counts.bytes_out]);
+                    [fields["megabytesIn"], fields["megabytesOut"]] =
+                        bytes.map(|bytes| json!(bytes as f64 / f64::from(1 << 20)));
+                }
+                extend(&mut fields, shown::<SiteSpec>(state, &Key::Site(id)));
+                fields
             });
         }
         "PutDomain" | "GetDomain" | "GetDomains" => each(
@@ -30,10 +62,13 @@ pub(crate) fn add_fields(app: &App, endpoint: &str, data: &mut Value) {
             |domain| json!({ "domainId": domain["domainId"].to_string(), "verified": true, "type": "ns" }),
         ),
         "PutResource" | "GetResource" | "GetResourceByName" | "PostResource" | "GetResources" => {
-            let state = app.cluster.state();
-            each(data, "resources", |shown| resource(&state, shown).unwrap_or_default());
+            each(data, "resources", |shown| {
+                resource(call, ResourceId(id(shown, "resourceId"))).unwrap_or_default()
+            });
         }
-        "PutTarget" | "GetTarget" | "PostTarget" | "GetTargets" => each(data, "targets", target),
+        "PutTarget" | "GetTarget" | "PostTarget" | "GetTargets" => {
+            each(data, "targets", |shown| target(call, TargetId(id(shown, "targetId"))).unwrap_or_default());
+        }
         "GetOrgUsers" => {
             each(data, "users", |user| json!({ "id": user["userId"].to_string(), "username": user["email"] }))
         }
@@ -61,10 +96,29 @@ fn extend(object: &mut Value, more: Value) {
     }
 }
 
-fn resource(state: &ClusterState, shown: &Value) -> Option<Value> {
-    let id = ResourceId(shown["resourceId"].as_u64()?);
+fn shown<T: PangolinObject>(state: &ClusterState, key: &Key) -> Value {
+    state.get::<T>(key).map(|spec| spec.shown().0).into()
+}
+
+fn resource(call: &Call, id: ResourceId) -> Option<Value> {
+    let state = &call.state;
     let (spec, raw) = (state.resource_spec(id)?, raw_port(state, id));
-    Some(json!({
+    let mut sent = spec.shown();
+    // Viewers don't get the values of header fields. Earlier versions have always returned a list.
+    let can_change = call.view().can_change(&Object::Resource(id));
+    sent.set("headers", sent.0.get("requestHeaders").cloned().filter(|_| can_change));
+    sent.0.retain(|name, value| match name.as_str() {
+        "requestHeaders" | "responseHeaders" => can_change && !value.is_null(),
+        "ssl" => !value.is_null(),
+        _ => true,
+    });
+    let targets = state.targets_of(id).map(|target| {
+        json!({
+            "targetId": target.id, "ip": target.host, "port": target.port, "enabled": target.enabled,
+            "healthStatus": health(call, target), "siteName": state.sites().get(&target.site).map(|site| &site.name),
+        })
+    });
+    let mut fields = json!({
         "domainId": spec.domain_id.to_string(),
         "http": raw.is_none(),
         "mode": raw.map_or("http", |(protocol, _)| protocol),
@@ -75,24 +129,30 @@ fn resource(state: &ClusterState, shown: &Value) -> Option<Value> {
         "blockAccess": false,
         "emailWhitelistEnabled": !spec.access.guests.is_empty(),
         "applyRules": applies_rules(&spec.access),
-        "stickySession": is_sticky(spec),
-    }))
+        "whitelist": !spec.access.guests.is_empty(),
+        "passwordId": spec.access.password.is_some().then_some(id),
+        "pincodeId": spec.access.pin.is_some().then_some(id),
+        "headerAuthId": (!spec.access.basic.is_empty()).then_some(id),
+        "targets": Value::from_iter(targets),
+    });
+    extend(&mut fields, sent.0.into());
+    Some(fields)
 }
 
-fn target(shown: &Value) -> Value {
-    let check = &shown["healthCheck"];
-    json!({
-        "priority": PRIORITY,
-        "rewritePathType": Some(&shown["pathMatchType"]).filter(|_| !shown["rewritePath"].is_null()),
-        "hcEnabled": !check.is_null(),
-        "hcPath": check["path"],
-        "hcInterval": check["interval"],
-        "hcTimeout": check["timeout"],
-        "hcUnhealthyThreshold": check["unhealthyThreshold"],
-        "hcHealth": match shown["state"]["standing"].as_str() {
-            Some("healthy") => "healthy",
-            Some("unhealthy" | "unreachable") => "unhealthy",
-            _ => "unknown",
-        },
-    })
+fn target(call: &Call, id: TargetId) -> Option<Value> {
+    let (target, mut fields) =
+        (call.state.targets().get(&id)?, shown::<TargetSpec>(&call.state, &Key::Target(id)));
+    (fields["priority"], fields["hcHealth"]) = (PRIORITY.into(), health(call, target).into());
+    if !call.view().can_change(&Object::Resource(target.resource)) {
+        fields["hcHeaders"] = Value::Null;
+    }
+    Some(fields)
+}
+
+fn health(call: &Call, target: &Target) -> &'static str {
+    match call.app.node.target_state(&call.state, target).map(|state| state.standing) {
+        Some(TargetCondition::Healthy) => "healthy",
+        Some(TargetCondition::Unhealthy | TargetCondition::Unreachable) => "unhealthy",
+        _ => "unknown",
+    }
 }

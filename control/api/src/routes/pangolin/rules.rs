@@ -1,38 +1,31 @@
-//! Pangolin's routes for access rules. The number of a rule is its priority.
-
-use std::{collections::BTreeMap, net::IpAddr};
+//! Pangolin's routes for access rules.
 
 use pangolin_core::{
-    ClusterState, ResourceId,
+    ClusterState, Object, ResourceId,
     access::print_rule,
-    blueprint::{PRIVATE_NETWORKS, convert_match},
-    feature,
     model::{AccessSpec, ResourceSpec},
 };
 use pangolin_wire::{
-    Code, ResourceRule, ResourceRuleList, RuleAction, RuleMatch, SetAccess, SetResourceRule,
+    ResourceRule, ResourceRuleList, RuleMatch, SetAccess, SetResourceRule,
     endpoints::{DeleteResourceRule, GetResourceRules, PostResourceRule, PutResourceRule},
 };
 
-use super::{fields::unsupported, methods};
+use super::{
+    fields::unsupported,
+    methods,
+    rule_list::{ListedRule, RuleList},
+};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    routes::{
-        access::{apply_changes, respond},
-        access_rules,
-    },
+    routes::access::respond,
 };
 
 /// The rule that stands for `applyRules: false`: it is checked first, and skips all others.
 const SKIP_RULES: &str = "0 pass";
-/// Pangolin's value for every country or autonomous system.
-const ALL: &str = "ALL";
-const ACTIONS: [(RuleAction, &str); 3] =
-    [(RuleAction::Accept, "allow"), (RuleAction::Drop, "deny"), (RuleAction::Pass, "pass")];
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(create);
@@ -41,7 +34,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(remove);
 }
 
-fn is_skip_rule(stored: &str) -> bool {
+pub(super) fn is_skip_rule(stored: &str) -> bool {
     stored.starts_with('0')
         && print_rule(stored).is_some_and(|(number, text)| format!("{number} {text}") == SKIP_RULES)
 }
@@ -55,7 +48,7 @@ pub(crate) fn applies_rules(access: &AccessSpec) -> bool {
 pub(super) fn switch(access: &mut AccessSpec, applies: bool) -> Result<(), ApiFailure> {
     access.rules.retain(|rule| !is_skip_rule(rule));
     if !applies {
-        if has_number(access, 0) {
+        if access.rules.iter().filter_map(|rule| print_rule(rule)).any(|(number, _)| number == 0) {
             return Err(unsupported(
                 "applyRules",
                 "it needs the number 0: change the priority of rule 0 first",
@@ -66,31 +59,16 @@ pub(super) fn switch(access: &mut AccessSpec, applies: bool) -> Result<(), ApiFa
     Ok(())
 }
 
-/// Returns the numbers and texts of the rules that scripts see.
-fn rules_of(access: &AccessSpec) -> impl Iterator<Item = (u32, String)> {
-    access.rules.iter().filter(|rule| !is_skip_rule(rule)).filter_map(|rule| print_rule(rule))
-}
-
-fn has_number(access: &AccessSpec, number: u32) -> bool {
-    rules_of(access).any(|(own, _)| own == number)
-}
-
-/// Returns the number and the text of the rule with an ID.
-fn find(resource: &ResourceSpec, id: u64) -> Result<(u32, String), ApiFailure> {
-    let ids = resource.ids_of_rules();
-    let found = rules_of(&resource.access)
-        .find(|(number, _)| ids.get(number).is_some_and(|own| u64::from(*own) == id));
-    found.ok_or_else(|| ApiFailure::new(Code::NotFound, format!("the resource has no rule {id}")))
-}
-
-/// Returns the ID of each rule of a resource by its number.
-fn ids_in(state: &ClusterState, resource: ResourceId) -> BTreeMap<u32, u32> {
-    state.resource_spec(resource).map(ResourceSpec::ids_of_rules).unwrap_or_default()
+fn rules_in(state: &ClusterState, resource: ResourceId) -> Vec<ListedRule> {
+    state.resource_spec(resource).map(|spec| RuleList::of(resource, spec).rules).unwrap_or_default()
 }
 
 /// Returns the number of the rule with an ID, when the request has arrived.
 fn number_of(call: &Call, resource: ResourceId, id: u64) -> Option<u32> {
-    Some(find(call.state.resource_spec(resource)?, id).ok()?.0)
+    rules_in(&call.state, resource)
+        .iter()
+        .find(|rule| u64::from(rule.shown.rule_id) == id)
+        .map(|rule| rule.number)
 }
 
 async fn create(call: CallTo<PutResourceRule>) -> Reply<PutResourceRule> {
@@ -99,13 +77,8 @@ async fn create(call: CallTo<PutResourceRule>) -> Reply<PutResourceRule> {
 
 async fn list(call: CallTo<GetResourceRules>) -> Reply<GetResourceRules> {
     let GetResourceRules(id) = call.path();
-    let rules: BTreeMap<u32, String> = rules_of(call.state.access_of(id)).collect();
-    let ids = ids_in(&call.state, id);
-    let (rules, pagination) = call.list(
-        rules.into_iter(),
-        |(number, _)| *number,
-        |(number, text)| render((id, &ids), number, &text),
-    )?;
+    let (rules, pagination) =
+        call.list(rules_in(&call.state, id).into_iter(), |rule| rule.number, |rule| rule.shown)?;
     Ok(ApiResponse::new(
         call.state.revision(),
         format!("rules of resource {id}"),
@@ -124,8 +97,9 @@ async fn update(call: CallTo<PostResourceRule>) -> Reply<PostResourceRule> {
 async fn remove(call: CallTo<DeleteResourceRule>) -> Reply<DeleteResourceRule> {
     let DeleteResourceRule(resource, id) = call.path();
     let edit = |spec: &mut ResourceSpec| {
-        spec.access = apply_changes(&removal(Some(find(spec, id)?.0)), &None, spec.access.clone());
-        Ok(())
+        let mut list = RuleList::of(resource, spec);
+        list.rules.remove(list.position(id)?);
+        list.write(spec, call.state.feature_level())
     };
     let changed = methods::update(&call, resource, edit).await?;
     let named = removal(number_of(&call, resource, id));
@@ -146,38 +120,25 @@ async fn store(
 ) -> Result<ApiResponse<ResourceRule>, ApiFailure> {
     let level = call.state.feature_level();
     let edit = |spec: &mut ResourceSpec| {
-        let (former, before) = id.map(|id| find(spec, id)).transpose()?.unzip();
-        let number = wanted.priority.or(former).ok_or_else(|| missing("priority"))?;
-        let is_new_number = former != Some(number);
-        if is_new_number && number == 0 {
-            return Err(unsupported("priority", "use 1 or more"));
-        }
-        if is_new_number && has_number(&spec.access, number) {
-            let message = format!("another rule has the priority {number}: use one for each rule");
-            return Err(ApiFailure {
-                reason: Some("exists"),
-                ..ApiFailure::new(Code::Conflict, message).field("priority")
-            });
-        }
-        let mut changes = removal(former);
-        changes.rules.insert(number, Some(text_of(wanted, before.as_deref())?));
-        access_rules::prepare(&mut changes.rules, (&spec.access.rules, true), level)
-            .map_err(|failure| failure.field("value"))?;
-        if let Some(former) = former.filter(|_| level >= feature::FOURTH) {
-            spec.rule_ids = spec.ids_of_rules();
-            let id = spec.rule_ids.remove(&former);
-            spec.rule_ids.extend(id.map(|id| (number, id)));
-        }
-        spec.access = apply_changes(&changes, &None, spec.access.clone());
-        Ok(())
+        let mut list = RuleList::of(resource, spec);
+        list.put(id, wanted, level)?;
+        list.write(spec, level)
     };
     let changed = methods::update(call, resource, edit).await?;
-    let ids = ids_in(&changed.state, resource);
-    let by_id = || ids.iter().find(|(_, own)| Some(u64::from(**own)) == id).map(|(number, _)| *number);
-    let number = wanted.priority.or_else(by_id).unwrap_or_default();
+    // A new rule has no known ID, and below feature level 4 the ID follows the priority.
+    let similarity = |rule: &ResourceRule| {
+        let same = [
+            Some(&rule.value) == wanted.value.as_ref(),
+            rule.kind == wanted.kind,
+            rule.action == wanted.action,
+            rule.enabled == wanted.enabled.unwrap_or(true),
+        ];
+        (Some(u64::from(rule.rule_id)) == id, Some(rule.priority) == wanted.priority, same)
+    };
+    let rule = rules_in(&changed.state, resource).into_iter().map(|rule| rule.shown).max_by_key(similarity);
+    let rule = rule.ok_or_else(|| ApiFailure::not_found(&Object::Resource(resource)))?;
     let named = removal(id.and_then(|id| number_of(call, resource, id)));
     Ok(respond(call, &changed, resource, &named)?.map(|access| {
-        let rule = render((resource, &ids), number, access.rules.get(&number).map_or("off", String::as_str));
         let mut warnings = access.warnings;
         warnings.extend(private_warning(&rule));
         warnings.extend(id.filter(|id| *id != u64::from(rule.rule_id)).map(|id| {
@@ -190,142 +151,8 @@ async fn store(
     }))
 }
 
-fn missing(name: &str) -> ApiFailure {
-    ApiFailure::invalid(format!("missing field {name}")).field(name)
-}
-
-/// Splits the text of a rule into its action and its conditions.
-fn split(text: &str) -> (Option<RuleAction>, &str) {
-    let (word, conditions) = text.split_once(' ').unwrap_or((text, ""));
-    (ACTIONS.iter().find(|(_, known)| *known == word).map(|(action, _)| *action), conditions)
-}
-
-/// Returns the text of a rule after a request.
-fn text_of(wanted: &SetResourceRule, before: Option<&str>) -> Result<String, ApiFailure> {
-    let before = before.map(split);
-    let conditions = match before {
-        Some((_, conditions)) if wanted.kind.is_none() && wanted.value.is_none() => conditions.to_owned(),
-        _ => {
-            let (kind, value) = before.and_then(|(_, conditions)| match_of(conditions)).unzip();
-            let kind = wanted.kind.or(kind).ok_or_else(|| missing("match"))?;
-            condition(kind, &wanted.value.clone().or(value).ok_or_else(|| missing("value"))?)?
-        }
-    };
-    let mut word = "off";
-    if wanted.enabled.unwrap_or_else(|| before.is_none_or(|(action, _)| action.is_some())) {
-        let action = wanted.action.or_else(|| before?.0);
-        let action =
-            action.ok_or_else(|| missing("action").hint("A disabled rule does not keep its action."))?;
-        word = ACTIONS.iter().find(|(known, _)| *known == action).map_or(word, |(_, word)| word);
-    }
-    Ok(format!("{word} {conditions}").trim_end().to_owned())
-}
-
-/// Converts a match and its value to the conditions of one rule. `COUNTRY_IS_NOT` would need a second rule for private
-/// addresses, which has no number of its own: [`private_warning`] reports this.
-fn condition(kind: RuleMatch, value: &str) -> Result<String, ApiFailure> {
-    let kind = match kind {
-        RuleMatch::Cidr => "cidr",
-        RuleMatch::Ip => "ip",
-        RuleMatch::Path => "path",
-        RuleMatch::Country => "country",
-        RuleMatch::CountryIsNot => "country_is_not",
-        RuleMatch::Asn => "asn",
-        RuleMatch::Method => "method",
-    };
-    let mut rules = convert_match(kind, value).map_err(|error| ApiFailure::invalid(error).field("value"))?;
-    rules
-        .pop()
-        .ok_or_else(|| ApiFailure::invalid("this rule matches no request: use a country").field("value"))
-}
-
 /// Returns a warning if Pangolin would also apply a rule to private addresses.
 fn private_warning(rule: &ResourceRule) -> Option<String> {
     let text = "unlike in Pangolin, COUNTRY_IS_NOT does not match private addresses: add CIDR rules for them";
     (rule.enabled && rule.kind == Some(RuleMatch::CountryIsNot)).then(|| text.to_owned())
-}
-
-/// The reverse of [`condition`]; none if Pangolin has no such condition.
-fn match_of(conditions: &str) -> Option<(RuleMatch, String)> {
-    let lacks_head =
-        |list: &str| list.split(',').any(|name| name == "GET") && !list.split(',').any(|name| name == "HEAD");
-    Some(match conditions.split_whitespace().collect::<Vec<_>>()[..] {
-        ["net", "not", PRIVATE_NETWORKS] => (RuleMatch::Country, ALL.to_owned()),
-        ["method", methods, "and", "method", "not", "HEAD"] if lacks_head(methods) => {
-            (RuleMatch::Method, methods.to_owned())
-        }
-        ["method", methods] if lacks_head(methods) => (RuleMatch::Method, format!("{methods},HEAD")),
-        ["method", methods] => (RuleMatch::Method, methods.to_owned()),
-        [.., values] if values.contains(',') => return None,
-        ["net", network] => {
-            let (address, bits) = network.split_once('/')?;
-            match (address.parse().ok()?, bits) {
-                (IpAddr::V4(_), "32") | (IpAddr::V6(_), "128") => (RuleMatch::Ip, address.to_owned()),
-                _ => (RuleMatch::Cidr, network.to_owned()),
-            }
-        }
-        ["path", path] => (RuleMatch::Path, path.to_owned()),
-        ["country", code] => (RuleMatch::Country, code.to_owned()),
-        ["country", "not", code] => (RuleMatch::CountryIsNot, code.to_owned()),
-        ["asn", number] => (RuleMatch::Asn, format!("AS{number}")),
-        _ => return None,
-    })
-}
-
-fn render((resource_id, ids): (ResourceId, &BTreeMap<u32, u32>), number: u32, text: &str) -> ResourceRule {
-    let (action, conditions) = split(text);
-    let (kind, value) = match_of(conditions).unzip();
-    let value = value.unwrap_or_else(|| conditions.to_owned());
-    ResourceRule {
-        rule_id: ids.get(&number).copied().unwrap_or(number),
-        resource_id,
-        action,
-        kind,
-        value,
-        priority: number,
-        enabled: action.is_some(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn conditions_are_converted_in_both_directions() {
-        let public = format!("net not {PRIVATE_NETWORKS}");
-        for (kind, value, text) in [
-            (RuleMatch::Ip, "192.0.2.7", "net 192.0.2.7/32"),
-            (RuleMatch::Cidr, "2001:db8::/32", "net 2001:db8::/32"),
-            (RuleMatch::Path, "/admin/*", "path /admin/*"),
-            (RuleMatch::Country, "DE", "country DE"),
-            (RuleMatch::Country, "ALL", public.as_str()),
-            (RuleMatch::CountryIsNot, "DE", "country not DE"),
-            (RuleMatch::Asn, "AS64496", "asn 64496"),
-            (RuleMatch::Method, "POST,PUT", "method POST,PUT"),
-            (RuleMatch::Method, "GET", "method GET and method not HEAD"),
-        ] {
-            let rule = format!("1 deny {}", condition(kind, value).expect(value));
-            let (_, printed) = print_rule(&rule).expect(value);
-            assert_eq!(split(&printed).1, text);
-            assert_eq!(match_of(text), Some((kind, value.to_owned())));
-        }
-        assert_eq!(match_of("method GET"), Some((RuleMatch::Method, "GET,HEAD".to_owned())));
-        for text in ["", "net not 10.0.0.0/8", "country DE,AT", "path /a and method GET", "device"] {
-            assert_eq!(match_of(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn values_cannot_change_the_meaning_of_a_rule() {
-        for (kind, value) in [
-            (RuleMatch::CountryIsNot, "ALL"),
-            (RuleMatch::Path, "/login?auto=0"),
-            (RuleMatch::Path, ""),
-            (RuleMatch::Method, "not,GET"),
-            (RuleMatch::Ip, "0.0.0.0/0"),
-        ] {
-            assert!(condition(kind, value).is_err(), "{value}");
-        }
-    }
 }

@@ -2,11 +2,18 @@
 
 use std::net::Ipv4Addr;
 
-use pangolin_core::Slug;
+use pangolin_core::{
+    Slug,
+    model::{OrgSpec, SentValues, SiteSpec},
+    pangolin::{Converted, Difference, Row},
+};
 use pangolin_wire::{SiteDefaults, endpoints::GetSiteDefaults, random_id, random_secret};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::fields::{Fields, unsupported};
+use super::{
+    fields::{Fields, unsupported},
+    sent::{ObjectChange, PangolinObject},
+};
 use crate::{
     call_to::{CallTo, Reply},
     failure::ApiFailure,
@@ -22,11 +29,34 @@ pub(super) async fn defaults(call: CallTo<GetSiteDefaults>) -> Reply<GetSiteDefa
     Ok(ApiResponse::new(call.state.revision(), "defaults for a new site", defaults))
 }
 
-/// Converts a new organisation. Pangolin requires networks for its clients, so they cause a warning, not an error.
-pub(crate) fn new_org(fields: &mut Fields) -> Result<Option<String>, ApiFailure> {
-    let networks = [fields.take::<String>("subnet")?, fields.take("utilitySubnet")?];
-    let warning = "subnet and utilitySubnet were not stored: the cluster has no clients or private resources";
-    Ok(networks.iter().any(Option::is_some).then(|| warning.to_owned()))
+/// Returns a warning for each of these fields that has a value.
+pub(super) fn ignored(row: &Row, fields: &[&'static str], text: &str) -> Vec<Difference> {
+    fields
+        .iter()
+        .filter(|field| row.is_set(field))
+        .map(|field| Difference { field, text: text.to_owned() })
+        .collect()
+}
+
+/// Reads a new organisation. Pangolin requires networks for its clients.
+pub(crate) fn new_org(fields: &mut Fields) -> Result<ObjectChange, ApiFailure> {
+    let mut row = Row::default();
+    fields.move_to::<String>(&mut row, &["subnet", "utilitySubnet"])?;
+    Ok(ObjectChange::new(row))
+}
+
+impl PangolinObject for OrgSpec {
+    fn describe(&self) -> Value {
+        json!({ "subnet": null, "utilitySubnet": null })
+    }
+
+    fn sent_values(&mut self) -> &mut SentValues {
+        &mut self.sent_values
+    }
+
+    fn convert(&mut self, request: &mut Row) -> Converted {
+        Ok(ignored(request, &["subnet", "utilitySubnet"], "the cluster has no clients or private resources"))
+    }
 }
 
 /// Converts a new site.
@@ -48,12 +78,23 @@ pub(crate) fn new_site(fields: &mut Fields) -> Result<(), ApiFailure> {
     }
 }
 
-/// Converts a change of a site, and returns its new short name.
-pub(crate) fn site_change(fields: &mut Fields) -> Result<Option<Slug>, ApiFailure> {
-    fields.only(
-        "dockerSocketEnabled",
-        &[json!(false)],
-        "the cluster does not list the containers of a site",
-    )?;
-    fields.take("niceId")
+/// Reads a change of a site, and its new short name.
+pub(crate) fn site_change(fields: &mut Fields) -> Result<(ObjectChange, Option<Slug>), ApiFailure> {
+    let mut row = Row::default();
+    fields.move_to::<bool>(&mut row, &["dockerSocketEnabled"])?;
+    Ok((ObjectChange::new(row), fields.take("niceId")?))
+}
+
+impl PangolinObject for SiteSpec {
+    fn describe(&self) -> Value {
+        json!({ "dockerSocketEnabled": false })
+    }
+
+    fn sent_values(&mut self) -> &mut SentValues {
+        &mut self.sent_values
+    }
+
+    fn convert(&mut self, request: &mut Row) -> Converted {
+        Ok(ignored(request, &["dockerSocketEnabled"], "to use labels, run `pangolinctl site blueprints`"))
+    }
 }

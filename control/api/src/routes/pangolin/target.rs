@@ -1,115 +1,118 @@
 //! Pangolin's requests that create and change a target.
 
-use pangolin_core::{ClusterState, ResourceId, model::TargetSpec, record::HealthCheck};
-use serde_json::{Map, Value, json};
+use pangolin_core::{
+    ClusterState, ResourceId,
+    model::{
+        Key, OfKind as _, SentValues, Spec, TargetSpec,
+        routing::{HeaderField, PathMatch},
+    },
+    pangolin::{Converted, PRIORITY, Row, TargetNames, convert_check, convert_paths},
+};
+use serde_json::{Value, json};
 
 use super::{
     fields::{Fields, unsupported},
     resource::raw_port,
+    sent::{ObjectChange, PangolinObject},
 };
-use crate::failure::ApiFailure;
+use crate::{call::Call, failure::ApiFailure};
 
-/// The default priority in Pangolin, where it is the order of paths. Here, the longest path has priority.
-pub(super) const PRIORITY: u16 = 100;
-
-/// Converts a new target, or a change of the target `before`.
+/// Reads a new target, or a change of one.
 pub(crate) fn target(
     fields: &mut Fields,
     state: &ClusterState,
     resource: ResourceId,
-    before: Option<&TargetSpec>,
-) -> Result<(), ApiFailure> {
+    is_new: bool,
+) -> Result<ObjectChange, ApiFailure> {
     let raw = raw_port(state, resource).map(|(protocol, _)| protocol);
     fields.only("mode", &[json!(raw.unwrap_or("http"))], "use the mode of the resource")?;
-    if before.is_some()
-        && let Some(site) = fields.take::<u64>("siteId")?
-    {
+    if !is_new && let Some(site) = fields.take::<u64>("siteId")? {
         let settings = fields.rest.entry("settings").or_insert_with(|| json!({}));
         let invalid = || unsupported("settings", "use an object");
         settings.as_object_mut().ok_or_else(invalid)?.insert("siteId".to_owned(), site.into());
     }
-    rewrite(fields, before)?;
-    health_check(fields, before)?;
+    let mut row = Row::default();
+    fields.copy_to(&mut row, &["ip", "path", "pathMatchType", "rewritePath"]);
+    fields.move_to::<bool>(&mut row, &["hcEnabled", "hcFollowRedirects"])?;
+    fields.move_to::<String>(&mut row, &["rewritePathType", "hcMode", "hcPath"])?;
+    fields.move_to::<u32>(&mut row, &["hcInterval", "hcTimeout", "hcUnhealthyThreshold"])?;
+    // Null only resets the following ones.
+    row.0.retain(|_, value| !value.is_null());
+    fields.move_to::<String>(&mut row, &["hcHostname", "hcScheme", "hcMethod", "hcTlsServerName"])?;
+    fields.move_to::<u32>(&mut row, &["hcPort", "hcStatus", "hcUnhealthyInterval", "hcHealthyThreshold"])?;
+    fields.move_to::<Vec<HeaderField>>(&mut row, &["hcHeaders"])?;
     if fields.is_pangolin {
         let reason = "the longest path has priority. For backup targets, use /target/ID/share";
         fields.only("priority", &[json!(PRIORITY)], reason)?;
-        if let Some(protocol) = raw.filter(|_| before.is_none() && fields.get("method").is_none()) {
+        if let Some(protocol) = raw.filter(|_| is_new && fields.get("method").is_none()) {
             fields.set("method", protocol);
         }
     }
-    Ok(())
+    Ok(ObjectChange::new(row))
 }
 
-/// Converts `rewritePathType`. Here, `rewritePath` always replaces the part of the path that has matched.
-fn rewrite(fields: &mut Fields, before: Option<&TargetSpec>) -> Result<(), ApiFailure> {
-    let Some(kind) = fields.take::<String>("rewritePathType")? else { return Ok(()) };
-    let known = before.and_then(|before| before.path_match_type).unwrap_or_default();
-    let matching = fields.get("pathMatchType").cloned().unwrap_or_else(|| json!(known));
-    match (kind.as_str(), matching.as_str()) {
-        ("stripPrefix", Some("prefix")) if fields.get("rewritePath").is_none_or(|path| path == "") => {
-            fields.set("rewritePath", "/");
-        }
-        ("stripPrefix" | "prefix", Some("prefix")) | ("exact", Some("exact")) => {}
-        _ => {
-            let reason = "use prefix or stripPrefix with the match type prefix, or exact with exact";
-            return Err(unsupported("rewritePathType", reason));
-        }
-    }
-    Ok(())
+/// Applies Pangolin's fields to a target, if the request has any.
+pub(crate) fn change_target(
+    call: &Call,
+    change: Option<&ObjectChange>,
+    key: &Key,
+    spec: Spec,
+) -> Result<Spec, ApiFailure> {
+    let Some((change, mut target)) = change.zip(TargetSpec::of(&spec).cloned()) else { return Ok(spec) };
+    change.apply(call, key, &mut target).map(|()| target.into())
 }
 
-/// Converts the fields that start with `hc`.
-fn health_check(fields: &mut Fields, before: Option<&TargetSpec>) -> Result<(), ApiFailure> {
-    let known = before.and_then(|before| before.health_check.as_ref());
-    let is_enabled = fields.take::<bool>("hcEnabled")?;
-    let (mode, path) = (fields.take::<String>("hcMode")?, fields.take::<String>("hcPath")?);
-    let mut check = Map::new();
-    for (name, own) in
-        [("hcInterval", "interval"), ("hcTimeout", "timeout"), ("hcUnhealthyThreshold", "unhealthyThreshold")]
-    {
-        check.extend(fields.take::<u32>(name)?.map(|number| (own.to_owned(), number.into())));
+/// Gives a new target the names that a client has set for its resource.
+pub(crate) fn inherit_names(state: &ClusterState, target: &mut TargetSpec) {
+    if let Some(resource) = state.resource_spec(target.resource_id) {
+        TargetNames::of(&resource.shown()).apply(&TargetNames::default(), target);
     }
-    let stored = json!(before);
-    let own = |name| fields.get(name).unwrap_or(&stored[name]).clone();
-    let method = Some(own("method")).filter(|method| !method.is_null()).unwrap_or_else(|| json!("http"));
-    let interval = known.map_or_else(|| HealthCheck::default().interval, |known| known.interval);
-    let interval = check.get("interval").cloned().unwrap_or_else(|| json!(interval));
-    let fixed = [
-        ("hcHostname", own("ip"), "checks use the address of the target"),
-        ("hcPort", own("port"), "checks use the port of the target"),
-        ("hcScheme", method, "checks use the method of the target"),
-        ("hcUnhealthyInterval", interval, "checks have one interval: use the value of hcInterval"),
-        ("hcMethod", json!("GET"), "checks use GET"),
-        ("hcHeaders", json!([]), "checks have no header fields of their own"),
-        ("hcFollowRedirects", json!(true), "checks follow redirects"),
-        ("hcStatus", Value::Null, "checks can't expect a single status"),
-        ("hcTlsServerName", json!(""), "set tlsServerName of the target instead"),
-        ("hcHealthyThreshold", json!(1), "one successful check makes a target healthy"),
-    ];
-    let is_used = is_enabled.unwrap_or(known.is_some());
-    for (name, allowed, reason) in fixed {
-        // Forms send all fields, also for a check that is switched off.
-        fields
-            .only(name, &[allowed], reason)
-            .or_else(|failure| if is_used { Err(failure) } else { Ok(()) })?;
+}
+
+impl PangolinObject for TargetSpec {
+    fn describe(&self) -> Value {
+        let (check, request) = (json!(self.health_check), &self.health_request);
+        json!({
+            "ip": self.ip, "port": self.port, "method": self.method,
+            "path": self.path, "pathMatchType": self.path_match_type, "rewritePath": self.rewrite_path,
+            "rewritePathType": self.rewrite_path.as_ref().and(self.path_match_type),
+            "hcEnabled": self.health_check.is_some(),
+            "hcMode": self.health_check.as_ref().map(|check| if check.path.is_some() { "http" } else { "tcp" }),
+            "hcPath": check["path"], "hcInterval": check["interval"], "hcTimeout": check["timeout"],
+            "hcUnhealthyThreshold": check["unhealthyThreshold"],
+            "hcHostname": request.host, "hcPort": request.port, "hcMethod": request.method, "hcStatus": request.status,
+            "hcScheme": request.tls.map(|tls| if tls { "https" } else { "http" }),
+            "hcUnhealthyInterval": null, "hcHealthyThreshold": null, "hcFollowRedirects": null, "hcHeaders": null,
+            "hcTlsServerName": null,
+        })
     }
-    match (mode.as_deref(), path) {
-        (Some("tcp"), _) => check.extend([("path".to_owned(), Value::Null)]),
-        (Some("http") | None, Some(path)) => check.extend([("path".to_owned(), path.into())]),
-        (Some("http") | None, None) => {}
-        _ => return Err(unsupported("hcMode", "use http or tcp")),
+
+    fn sent_values(&mut self) -> &mut SentValues {
+        &mut self.sent_values
     }
-    let needs_path = known.is_none_or(|known| known.path.is_none() && mode.is_some());
-    match is_enabled {
-        Some(false) => fields.set("healthCheck", Value::Null),
-        None if check.is_empty() => {}
-        _ if is_used => {
-            if needs_path {
-                check.entry("path").or_insert_with(|| "/".into());
-            }
-            fields.set("healthCheck", check);
+
+    fn convert(&mut self, request: &mut Row) -> Converted {
+        for path in [&mut self.path, &mut self.rewrite_path] {
+            path.take_if(|path| path.is_empty());
         }
-        _ => return Err(unsupported("hcEnabled", "the target has no health check: set it to true")),
+        self.path_match_type.take_if(|kind| self.path.is_none() && *kind == PathMatch::Prefix);
+        if let Some(kind) = request.text("rewritePathType").filter(|_| self.path.is_some()) {
+            let mut paths = self.shown();
+            paths.0.retain(|name, _| name != "rewritePath" || kind != "stripPrefix");
+            paths.0.extend(request.0.clone());
+            convert_paths(&paths, self)?;
+        }
+        if !request.0.keys().any(|name| name.starts_with("hc")) {
+            return Ok(Vec::new());
+        }
+        if request.has("hcPath") && !request.has("hcMode") {
+            request.set("hcMode", Some("http"));
+        }
+        for (name, value) in
+            self.shown().0.into_iter().filter(|(name, value)| name.starts_with("hc") && !value.is_null())
+        {
+            request.0.entry(name).or_insert(value);
+        }
+        convert_check(request, self)
     }
-    Ok(())
 }

@@ -55,6 +55,7 @@ fn target(id: u64, port: u16, host: &str) -> TunnelTarget {
         verification: None,
         server_name: None,
         host_header: None,
+        health_request: None,
     }
 }
 

@@ -162,6 +162,7 @@ fn settings(resource: &Resource, spec: &ResourceSpec) -> Markup {
             ("Maintenance page", html! { @if resource.maintenance.automatic { "Whenever no target works" } }),
             ("Request log", html! { @if resource.request_log { "On" } @else { "Off" } }),
             ("Compression", html! { @if resource.compression { "On" } @else { "Off" } }),
+            ("Direct sign-in at", html! { @if let Some(name) = &resource.sign_in_provider { (name) } }),
             ("Middlewares", html! { (resource.middlewares.join(", ")) }),
             ("Request headers", names(&resource.request_headers)),
             ("Response headers", names(&resource.response_headers)),

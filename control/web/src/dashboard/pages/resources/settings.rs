@@ -44,6 +44,7 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
                 .hint("Requests are counted in any case."),
             Field::check("compression", "Compress its responses")
                 .hint("With zstd or gzip. Leave it off if pages show secrets together with input from the request."),
+            Field::text("signInProvider", "Sign in directly at").hint("The short name of an identity provider. Empty: visitors choose."),
         ])
         .fields(ctx.can_change(None).then(|| {
             Field::lines("middlewares", "Middlewares of Traefik").hint(
@@ -58,6 +59,7 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
             // Only the first request can be invalid.
             let body = &submission.body;
             let mut update = json!({ "name": body["name"], "requestLog": body["requestLog"], "compression": body["compression"] });
+            update["signInProvider"] = body["signInProvider"].clone();
             if !body["middlewares"].is_null() {
                 update["middlewares"] = body["middlewares"].clone();
             }
@@ -72,12 +74,16 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
         })
         .command(move |command| {
             command
-                .if_changed(&["name", "requestLog", "compression", "middlewares"], |command| {
+                .if_changed(&["name", "requestLog", "compression", "middlewares", "signInProvider"], |command| {
                     edited
                         .run(command, "resource update")
                         .option("--name", "name")
                         .option("--request-log", "requestLog")
                         .if_changed(&["compression"], |command| command.option("--compression", "compression"))
+                        .if_changed(&["signInProvider"], |command| {
+                            let name = command.value("signInProvider").as_str().unwrap_or_default().to_owned();
+                            command.with("--sign-in-provider", name)
+                        })
                         .if_changed(&["middlewares"], |command| {
                             match command.value("middlewares") == &json!([]) {
                                 true => command.with("--middleware", ""),

@@ -3,7 +3,7 @@
 use pangolin_core::{
     TargetId,
     certificates::pem,
-    model::{Der, TargetSpec, routing::PathMatch},
+    model::{Der, HealthRequest, TargetSpec, routing::PathMatch},
     record::{HealthCheck, Method},
 };
 use pangolin_wire::{
@@ -71,6 +71,14 @@ fn fields(current: Option<&TargetSpec>) -> Vec<Field> {
         number("healthCheck.interval", "Seconds between health checks", usual.interval),
         number("healthCheck.timeout", "Timeout of a health check in seconds", usual.timeout),
         number("healthCheck.unhealthyThreshold", "Failed checks until it is unhealthy", usual.unhealthy_threshold),
+        Field::text("healthRequest.host", "Host to check").hint("Empty: that of the service.").advanced(),
+        Field::number("healthRequest.port", "Port to check").hint("Empty: that of the service.").advanced(),
+        Field::select("checkedTls", "Protocol to check", [("", "That of the service"), ("false", "HTTP"), ("true", "HTTPS")])
+            .value(current.and_then(|spec| spec.health_request.tls).map(|tls| tls.to_string()))
+            .errors_of("healthRequest.tls")
+            .advanced(),
+        Field::text("healthRequest.method", "Method to check with").hint("Empty: `GET`.").advanced(),
+        Field::number("healthRequest.status", "Status of a healthy service").hint("Empty: any from 200 to 299.").advanced(),
     ]
 }
 
@@ -107,6 +115,13 @@ fn settings<'a>(value: impl Fn(&str) -> &'a Value, current: Option<&TargetSpec>)
         settings["healthCheck"] = check.clone();
         settings["healthCheck"]["path"] = check["path"].clone();
     }
+    let mut request: Value = ["host", "port", "method", "status"]
+        .into_iter()
+        .map(|name| (name, value("healthRequest")[name].clone()))
+        .collect();
+    request["tls"] = value("checkedTls").as_str().and_then(|text| text.parse::<bool>().ok()).into();
+    settings["healthRequest"] =
+        if settings["healthCheck"].is_null() { json!(HealthRequest::default()) } else { request };
     settings
 }
 
@@ -123,6 +138,7 @@ fn file_entry(site: &Value, body: &Value, current: Option<&TargetSpec>) -> Value
         ("restore_prefix", json!(false)),
         ("tls_verify", json!(false)),
         ("tls_roots", json!([])),
+        ("health_request", json!({})),
     ];
     if let Value::Object(fields) = &mut entry {
         fields.retain(|name, value| !defaults.iter().any(|(known, usual)| known == name && usual == value));
@@ -149,6 +165,11 @@ fn options(mut command: CommandLine, current: Option<&TargetSpec>, before: &Valu
         ("--tls-server-name", "/tlsServerName"),
         ("--tls-verify", "/tlsVerify"),
         ("--public-port", "/publicPort"),
+        ("--health-host", "/healthRequest/host"),
+        ("--health-port", "/healthRequest/port"),
+        ("--health-tls", "/healthRequest/tls"),
+        ("--health-method", "/healthRequest/method"),
+        ("--health-status", "/healthRequest/status"),
         ("--health-interval", "/healthCheck/interval"),
         ("--health-timeout", "/healthCheck/timeout"),
         ("--health-threshold", "/healthCheck/unhealthyThreshold"),

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 
 use crate::{
     access::{Rule, RuleError},
+    state::ACCESS_RULE_MAX,
     why::decision::cut,
 };
 
@@ -76,6 +77,21 @@ pub fn convert_match(kind: &str, value: &str) -> Result<Vec<String>, String> {
         })?;
     }
     Ok(rules)
+}
+
+/// Joins neighbouring rules that have the same action, and only name networks.
+pub fn merge_networks(rules: &mut Vec<String>) {
+    fn parts(rule: &str) -> Option<(&str, &str)> {
+        rule.split_once(" net ").filter(|(_, networks)| !networks.contains(' '))
+    }
+    rules.dedup_by(|rule, last| match (parts(rule), parts(last)) {
+        // The stored form is longer: it has a number, and the length of each prefix.
+        (Some((action, networks)), Some((same, _))) if action == same && last.len() < ACCESS_RULE_MAX / 2 => {
+            last.extend([",", networks]);
+            true
+        }
+        _ => false,
+    });
 }
 
 /// Further words would be read as further values or conditions.

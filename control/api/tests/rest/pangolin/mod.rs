@@ -1,5 +1,7 @@
 //! The requests of Pangolin's integration API.
 
+mod clients;
+
 use serde_json::{Value, json};
 
 use crate::{Server, callers::TestCaller, catalog::create_objects};
@@ -194,7 +196,7 @@ async fn rules_count_only_while_they_are_applied() {
     for (status, method, route, body, expected) in [
         (200, "POST", "", json!({ "applyRules": true }), "allow"),
         (200, "POST", "/rule/5", json!({ "priority": 5, "enabled": false }), "login"),
-        (400, "POST", "/rule/5", json!({ "priority": 5, "enabled": true }), "login"),
+        (200, "POST", "/rule/5", json!({ "priority": 5, "enabled": true }), "allow"),
         (200, "POST", "/rule/5", json!({ "priority": 7, "enabled": true, "action": "DROP" }), "deny"),
         (404, "DELETE", "/rule/7", Value::Null, "deny"),
         (200, "POST", "", json!({ "applyRules": false }), "login"),
@@ -312,7 +314,7 @@ async fn fields_are_converted_or_refused() {
     assert_eq!(script.server.ok(&format!("GET {target}"), Value::Null).await["priority"], 0, "not a backup");
     for (path, field, value) in [
         (&target, "priority", json!(200)),
-        (&target, "hcPort", json!(81)),
+        (&target, "hcPort", json!(81_000)),
         (&target, "rewritePathType", json!("regex")),
         (&resource, "blockAccess", json!(true)),
         (&resource, "mtlsEnabled", json!(true)),
@@ -342,7 +344,7 @@ async fn fields_are_converted_or_refused() {
 
     let body = json!({ "orgId": "shop", "name": "Shop", "subnet": "100.90.128.0/24", "utilitySubnet": "100.96.128.0/24" });
     let created = TestCaller::operator().call(&script.server, "PUT /v1/org", body).await.body;
-    assert!(created["warnings"].to_string().contains("not stored"), "{created}");
+    assert!(created["warnings"].to_string().contains("no effect"), "{created}");
     assert_eq!(script.get("/org/lab").await["org"]["orgId"], "lab");
     script.send(404, "GET /org/shop", Value::Null).await;
     for (route, hint) in [("blueprint", "import blueprint"), ("site-resource", "docs/pangolin-api.md")] {

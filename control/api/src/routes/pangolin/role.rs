@@ -1,0 +1,54 @@
+//! Pangolin's requests that create and change a role.
+
+use pangolin_core::{
+    model::{RoleSpec, SentValues},
+    pangolin::{Converted, Row},
+};
+use serde_json::{Value, json};
+
+use super::{
+    fields::Fields,
+    sent::{ObjectChange, PangolinObject},
+    site::ignored,
+};
+use crate::failure::ApiFailure;
+
+/// Reads the fields that only Pangolin has.
+pub(crate) fn new_role(fields: &mut Fields) -> Result<ObjectChange, ApiFailure> {
+    let mut row = Row::default();
+    fields.move_to::<String>(&mut row, &["description", "sshSudoMode"])?;
+    fields.move_to::<bool>(&mut row, &["requireDeviceApproval", "allowSsh", "sshCreateHomeDir"])?;
+    // Pangolin returns these lists as text.
+    for name in ["sshSudoCommands", "sshUnixGroups"] {
+        row.set(name, fields.take::<Vec<String>>(name)?.map(|list| json!(list).to_string()));
+    }
+    Ok(ObjectChange::new(row))
+}
+
+/// Reads a change of a role. Also returns its new name, and whether the request sets `viewers`.
+pub(crate) fn role_change(fields: &mut Fields) -> Result<(ObjectChange, Option<String>, bool), ApiFailure> {
+    let has_viewers = fields.get("viewers").is_some();
+    fields.rest.entry("viewers").or_insert(false.into());
+    Ok((new_role(fields)?, fields.take("name")?, has_viewers))
+}
+
+impl PangolinObject for RoleSpec {
+    fn describe(&self) -> Value {
+        json!({
+            "description": null, "requireDeviceApproval": false, "allowSsh": false, "sshSudoMode": "none",
+            "sshCreateHomeDir": true, "sshSudoCommands": "[]", "sshUnixGroups": "[]",
+        })
+    }
+
+    fn sent_values(&mut self) -> &mut SentValues {
+        &mut self.sent_values
+    }
+
+    fn convert(&mut self, request: &mut Row) -> Converted {
+        Ok(ignored(
+            request,
+            &["requireDeviceApproval", "allowSsh"],
+            "the cluster has no clients or private resources",
+        ))
+    }
+}
