@@ -12,15 +12,20 @@ use pangolin_core::{ClusterId, NodeId, plan::PeerPlan};
 use pangolin_peer::keys::{AuthorityKey, Keyring, NodeIdentity, NodeKey};
 
 use crate::{
-    admin::requests,
-    config::Config,
-    connectors::endpoints,
-    history,
-    membership::{self, Invitation},
-    reconcile::keyring,
-    relay::{datagrams, protocol, published_services},
-    reports::{self, challenge_records},
-    state_dir::StateDir,
+    cluster::{
+        admin::requests,
+        membership::{self, Invitation},
+    },
+    node::{config::Config, state_dir::StateDir},
+    serving::{
+        connectors::endpoints,
+        reconcile::keyring,
+        relay::{datagrams, protocol, published_services},
+    },
+    watching::{
+        journal as history,
+        reports::{self, challenge_records},
+    },
 };
 
 /// A configuration file.
@@ -115,9 +120,9 @@ pub fn between_nodes(bytes: &[u8]) {
     datagrams::fuzz(bytes);
     requests::fuzz(bytes);
     history::fuzz(bytes);
-    crate::bus::fuzz(bytes);
-    crate::databases::fuzz(bytes);
-    crate::traffic::fuzz(bytes);
+    crate::cluster::bus::fuzz(bytes);
+    crate::data::failover::fuzz(bytes);
+    crate::watching::traffic::fuzz(bytes);
     let _ = serde_json::from_slice::<pangolin_core::model::Connection>(bytes);
     endpoints::fuzz(bytes);
     published_services::fuzz(bytes);
@@ -132,7 +137,7 @@ pub fn joining(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::codec;
+    use pangolin_core::values::codec;
 
     use super::*;
 

@@ -22,11 +22,11 @@ use commands::{
     recover::{Recover, recover},
     remark, say,
 };
-use pangolin_core::error_text::error_text;
-use pangolin_node::{
+use pangolin_core::values::error_text::error_text;
+use pangolin_node::node::{
+    self,
     config::{Config, LogFormat},
     logging::quiet_stop,
-    node,
     state_dir::StateDirError,
 };
 use tracing::info;

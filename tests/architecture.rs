@@ -1,13 +1,16 @@
-//! Dependencies between the crates of the workspace, and the libraries that only one crate uses. ARCHITECTURE.md has the same
-//! lists, with the reasons.
+//! Dependencies between the crates of the workspace and between the folders of `core`, and the libraries that only one crate uses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 
-/// The crates of the workspace that each crate can use. The node can use all.
+/// The crates of the workspace that each crate can use. The node can use all, and all but `core` can use `host`.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("pangolin-core", &[]),
+    ("pangolin-host", &["pangolin-core"]),
     ("pangolin-http", &["pangolin-core"]),
     ("pangolin-wire", &["pangolin-core", "pangolin-http"]),
     ("pangolin-peer", &["pangolin-core", "pangolin-http"]),
@@ -20,7 +23,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("pangolin-dns-providers", &["pangolin-core", "pangolin-http"]),
     ("pangolin-identity", &["pangolin-core", "pangolin-http"]),
     (
-        "pangolin-pages",
+        "pangolin-web",
         &[
             "pangolin-core",
             "pangolin-wire",
@@ -85,8 +88,8 @@ const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("smoltcp", "pangolin-tunnel"),
     ("x25519-dalek", "pangolin-tunnel"),
     ("warp", "pangolin-api"),
-    ("warp", "pangolin-pages"),
-    ("maud", "pangolin-pages"),
+    ("warp", "pangolin-web"),
+    ("maud", "pangolin-web"),
     ("rustls-acme", "pangolin-acme"),
     ("oauth2", "pangolin-identity"),
     ("jsonwebtoken", "pangolin-identity"),
@@ -121,12 +124,12 @@ fn crates_use_only_allowed_crates() {
             continue;
         };
         for other in needs(package) {
-            if packages.contains_key(other) && !allowed.contains(&other) {
+            if packages.contains_key(other) && other != "pangolin-host" && !allowed.contains(&other) {
                 wrong.push(format!("{name} -> {other} is not allowed"));
             }
         }
     }
-    assert!(wrong.is_empty(), "see ARCHITECTURE.md, \"Crate dependencies\":\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "see ARCHITECTURE.md, \"Crates\":\n{}", wrong.join("\n"));
 }
 
 #[test]
@@ -151,7 +154,7 @@ fn only_its_wrappers_use_a_wrapped_library() {
             }
         }
     }
-    assert!(wrong.is_empty(), "see ARCHITECTURE.md, \"Wrapped libraries\":\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "see ARCHITECTURE.md, \"Crates\":\n{}", wrong.join("\n"));
 }
 
 #[test]
@@ -215,18 +218,14 @@ fn one_program_contains_all_integration_tests_of_a_crate() {
 }
 
 /// The commands that changed settings before batches existed. They can't be private, because the log contains them.
-const EARLIER_COMMANDS: &str = "legacy::commands legacy::object legacy::tables legacy_tables Body::Catalog( Body::Object \
+const EARLIER_COMMANDS: &str = "legacy::commands legacy::object legacy::routing state::tables legacy_tables Body::Catalog( Body::Object \
     Body::Traffic Body::Routing Body::LimitsSet AutopilotChanged RecordAdded RecordRemoved RecordsImported PolicySet RegionSet \
     SecondarySet CapacitySet AccessChange::Set Change::AccessSet RulesSet Change::ProviderSet ProviderRemoved MailSet \
     IssuerSet IssuerRemoved";
 
-#[test]
-fn only_core_uses_earlier_commands_and_tables() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut paths = ["src", "control", "clients", "layers", "protocols", "raft", "storage"]
-        .map(|dir| root.join(dir))
-        .to_vec();
-    let (mut wrong, mut files) = (Vec::new(), 0);
+/// Returns the source files in some folders with their content, without those of tests.
+fn product_files(mut paths: Vec<PathBuf>) -> Vec<(PathBuf, String)> {
+    let mut files = Vec::new();
     while let Some(path) = paths.pop() {
         if path.file_stem().is_some_and(|name| name == "tests") {
             continue;
@@ -234,11 +233,88 @@ fn only_core_uses_earlier_commands_and_tables() {
         if path.is_dir() {
             paths.extend(path.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path()));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            files += 1;
             let code = std::fs::read_to_string(&path).expect("source code");
-            let used = EARLIER_COMMANDS.split_whitespace().filter(|name| code.contains(name));
-            wrong.extend(used.map(|name| format!("{}: {name}", path.display())));
+            files.push((path, code));
         }
     }
-    assert!(files > 100 && wrong.is_empty(), "use batches and specs instead:\n{}", wrong.join("\n"));
+    files
+}
+
+#[test]
+fn only_core_uses_earlier_commands_and_tables() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let folders =
+        ["src", "control", "clients", "layers", "protocols", "raft", "storage"].map(|dir| root.join(dir));
+    let (files, mut wrong) = (product_files(folders.to_vec()), Vec::new());
+    for (path, code) in &files {
+        let used = EARLIER_COMMANDS.split_whitespace().filter(|name| code.contains(name));
+        wrong.extend(used.map(|name| format!("{}: {name}", path.display())));
+    }
+    assert!(files.len() > 100 && wrong.is_empty(), "use batches and specs instead:\n{}", wrong.join("\n"));
+}
+
+/// The folders of `core/src`, lowest first. Each can name those of its own floor and below.
+const FLOORS: [&[&str]; 5] =
+    [&["values"], &["model"], &["state"], &["access", "plan", "decide"], &["edit", "explain"]];
+
+/// Returns the first name of each path that begins with a prefix, also within braces.
+fn names_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
+    let name = |text: &'a str| text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next();
+    let mut names = Vec::new();
+    for (at, _) in code.match_indices(prefix) {
+        let (rest, mut depth) = (&code[at + prefix.len()..], 0);
+        names.extend(name(rest));
+        for (at, c) in rest.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (..=0, _) => break,
+                (1, '{' | ',') => names.extend(name(&rest[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    names.retain(|name| !name.is_empty());
+    names
+}
+
+/// Returns what a file of `core` names above its floor, except in comments and tests. The names that `lib.rs` exports for other
+/// crates count as above, because they hide their floor.
+fn names_above(file: &str, code: &str) -> Vec<String> {
+    let floor = |name: &str| FLOORS.iter().position(|floor| floor.contains(&name));
+    let own = file.split('/').next().and_then(floor).expect("add the folder to FLOORS");
+    let product = code.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let code: String = product.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let to_root = "super::".repeat(file.trim_end_matches("/mod.rs").split('/').count());
+    let names = ["crate::", &to_root].into_iter().flat_map(|prefix| names_after(&code, prefix));
+    names.filter(|name| floor(name).is_none_or(|other| other > own)).map(str::to_owned).collect()
+}
+
+#[test]
+fn no_import_in_core_runs_upwards() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
+    let (files, mut wrong) = (product_files(vec![root.clone()]), Vec::new());
+    for (path, code) in &files {
+        let file = path.strip_prefix(&root).expect("below the root").to_string_lossy();
+        if !["lib.rs", "fuzz.rs", "samples.rs"].contains(&&*file) {
+            wrong.extend(names_above(&file, code).iter().map(|name| format!("{file}: {name}")));
+        }
+    }
+    assert!(
+        files.len() > 100 && wrong.is_empty(),
+        "see ARCHITECTURE.md, \"Inside core\":\n{}",
+        wrong.join("\n")
+    );
+}
+
+#[test]
+fn each_form_of_an_import_upwards_is_found() {
+    for (file, code, expected) in [
+        ("model/a.rs", "use crate::{values::{id, plan}, state::X};", "state"),
+        ("model/a.rs", "use crate::ClusterState;", "ClusterState"),
+        ("state/mod.rs", "use super::plan;", "plan"),
+        ("state/a.rs", "use super::access; fn f() { super::super::edit::g() }", "edit"),
+        ("plan/a.rs", "use crate::access::X;\n// crate::edit", ""),
+    ] {
+        assert_eq!(names_above(file, code).join(" "), expected, "{code}");
+    }
 }

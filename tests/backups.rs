@@ -6,7 +6,7 @@ use std::{
 };
 
 use pangolin_chaos::https::Https;
-use pangolin_core::{Actor, Body, Cause, Command, Fence, record::Digest};
+use pangolin_core::{Actor, Body, Cause, Command, Fence, model::record::Digest};
 use pangolin_peer::keys::{Keyring, RecoveryKey};
 use pangolin_storage::backup::{self, Content, Key, Kind, Opened};
 use pangolin_wire::{BackupList, Event, EventPage};

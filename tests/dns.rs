@@ -17,9 +17,11 @@ use pangolin_chaos::{
 };
 use pangolin_core::{
     HostName,
-    cluster::observation::REPORT_LIFETIME,
+    model::{
+        observation::REPORT_LIFETIME,
+        record::{NodeHealth, RecordData, RecordKind},
+    },
     plan::{DnsPlan, PlannedSet, ZonePlan},
-    record::{NodeHealth, RecordData, RecordKind},
 };
 use pangolin_dns::{DnsConfig, DnsServer};
 use pangolin_wire::ClusterStatus;

@@ -15,9 +15,9 @@ use domain::{
     dep::octseq::Parser,
 };
 use pangolin_chaos::cluster::{Cluster, START_TIMEOUT};
-use pangolin_core::record::NodeRole;
+use pangolin_core::model::record::NodeRole;
 use pangolin_dns::CookieSecret;
-use pangolin_node::reconcile::layers::cookie_secrets;
+use pangolin_node::serving::reconcile::layers::cookie_secrets;
 use pangolin_peer::keys::Keyring;
 use pangolin_wire::{KeyUse, KeyringStatus};
 use rustls::{

@@ -124,7 +124,7 @@ async fn eight_valid_manifests_of_the_largest_size_do_not_disturb_visitors() {
         });
         format!(r#""r{n}":{fields}"#)
     };
-    let resources: Vec<String> = (0..pangolin_core::manifest::OBJECTS_MAX / 2).map(resource).collect();
+    let resources: Vec<String> = (0..pangolin_core::edit::manifest::OBJECTS_MAX / 2).map(resource).collect();
     for response in send_at_once(&mut cluster, &site, manifest(&resources.join(","))).await {
         assert_eq!(
             response["data"]["changes"].as_array().map(Vec::len),

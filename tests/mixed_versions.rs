@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use pangolin_chaos::{cluster::COMMAND_TIMEOUT, process::run};
-use pangolin_core::feature;
+use pangolin_core::values::feature;
 use pangolin_wire::{Client, Health};
 use serde_json::{Value, json};
 

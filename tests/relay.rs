@@ -7,8 +7,8 @@ use pangolin_chaos::{
     https::Https,
     site::Site,
 };
-use pangolin_core::{NodeId, SiteId, codec};
-use pangolin_node::state_dir::StateDir;
+use pangolin_core::{NodeId, SiteId, values::codec};
+use pangolin_node::node::state_dir::StateDir;
 use pangolin_peer::{BoundPeers, Peers, Service};
 use pangolin_wire::{ResourceList, TargetList};
 use serde_json::{Value, json};

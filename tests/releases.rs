@@ -21,7 +21,7 @@ use pangolin_chaos::{
     process::run,
     site::Site,
 };
-use pangolin_core::{FeatureLevel, cluster::agreement::CHECKPOINT_PERIOD, feature};
+use pangolin_core::{FeatureLevel, model::cluster::agreement::CHECKPOINT_PERIOD, values::feature};
 use pangolin_wire::Client;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
@@ -207,6 +207,10 @@ async fn the_state_directory_of_an_earlier_release_is_read_completely() {
         let events = journal["entries"].as_array().expect("entries");
         assert!(events.len() > 20, "the journal has lost entries: {journal:#}");
         credentials::check(&cluster.nodes[0], &release).await;
+        crate::hosts::wait_for("a level at which settings can change", || async {
+            (cluster.status().await.ok()?.feature_level >= feature::THIRD).then_some(())
+        })
+        .await;
         crate::hosts::create_org(&client, "after").await;
     }
 }

@@ -13,7 +13,10 @@ use pangolin_chaos::{
     cluster::{Cluster, Node, START_TIMEOUT},
     site::{ORG, Site},
 };
-use pangolin_core::{SiteId, model::traffic::ProxyProtocol, record::Method};
+use pangolin_core::{
+    SiteId,
+    model::{record::Method, traffic::ProxyProtocol},
+};
 use pangolin_wire::{
     self as wire, Client, ClientError, CreateTarget, CreatedProvisioningKey, CreatedSite, HealthCheck,
     OpenPort, Port, PortList, Resource, SetShare, SiteList, Target, TargetCondition, TargetList, TargetState,

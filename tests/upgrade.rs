@@ -22,7 +22,7 @@ use pangolin_chaos::{
     site::Site,
     slowdown::Slowdown,
 };
-use pangolin_core::{FeatureLevel, record::UpgradeStep};
+use pangolin_core::{FeatureLevel, model::record::UpgradeStep};
 use pangolin_wire::{Client, ClusterStatus, TransferLeader, TransferredLeader};
 use serde_json::json;
 use tokio::{io::AsyncReadExt as _, net::TcpStream, process::Command, task::JoinHandle, time::sleep};

@@ -9,13 +9,12 @@ use std::{
 use anyhow::Result;
 use pangolin_core::{
     HostName, Timestamp, UserId,
-    access::{
-        Access, AccessPolicy, AccessSettings, Location, RequestFacts, RequestKind, SharedSecret,
-        account::{Accounts, Session},
-        check_access,
+    access::{Access, AccessPolicy, Location, RequestFacts, RequestKind, check_access},
+    model::{
+        access::{AccessSettings, Accounts, Session, SharedSecret},
+        record::Digest,
     },
-    id::SessionId,
-    record::Digest,
+    values::SessionId,
 };
 use serde_json::json;
 

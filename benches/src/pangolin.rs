@@ -18,7 +18,7 @@ use pangolin_chaos::{
     https::Https,
     ports::{self, Ports},
 };
-use pangolin_core::{TargetId, record::KeyScope};
+use pangolin_core::{TargetId, model::record::KeyScope};
 use pangolin_wire::{
     BASE_PATH, CreateApiKey, CreateDomain, CreateOrg, CreateResource, CreateSite, CreateTarget,
     CreatedApiKey, CreatedSite, Domain, LATEST, MIN_REVISION_HEADER, Org, Resource, Target,

@@ -7,7 +7,7 @@ use pangolin_chaos::{
     cluster::{COMMAND_TIMEOUT, Cluster, START_TIMEOUT},
     site::{ORG, Site},
 };
-use pangolin_core::record::NodeRole;
+use pangolin_core::model::record::NodeRole;
 use pangolin_wire::{CreateOrg, Org};
 use serde_json::{Map, Value, json};
 

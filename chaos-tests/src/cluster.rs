@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use pangolin_core::{
     NodeId,
-    record::{NodeHealth, NodeRole},
+    model::record::{NodeHealth, NodeRole},
 };
 use pangolin_wire::{Client, ClusterStatus, CreateToken, CreatedToken, Health, Issuer, RaftPart};
 use tempfile::TempDir;

@@ -6,22 +6,17 @@
 use sha2::Digest as _;
 
 use crate::{
-    access::{self, AccessPolicy, ParsedRule},
-    certificates::pem,
-    cluster::invitation::{self, InvitationText},
-    codec,
-    command::{Actor, Body, Cause, Command, Fence},
-    id::{ClusterId, NodeId, Revision},
-    legacy,
-    name::{HostName, Slug},
-    outcome::Outcome,
+    access::{self, AccessPolicy},
+    model::{
+        Actor, Body, Cause, Command, Fence, Outcome, STAGED_PART_MAX,
+        cluster::invitation::{self, InvitationText},
+        record::Digest,
+        rules::{ParsedRule, print_rule, rule_to_store},
+    },
     plan::plan,
-    record::Digest,
     samples,
-    state::{ClusterState, STAGED_PART_MAX},
-    text::decode_text,
-    time::Timestamp,
-    typed,
+    state::ClusterState,
+    values::{ClusterId, HostName, NodeId, Revision, Slug, Timestamp, codec, decode_text, pem, typed},
 };
 
 /// Decodes a command, as in log entries and forwarded proposals.
@@ -34,12 +29,12 @@ pub fn command(bytes: &[u8]) {
 
 /// Converts a blueprint or a list of containers, as connectors send them.
 pub fn blueprint(bytes: &[u8]) {
-    let defaults = crate::blueprint::Defaults::default();
+    let defaults = crate::edit::blueprint::Defaults::default();
     if let Ok(document) = serde_json::from_slice(bytes) {
-        let _ = crate::blueprint::convert(&document, defaults);
+        let _ = crate::edit::blueprint::convert(&document, defaults);
     }
     if let Ok(containers) = serde_json::from_slice::<Vec<_>>(bytes) {
-        let _ = crate::blueprint::convert_labels(&containers, defaults);
+        let _ = crate::edit::blueprint::convert_labels(&containers, defaults);
     }
 }
 
@@ -138,7 +133,7 @@ pub fn pem_file(bytes: &[u8]) {
 /// Parses names and IDs. The text form of the result must be the same again.
 pub fn names(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let _ = crate::access::imported::check_imported_hash(text);
+    let _ = crate::model::access::check_imported_hash(text);
     if let Ok(name) = text.parse::<HostName>() {
         assert_eq!(name.to_string().parse(), Ok(name));
     }
@@ -166,8 +161,11 @@ pub fn rule(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (rule, path) = text.split_once('\n').unwrap_or((&text, "/"));
     let parsed = ParsedRule::stored(rule);
-    assert!(parsed.is_ok() || legacy::rules::check(rule).is_err(), "a rule of version 0.2.0 does not load");
-    let _ = (access::rule_warnings(rule), access::rule_to_store(rule), access::print_rule(rule));
+    assert!(
+        parsed.is_ok() || crate::model::legacy::check(rule).is_err(),
+        "a rule of version 0.2.0 does not load"
+    );
+    let _ = (access::rule_warnings(rule), rule_to_store(rule), print_rule(rule));
     let rules = parsed.into_iter().map(|parsed| parsed.rule).collect();
     let host = "wiki.example".parse().expect("a host");
     let request = samples::request(&host, path, Timestamp(0));

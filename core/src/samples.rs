@@ -4,12 +4,11 @@ use std::{net::Ipv4Addr, time::Duration};
 
 use crate::{
     access::{Location, RequestFacts, RequestKind},
-    command::ClusterCreated,
-    feature,
-    id::{ClusterId, NodeId},
-    name::HostName,
-    record::{Authority, Digest, NodeRole, NodeSpec, Sealed, Settings, TunnelKey},
-    time::Timestamp,
+    model::{
+        ClusterCreated,
+        record::{Authority, Digest, NodeRole, NodeSpec, Sealed, Settings, TunnelKey},
+    },
+    values::{ClusterId, HostName, NodeId, Timestamp, feature},
 };
 
 /// Returns the properties of a node. All addresses, ports and keys are derived from `n`.

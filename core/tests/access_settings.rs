@@ -2,12 +2,14 @@
 
 use pangolin_core::{
     Body, ClusterState, NodeId, Outcome, ResourceId, Timestamp,
-    access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
-    feature,
-    legacy::commands::CatalogChange,
+    model::{
+        access::{ACCESS_RULES_MAX, AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
+        legacy::CatalogChange,
+        record::Digest,
+    },
     plan,
-    record::Digest,
-    state::{ACCESS_RULES_MAX, RESOURCE_KEYS_MAX},
+    state::RESOURCE_KEYS_MAX,
+    values::feature,
 };
 
 use crate::facts::{self, applied, beginning, command, host};

@@ -3,21 +3,19 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Body, ClusterState, Outcome, ResourceId, Revision, Slug, Timestamp, UserId,
-    access::{
-        AccessSettings,
-        account::{
-            AccountChange, AccountLink, PlannedSignIn, SecondFactor, Session, SignIn, SignInRules, Totp,
-            roles_in,
+    Body, ClusterState, Outcome, ResourceId, Revision, RoleId, Slug, Timestamp, UserId,
+    access::sign_in::{PlannedSignIn, roles_in},
+    model::{
+        LineageBegun,
+        access::{
+            AccessSettings, AccountChange, AccountLink, Confirmation, IdentityChange, IdentityProvider,
+            Passkey, SecondFactor, Session, SignIn, SignInRules, Totp,
         },
-        identity::{Confirmation, IdentityChange, IdentityProvider, Passkey},
+        legacy::CatalogChange,
+        record::Digest,
     },
-    command::LineageBegun,
-    feature,
-    id::{RoleId, SessionId},
-    legacy::commands::CatalogChange,
-    record::Digest,
     state::USER_SESSIONS_MAX,
+    values::{SessionId, feature},
 };
 
 use crate::facts::{self, applied, beginning, command, sealed};
@@ -442,8 +440,8 @@ fn a_passkey_counts_as_two_factors_and_copies_are_detected() {
 
 #[test]
 fn accounts_at_a_provider_count_as_objects_from_level_3_on() {
-    use pangolin_core::access::tenancy::{Limits, usage};
-    use pangolin_core::legacy::commands::LimitsSet;
+    use pangolin_core::model::legacy::LimitsSet;
+    use pangolin_core::{model::Limits, state::tenancy::usage};
 
     let org: Slug = "acme".parse().expect("a name");
     for (level, expected) in [(feature::SECOND, "done"), (feature::THIRD, "objects of org acme")] {

@@ -2,11 +2,17 @@
 
 use pangolin_core::{
     Body, ClusterState, NodeId, Timestamp,
-    alerts::{Alert, AlertsChange, Due, OutageWatch},
-    model::{ALERT_CHANNELS_MAX, Batch, Key},
-    problems::{ClusterProblem, ProblemKind, recorded::ProblemsChange, tracker::Now},
-    revert::restore,
-    why::decision::Subject,
+    edit::revert::restore,
+    explain::{
+        alerts::{Alert, Due, OutageWatch},
+        problems::tracker::Now,
+    },
+    model::{
+        ALERT_CHANNELS_MAX, Batch, Key,
+        alerts::AlertsChange,
+        decision::Subject,
+        problems::{ClusterProblem, ProblemKind, ProblemsChange},
+    },
 };
 use serde_json::json;
 

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Body, ClusterState, NodeId, Refusal, ResourceId, Revision, SiteId, TargetId,
-    certificates::certificates_wanted,
-    model::{Batch, Fault, Form, Key, Kind, ResourceSpec, Shape, Spec, TargetSpec},
-    record::RecordKind,
+    decide::certificates::certificates_wanted,
+    model::{Batch, Fault, Form, Key, Kind, ResourceSpec, Shape, Spec, TargetSpec, record::RecordKind},
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};

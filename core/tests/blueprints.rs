@@ -8,12 +8,16 @@ use std::collections::BTreeSet;
 use pangolin_core::{
     Actor, Cause, ClusterState, Command, FeatureLevel, HostName, SiteId, Timestamp,
     access::principal::Principal,
-    blueprint::{self, Container, Input, Outcome, Request},
-    feature,
-    manifest::{self, Manifest, PlanOptions, SecretKind, Services},
-    model::{Batch, BlueprintSource, Kind, ResourceSpec, Spec},
-    record::{RecordData, RecordKind},
-    restriction,
+    edit::{
+        blueprint::{self, Container, Input, Outcome, Request},
+        manifest::{self, Manifest, PlanOptions, SecretKind, Services},
+        restriction,
+    },
+    model::{
+        Batch, BlueprintSource, Kind, ResourceSpec, Spec,
+        record::{RecordData, RecordKind},
+    },
+    values::feature,
 };
 use serde_json::{Value, json};
 

@@ -2,20 +2,23 @@
 
 use pangolin_core::{
     Actor, Body, ClusterState, DomainId, NodeId, Observations, Report, Timestamp,
-    certificates::certificates_wanted,
-    cluster::{
-        control_host::{ControlHostChange, ControlName, removal_obstacles, zone_for},
+    decide::certificates::certificates_wanted,
+    explain::{
+        control_host::{removal_obstacles, zone_for},
+        problems::Situation,
+    },
+    model::{
+        cluster::control_host::{ControlHostChange, ControlName},
         delegation::{DelegationSeen, ParentAnswer},
+        legacy::CatalogChange,
+        record::{
+            RecordData,
+            RecordKind::{Cname, Ns},
+            RecordSet,
+        },
     },
-    feature,
-    legacy::commands::CatalogChange,
     plan::{challenge_names, dns_of},
-    problems::Situation,
-    record::{
-        RecordData,
-        RecordKind::{Cname, Ns},
-        RecordSet,
-    },
+    values::feature,
 };
 
 use crate::facts::{self, applied, beginning, host, slug};
@@ -123,7 +126,7 @@ fn records_that_control_the_new_name_are_refused_and_not_restored() {
             "{name}"
         );
         let restored =
-            pangolin_core::revert::restore(&changed, &with_record, None, &|_| None).expect("restored");
+            pangolin_core::edit::revert::restore(&changed, &with_record, None, &|_| None).expect("restored");
         assert_eq!(
             (restored.after.record_sets(), restored.withheld.len()),
             (changed.record_sets(), 1),

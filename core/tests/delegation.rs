@@ -7,20 +7,21 @@ use std::time::Duration;
 
 use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Observations, Outcome, Report, ResourceId, SiteId, Timestamp,
-    certificates::{
-        CertificatesChange as C, Issuer, OrderStep, Problem, ProblemKind, Rates, Step, Task, again_at,
-        certificate_status, next_wake, order_planned, tasks,
+    decide::{
+        certificates::{Step, Task, again_at, certificate_status, next_wake, order_planned, tasks},
+        delegation::{DelegationState, Delegations, Validation, address_records, node_records},
     },
-    cluster::delegation::{
-        DelegationSeen, DelegationState, Delegations, ParentAnswer, ParentAnswers, Validation,
-        address_records, node_records,
+    explain::problems::{self, Situation},
+    model::{
+        CertificateIssued,
+        certificates::{CertificatesChange as C, Issuer, OrderProblem, OrderStep, ProblemKind, Rates},
+        delegation::{DelegationSeen, ParentAnswer, ParentAnswers},
+        legacy::{CatalogChange, RoutingChange},
+        problems::{ClusterProblem, ProblemsChange, Severity},
+        record::{Method, NodeHealth},
+        routing::ClientSource,
     },
-    command::CertificateIssued,
-    feature,
-    legacy::commands::{CatalogChange, RoutingChange},
-    model::routing::ClientSource,
-    problems::{self, ClusterProblem, Severity, Situation, recorded::ProblemsChange},
-    record::{Method, NodeHealth},
+    values::feature,
 };
 
 use crate::facts::{self, DIRECTORY, applied, beginning, command, host, issuer, order_steps, sealed, slug};
@@ -117,7 +118,7 @@ impl Lab {
     /// Plans the order that is due, and lets its validation fail.
     fn fail(&mut self, delay: Duration) {
         let problem =
-            Problem { kind: ProblemKind::Unproved, detail: "no TXT record".to_owned(), at: self.now };
+            OrderProblem { kind: ProblemKind::Unproved, detail: "no TXT record".to_owned(), at: self.now };
         let again_at = self.now + delay;
         self.order(vec![OrderStep::Failed {
             problem,
@@ -151,7 +152,10 @@ impl Lab {
             has_leader: true,
             clocks: Default::default(),
         });
-        let kinds = [problems::ProblemKind::Delegation, problems::ProblemKind::Certificate];
+        let kinds = [
+            pangolin_core::model::problems::ProblemKind::Delegation,
+            pangolin_core::model::problems::ProblemKind::Certificate,
+        ];
         all.into_iter().filter(|problem| kinds.contains(&problem.kind)).collect()
     }
 

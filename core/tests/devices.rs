@@ -2,13 +2,13 @@
 
 use pangolin_core::{
     Actor, Body, ClusterState, Refusal, ResourceId, Timestamp, UserId,
-    access::device::{
-        ClientCertificate, ClientDevice, Device, DeviceChange, DeviceProblem, RevokedCertificate,
-        USER_DEVICES_MAX, device_id,
+    access::device::{ClientCertificate, ClientDevice, DeviceProblem},
+    edit::revert::restore,
+    model::{
+        Batch, Key,
+        access::{Device, DeviceChange, RevokedCertificate, USER_DEVICES_MAX, device_id},
+        record::Digest,
     },
-    model::{Batch, Key},
-    record::Digest,
-    revert::restore,
 };
 use serde_json::{Value, json};
 

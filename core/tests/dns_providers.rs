@@ -7,17 +7,21 @@ use std::{
 
 use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Outcome, Timestamp,
-    certificates::{CertificatesChange as C, OrderStep, Problem, ProblemKind},
-    cluster::delegation::{Delegations, ParentAnswers, Validation},
-    dns_provider::{
-        Connection, FailureKind, ProviderChange, ProviderError, ProviderFailure, ProviderProgress,
-        ProviderRecords, ProviderSet, Schedule,
+    decide::{
+        delegation::{Delegations, Validation},
+        dns_provider::{ProviderError, ProviderRecords, ProviderSet, Schedule},
     },
-    model::{Batch, Key},
-    record::{
-        NodeHealth::{self, Down, Up},
-        RecordKind::{self, A, Cname, Txt},
+    model::{
+        Batch, Key,
+        certificates::{CertificatesChange as C, OrderProblem, OrderStep, ProblemKind},
+        delegation::ParentAnswers,
+        dns_provider::{FailureKind, ProviderChange, ProviderFailure, ProviderProgress},
+        record::{
+            NodeHealth::{self, Down, Up},
+            RecordKind::{self, A, Cname, Txt},
+        },
     },
+    state::Connection,
 };
 use serde_json::json;
 
@@ -88,8 +92,11 @@ impl Lab {
     }
 
     fn fail(&mut self, domain: &str) {
-        let problem =
-            Problem { kind: ProblemKind::Unproved, detail: "no TXT record".to_owned(), at: at(self.second) };
+        let problem = OrderProblem {
+            kind: ProblemKind::Unproved,
+            detail: "no TXT record".to_owned(),
+            at: at(self.second),
+        };
         self.step(
             domain,
             OrderStep::Failed { again_at: problem.at, problem, hold_until: None, give_up: true, park: false },

@@ -11,46 +11,40 @@ use std::{
 use pangolin_core::{
     Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Epoch, FeatureLevel, Fence, NodeId,
     Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId, UserId,
-    access::{
-        AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret,
-        account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
-        credential_list::CredentialId,
-        device::{Device, DeviceChange, RevokedCertificate},
-        identity::{Confirmation, IdentityChange, IdentityProvider, MailEncryption, MailServer, Passkey},
-        people::{PeopleChange, PersonalToken, Profile, ProviderAnswer, SessionCheck},
-        tenancy::Limits,
-    },
-    alerts::{AlertsChange, ChannelProgress},
-    certificates::{CertificatesChange, Issuer, OrderStep, Window},
-    cluster::control_host::{ControlHostChange, ControlName},
-    cluster::{
-        keyring::{KeyringChange, Rewrapped, SealedPlace},
-        node_authority::{AuthorityChange, AuthorityStep},
-        rollover::{KeptKey, ParentRecords},
-        tunnels::{Capacity, TunnelsChange},
-    },
-    codec,
-    command::{LineageBegun, UpgradeChange},
-    database::DatabaseChange,
-    dns_provider::{ProviderChange, ProviderProgress},
-    id::{ClientId, SessionId},
-    legacy::{
-        commands::{CatalogChange, LimitsSet, RoutingChange, TrafficChange},
-        object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
-        tables::{TargetRouting, TargetRoutingPatch},
-    },
     model::{
-        Batch, Key,
+        Batch, Key, Limits, LineageBegun, UpgradeChange,
+        access::{
+            AccessChange, AccessKey, AccessKeyKind, AccessSettings, AccountChange, AccountLink, Confirmation,
+            CredentialId, Device, DeviceChange, IdentityChange, IdentityProvider, MailEncryption, MailServer,
+            Passkey, PeopleChange, PersonalToken, Profile, ProviderAnswer, RevokedCertificate, SecondFactor,
+            Session, SessionCheck, SharedSecret, SignIn, SignInRules, Totp,
+        },
+        alerts::{AlertsChange, ChannelProgress},
+        certificates::{CertificatesChange, Issuer, OrderStep, Window},
+        cluster::{
+            control_host::{ControlHostChange, ControlName},
+            keyring::{KeyringChange, Rewrapped, SealedPlace},
+            node_authority::{AuthorityChange, AuthorityStep},
+            rollover::{KeptKey, ParentRecords},
+            tunnels::{Capacity, TunnelsChange},
+        },
+        database::DatabaseChange,
+        decision::Subject,
         dns::{AnswerPolicy, DnsChange},
+        dns_provider::{ProviderChange, ProviderProgress},
+        legacy::{
+            Action, CatalogChange, HealthCheckPatch, LimitsSet, ObjectChange, Patch, PortPatch,
+            RoutingChange, TargetPatch, TargetRouting, TargetRoutingPatch, TrafficChange,
+        },
+        problems::{ClusterProblem, ProblemsChange},
+        record::{
+            AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
+            NodeSpec, RecordData, RecordKind, RecordSet, RecoveryPublic, Sealed, Settings, TunnelKey,
+        },
         routing::{ClientSource, HeaderField, PathMatch, PathRule, Redirect},
         traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
     },
-    problems::{ClusterProblem, recorded::ProblemsChange},
-    record::{
-        AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
-        NodeSpec, RecordData, RecordKind, RecordSet, RecoveryPublic, Sealed, Settings, TunnelKey,
-    },
-    why::decision::Subject,
+    values::{ClientId, SessionId, codec},
 };
 
 use crate::facts::{self, admitted, beginning, certificate, command, host, settings, slug, spec, token};
@@ -257,7 +251,7 @@ fn all_commands() -> Vec<Command> {
 }
 
 fn database() -> DatabaseChange {
-    use pangolin_core::database::*;
+    use pangolin_core::model::database::*;
     let contact = Contact { name: slug("n1"), address: ([192, 0, 2, 1], 7421).into(), key: Digest([7; 32]) };
     let start = EpochStart {
         epoch: 2,
@@ -292,8 +286,12 @@ fn database() -> DatabaseChange {
 
 fn problems() -> ProblemsChange {
     let texts = ("what".to_owned(), "why".to_owned(), "how".to_owned());
-    let problem =
-        ClusterProblem::warning(pangolin_core::problems::ProblemKind::Site, 2, Subject::cluster(), texts);
+    let problem = ClusterProblem::warning(
+        pangolin_core::model::problems::ProblemKind::Site,
+        2,
+        Subject::cluster(),
+        texts,
+    );
     let problem = ClusterProblem { since: Some(Timestamp(5)), fails: vec![ResourceId(4)], ..problem };
     ProblemsChange { started: vec![problem], ended: vec![("node:1".to_owned(), Timestamp(6))] }
 }
@@ -1107,10 +1105,14 @@ fn basic_changes() -> Vec<Body> {
         },
         C::RecordSetSet {
             name: host("demo.test"),
-            kind: pangolin_core::record::RecordKind::Mx,
+            kind: pangolin_core::model::record::RecordKind::Mx,
             set: Some(RecordSet { ttl: 300, data }),
         },
-        C::RecordSetSet { name: host("demo.test"), kind: pangolin_core::record::RecordKind::Mx, set: None },
+        C::RecordSetSet {
+            name: host("demo.test"),
+            kind: pangolin_core::model::record::RecordKind::Mx,
+            set: None,
+        },
         C::TargetRemoved(TargetId(5)),
         C::ResourceRemoved(ResourceId(4)),
         C::DomainRemoved(DomainId(3)),
@@ -1154,7 +1156,9 @@ fn lines() -> Vec<String> {
                 }
                 _ => state.apply(index, command),
             };
-            format!("{} {} {outcome:?}", variant(&command.body), hex::encode(bytes))
+            // The file has an earlier name of this type.
+            let outcome = format!("{outcome:?}").replace("(BatchRefusal {", "(Problem {");
+            format!("{} {} {outcome}", variant(&command.body), hex::encode(bytes))
         })
         .collect()
 }

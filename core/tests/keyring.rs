@@ -2,11 +2,15 @@
 
 use pangolin_core::{
     Body, ClusterState, NodeId, Outcome, Timestamp,
-    cluster::{
-        keyring::{KeyringChange as C, RETIRE_AFTER, Rewrapped, RotationState, rotation_state},
-        node_authority::{AuthorityChange, AuthorityStep, unready},
+    decide::keyring::rotation_state,
+    model::{
+        cluster::{
+            keyring::{KeyringChange as C, RETIRE_AFTER, Rewrapped, RotationState},
+            node_authority::{AuthorityChange, AuthorityStep},
+        },
+        record::{Authority, Digest, NodeHealth, NodeRole, Sealed},
     },
-    record::{Authority, Digest, NodeHealth, NodeRole, Sealed},
+    state::unready,
 };
 
 use crate::facts::{self, admitted, beginning, command, sealed, spec, token};
@@ -170,7 +174,7 @@ fn only_unchanged_secrets_are_replaced_by_a_rotation() {
 fn a_witness_has_no_keys() {
     let mut cluster = TestCluster::new();
     let witness =
-        pangolin_core::record::JoinToken { role: NodeRole::Witness, ..token(3, Timestamp(u64::MAX)) };
+        pangolin_core::model::record::JoinToken { role: NodeRole::Witness, ..token(3, Timestamp(u64::MAX)) };
     cluster.apply(Body::TokenCreated(Box::new(witness)));
     cluster.apply(admitted(3, spec("n3", 3)));
     let third = *cluster.state.nodes().keys().next_back().expect("a node");
@@ -183,7 +187,7 @@ fn a_witness_has_no_keys() {
 #[test]
 fn a_new_authority_is_used_when_every_node_trusts_it() {
     let mut cluster = TestCluster::new();
-    facts::upgrade(&mut cluster.state, pangolin_core::feature::SECOND);
+    facts::upgrade(&mut cluster.state, pangolin_core::values::feature::SECOND);
     cluster.index = cluster.state.revision().index;
     let unused = token(9, Timestamp(u64::MAX));
     assert!(matches!(cluster.apply(Body::TokenCreated(Box::new(unused.clone()))), Outcome::Done(_)));

@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Body, CertificateId, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
-    access::Accesses,
-    cluster::{
-        decide::decide,
-        keyring::KeyringChange,
+    decide::decide,
+    explain::why::{About, why},
+    model::{
+        access::Accesses,
+        cluster::{
+            keyring::KeyringChange,
+            tunnels::{Capacity, TunnelSettings},
+        },
         observation::Reachability,
-        tunnels::{Capacity, TunnelSettings},
+        record::{RecordData, RecordKind, Sealed, Site},
+        traffic::PortKind,
     },
-    codec,
-    model::traffic::PortKind,
     plan,
-    record::{RecordData, RecordKind, Sealed, Site},
-    why::{About, why},
+    values::codec,
 };
 use proptest::{collection::vec, prelude::*};
 
@@ -412,7 +414,7 @@ proptest! {
     fn a_repeated_request_is_not_applied_twice(log in any::log(), command in any::command()) {
         let mut state = applied(&log);
         let index = log.len() as u64;
-        let client = pangolin_core::id::ClientId([9; 16]);
+        let client = pangolin_core::values::ClientId([9; 16]);
         let request = Some(pangolin_core::RequestId { client, serial: 1 });
         let command = Command { request, ..command };
         let first = state.apply(index + 1, &command);

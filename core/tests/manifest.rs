@@ -5,12 +5,14 @@ use std::cell::Cell;
 use pangolin_core::{
     ClusterState, HostName, NodeId,
     access::principal::Principal,
-    manifest::{
+    edit::manifest::{
         self, ErrorKind, Manifest, ManifestError, ManifestPlan, OBJECTS_MAX, PlanOptions, SecretKind,
         Services, Source, export,
     },
-    model::{Batch, Key, Kind, Spec},
-    record::{RecordData, RecordKind},
+    model::{
+        Batch, Key, Kind, Spec,
+        record::{RecordData, RecordKind},
+    },
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -63,6 +65,15 @@ fn full_cluster() -> ClusterState {
             std::sync::Arc::make_mut(resource).rule_ids.clear();
         }
         batch.put(&state, key, &spec);
+    }
+    commit(&mut state, batch).expect("accepted");
+    // Files don't contain what clients of Pangolin's API have sent.
+    let mut batch = Batch::default();
+    for (key, spec) in state.specs() {
+        let mut settings = spec.to_json();
+        if settings.as_object_mut().and_then(|fields| fields.remove("sentValues")).is_some() {
+            batch.put(&state, key.clone(), &Spec::from_json(key.kind(), &settings).expect("valid"));
+        }
     }
     commit(&mut state, batch).expect("accepted");
     state

@@ -2,16 +2,17 @@
 
 use pangolin_core::{
     Body, ClusterState, Object, Outcome, Refusal, ResourceId, SiteId, TargetId,
-    feature::{FIRST, SECOND},
-    legacy::{
-        commands::{CatalogChange, TrafficChange},
-        object::{Action, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch},
+    model::{
+        legacy::{
+            Action, CatalogChange, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch,
+            TrafficChange,
+        },
+        record::{HealthCheck, Method},
+        traffic::{PortKind, PortRules, Share},
     },
-    model::traffic::{PortKind, PortRules, Share},
-    record::{HealthCheck, Method},
 };
 
-use crate::facts::{self, applied, beginning, command};
+use crate::facts::{applied, beginning, command};
 
 const TARGET: TargetId = TargetId(5);
 
@@ -135,25 +136,4 @@ fn a_tag_depends_only_on_the_settings_of_its_object() {
     let refused = Outcome::Refused(Refusal::Changed(Object::Target(TARGET)));
     assert_eq!(apply(&mut state, remove(before[2])), refused);
     assert_eq!(apply(&mut state, remove(after[2])), Outcome::Done(None));
-}
-
-#[test]
-fn during_an_upgrade_older_commands_are_proposed_if_possible() {
-    let mut state = applied(&beginning());
-    let change = |patch| ObjectChange {
-        condition: None,
-        action: Action::Update(Object::Target(TARGET), Patch::Target(patch)),
-    };
-    let port = TargetPatch { port: Some(81), ..Default::default() };
-    let both = TargetPatch { weight: Some(2), ..port.clone() };
-    let level = |patch: &TargetPatch, state: &ClusterState| {
-        change(patch.clone()).into_body(state).expect("a command").feature_level()
-    };
-    assert!(state.feature_level() < SECOND, "{}", state.feature_level());
-    assert_eq!((level(&port, &state), level(&both, &state)), (FIRST, SECOND));
-    let body = change(port.clone()).into_body(&state).expect("a command");
-    apply(&mut state, body);
-    assert_eq!((state.targets()[&TARGET].port, &*state.targets()[&TARGET].host), (81, "127.0.0.1"));
-    facts::upgrade(&mut state, SECOND);
-    assert_eq!(level(&port, &state), SECOND);
 }

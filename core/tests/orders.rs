@@ -4,17 +4,22 @@ use std::time::Duration;
 
 use pangolin_core::{
     Body, CertificateId, ClusterState, Fence, HostName, NodeId, Outcome, Refusal, Revision, Timestamp,
-    certificates::{
-        CertificateStatus, CertificatesChange as C, Issuer, OrderStep, Problem, ProblemKind, Rate, Rates,
-        RenewalState, Step, Task, Window, again_at, certificate_status, certificates_due, may_give_up,
+    decide::certificates::{
+        CertificateStatus, Step, Task, again_at, certificate_status, certificates_due, may_give_up,
         next_wake, order_cause, order_planned, tasks, untrusted,
     },
-    command::CertificateIssued,
-    feature,
-    legacy::commands::CatalogChange,
+    explain::why::{About, why},
+    model::{
+        CertificateIssued,
+        certificates::{
+            CertificatesChange as C, Issuer, OrderProblem, OrderStep, ProblemKind, Rate, Rates, RenewalState,
+            Window,
+        },
+        legacy::CatalogChange,
+        record::{RecordData, RecordKind, RecordSet},
+    },
     plan,
-    record::{RecordData, RecordKind, RecordSet},
-    why::{About, why},
+    values::feature,
 };
 
 use crate::facts::{
@@ -142,7 +147,7 @@ fn names() -> Vec<HostName> {
 }
 
 fn failure(kind: ProblemKind, again: Duration, park: bool) -> OrderStep {
-    let problem = Problem { kind, detail: "test error".to_owned(), at: NOW };
+    let problem = OrderProblem { kind, detail: "test error".to_owned(), at: NOW };
     OrderStep::Failed { problem, again_at: NOW + again, hold_until: None, give_up: true, park }
 }
 
@@ -303,7 +308,8 @@ fn an_order_moves_to_another_issuer_unless_it_might_be_issued() {
     let at_other = Step::Plan { directory: OTHER.to_owned(), replaces: false };
     // A failure after which the order continues: the issuer does not respond, or requests a pause.
     let unavailable = |again: Duration, hold_until: Option<Timestamp>| {
-        let problem = Problem { kind: ProblemKind::Unreachable, detail: "no response".to_owned(), at: NOW };
+        let problem =
+            OrderProblem { kind: ProblemKind::Unreachable, detail: "no response".to_owned(), at: NOW };
         OrderStep::Failed { problem, again_at: NOW + again, hold_until, give_up: false, park: false }
     };
     // (successful steps, failures, whether the order moves to another issuer, dropped orders)
@@ -366,7 +372,7 @@ fn an_order_moves_to_another_issuer_unless_it_might_be_issued() {
 
 /// Returns the failure of an issuer that does not respond.
 fn no_response(again: Timestamp, give_up: bool) -> OrderStep {
-    let problem = Problem { kind: ProblemKind::Unreachable, detail: "no response".to_owned(), at: NOW };
+    let problem = OrderProblem { kind: ProblemKind::Unreachable, detail: "no response".to_owned(), at: NOW };
     OrderStep::Failed { problem, again_at: again, hold_until: None, give_up, park: false }
 }
 
@@ -630,9 +636,8 @@ fn revoked_certificates_are_replaced_but_imported_ones_are_not_renewed() {
     assert!(cluster.state.issuance().revocations.is_empty());
 
     let Body::CertificateIssued(own) = certificate(names()) else { panic!("a certificate") };
-    let own =
-        pangolin_core::command::CertificateIssued { not_after: NOW + 90 * DAY, not_before: NOW, ..*own };
-    let foreign = pangolin_core::command::CertificateIssued { names: vec![host("x.org")], ..own.clone() };
+    let own = pangolin_core::model::CertificateIssued { not_after: NOW + 90 * DAY, not_before: NOW, ..*own };
+    let foreign = pangolin_core::model::CertificateIssued { names: vec![host("x.org")], ..own.clone() };
     assert!(matches!(cluster.change(C::Imported(foreign)), Outcome::Refused(Refusal::Invalid(_))));
     cluster.change(C::Imported(own));
     assert_eq!((cluster.step(), cluster.status().0), (None, CertificateStatus::Valid));
@@ -646,10 +651,11 @@ fn revoked_certificates_are_replaced_but_imported_ones_are_not_renewed() {
 
 #[test]
 fn a_public_wildcard_replaces_an_imported_certificate_before_it_expires() {
-    use pangolin_core::certificates::certificates_unneeded;
+    use pangolin_core::decide::certificates::certificates_unneeded;
 
     let mut cluster = TestCluster::new(vec![issuer()]);
-    let Body::CertificateIssued(own) = certificate(vec![host("own.demo.test")]) else {
+    let Body::CertificateIssued(own) = certificate(vec![host("*.unused.demo.test"), host("own.demo.test")])
+    else {
         panic!("a certificate")
     };
     let end = NOW + DAY;

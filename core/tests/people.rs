@@ -2,19 +2,19 @@
 
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Command, Fence, Refusal, ResourceId, RoleId, SiteId, Timestamp, UserId,
-    access::{
-        AccessChange, AccessKey, AccessKeyKind,
-        account::{AccountChange, AccountLink, SecondFactor, Session, sessions_of},
-        credential_list::{CredentialId, MissingProof, RECENT_SIGN_IN},
-        identity::{Confirmation, IdentityChange, IdentityProvider, Passkey},
-        people::{AccountRefusal, PeopleChange, PersonalToken, Profile, ProviderAnswer, SessionCheck},
+    edit::revert::{restore, undo},
+    model::{
+        Batch, Key,
+        access::{
+            AccessChange, AccessKey, AccessKeyKind, AccountChange, AccountLink, AccountRefusal, Confirmation,
+            CredentialId, IdentityChange, IdentityProvider, Passkey, PeopleChange, PersonalToken, Profile,
+            ProviderAnswer, SecondFactor, Session, SessionCheck, sessions_of,
+        },
+        cluster::tunnels::TunnelsChange,
+        record::Digest,
     },
-    cluster::tunnels::TunnelsChange,
-    feature,
-    id::SessionId,
-    model::{Batch, Key},
-    record::Digest,
-    revert::{restore, undo},
+    state::credential_list::{MissingProof, RECENT_SIGN_IN},
+    values::{SessionId, feature},
 };
 use serde_json::{Value, json};
 

@@ -4,15 +4,14 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Body, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
-    cluster::{
-        decide::decide,
+    Body, ClusterState, Command, NodeId, Object, Observations, Outcome, Report, SiteId, Timestamp,
+    decide::decide,
+    model::{
+        cluster::tunnels::{Capacity, TunnelsChange},
+        legacy::CatalogChange,
         observation::Reachability,
-        tunnels::{Capacity, TunnelsChange},
+        record::{AdminState, Digest, JoinToken, NodeHealth, NodeSpec, TunnelKey},
     },
-    legacy::commands::CatalogChange,
-    outcome::Object,
-    record::{AdminState, Digest, JoinToken, NodeHealth, NodeSpec, TunnelKey},
 };
 use proptest::prelude::*;
 

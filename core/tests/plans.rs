@@ -7,25 +7,24 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 use pangolin_core::{
     Body, ClusterState, DomainId, NodeId, Object, Outcome, Plan, ResourceId, SiteId, Slug, TargetId,
     Timestamp,
-    cluster::tunnels::TunnelsChange,
-    feature,
-    legacy::{
-        commands::{CatalogChange as C, RoutingChange, TrafficChange},
-        object::{Action, ObjectChange, Patch, TargetPatch},
-        tables::TargetRouting,
-    },
     model::{
         Batch, Key, Secret, SiteSpec,
+        cluster::tunnels::TunnelsChange,
         dns::{AnswerPolicy, DnsChange},
+        legacy::{
+            Action, CatalogChange as C, ObjectChange, Patch, RoutingChange, TargetPatch, TargetRouting,
+            TrafficChange,
+        },
+        record::{
+            AdminState, Digest, Method, NodeHealth, NodeRole, NodeSpec, RecordData, RecordKind, RecordSet,
+            TunnelKey,
+        },
         routing::{PathMatch, PathRule},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
     plan,
     plan::{PlannedSet, ZonePlan},
-    record::{
-        AdminState, Digest, Method, NodeHealth, NodeRole, NodeSpec, RecordData, RecordKind, RecordSet,
-        TunnelKey,
-    },
+    values::feature,
 };
 
 use crate::facts::{self, admitted, beginning, certificate, command, host, slug, spec, token};
@@ -484,7 +483,7 @@ fn dns_answers_do_not_contain_drained_nodes_and_witnesses() {
     let mut cluster = Cluster::new();
     cluster.apply(Body::NodeAdmin { node: cluster.nodes[1], admin: AdminState::Drained });
     let witness =
-        pangolin_core::record::JoinToken { role: NodeRole::Witness, ..token(4, Timestamp(u64::MAX)) };
+        pangolin_core::model::record::JoinToken { role: NodeRole::Witness, ..token(4, Timestamp(u64::MAX)) };
     cluster.apply(Body::TokenCreated(Box::new(witness)));
     cluster.apply(admitted(4, spec("w", 4)));
     assert_eq!(cluster.address_octets("hello.demo.test"), [3, 1]);

@@ -8,22 +8,24 @@ use std::{collections::BTreeMap, time::Duration};
 use pangolin_core::{
     Body, ClusterState, NodeId, Observations, Outcome, Report, ResourceId, Revision, SiteId, TargetId,
     Timestamp,
-    cluster::delegation::{DelegationSeen, ParentAnswer},
-    cluster::observation::{
-        BackupStep, DiskWarning, LastRequest, LocationDatabases, Reachability, SignInService, TargetFailure,
-        TargetHealth,
-    },
-    feature,
-    legacy::commands::CatalogChange,
-    model::{Batch, Key},
-    problems::{
-        ClusterProblem, ProblemKind, Situation, problems,
-        recorded::{ENDED_MAX, OPEN_MAX, ProblemsChange},
+    explain::problems::{
+        Situation, problems,
         summary::{ApplicationState, Effects, sentence},
         tracker::{Now, Tracker},
         what_if::{Dependencies, Loss},
     },
-    record::{HealthCheck, Method, TunnelKey},
+    model::{
+        Batch, Key,
+        delegation::{DelegationSeen, ParentAnswer},
+        legacy::CatalogChange,
+        observation::{
+            BackupStep, DiskWarning, LastRequest, LocationDatabases, Reachability, SignInService,
+            TargetFailure, TargetHealth,
+        },
+        problems::{ClusterProblem, ENDED_MAX, OPEN_MAX, ProblemKind, ProblemsChange},
+        record::{HealthCheck, Method, TunnelKey},
+    },
+    values::feature,
 };
 use serde_json::json;
 
@@ -42,7 +44,7 @@ struct Lab {
     clocks: [i64; 3],
     has_leader: bool,
     state_size: usize,
-    agents: BTreeMap<pangolin_core::database::Kind, pangolin_core::database::Reports>,
+    agents: BTreeMap<pangolin_core::model::database::Kind, pangolin_core::decide::database::Reports>,
 }
 
 impl Lab {

@@ -5,24 +5,18 @@ use std::collections::BTreeMap;
 use pangolin_core::{
     Body, ClusterState, Command, Epoch, NodeId, Object, Outcome, Refusal, ResourceId, Revision, SiteId,
     TargetId,
-    access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
-    certificates::CertificatesChange,
-    codec::FORMAT,
-    command::LineageBegun,
-    feature,
-    legacy::{
-        Catalog,
-        commands::{CatalogChange, RoutingChange, TrafficChange},
-        tables::{Routing, TargetRouting},
-    },
     model::{
-        Key, ZoneSpec,
+        Key, LineageBegun, ZoneSpec,
+        access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
+        certificates::CertificatesChange,
         dns::{AnswerPolicy, DnsChange},
+        legacy::{CatalogChange, Routing, RoutingChange, TargetRouting, TrafficChange},
+        record::{Digest, KeyScope, NodeSpec},
         routing::{PathMatch, PathRule, Redirect},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
-    record::{Digest, KeyScope, NodeSpec},
-    state::begin_index,
+    state::{begin_index, legacy::Catalog},
+    values::{codec::FORMAT, feature},
 };
 use proptest::prelude::*;
 

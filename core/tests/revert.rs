@@ -2,21 +2,24 @@
 
 use pangolin_core::{
     Body, ClusterState, NodeId, ResourceId, Timestamp,
-    access::{Access, Basic, Location, RequestFacts, RequestKind, Session, account::roles_in, check_access},
-    cluster::keyring::{KeyringChange, Rewrapped},
-    feature,
-    model::{Batch, Form, Key, Kind, ResourceSpec, Restore, Shape, SiteSpec, UserSpec, ZoneSpec},
-    openings::{OpeningKind, judge},
-    record::{Digest, NodeSpec, Sealed},
-    revert::{Reversal, RevertError, restore, undo},
+    access::{Access, Basic, Location, RequestFacts, RequestKind, Session, check_access, sign_in::roles_in},
+    edit::{
+        openings::{OpeningKind, judge},
+        revert::{Reversal, RevertError, restore, undo},
+    },
+    model::{
+        Batch, Form, Key, Kind, ResourceSpec, Restore, Shape, SiteSpec, UserSpec, ZoneSpec,
+        cluster::keyring::{KeyringChange, Rewrapped},
+        record::{Digest, NodeSpec, Sealed},
+    },
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use crate::facts::{
-    self, applied, beginning, command,
+    self, command,
     full::{commit, find, full_cluster, put, small_cluster},
-    host, sealed, slug, upgrade,
+    host, sealed, slug,
 };
 
 fn run(state: &ClusterState, bodies: impl IntoIterator<Item = Body>) -> ClusterState {
@@ -390,20 +393,6 @@ fn secrets_of_a_retired_key_are_encrypted_again_or_stay_away() {
     let (state, withheld) = reverted(&now, restore(&now, &then, None, &reseal));
     assert!(withheld.is_empty() && state.get::<ZoneSpec>(&zone).is_some(), "{withheld:?}");
     assert!(state.sealed().iter().all(|(_, sealed)| sealed.kek == 2));
-}
-
-#[test]
-fn below_level_3_the_earlier_command_does_not_widen_access() {
-    let mut then = applied(&beginning());
-    upgrade(&mut then, feature::SECOND);
-    let key = Key::Resource(*then.resources().keys().next().expect("a resource"));
-    let then =
-        edited(&then, &[(&key, json!({ "access": { "public": true, "rules": ["10 deny path /a"] } }))]);
-    let now =
-        edited(&then, &[(&key, json!({ "name": "Mistake", "access": { "public": false, "rules": [] } }))]);
-    let reversal = restore(&now, &then, None, &|_| None);
-    assert!(matches!(reversal.as_ref().expect("prepared").bodies.last(), Some(Body::CatalogReplaced { .. })));
-    assert_eq!(differences(&reverted(&now, reversal).0, &then), ["resource access.public"]);
 }
 
 #[test]

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Outcome, Timestamp,
-    certificates::{
-        CertificatesChange as C, Issuer, OrderStep, Problem, ProblemKind, Step, account_keys_due, tasks,
+    decide::certificates::{Step, account_keys_due, tasks},
+    model::{
+        certificates::{CertificatesChange as C, Issuer, OrderProblem, OrderStep, ProblemKind},
+        cluster::rollover::{KeptKey, ParentRecords, Rollovers},
+        dns::{DnsChange as D, KEY_TTL},
+        record::Sealed,
     },
-    cluster::rollover::{KeptKey, ParentRecords, Rollovers},
-    model::dns::{DnsChange as D, KEY_TTL},
     plan,
-    record::Sealed,
 };
 
 use crate::facts::{self, DIRECTORY, beginning, command, host, issuer, sealed, slug};
@@ -105,7 +106,11 @@ fn a_key_is_removed_after_the_parent_has_the_next_one_and_caches_have_expired() 
 fn signatures_must_expire_even_if_the_parent_changes_quickly() {
     let mut cluster = TestCluster::signed(1);
     let ttl = Some(KEY_TTL * 2);
-    cluster.dns(D::RecordAdded { name: zone().into(), ttl, data: pangolin_core::record::RecordData::NullMx });
+    cluster.dns(D::RecordAdded {
+        name: zone().into(),
+        ttl,
+        data: pangolin_core::model::record::RecordData::NullMx,
+    });
     cluster.start(2);
     let start = cluster.now;
     assert!(cluster.query_parent([true, true], Some(KeptKey::Next)).is_some());
@@ -187,7 +192,7 @@ fn an_account_key_is_replaced_between_orders() {
     let id = cluster.state.issuance().renewals.values().next().expect("a renewal state").id;
     let attempt = cluster.state.issuance().renewals[&id].order.as_ref().expect("an order").attempt;
     let step = OrderStep::Failed {
-        problem: Problem { kind: ProblemKind::Other, detail: "test error".to_owned(), at: cluster.now },
+        problem: OrderProblem { kind: ProblemKind::Other, detail: "test error".to_owned(), at: cluster.now },
         again_at: cluster.now,
         hold_until: None,
         give_up: true,

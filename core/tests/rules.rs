@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use pangolin_core::{
     HostName, Timestamp,
-    access::{
-        Access, AccessPolicy, ParsedRule, Rule, check_access, print_rule, rule_to_store, rule_warnings,
-    },
-    feature::{SECOND, THIRD},
+    access::{Access, AccessPolicy, check_access, rule_warnings},
+    model::rules::{ParsedRule, Rule, print_rule, rule_to_store},
     samples,
+    values::feature::{SECOND, THIRD},
 };
 use proptest::prelude::*;
 

@@ -53,18 +53,18 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use pangolin_core::{
-    Body, ClusterState, Command, FeatureLevel, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
+    Body, ClusterState, Command, FeatureLevel, NodeId, Object, Observations, Outcome, Report, SiteId,
+    Timestamp,
     access::principal::Principal,
-    cluster::{
-        decide::{Step, Voting, better_leader, check_removal, decide, next_step, remarks},
+    decide::{Step, Voting, better_leader, check_removal, decide, next_step, remarks},
+    explain::why::{About, why},
+    model::{
+        UpgradeChange,
+        cluster::tunnels::{Capacity, TunnelsChange},
+        legacy::CatalogChange,
         observation::{Attachment, Reachability},
-        tunnels::{Capacity, TunnelsChange},
+        record::{AdminState, Autopilot, Digest, NodeHealth, NodeRole, NodeSpec, TunnelKey},
     },
-    command::UpgradeChange,
-    legacy::commands::CatalogChange,
-    outcome::Object,
-    record::{AdminState, Autopilot, Digest, NodeHealth, NodeRole, NodeSpec, TunnelKey},
-    why::{About, why},
 };
 
 use crate::facts::{self, admitted, command, created, slug, spec, token};
@@ -117,7 +117,8 @@ impl Scenario {
             self.change(created(spec(name, n)));
             Some(Object::Node(NodeId(1)))
         } else {
-            let token = pangolin_core::record::JoinToken { role, replaces, ..token(n, Timestamp(u64::MAX)) };
+            let token =
+                pangolin_core::model::record::JoinToken { role, replaces, ..token(n, Timestamp(u64::MAX)) };
             self.change(Body::TokenCreated(Box::new(token)));
             self.change(admitted(n, spec(name, n)))
         };
@@ -169,7 +170,7 @@ impl Scenario {
             id: None,
             resource,
             site,
-            method: pangolin_core::record::Method::Http,
+            method: pangolin_core::model::record::Method::Http,
             host: "10.0.0.5".to_owned(),
             port: 8080,
             health_check: None,

@@ -5,19 +5,17 @@ mod sizes;
 
 use pangolin_core::{
     Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Outcome, Refusal, ResourceId, SiteId,
-    access::tenancy::{Limits, usage},
-    certificates::CertificatesChange,
-    cluster::tunnels::TunnelsChange,
-    feature,
-    legacy::{
-        commands::{CatalogChange as C, LimitsSet, TrafficChange},
-        object::{Action, ObjectChange},
-    },
     model::{
+        Limits,
+        certificates::CertificatesChange,
+        cluster::tunnels::TunnelsChange,
         dns::DnsChange as D,
+        legacy::{Action, CatalogChange as C, LimitsSet, ObjectChange, TrafficChange},
+        record::{Digest, KeyScope, Method, NodeSpec, RecordData, RecordKind, RecordSet},
         traffic::{PortKind, PortRules},
     },
-    record::{Digest, KeyScope, Method, NodeSpec, RecordData, RecordKind, RecordSet},
+    state::tenancy::usage,
+    values::feature,
 };
 
 use crate::facts::{self, applied, beginning, command, created, host, sealed, slug, spec};

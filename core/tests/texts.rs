@@ -10,17 +10,18 @@ const TEXTS: &str = include_str!("golden/texts.txt");
 /// Files and folders whose texts can get into the state.
 const SOURCES: &[&str] = &[
     "src/state",
-    "src/access/window.rs",
-    "src/access/account.rs",
-    "src/model/dns.rs",
-    "src/cluster/tunnels.rs",
-    "src/access/identity.rs",
-    "src/name.rs",
-    "src/legacy",
-    "src/model/routing",
-    "src/model/routing.rs",
-    "src/access/tenancy.rs",
-    "src/model/traffic.rs",
+    "src/values/name.rs",
+    "src/model/access",
+    "src/model/certificates/checks.rs",
+    "src/model/cluster/tunnels.rs",
+    "src/model/legacy",
+    "src/model/record/dns.rs",
+    "src/model/rules/window.rs",
+    "src/model/settings/dns.rs",
+    "src/model/settings/org.rs",
+    "src/model/settings/routing",
+    "src/model/settings/routing.rs",
+    "src/model/settings/traffic.rs",
 ];
 
 /// Appends the source code at `path`, with each text on one line.

@@ -5,17 +5,16 @@ use std::collections::BTreeSet;
 use pangolin_core::{
     Body, ClusterState, Command, NodeId, Object, Outcome, RequestId, ResourceId, SiteId, Timestamp, TokenId,
     UserId,
-    access::{
-        AccessChange, AccessKey, AccessKeyKind,
-        account::{AccountChange, AccountLink, SecondFactor, Session, Totp},
-        device::{Device, DeviceChange},
-        people::{PeopleChange, PersonalToken},
+    model::{
+        access::{
+            AccessChange, AccessKey, AccessKeyKind, AccountChange, AccountLink, Device, DeviceChange,
+            PeopleChange, PersonalToken, SecondFactor, Session, Totp,
+        },
+        cluster::tunnels::TunnelsChange,
+        legacy::CatalogChange,
+        record::Digest,
     },
-    cluster::tunnels::TunnelsChange,
-    feature,
-    id::{ClientId, SessionId},
-    legacy::commands::CatalogChange,
-    record::Digest,
+    values::{ClientId, SessionId, feature},
 };
 
 use crate::facts::{self, applied, beginning, command, sealed, slug};

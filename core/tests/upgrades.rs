@@ -2,9 +2,11 @@
 
 use pangolin_core::{
     Body, ClusterState, CodecError, FeatureLevel, NodeId, Outcome, Timestamp,
-    command::UpgradeChange,
-    feature,
-    record::{AdminState, NodeSpec, UpgradeStep},
+    model::{
+        UpgradeChange,
+        record::{AdminState, NodeSpec, UpgradeStep},
+    },
+    values::feature,
 };
 
 use crate::facts::{admitted, beginning, command, spec, token};

@@ -5,25 +5,20 @@ use std::net::{IpAddr, SocketAddr};
 use pangolin_core::{
     Body, ClusterState, DomainId, NodeId, Object, Observations, Outcome, Report, ResourceId, SiteId,
     TargetId, Timestamp,
-    access::{AccessChange, AccessSettings},
-    cluster::{
-        delegation::{DelegationSeen, ParentAnswer},
-        observation::{ConnectorSeen, Reachability, TargetFailure, TargetHealth},
-    },
-    legacy::{
-        commands::{CatalogChange as C, RoutingChange, TrafficChange},
-        tables::TargetRouting,
-    },
-    model::{
-        dns::{AnswerPolicy, DnsChange},
-        routing::{PathMatch, PathRule},
-        traffic::{PortKind, PortRules},
-    },
-    problems::{
+    explain::problems::{
         Situation,
         what_if::{Affected, Dependencies, Effect, Loss},
     },
-    record::{AdminState, Digest, Method, NodeHealth, NodeRole, NodeSpec, RecordData, TunnelKey},
+    model::{
+        access::{AccessChange, AccessSettings},
+        delegation::{DelegationSeen, ParentAnswer},
+        dns::{AnswerPolicy, DnsChange},
+        legacy::{CatalogChange as C, RoutingChange, TargetRouting, TrafficChange},
+        observation::{ConnectorSeen, Reachability, TargetFailure, TargetHealth},
+        record::{AdminState, Digest, Method, NodeHealth, NodeRole, NodeSpec, RecordData, TunnelKey},
+        routing::{PathMatch, PathRule},
+        traffic::{PortKind, PortRules},
+    },
 };
 
 use crate::facts::{self, admitted, beginning, command, host, sealed, slug, spec, token};

@@ -9,7 +9,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{Stream, StreamExt as _, stream};
-use pangolin_core::{id::NodeId, state::ClusterState};
+use pangolin_core::{ClusterState, NodeId};
 use parking_lot::RwLock;
 use tokio::{
     sync::watch,

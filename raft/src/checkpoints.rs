@@ -6,8 +6,8 @@ use std::{
 };
 
 use pangolin_core::{
-    cluster::agreement::{CHECKPOINT_PERIOD, HASHES_KEPT, StateHash},
-    state::ClusterState,
+    ClusterState,
+    model::cluster::agreement::{CHECKPOINT_PERIOD, HASHES_KEPT, StateHash},
 };
 use pangolin_storage::SnapshotStore;
 use tokio::{sync::watch, time::timeout};

@@ -8,11 +8,8 @@ use std::{
 
 use openraft::{EmptyNode, Instant as _, Membership, async_runtime::watch::WatchReceiver as _};
 use pangolin_core::{
-    cluster::agreement::StateHash,
-    codec::{CodecError, SectionsReader},
-    id::{NodeId, Revision},
-    state::ClusterState,
-    time::Timestamp,
+    ClusterState, CodecError, NodeId, Revision, Timestamp, model::cluster::agreement::StateHash,
+    values::codec::SectionsReader,
 };
 use pangolin_peer::{BoxFuture, Service};
 use pangolin_storage::{DiskSpace, Entry, LogStore, RaftStore, SnapshotStore, StateDir};
@@ -268,7 +265,7 @@ impl Cluster {
     }
 
     /// Hashes of the state at the latest checkpoints, oldest first, for a comparison with the other nodes
-    /// ([`pangolin_core::cluster::agreement`]).
+    /// ([`pangolin_core::model::cluster::agreement`]).
     #[must_use]
     pub fn hashes(&self) -> Vec<StateHash> {
         self.inner.hashes.lock().iter().copied().collect()

@@ -1,14 +1,9 @@
 //! Settings of a node in the Raft group.
 
-use std::{
-    fmt,
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use openraft::SnapshotPolicy;
-use pangolin_core::{id::NodeId, time::Timestamp};
+use pangolin_core::{NodeId, Timestamp};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::{error::RaftError, rollback::Loss};
@@ -114,11 +109,7 @@ impl Clock {
     /// The clock of this host.
     #[must_use]
     pub fn system() -> Self {
-        let now = || {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            Timestamp(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
-        };
-        Self { now: Arc::new(now), suspended }
+        Self { now: Arc::new(pangolin_host::clock::now), suspended }
     }
 
     /// Another clock, of a host that is never suspended.

@@ -11,7 +11,7 @@
 use std::{cmp::Reverse, sync::Weak, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver as _;
-use pangolin_core::{cluster::decide::leader_priority, id::NodeId};
+use pangolin_core::{NodeId, decide::leader_priority};
 
 use crate::{cluster::Inner, config::Timing, nearest::Voter};
 

@@ -1,9 +1,6 @@
 //! Errors of this crate.
 
-use pangolin_core::{
-    feature::{FeatureLevel, TooNew},
-    id::{NodeId, RequestId, Revision},
-};
+use pangolin_core::{FeatureLevel, NodeId, RequestId, Revision, values::feature::TooNew};
 use pangolin_storage::StorageError;
 
 use crate::rollback::Fork;

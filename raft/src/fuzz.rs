@@ -2,7 +2,7 @@
 //! fuzzing and for tests, which call them with random bytes.
 
 use futures_util::FutureExt as _;
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use pangolin_storage as storage;
 
 use crate::{
@@ -52,7 +52,7 @@ pub fn snapshot_stream(mut bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::codec::FORMAT;
+    use pangolin_core::values::codec::FORMAT;
     use proptest::prelude::*;
 
     use super::*;

@@ -7,7 +7,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{ClientWriteError, RaftError as OpenraftError},
 };
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use tokio::time::{Instant, timeout};
 
 use crate::{

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Weak, time::Duration};
 
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use tokio::time::Instant;
 
 use crate::cluster::Inner;

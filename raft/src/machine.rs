@@ -13,12 +13,9 @@ use openraft::{
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
 use pangolin_core::{
-    cluster::agreement::is_checkpoint,
-    codec,
-    command::{Body, Command},
-    feature,
-    outcome::Outcome,
-    state::ClusterState,
+    Body, ClusterState, Command, Outcome,
+    model::cluster::agreement::is_checkpoint,
+    values::{codec, feature},
 };
 use pangolin_storage::{Snapshot, SnapshotStore};
 use tokio::sync::watch;

@@ -10,7 +10,7 @@ use openraft::{
         VoteRequest, VoteResponse,
     },
 };
-use pangolin_core::{codec, id::NodeId};
+use pangolin_core::{NodeId, values::codec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{

@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use parking_lot::RwLock;
 
 /// Delay of the messages to other voters: several times the duration of a confirmation in one place, or of a write to

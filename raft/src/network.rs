@@ -14,7 +14,7 @@ use openraft::{
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use pangolin_core::{id::NodeId, state::ClusterState};
+use pangolin_core::{ClusterState, NodeId};
 use pangolin_peer::{PeerError, Service};
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, path::Path};
 
 use openraft::{EmptyNode, EntryPayload, Membership};
-use pangolin_core::{Timestamp, id::NodeId, state::ClusterState};
+use pangolin_core::{ClusterState, NodeId, Timestamp};
 use pangolin_storage::{Entry, LogId, RaftStore, Snapshot, StateDir, StorageError, Vote};
 
 use crate::{

@@ -8,16 +8,17 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use openraft::{errors::ClientWriteError, impls::ProgressResponder};
 use pangolin_core::{
-    access::tenancy,
-    cluster::node_authority::AuthorityChange,
-    codec::{self, COMMAND_MAX},
-    command::{Body, Cause, Command, Fence},
-    feature,
-    id::{NodeId, RequestId, Revision},
-    outcome::Outcome,
-    record::{AdminState, NodeRole},
-    state::ClusterState,
-    time::{Clocks, Timestamp},
+    Body, Cause, ClusterState, Command, Fence, NodeId, Outcome, RequestId, Revision, Timestamp,
+    model::{
+        cluster::node_authority::AuthorityChange,
+        record::{AdminState, NodeRole},
+    },
+    state::tenancy,
+    values::{
+        Clocks,
+        codec::{self, COMMAND_MAX},
+        feature,
+    },
 };
 use pangolin_peer::Service;
 use serde::{Deserialize, Serialize};
@@ -324,10 +325,12 @@ fn check_proposer(state: &ClusterState, from: NodeId, body: &Body) -> Result<(),
 #[cfg(test)]
 mod tests {
     use pangolin_core::{
-        cluster::node_authority::AuthorityStep,
-        command::{Actor, NodeAdmitted},
-        id::TokenId,
-        record::{Digest, NodeHealth},
+        Actor, TokenId,
+        model::{
+            NodeAdmitted,
+            cluster::node_authority::AuthorityStep,
+            record::{Digest, NodeHealth},
+        },
         samples,
     };
 

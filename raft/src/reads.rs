@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use openraft::{LinearizerOption, ReadPolicy};
-use pangolin_core::id::{NodeId, Revision};
+use pangolin_core::{NodeId, Revision};
 use pangolin_peer::Service;
 use tokio::time::{Instant, timeout, timeout_at};
 

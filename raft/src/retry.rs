@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use pangolin_http::Backoff;
 use tokio::{
     sync::watch,

@@ -11,7 +11,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     raft::{VoteRequest, VoteResponse},
 };
-use pangolin_core::{id::NodeId, state::ClusterState};
+use pangolin_core::{ClusterState, NodeId};
 use pangolin_peer::Service;
 use pangolin_storage::SnapshotStore;
 

@@ -4,7 +4,7 @@
 use std::{io, time::Duration};
 
 use bytes::Bytes;
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use pangolin_peer::Service;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{

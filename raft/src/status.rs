@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use serde::Serialize;
 
 /// A node that has not heard from the leader for this long has lost contact. An election takes less, also with

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use openraft::RaftMetrics;
-use pangolin_core::{cluster::decide::leader_priority, id::NodeId};
+use pangolin_core::{NodeId, decide::leader_priority};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{

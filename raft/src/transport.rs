@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use pangolin_core::{id::NodeId, time::Timestamp};
+use pangolin_core::{NodeId, Timestamp};
 use pangolin_peer::{BoxFuture, Handler, PeerError, PeerStream, Peers, Service};
 use tokio::io::{AsyncRead, AsyncWrite};
 

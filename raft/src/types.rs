@@ -14,7 +14,7 @@ use openraft::{
     alias::{CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf},
     impls::leader_id_std,
 };
-use pangolin_core::{codec, command::Command, id::Revision, outcome::Outcome};
+use pangolin_core::{Command, Outcome, Revision, values::codec};
 use pangolin_storage as storage;
 use serde::{Deserialize, Serialize};
 
@@ -171,11 +171,7 @@ pub(crate) fn load_vote(vote: storage::Vote) -> Vote {
 
 #[cfg(test)]
 pub(crate) mod samples {
-    use pangolin_core::{
-        command::{Actor, Body, Cause, Fence},
-        id::NodeId,
-        time::Timestamp,
-    };
+    use pangolin_core::{Actor, Body, Cause, Fence, NodeId, Timestamp};
 
     use super::*;
 

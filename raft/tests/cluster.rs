@@ -5,15 +5,9 @@ mod support;
 use std::time::{Duration, Instant};
 
 use pangolin_core::{
-    cluster::agreement::HASHES_KEPT,
-    codec::COMMAND_MAX,
-    command::{Body, Fence},
-    feature::{self, FeatureLevel},
-    id::{NodeId, Revision},
-    name::Slug,
-    outcome::{Outcome, Refusal},
-    record::NodeSpec,
-    time::Timestamp,
+    Body, FeatureLevel, Fence, NodeId, Outcome, Refusal, Revision, Slug, Timestamp,
+    model::{cluster::agreement::HASHES_KEPT, record::NodeSpec},
+    values::{codec::COMMAND_MAX, feature},
 };
 use pangolin_raft::{
     Clock, Cluster, MembershipError, NotYet, ProposeError, RaftConfig, RaftError, ServerState, Timing,
@@ -269,7 +263,7 @@ async fn a_node_far_behind_gets_a_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn few_large_commands_cause_a_snapshot() {
     let group = Group::with_one_node().await;
-    let catalog = pangolin_core::record::Digest([1; 32]);
+    let catalog = pangolin_core::model::record::Digest([1; 32]);
     for count in 1..=14 {
         assert!(count > 13 || group.node(1).status().snapshot.is_none(), "a snapshot before 2 MiB");
         commit(group.node(1), proposal(Body::CatalogStaged { catalog, part: 0, bytes: vec![7; 160 << 10] }))
@@ -292,11 +286,10 @@ async fn a_node_creates_a_snapshot_on_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_large_and_too_many_changes_are_not_proposed() {
     let group = Group::with_one_node().await;
-    let huge =
-        proposal(Body::Catalog(Box::new(pangolin_core::legacy::commands::CatalogChange::OrgChanged {
-            id: "x".parse().expect("slug"),
-            name: "x".repeat(COMMAND_MAX),
-        })));
+    let huge = proposal(Body::Catalog(Box::new(pangolin_core::model::legacy::CatalogChange::OrgChanged {
+        id: "x".parse().expect("slug"),
+        name: "x".repeat(COMMAND_MAX),
+    })));
     let error = group.node(1).propose(huge).await.expect_err("too large");
     assert!(matches!(error, ProposeError::TooLarge { .. }), "{error}");
     let behind =
@@ -349,7 +342,7 @@ async fn a_failed_disk_stops_the_node_without_data_loss() {
 async fn a_leader_with_a_wrong_clock_transfers_its_role() {
     let mut group = Group::with_config(|config| {
         if config.node == NodeId(2) {
-            config.clock = Clock::from_fn(|| pangolin_peer::wall_now() + Duration::from_secs(3600));
+            config.clock = Clock::from_fn(|| pangolin_host::clock::now() + Duration::from_secs(3600));
         }
     })
     .await;
@@ -360,7 +353,7 @@ async fn a_leader_with_a_wrong_clock_transfers_its_role() {
     }
     transfer_to(&group, 2).await;
     commit(group.node(2), with_request_id(create_org("stamped"))).await;
-    let latest = pangolin_peer::wall_now() + Duration::from_secs(2);
+    let latest = pangolin_host::clock::now() + Duration::from_secs(2);
     let stamped = group.node(2).state().time();
     assert!(stamped <= latest, "the time in the log is {stamped}, later than {latest}");
     let deadline = tokio::time::Instant::now() + TIMEOUT;
@@ -374,7 +367,7 @@ async fn a_leader_with_a_wrong_clock_transfers_its_role() {
 async fn the_state_is_hashed_at_checkpoints() {
     // The clock is 1000 times as fast, so that every entry is a checkpoint.
     let group = Group::with_config(|config| {
-        config.clock = Clock::from_fn(|| Timestamp(pangolin_peer::wall_now().0 * 1000))
+        config.clock = Clock::from_fn(|| Timestamp(pangolin_host::clock::now().0 * 1000))
     })
     .await;
     let cluster = group.node(1);

@@ -1,7 +1,7 @@
 //! `set-address`: writes new public addresses into the configuration, and restarts the node.
 
 use std::{
-    fs::{self, File},
+    fs::{self},
     io::{self, Write as _},
     net::IpAddr,
     os::unix::fs::{MetadataExt as _, fchown},
@@ -10,8 +10,9 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use pangolin_core::name::url_host;
-use pangolin_node::config::Config;
+use pangolin_core::values::url_host;
+use pangolin_host::{AtomicFile, Durability};
+use pangolin_node::node::config::Config;
 
 use super::{ConfigFile, host, read_text, say, service};
 use crate::runtime;
@@ -68,12 +69,13 @@ fn with_addresses(text: &str, new: &[IpAddr]) -> Option<String> {
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
     let (old, new) = (fs::metadata(&path)?, path.with_extension("new"));
-    let mut file = File::create(&new)?;
-    file.set_permissions(old.permissions())?;
-    fchown(&file, Some(old.uid()), Some(old.gid()))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(new, path)
+    let file = AtomicFile { path: &path, temporary: &new, mode: 0o600, durability: Durability::Either };
+    file.write_with(|file| {
+        file.set_permissions(old.permissions())?;
+        fchown(&*file, Some(old.uid()), Some(old.gid()))?;
+        file.write_all(text.as_bytes())
+    })
+    .map(drop)
 }
 
 #[cfg(test)]

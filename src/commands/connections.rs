@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::Args;
 use pangolin_core::{
-    certificates::pem,
     model::{Der, PostgresSpec, ServiceKind},
+    values::pem,
 };
 use pangolin_node::{
-    export::{ServiceConfig, initial::NewConnection},
-    membership::RestoreSource,
+    cluster::membership::RestoreSource,
+    data::connections::{ServiceConfig, initial::NewConnection},
 };
 use pangolin_storage::postgres::PostgresConfig;
 use rustix::termios::{self, LocalModes, OptionalActions};

@@ -10,8 +10,8 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use pangolin_core::{Slug, decode_text, typed::short_name};
-use pangolin_node::config::{Config, Interfaces, is_private};
+use pangolin_core::{Slug, decode_text, values::typed::short_name};
+use pangolin_node::node::config::{Config, Interfaces, is_private};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -181,7 +181,7 @@ fn free_name(host: &str, taken: &[Slug]) -> Option<Slug> {
     let name = Slug::from_title(label)?;
     let numbered = (2..=taken.len() + 1).filter_map(|number| {
         let end = format!("-{number}");
-        let room = pangolin_core::name::SLUG_MAX - end.len();
+        let room = pangolin_core::values::SLUG_MAX - end.len();
         format!("{}{end}", &name.as_str()[..name.as_str().len().min(room)]).parse().ok()
     });
     std::iter::once(name.clone()).chain(numbered).find(|name| !taken.contains(name))

@@ -10,15 +10,14 @@ use anyhow::Context as _;
 use clap::Args;
 use pangolin_core::{
     ClusterId, HostName, Slug,
-    cluster::delegation::{address_records, node_records},
-    record::NodeRole,
-    typed::{check_domain, host_name, mail_address},
+    decide::delegation::{address_records, node_records},
+    model::record::NodeRole,
+    values::typed::{check_domain, host_name, mail_address},
 };
 use pangolin_node::{
-    config::Config,
-    export::initial,
-    membership::{self, FirstSettings, InitOptions, RestoreOptions},
-    state_dir::StateDir,
+    cluster::membership::{self, FirstSettings, InitOptions, RestoreOptions},
+    data::connections::initial,
+    node::{config::Config, state_dir::StateDir},
 };
 use pangolin_peer::keys::RecoveryKey;
 use pangolin_wire::{Client, CreateToken, CreatedAccountLink, CreatedToken, Moment};

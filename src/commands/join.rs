@@ -8,11 +8,10 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use pangolin_core::{cluster::delegation::DelegationState, decode_text, record::NodeRole};
+use pangolin_core::{decide::delegation::DelegationState, decode_text, model::record::NodeRole};
 use pangolin_node::{
-    config::Config,
-    membership::{self, FindingKind, Invitation, JoinOptions, Joined},
-    state_dir::StateDir,
+    cluster::membership::{self, FindingKind, Invitation, JoinOptions, Joined},
+    node::{config::Config, state_dir::StateDir},
 };
 use pangolin_wire::{Client, ClusterStatus, Zone, ZoneList};
 use zeroize::Zeroizing;

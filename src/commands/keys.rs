@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pangolin_node::{
-    backup::{self, Fetched},
-    config::Config,
+    data::backup::{self, Fetched},
+    node::config::Config,
 };
 use pangolin_peer::keys::Keyring;
 use pangolin_storage::postgres::Postgres;

@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use pangolin_node::{config::Config, membership, state_dir::StateDir};
+use pangolin_node::{
+    cluster::membership,
+    node::{config::Config, state_dir::StateDir},
+};
 
 use super::{ConfigFile, ask, is_interactive, remark, say};
 use crate::runtime;

@@ -19,7 +19,7 @@ use std::{
 use anyhow::Context;
 use clap::Args;
 use pangolin_core::decode_text;
-use pangolin_node::{membership::MembershipError, state_dir::StateDirError};
+use pangolin_node::{cluster::membership::MembershipError, node::state_dir::StateDirError};
 use zeroize::Zeroizing;
 
 /// Path of the configuration file in the package.

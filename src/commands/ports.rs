@@ -2,11 +2,11 @@
 
 use std::net::{TcpListener, UdpSocket};
 
-use pangolin_core::record::NodeRole;
+use pangolin_core::model::record::NodeRole;
 use pangolin_edge::PortOwner;
 use pangolin_node::{
-    config::Config,
-    membership::{Listener, listeners},
+    cluster::membership::{Listener, listeners},
+    node::config::Config,
 };
 
 /// Port of DNS.

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, Read as _};
 
 use anyhow::Context as _;
 use clap::Args;
-use pangolin_node::{config::Config, membership};
+use pangolin_node::{cluster::membership, node::config::Config};
 use pangolin_wire::Moment;
 
 use super::{ConfigFile, say};

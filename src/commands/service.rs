@@ -7,8 +7,8 @@ use std::{
 };
 
 use clap::Args;
-use pangolin_core::record::NodeRole;
-use pangolin_node::config::Config;
+use pangolin_core::model::record::NodeRole;
+use pangolin_node::node::config::Config;
 use pangolin_wire::{Client, ClusterStatus};
 
 use super::{CONFIG, host::Host, ports, remark};

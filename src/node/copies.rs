@@ -7,7 +7,7 @@ use pangolin_core::{ClusterState, NodeId};
 use pangolin_peer::Peers;
 
 use super::Core;
-use crate::{
+use crate::node::{
     config::Config,
     state_dir::{StateDir, StateDirError},
 };

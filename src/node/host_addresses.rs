@@ -2,10 +2,10 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use pangolin_core::cluster::observation::HostAddress;
+use pangolin_core::model::observation::HostAddress;
 
 use super::Core;
-use crate::config::{is_private, replacement_address};
+use crate::node::config::{is_private, replacement_address};
 
 /// Time between two checks. Two of them must agree, because a network is reconfigured in several steps.
 const INTERVAL: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use pangolin_core::{Body, Cause, Fence, NodeId, command::Actor, record::AdminState};
+use pangolin_core::{Actor, Body, Cause, Fence, NodeId, model::record::AdminState};
 use pangolin_peer::Peers;
 use pangolin_raft::{Cluster, Proposal};
 use tokio_util::sync::CancellationToken;

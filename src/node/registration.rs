@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pangolin_core::{Body, Cause, ClusterState, Fence, NodeId, command::Actor};
+use pangolin_core::{Actor, Body, Cause, ClusterState, Fence, NodeId};
 use pangolin_raft::{Cluster, Proposal};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -14,9 +14,9 @@ const REJECTED_RETRY: Duration = Duration::from_secs(60);
 
 /// Data that the first node of a cluster records after `init`.
 pub(super) struct InitialRecords {
-    pub(super) created: Option<pangolin_core::command::ClusterCreated>,
-    pub(super) recovery: Option<pangolin_core::record::RecoveryPublic>,
-    pub(super) proof: Option<pangolin_core::record::Digest>,
+    pub(super) created: Option<pangolin_core::model::ClusterCreated>,
+    pub(super) recovery: Option<pangolin_core::model::record::RecoveryPublic>,
+    pub(super) proof: Option<pangolin_core::model::record::Digest>,
 }
 
 /// Proposes changes until the state contains `spec`, and on the first node also the cluster.
@@ -24,7 +24,7 @@ pub(super) async fn register_node(
     cluster: Cluster,
     node: NodeId,
     initial: InitialRecords,
-    spec: pangolin_core::record::NodeSpec,
+    spec: pangolin_core::model::record::NodeSpec,
     shutdown: CancellationToken,
 ) -> Result<(), std::convert::Infallible> {
     let mut states = cluster.watch();
@@ -64,7 +64,7 @@ fn next_change(
     state: &ClusterState,
     node: NodeId,
     initial: &InitialRecords,
-    spec: &pangolin_core::record::NodeSpec,
+    spec: &pangolin_core::model::record::NodeSpec,
 ) -> Option<(&'static str, Body)> {
     if state.cluster().is_none() {
         let created = initial.created.clone()?;
@@ -79,7 +79,7 @@ fn next_change(
     }
     let known = &state.nodes().get(&node)?.spec;
     // Name, role and certificate key were fixed when the node was admitted.
-    let wanted = pangolin_core::record::NodeSpec {
+    let wanted = pangolin_core::model::record::NodeSpec {
         name: known.name.clone(),
         role: known.role,
         spki: known.spki,

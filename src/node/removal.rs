@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use pangolin_core::record::AdminState;
+use pangolin_core::model::record::AdminState;
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
 use tokio::sync::watch;

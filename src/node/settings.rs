@@ -14,7 +14,10 @@ use pangolin_tunnel::TunnelConfig;
 use tracing::warn;
 
 use super::Core;
-use crate::{config::Config, reconcile::layers::cookie_secrets, seal, state_dir::StateDir};
+use crate::{
+    node::{config::Config, seal, state_dir::StateDir},
+    serving::reconcile::layers::cookie_secrets,
+};
 
 /// How long the certificate for a node's addresses is valid. Each start of the node creates another one.
 const OWN_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -50,7 +53,7 @@ pub(super) fn edge_config(config: &Config) -> EdgeConfig {
         http: config.http.clone(),
         node_name: config.name.to_string(),
         limits: config.edge_limits.clone(),
-        render_page: pangolin_pages::templates::error_page,
+        render_page: pangolin_web::templates::error_page,
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::{ClusterState, NodeId, Revision, record::NodeRole};
+use pangolin_core::{ClusterState, NodeId, Revision, model::record::NodeRole};
 use tokio::sync::watch;
 use tracing::warn;
 

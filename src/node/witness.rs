@@ -5,9 +5,9 @@ use tracing::info;
 
 use super::{Core, watchdog::watchdog};
 use crate::{
-    reconcile::witness::Witness,
-    reports::reporter::{ReportSources, Reporter},
-    tasks::Tasks,
+    node::tasks::Tasks,
+    serving::reconcile::witness::Witness,
+    watching::reports::reporter::{ReportSources, Reporter},
 };
 
 /// Starts the tasks that a witness runs instead of the layers.

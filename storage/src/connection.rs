@@ -6,8 +6,8 @@ use std::{
 };
 
 use pangolin_core::{
-    certificates::pem,
     model::{Der, Secret},
+    values::pem,
 };
 use pangolin_http::tls::SYSTEM_CA_FILES;
 use serde::{Deserialize, Serialize};

@@ -34,9 +34,9 @@ use trace as files;
 
 use crate::Space;
 
-/// Maximum size of an entry on disk: one command ([`pangolin_core::codec::COMMAND_MAX`]) or membership, with its frame.
+/// Maximum size of an entry on disk: one command ([`pangolin_core::values::codec::COMMAND_MAX`]) or membership, with its frame.
 /// Longer entries on disk are treated as damage.
-pub const ENTRY_MAX: usize = pangolin_core::codec::COMMAND_MAX + 64 * 1024;
+pub const ENTRY_MAX: usize = pangolin_core::values::codec::COMMAND_MAX + 64 * 1024;
 
 /// ID of a log entry, ordered by term, then index. Each term has at most one leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,12 +4,13 @@
 //! is synced. After a crash, the previous or the new snapshot exists. A checksum covers the whole file.
 
 use std::{
-    fs::{self, File},
+    fs::{self},
     io::{self, Write},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use pangolin_host::{AtomicFile, Durability};
 use parking_lot::Mutex;
 use rustix::process::setpriority_process;
 use tokio::sync::oneshot;
@@ -167,16 +168,14 @@ impl SnapshotStore {
         let parts = [header.as_slice(), &snapshot.meta, &snapshot.data];
         parts.iter().for_each(|part| checksum.update(part));
         let checksum = checksum.finalize().to_le_bytes();
-        File::create(&temporary)
-            .and_then(|mut file| {
-                parts.iter().try_for_each(|part| file.write_all(part))?;
-                file.write_all(&checksum)?;
-                file.sync_all()
+        AtomicFile { path: &path, temporary: &temporary, mode: 0o666, durability: Durability::Either }
+            .write_with(|file| {
+                parts
+                    .iter()
+                    .try_for_each(|part| file.write_all(part))
+                    .and_then(|()| file.write_all(&checksum))
             })
-            // Free the space of an incomplete file: the disk might be full.
-            .inspect_err(|_| drop(fs::remove_file(&temporary)))
             .map_err(|error| StorageError::io("write", &temporary, &error))?;
-        fs::rename(&temporary, &path).map_err(|error| StorageError::io("rename", &temporary, &error))?;
         sync_dir(dir)
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pangolin_core::error_text::error_text;
+use pangolin_core::values::error_text::error_text;
 use redis::{AsyncConnectionConfig, IntoConnectionInfo as _, aio::MultiplexedConnection};
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 

@@ -9,7 +9,7 @@ use pangolin_chaos::{
     process::run,
     site::{ORG, Site},
 };
-use pangolin_core::alerts::OUTAGE_DELAY;
+use pangolin_core::explain::alerts::OUTAGE_DELAY;
 use pangolin_wire::{AlertChannelList, KeyringStatus};
 use receiver::{Receiver, SECRET_PATH};
 use serde_json::{Value, json};

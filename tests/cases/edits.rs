@@ -5,7 +5,7 @@ use pangolin_chaos::{
     cluster::{Cluster, Node},
     site::ORG,
 };
-use pangolin_core::{SiteId, record::Method};
+use pangolin_core::{SiteId, model::record::Method};
 use pangolin_wire::{
     Client, CreateSite, CreateTarget, CreatedApiKey, CreatedSite, Domain, OrgList, Resource, Role, Settings,
     Target, TargetList, User,

@@ -214,7 +214,8 @@ test('a resource is renamed, and its target is moved', async () => {
     assert.match((await submit(page, '/resources/lab/stall/rename', { 'Host name': host }, { fails: true })).error, error);
   }
   const renamed = await submit(page, '/resources/lab/stall/rename', { 'Host name': 'booth.lab.test', 'Short name': 'booth' });
-  assert.equal(new URL(page.url()).pathname, '/resources/lab/booth');
+  assert.match(await page.innerText('main'), /in the manifest stall/);
+  assert.equal(await page.getByRole('link', { name: 'Continue' }).getAttribute('href'), '/resources/lab/booth');
   assert.equal((await api('GET', `/resource/${resourceId}`)).fullDomain, 'booth.lab.test');
   assert.match(renamed.file, /renamed_from: stall/);
   assert.deepEqual(await differences(renamed.file), [], renamed.file);

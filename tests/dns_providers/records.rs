@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use pangolin_chaos::cluster::{Cluster, START_TIMEOUT};
-use pangolin_core::problems::Severity;
+use pangolin_core::model::problems::Severity;
 use tokio::time::sleep;
 
 use super::{connect, ctl, ctl_ok, leader, wait_for_problem, watch_name, within};

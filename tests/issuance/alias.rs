@@ -10,7 +10,7 @@ use pangolin_chaos::{
     dns::{self, Kind},
     https::Https,
 };
-use pangolin_core::certificates::CertificateStatus;
+use pangolin_core::decide::certificates::CertificateStatus;
 use tokio::time::sleep;
 
 use super::{

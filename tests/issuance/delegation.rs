@@ -10,7 +10,7 @@ use pangolin_chaos::{
     cluster::{Cluster, Node, START_TIMEOUT},
     slowdown::Slowdown,
 };
-use pangolin_core::problems::Severity;
+use pangolin_core::model::problems::Severity;
 use pangolin_wire::{Problem, ProblemList};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -1,7 +1,7 @@
 //! Certificates for a zone that has only address records at another provider, which is NSD.
 
 use pangolin_chaos::cluster::Node;
-use pangolin_core::certificates::CertificateStatus;
+use pangolin_core::decide::certificates::CertificateStatus;
 
 use super::{
     delegation::{problems, records, start_cluster, start_provider, wait_for_problem},

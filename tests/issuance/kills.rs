@@ -6,7 +6,7 @@ use pangolin_chaos::{
     cluster::{Cluster, START_TIMEOUT},
     slowdown::Slowdown,
 };
-use pangolin_core::certificates::Phase;
+use pangolin_core::model::certificates::Phase;
 use pangolin_wire::{CertificateList, ClusterStatus};
 use tokio::time::sleep;
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use pangolin_chaos::{cluster::Cluster, https::Https, process::Output};
-use pangolin_core::certificates::CertificateStatus;
+use pangolin_core::decide::certificates::CertificateStatus;
 use pangolin_wire::{Certificate, CertificateList};
 use tokio::time::sleep;
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use pangolin_chaos::slowdown::Slowdown;
-use pangolin_core::certificates::CertificateStatus;
+use pangolin_core::decide::certificates::CertificateStatus;
 use tokio::time::sleep;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Certificate profiles (draft-ietf-acme-profiles). Debian's Pebble does not support them, and ignores them in orders.
 
-use pangolin_core::certificates::CertificateStatus;
+use pangolin_core::decide::certificates::CertificateStatus;
 use serde_json::Value;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pangolin_core::record::NodeHealth;
+use pangolin_core::model::record::NodeHealth;
 use pangolin_wire::RaftPart;
 use tokio::time::sleep;
 

@@ -9,7 +9,7 @@ use pangolin_chaos::{
     prober::{self, Prober},
     site::Site,
 };
-use pangolin_core::record::AdminState;
+use pangolin_core::model::record::AdminState;
 use pangolin_wire::{Code, RaftPart};
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -5,7 +5,7 @@ use pangolin_chaos::{
     cluster::{Cluster, START_TIMEOUT},
     dns::{self, Kind},
 };
-use pangolin_core::record::NodeRole;
+use pangolin_core::model::record::NodeRole;
 use pangolin_wire::{ClientError, ClusterStatus, Code, RaftPart, TransferLeader};
 use serde_json::{Value, json};
 use uuid::Uuid;

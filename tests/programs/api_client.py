@@ -3,7 +3,7 @@
 import os
 
 from generated import AuthenticatedClient
-from generated.api.sites import get_site, put_site
+from generated.api.catalog import get_site, put_site
 from generated.models import Code, CreateSite, Failure, Site
 
 client = AuthenticatedClient(os.environ["API_URL"], token=os.environ["API_KEY"], httpx_args={"trust_env": False})

@@ -5,11 +5,10 @@ use std::{collections::BTreeSet, path::Path};
 
 use pangolin_core::{
     ClusterState, Revision,
-    codec::SectionsReader,
-    feature,
     model::{Form, Kind},
+    values::{codec::SectionsReader, feature},
 };
-use pangolin_node::backup::{files_in, state_at};
+use pangolin_node::data::backup::{files_in, state_at};
 use pangolin_peer::keys::RecoveryKey;
 use pangolin_storage::backup::{BackupFolder, Header, Key, Point};
 

@@ -3,8 +3,8 @@
 
 use pangolin_core::{
     HostName,
+    model::record::RecordData,
     plan::{DnsPlan, PlannedSet, RecordSets, ZonePlan},
-    record::RecordData,
 };
 
 pub(crate) const APEX: &str = "bench.test";

@@ -9,9 +9,9 @@ use std::{
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use pangolin_core::{
-    id::{Epoch, NodeId, Revision, SiteId},
+    Epoch, NodeId, Revision, SiteId,
+    model::record::TunnelKey,
     plan::{SiteTunnel, TunnelPlan},
-    record::TunnelKey,
 };
 use pangolin_tunnel::{
     BackendChoice, SecretKey, TunnelConfig, TunnelLayer,

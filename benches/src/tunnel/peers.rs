@@ -4,7 +4,7 @@ use std::{net::Ipv4Addr, time::Instant};
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use pangolin_core::id::{Revision, SiteId};
+use pangolin_core::{Revision, SiteId};
 use pangolin_tunnel::{BackendChoice, SecretKey, TunnelConfig, TunnelLayer};
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pangolin_core::{NodeId, problems::ProblemKind};
+use pangolin_core::{NodeId, model::problems::ProblemKind};
 
 use crate::{
     history::{EXTRA_TIME_FACTOR, EventKind, Fault, FaultStep, History, ListedProblem, Listing},

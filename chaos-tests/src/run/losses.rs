@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use pangolin_core::{ResourceId, SiteId, record::NodeHealth};
+use pangolin_core::{ResourceId, SiteId, model::record::NodeHealth};
 use pangolin_wire::{Client, CreatedSite, Resource, WhatIf};
 use serde_json::{Value, json};
 use tokio::time::sleep;

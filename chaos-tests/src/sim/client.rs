@@ -3,11 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, DnsName, Fence, HostName, NodeId, Outcome, Refusal, Revision,
-    id::{ClientId, RequestId},
-    legacy::commands::CatalogChange,
+    Actor, Body, Cause, ClusterState, DnsName, Fence, HostName, NodeId, Outcome, Refusal, RequestId,
+    Revision,
+    model::{
+        legacy::CatalogChange,
+        record::{RecordData, RecordKind, RecordSet},
+    },
     plan::DnsPlan,
-    record::{RecordData, RecordKind, RecordSet},
+    values::ClientId,
 };
 use pangolin_raft::{Cluster, Proposal, ProposeError};
 use parking_lot::Mutex;

@@ -8,8 +8,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use pangolin_core::{
     Body, NodeId,
-    legacy::commands::CatalogChange,
-    record::{RecordData, RecordKind, RecordSet},
+    model::{
+        legacy::CatalogChange,
+        record::{RecordData, RecordKind, RecordSet},
+    },
 };
 use pangolin_raft::{Cluster, RaftConfig, Timing};
 use pangolin_storage::{RaftStore, simulated::Disk};

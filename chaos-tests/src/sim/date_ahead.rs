@@ -3,7 +3,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use pangolin_core::{Body, NodeId, Timestamp, time::TIME_AHEAD_MAX};
+use pangolin_core::{Body, NodeId, Timestamp, values::TIME_AHEAD_MAX};
 use pangolin_raft::Cluster;
 
 use super::{injector::FaultInjector, node::Host, propose, runtime};

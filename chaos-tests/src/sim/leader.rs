@@ -7,7 +7,7 @@ use std::{
 
 use pangolin_core::{
     Actor, Body, Cause, Fence, NodeId, Outcome,
-    cluster::decide::{Step, Voting, better_leader, decide, next_step},
+    decide::{Step, Voting, better_leader, decide, next_step},
 };
 use pangolin_raft::{Committed, Leader, MembershipError, Proposal};
 use tokio::time::sleep;

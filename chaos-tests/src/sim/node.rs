@@ -14,7 +14,7 @@ use std::{
 
 use pangolin_core::{
     NodeId, Observations, Report, Timestamp,
-    cluster::observation::Reachability,
+    model::observation::Reachability,
     plan::{DnsPlan, plan},
 };
 use pangolin_raft::{Clock, Cluster, Loss, RaftConfig, ServerState, Timing};
@@ -255,7 +255,7 @@ impl NodeTasks {
                 at: monotonic_now(),
                 applied: self.cluster.state().revision(),
                 clock: self.clock.now(),
-                feature_level: pangolin_core::feature::NEWEST,
+                feature_level: pangolin_core::values::feature::NEWEST,
                 hashes: self.cluster.hashes(),
                 peers: peers.iter().map(|(node, (_, seen))| (*node, *seen)).collect(),
                 ..Report::default()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pangolin_core::{Actor, Body, Cause, Fence, NodeId, record::AdminState};
+use pangolin_core::{Actor, Body, Cause, Fence, NodeId, model::record::AdminState};
 use pangolin_raft::Proposal;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

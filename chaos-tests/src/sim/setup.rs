@@ -3,11 +3,12 @@
 use std::net::Ipv4Addr;
 
 use pangolin_core::{
-    Actor, Body, Cause, Fence, HostName, Slug, Timestamp,
-    command::NodeAdmitted,
-    id::TokenId,
-    legacy::commands::CatalogChange,
-    record::{Digest, JoinToken, NodeRole},
+    Actor, Body, Cause, Fence, HostName, Slug, Timestamp, TokenId,
+    model::{
+        NodeAdmitted,
+        legacy::CatalogChange,
+        record::{Digest, JoinToken, NodeRole},
+    },
     samples,
 };
 use pangolin_raft::Proposal;

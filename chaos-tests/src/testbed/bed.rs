@@ -11,8 +11,10 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use pangolin_core::{
     NodeId,
-    model::ServiceKind,
-    record::{KeyScope, NodeHealth},
+    model::{
+        ServiceKind,
+        record::{KeyScope, NodeHealth},
+    },
 };
 use pangolin_wire::{ClusterStatus, CreateApiKey, CreateOrg, CreatedApiKey, Health, Leave, Org, RaftPart};
 use tokio::time::{sleep, timeout};

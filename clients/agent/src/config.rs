@@ -7,8 +7,7 @@ use std::{
 
 use anyhow::{Context as _, anyhow, ensure};
 use pangolin_core::{
-    database::{Kind, check::peer_port},
-    decode_text, toml_error,
+    decide::database::check::peer_port, decode_text, model::database::Kind, values::toml_error,
 };
 use serde::{Deserialize, Serialize};
 

@@ -7,9 +7,12 @@ use futures_util::{
     FutureExt as _,
     future::{join_all, select_ok},
 };
-use pangolin_core::database::{
-    Contact, Reply, Report,
-    report::{Answer, Finding, Request, SOCKET},
+use pangolin_core::{
+    decide::database::{
+        Reply, Report,
+        report::{Answer, Finding, Request, SOCKET},
+    },
+    model::database::Contact,
 };
 use tokio::{
     io::BufReader,

@@ -2,19 +2,19 @@
 
 use std::{
     fs::{self, File},
-    io::{ErrorKind, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    io::ErrorKind,
     path::{Path, PathBuf},
 };
 
 use anyhow::Context as _;
 use pangolin_core::{
     Timestamp,
-    database::{
+    decide::database::{
         agent::{Lease, Saved},
         report::MESSAGE_MAX,
     },
 };
+use pangolin_host::{AtomicFile, Durability};
 use pangolin_peer::keys::{NodeKey, private_file};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -29,7 +29,7 @@ pub(crate) fn now() -> Timestamp {
 
 /// Returns the current time for the name of a file, such as `2026-12-21T140312.123Z`.
 pub(crate) fn time_in_name() -> String {
-    pangolin_peer::wall_now().to_string().replace(':', "")
+    pangolin_host::clock::now().to_string().replace(':', "")
 }
 
 /// The file `lease`. While it exists, the server might be writable.
@@ -52,7 +52,8 @@ pub(crate) fn read_lease(config: &Config) -> anyhow::Result<Option<LeaseFile>> {
 pub(crate) fn write_lease(config: &Config, lease: Option<LeaseFile>) -> anyhow::Result<()> {
     let (path, new) = (lease_path(config), config.runtime_dir.join("lease.new"));
     let Some(lease) = lease else { return remove(&path) };
-    let written = fs::write(&new, serde_json::to_vec(&lease)?).and_then(|()| fs::rename(&new, &path));
+    let file = AtomicFile { path: &path, temporary: &new, mode: 0o666, durability: Durability::None };
+    let written = file.write(&serde_json::to_vec(&lease)?);
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
@@ -100,16 +101,8 @@ pub(crate) fn replace(path: &Path, content: &str) -> anyhow::Result<bool> {
     }
     // The agent and the start check can write the same file.
     let new = with_suffix(path, &format!(".new-{}", std::process::id()));
-    let write = || {
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o640).open(&new)?;
-        file.write_all(content.as_bytes())?;
-        file.sync_all()?;
-        anyhow::Ok(())
-    };
-    let written = write().and_then(|()| rename(&new, path));
-    if written.is_err() {
-        let _ = fs::remove_file(&new);
-    }
+    let file = AtomicFile { path, temporary: &new, mode: 0o640, durability: Durability::New };
+    let written = file.write(content.as_bytes());
     written.map(|()| true).with_context(|| format!("cannot write {}", path.display()))
 }
 

@@ -8,8 +8,11 @@ use std::{
 
 use pangolin_core::{
     NodeId, Timestamp,
-    database::{Agent, Contact, Phase, Report, agent::Saved},
-    record::Digest,
+    decide::database::{Agent, Report, agent::Saved},
+    model::{
+        database::{Contact, Phase},
+        record::Digest,
+    },
 };
 use pangolin_peer::pinned::PinnedTls;
 use tokio::sync::{Notify, RwLock, watch};

@@ -1,6 +1,6 @@
 //! `pangolin-agent`: applies the cluster's choice of a primary to the Postgres or Valkey on this host.
 //!
-//! `exchange` sends reports and renews the lease, `supervise` does the steps that `core/src/database/agent/step.rs` returns, and
+//! `exchange` sends reports and renews the lease, `supervise` does the steps that `core/src/decide/database/agent/step.rs` returns, and
 //! `connections` forwards clients and replication. The `guard` is a separate process.
 
 mod config;
@@ -18,7 +18,7 @@ mod valkey;
 use std::{io::Write as _, path::PathBuf, process::ExitCode, sync::Arc};
 
 use clap::{Args, CommandFactory as _, Parser, ValueEnum};
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 

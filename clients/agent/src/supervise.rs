@@ -5,11 +5,12 @@ use std::{sync::Arc, time::Duration};
 use anyhow::bail;
 use pangolin_core::{
     Timestamp,
-    database::{
-        Agent, Database, Pause,
+    decide::database::{
+        Agent,
         agent::{Saved, Step},
         report::{Activity, Server},
     },
+    model::database::{Database, Pause},
 };
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};

@@ -7,11 +7,9 @@ use std::{fs, path::Path, sync::Arc, time::Duration};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pangolin_core::{
     Timestamp,
-    database::{
-        Database,
-        report::{Activity, Facts, Finding, Replication, Server},
-    },
+    decide::database::report::{Activity, Facts, Finding, Replication, Server},
     decode_text,
+    model::database::Database,
 };
 use pangolin_storage::supervised::LocalValkey;
 use tokio::{

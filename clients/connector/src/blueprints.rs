@@ -7,8 +7,8 @@ use std::{
 };
 
 use pangolin_core::{
-    blueprint::{BLUEPRINT_MAX, insert_variables},
     decode_text,
+    edit::blueprint::{BLUEPRINT_MAX, insert_variables},
 };
 use pangolin_tunnel::control::messages::{BlueprintText, FromConnector, UnreadableSource};
 use pangolin_wire::yaml;

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::{NodeId, Timestamp, cluster::observation::Reachability};
+use pangolin_core::{NodeId, Timestamp, model::observation::Reachability};
 
 /// A tunnel that has been dead for longer gets a replacement. For shorter interruptions, such as the restart of a node,
 /// this is not worth it.

@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _};
-use pangolin_core::{Timestamp, cluster::observation::TargetHealth, record::TunnelKey};
+use pangolin_core::{
+    Timestamp,
+    model::{observation::TargetHealth, record::TunnelKey},
+};
 use pangolin_tunnel::{
     SecretKey,
     checks::{Health, Healths},

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use pangolin_core::record::TunnelKey;
+use pangolin_core::model::record::TunnelKey;
 
 /// Returns the delay of the connector with this key, between 0 and `max`. It also depends on `purpose`, so that no
 /// connector is always first.

@@ -5,7 +5,7 @@ use std::{
     net::Ipv4Addr,
 };
 
-use pangolin_core::{NodeId, record::TunnelKey};
+use pangolin_core::{NodeId, model::record::TunnelKey};
 use pangolin_tunnel::control::messages::{
     Check, Connect, FromNode, OfferedNode, Sync, TargetStrings, parse_key,
 };

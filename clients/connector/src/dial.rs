@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-use pangolin_core::certificates::pem;
+use pangolin_core::values::pem;
 use pangolin_http::{
     BoxConnection,
     tls::{self, SYSTEM_CA_FILES, Verifier},

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
-use pangolin_core::blueprint::{Container, ContainerPort, own_labels};
+use pangolin_core::edit::blueprint::{Container, ContainerPort, own_labels};
 use pangolin_http::BoxConnection;
 use pangolin_tunnel::control::messages::{ContainerList, FromConnector};
 use serde::Deserialize;

@@ -61,7 +61,7 @@ pub async fn run_checks(options: &Options, status_file: Option<&Path>) -> Vec<Fi
     let uses_proxy = *access.uses_proxy.borrow();
     let Some(path) = status_file else {
         findings.push(Finding::skipped(
-            "tunnels: to check them, use --status-file here and for the running connector",
+            "tunnels, blueprint and labels: to check them, use --status-file here and for the running connector",
         ));
         return findings;
     };

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::name::url_host;
+use pangolin_core::values::url_host;
 use pangolin_http::Backoff;
 
 use crate::proxy::Proxy;

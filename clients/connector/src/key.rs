@@ -4,12 +4,13 @@ use std::{
     ffi::OsString,
     fmt, fs,
     io::{self, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_core::decode_text;
+use pangolin_host::{AtomicFile, Durability};
 use pangolin_tunnel::SecretKey;
 use serde::{Deserialize, Serialize};
 
@@ -147,15 +148,8 @@ pub(crate) fn write_secret(path: &Path, line: &str) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
     let new = path.with_file_name(name);
-    // In a container, a process that was killed while it wrote had the same ID.
-    let _ = fs::remove_file(&new);
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-    let written =
-        writeln!(file, "{line}").and_then(|()| file.sync_all()).and_then(|()| fs::rename(&new, path));
-    if written.is_err() {
-        let _ = fs::remove_file(&new);
-    }
-    written
+    let file = AtomicFile { path, temporary: &new, mode: 0o600, durability: Durability::Either };
+    file.write_with(|file| writeln!(file, "{line}")).map(drop)
 }
 
 #[cfg(test)]

@@ -39,12 +39,9 @@ mod tls_link;
 mod tunnels;
 mod udp_endpoints;
 
-use std::{
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::sync::Arc;
 
-use pangolin_core::Timestamp;
+use pangolin_host::clock::now;
 use pangolin_tunnel::{TunnelError, checks::Healths};
 use tokio::{
     sync::{Notify, watch},
@@ -157,10 +154,4 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
     }
     drop(key_file);
     result
-}
-
-/// The current time of this host.
-fn now() -> Timestamp {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
 }

@@ -18,7 +18,7 @@ use pangolin_connector::{
     options::{Action, Arguments, LogFormat, Options, OptionsError, normalize_arguments},
     service, status,
 };
-use pangolin_core::error_text::error_text;
+use pangolin_core::values::error_text::error_text;
 use pangolin_tunnel::site::serve_namespace;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use pangolin_core::{NodeId, Timestamp, cluster::observation::Reachability, record::TunnelKey};
+use pangolin_core::{
+    NodeId, Timestamp,
+    model::{observation::Reachability, record::TunnelKey},
+};
 use pangolin_http::Backoff;
 use pangolin_tunnel::site::SiteNode;
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use pangolin_core::{InvitationText, certificates::pem};
+use pangolin_core::{InvitationText, values::pem};
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use std::{fmt, io, sync::Arc, time::Duration};
 
 use http::HeaderValue;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use pangolin_core::name::url_host;
+use pangolin_core::values::url_host;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,

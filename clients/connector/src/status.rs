@@ -10,6 +10,7 @@ use std::{
 };
 
 use pangolin_core::Timestamp;
+use pangolin_host::{AtomicFile, Durability};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::timeout};
 
@@ -241,11 +242,12 @@ pub(crate) async fn keep(path: PathBuf, mut status: watch::Receiver<Status>) {
 fn write(path: &Path, status: Status) -> io::Result<File> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
-    let mut file = File::create(&new)?;
-    let locked = file.try_lock().is_ok();
-    file.write_all(&serde_json::to_vec(&Status { locked, ..status })?)?;
-    std::fs::rename(&new, path)?;
-    Ok(file)
+    AtomicFile { path, temporary: new.as_ref(), mode: 0o666, durability: Durability::None }.write_with(
+        |file| {
+            let locked = file.try_lock().is_ok();
+            file.write_all(&serde_json::to_vec(&Status { locked, ..status })?)
+        },
+    )
 }
 
 /// Formats the status as text.

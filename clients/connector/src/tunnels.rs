@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::{NodeId, Timestamp, cluster::observation::Reachability, record::TunnelKey};
+use pangolin_core::{
+    NodeId, Timestamp,
+    model::{observation::Reachability, record::TunnelKey},
+};
 use pangolin_tunnel::{
     SecretKey, TunnelError,
     reason::REASON_PORT,

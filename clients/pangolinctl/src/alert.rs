@@ -3,7 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
-use pangolin_core::{Slug, model::AlertFormat, problems::Severity, typed::short_name};
+use pangolin_core::{
+    Slug,
+    model::{AlertFormat, problems::Severity},
+    values::typed::short_name,
+};
 use pangolin_wire::{
     AlertChannel, AlertChannelList, SetAlertChannel,
     endpoints::{DeleteAlertChannel, GetAlertChannels, PostAlertTest, PutAlertChannel},

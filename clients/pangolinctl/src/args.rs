@@ -6,7 +6,7 @@ use clap::{
     Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum, builder::Resettable,
     parser::ValueSource,
 };
-use pangolin_core::{Slug, typed::short_name};
+use pangolin_core::{Slug, values::typed::short_name};
 
 use crate::{
     access, alert, autopilot, backup, branding, cert,

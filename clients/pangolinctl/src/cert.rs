@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
-use pangolin_core::{Slug, certificates::CertificateStatus};
+use pangolin_core::{Slug, decide::certificates::CertificateStatus};
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, ImportCertificate, ImportedCertificate, IssuerList,
     IssuerRates, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, RevokeCertificate, SetIssuer,

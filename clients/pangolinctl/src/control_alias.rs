@@ -1,7 +1,7 @@
 //! `pangolinctl control-alias`: additional names of the control host.
 
 use clap::Subcommand;
-use pangolin_core::{HostName, typed::host_name};
+use pangolin_core::{HostName, values::typed::host_name};
 use pangolin_wire::{
     ControlAliases, UpdateControlAliases,
     endpoints::{GetControlAliases, PostControlAliases},

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use pangolin_core::{HostName, typed::host_name};
+use pangolin_core::{HostName, values::typed::host_name};
 use pangolin_wire::{
     ControlHostEffects, ControlHostNames, RemoveControlHost, SetControlHost,
     endpoints::{GetControlHost, PostControlHost, PostControlHostRemove},

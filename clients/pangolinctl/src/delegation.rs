@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pangolin_core::{NodeId, record::NodeRole};
+use pangolin_core::{NodeId, model::record::NodeRole};
 use pangolin_wire::{
     ClusterStatus, JournalPage, Node, Zone,
     endpoints::{GetNode, GetStatus, GetZones},

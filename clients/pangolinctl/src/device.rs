@@ -10,7 +10,7 @@ use std::{
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use clap::{Args, Subcommand};
-use pangolin_core::certificates::pem;
+use pangolin_core::values::pem;
 use pangolin_wire::{
     CreateDevice, CreatedDevice, Device, DeviceAuthorities, DeviceList, RevokeDeviceCertificate,
     SetDeviceAuthorities,

@@ -14,9 +14,8 @@ use clap::Subcommand;
 use ipnet::IpNet;
 use pangolin_core::{
     DnsName, HostName, Slug,
-    cluster::rollover::KeptKey,
-    model::dns::AnswerPolicy,
-    typed::{network, server},
+    model::{cluster::rollover::KeptKey, dns::AnswerPolicy},
+    values::typed::{network, server},
 };
 use pangolin_wire::{
     AddRecord, CreateTransferKey, DnsReply, EndRollover, NearestNode, NewTransferKey, RecordSetList,

@@ -1,7 +1,7 @@
 //! `pangolinctl domain`.
 
 use clap::Subcommand;
-use pangolin_core::{HostName, typed::host_name};
+use pangolin_core::{HostName, values::typed::host_name};
 use pangolin_wire::{
     CreateDomain, Domain, DomainList,
     endpoints::{DeleteDomain, GetDomain, GetDomains, PutDomain},

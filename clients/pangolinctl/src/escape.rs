@@ -2,7 +2,7 @@
 //!
 //! The escapes are those of JSON. An escaped JSON document therefore stays valid, and has the same values.
 
-use pangolin_core::name::is_layout_control;
+use pangolin_core::values::is_layout_control;
 use serde_json::Value;
 
 /// Escapes all control characters. The result is one line.

@@ -1,7 +1,7 @@
 //! `pangolinctl key`.
 
 use clap::Subcommand;
-use pangolin_core::record::KeyScope;
+use pangolin_core::model::record::KeyScope;
 use pangolin_wire::{
     ApiKey, ApiKeyList, ClientResponse, CreateApiKey, CreatedApiKey, Pagination,
     endpoints::{DeleteApiKey, GetApiKey, GetApiKeys, PutApiKey},

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use pangolin_core::access::identity::MailEncryption;
+use pangolin_core::model::access::MailEncryption;
 use pangolin_wire::{
     MailServerInfo, SetMailOAuth, SetMailServer, TestMail,
     endpoints::{DeleteMailServer, GetMailServer, PostMailTest, PutMailServer},

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     CertificateId, DomainId, HostName, NodeId, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
-    typed::{short_name, visited_host},
+    values::typed::{short_name, visited_host},
 };
 use pangolin_wire::{
     AccessKey, Certificate, ClientResponse, Domain, Node, Org, ProvisioningKey, Resource, Role, Site, Target,

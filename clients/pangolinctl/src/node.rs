@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use pangolin_core::record::AdminState;
+use pangolin_core::model::record::AdminState;
 use pangolin_wire::{
     Node, NodeList, ReplaceNode, SetCapacity, UpdateNode,
     endpoints::{
@@ -87,7 +87,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     cell(node.node_id),
                     cell(&node.name),
                     cell(print::word(node.role)),
-                    state(print::word(node.verdict), node.verdict == pangolin_core::record::NodeHealth::Up),
+                    state(
+                        print::word(node.verdict),
+                        node.verdict == pangolin_core::model::record::NodeHealth::Up,
+                    ),
                     cell(print::word(node.admin)),
                     cell(node.peer_address),
                     cell(list(&node.public_addresses)),

@@ -1,7 +1,7 @@
 //! `pangolinctl org`.
 
 use clap::Subcommand;
-use pangolin_core::{Slug, typed::short_name};
+use pangolin_core::{Slug, values::typed::short_name};
 use pangolin_wire::{
     CreateOrg, Org, OrgLimits, OrgList, OrgSignIn, SetOrgLimits, SetOrgSignIn, UpdateOrg,
     endpoints::{

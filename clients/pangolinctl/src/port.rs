@@ -4,7 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
 use pangolin_core::{
     model::traffic::{self, PortKind},
-    typed::network,
+    values::typed::network,
 };
 use pangolin_wire::{
     ClosePort, OpenPort, Port, PortList, UpdatePort,

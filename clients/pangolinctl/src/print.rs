@@ -155,7 +155,7 @@ mod tests {
     fn values_are_printed_as_short_text() {
         assert_eq!(list::<u64>(&[]), "-");
         assert_eq!(list(&[1, 2]), "1,2");
-        assert_eq!(word(pangolin_core::record::Method::H2c), "h2c");
+        assert_eq!(word(pangolin_core::model::record::Method::H2c), "h2c");
         assert_eq!(moment(Moment(Timestamp(1_795_243_745_123))), "2026-11-21 06:49:05Z");
     }
 }

@@ -1,7 +1,7 @@
 //! `pangolinctl problems`, and problems in the output of `status` and `why`.
 
 use clap::Args;
-use pangolin_core::problems::Severity;
+use pangolin_core::model::problems::Severity;
 use pangolin_wire::{
     Problem, ProblemList,
     endpoints::{GetProblems, ProblemsQuery},

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use ipnet::IpNet;
-use pangolin_core::{model::routing::ClientSource, typed::network};
+use pangolin_core::{model::routing::ClientSource, values::typed::network};
 use pangolin_wire::{
     ProxyList, RemoveProxy, TrustProxy,
     endpoints::{GetProxies, PostProxy, PostProxyRemove},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use clap::{Args, Subcommand};
-use pangolin_core::{ResourceId, traffic::StatusRange, typed::visited_host};
+use pangolin_core::{ResourceId, model::request_log::StatusRange, values::typed::visited_host};
 use pangolin_wire::{
     Moment, PAGE_MAX, RequestPage, RequestRetention, UpdateRequestRetention, Usage, VisitorRequest,
     bytes_text,

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use pangolin_core::{
     HostName, Slug,
     model::routing::{HeaderField, PathMatch, PathRule},
-    typed::host_name,
+    values::typed::host_name,
 };
 use pangolin_wire::{
     CreateResource, Redirect, RemoveRedirect, RenameResource, Resource, ResourceList, SetBalancing,
@@ -232,7 +232,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let middlewares =
                 middleware.map(|names| names.into_iter().filter(|name| !name.is_empty()).collect());
             let parse = |name: String| {
-                (!name.is_empty()).then(|| pangolin_core::typed::short_name(&name)).transpose()
+                (!name.is_empty()).then(|| pangolin_core::values::typed::short_name(&name)).transpose()
             };
             let sign_in_provider = sign_in_provider
                 .map(parse)

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use pangolin_core::{database::Kind, model::ServiceKind};
+use pangolin_core::model::{ServiceKind, database::Kind};
 use pangolin_wire::{
     ConnectService, ServiceAtNode, ServiceConnection, ServiceList,
     endpoints::{DeletePostgres, DeleteValkey, GetPostgres, GetValkey, PutPostgres, PutValkey},

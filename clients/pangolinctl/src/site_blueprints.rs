@@ -5,7 +5,7 @@ use std::time::Duration;
 use pangolin_core::{
     HostName, SiteId, Slug,
     model::{BlueprintSpec, Origin, PortName, traffic::PortKind},
-    typed::host_name,
+    values::typed::host_name,
 };
 use pangolin_wire::{
     HandOver, HandedOver, Resource, SettingsChange, Site,

@@ -6,7 +6,7 @@ use clap::Args;
 use comfy_table::Cell;
 use pangolin_core::{
     NodeId, Slug,
-    record::{AdminState, NodeHealth, NodeRole},
+    model::record::{AdminState, NodeHealth, NodeRole},
 };
 use pangolin_wire::{
     ClusterStatus, Issuer, NodeStatus, ProblemList, RaftPart, SiteStatus,

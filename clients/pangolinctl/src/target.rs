@@ -4,11 +4,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use pangolin_core::{
     SiteId, TargetId,
     model::{
-        TargetSpec,
+        TargetSpec, record,
         routing::{PathMatch, PathRule},
     },
-    name::url_host,
-    record,
+    values::url_host,
 };
 use pangolin_wire::{
     ClientResponse, CreateTarget, SettingsChange, Target, TargetCondition, TargetList, TargetState,

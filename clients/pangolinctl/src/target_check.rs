@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use clap::Args;
-use pangolin_core::name::url_host;
+use pangolin_core::values::url_host;
 use pangolin_wire::{HealthCheck, Target, UpdateHealthCheck};
 use serde_json::Value;
 

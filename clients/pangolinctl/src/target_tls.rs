@@ -1,7 +1,10 @@
 //! The options for TLS with a target, which `publish` and `target` share.
 
 use clap::Args;
-use pangolin_core::{certificates::pem, model::Der, record::Method};
+use pangolin_core::{
+    model::{Der, record::Method},
+    values::pem,
+};
 use serde_json::{Value, json};
 
 use crate::{failure::Failure, session::read};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use pangolin_core::{TokenId, record::NodeRole};
+use pangolin_core::{TokenId, model::record::NodeRole};
 use pangolin_wire::{
     ClientResponse, CreateToken, CreatedToken, TokenList,
     endpoints::{DeleteToken, GetTokens, PutToken},

@@ -1,7 +1,7 @@
 //! `pangolinctl why`.
 
 use clap::Args;
-use pangolin_core::{typed::visited_host, why::EARLIER};
+use pangolin_core::{explain::why::EARLIER, values::typed::visited_host};
 use pangolin_wire::{
     Explanation,
     endpoints::{GetWhy, WhyQuery},

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use crate::error::Problem;
+use crate::error::ProblemDocument;
 
 /// Maximum length of a text from the authority, in bytes. The message about a paused name ends with a long link.
 const TEXT_MAX: usize = 1000;
@@ -43,14 +43,14 @@ pub struct Directory {
 
 impl Directory {
     /// Returns an error if the directory lists profiles, but not this one (draft-ietf-acme-profiles §3).
-    pub(crate) fn check_profile(&self, profile: &str) -> Option<Problem> {
+    pub(crate) fn check_profile(&self, profile: &str) -> Option<ProblemDocument> {
         let listed = &self.meta.profiles;
         if listed.is_empty() || listed.contains_key(profile) {
             return None;
         }
         let known: Vec<&str> = listed.keys().map(String::as_str).take(PROFILES_SHOWN).collect();
         let detail = sanitize(&format!("there is no profile {profile}; there is {}", known.join(", ")));
-        Some(Problem { status: 0, kind: "invalidProfile".to_owned(), detail, retry_after: None })
+        Some(ProblemDocument { status: 0, kind: "invalidProfile".to_owned(), detail, retry_after: None })
     }
 }
 
@@ -81,7 +81,7 @@ pub enum OrderState {
         certificate: String,
     },
     /// The order has failed permanently.
-    Invalid(Problem),
+    Invalid(ProblemDocument),
 }
 
 /// An order at the authority.
@@ -109,7 +109,7 @@ pub enum AuthorizationState {
     /// The name is validated.
     Valid,
     /// The validation has failed. This order can't succeed any more.
-    Invalid(Problem),
+    Invalid(ProblemDocument),
 }
 
 /// An authorization: the validation of a name.
@@ -157,17 +157,17 @@ fn parse_time(text: &str) -> Option<u64> {
 }
 
 /// Parses a problem document (RFC 7807). Also returns a problem if there is no valid document.
-pub(crate) fn parse_problem(status: u16, value: &Value, retry_after: Option<Duration>) -> Problem {
+pub(crate) fn parse_problem(status: u16, value: &Value, retry_after: Option<Duration>) -> ProblemDocument {
     let without_reason = || format!("status {status} without a reason");
-    Problem { status, retry_after, ..problem(value, without_reason) }
+    ProblemDocument { status, retry_after, ..problem(value, without_reason) }
 }
 
 /// Parses the problem within an order or an authorization, whose state is described by `subject`.
-fn inner_problem(value: Option<&Value>, subject: &str) -> Problem {
+fn inner_problem(value: Option<&Value>, subject: &str) -> ProblemDocument {
     problem(value.unwrap_or(&Value::Null), || format!("{subject}, and the authority gave no reason"))
 }
 
-fn problem(value: &Value, without_reason: impl FnOnce() -> String) -> Problem {
+fn problem(value: &Value, without_reason: impl FnOnce() -> String) -> ProblemDocument {
     let text = |value: &Value, name: &str| {
         let text = value.get(name).and_then(Value::as_str).map(sanitize).unwrap_or_default();
         text.trim().to_owned()
@@ -185,7 +185,7 @@ fn problem(value: &Value, without_reason: impl FnOnce() -> String) -> Problem {
     details.retain(|detail| !detail.is_empty());
     let detail = if details.is_empty() { without_reason() } else { details.join("; ") };
     let kind = text(value, "type").strip_prefix(PROBLEM_TYPE).unwrap_or_default().to_owned();
-    Problem { status: 0, kind, detail, retry_after: None }
+    ProblemDocument { status: 0, kind, detail, retry_after: None }
 }
 
 pub(crate) fn parse_order(

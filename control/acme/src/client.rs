@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     answer::{self, Authorization, Directory, RenewalInfo, Submitted},
-    error::{AcmeError, Problem},
+    error::{AcmeError, ProblemDocument},
     jws::{AccountKey, base64},
     transport::{Response, exchange},
 };
@@ -134,7 +134,7 @@ impl AcmeClient {
             return Ok(());
         }
         let directory = self.directory().await?;
-        let refused = || Problem {
+        let refused = || ProblemDocument {
             status: 0,
             kind: String::new(),
             detail: format!("{} does not support changing account keys", self.url),
@@ -339,7 +339,7 @@ impl AcmeClient {
         }
     }
 
-    fn problem(&self, response: &Response) -> Problem {
+    fn problem(&self, response: &Response) -> ProblemDocument {
         let value = serde_json::from_slice(&response.body).unwrap_or(Value::Null);
         answer::parse_problem(response.status, &value, response.retry_after())
     }

@@ -18,7 +18,7 @@ pub enum AcmeError {
     },
     /// The authority has rejected the request.
     #[error(transparent)]
-    Refused(#[from] Problem),
+    Refused(#[from] ProblemDocument),
     /// The response is invalid.
     #[error("{host} sent an invalid response: {reason}")]
     Foreign {
@@ -35,7 +35,7 @@ pub enum AcmeError {
 /// A problem document of the authority (RFC 8555 §6.7).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{detail}", if kind.is_empty() { String::new() } else { format!("{kind}: ") })]
-pub struct Problem {
+pub struct ProblemDocument {
     /// HTTP status. 0 for a problem within another response.
     pub status: u16,
     /// Type without `urn:ietf:params:acme:error:`. Empty for other types.
@@ -46,7 +46,7 @@ pub struct Problem {
     pub retry_after: Option<Duration>,
 }
 
-impl Problem {
+impl ProblemDocument {
     /// Whether the problem has this type.
     #[must_use]
     pub fn is(&self, kind: &str) -> bool {
@@ -57,7 +57,7 @@ impl Problem {
 impl AcmeError {
     /// Returns the problem document, if the authority has rejected the request.
     #[must_use]
-    pub fn problem(&self) -> Option<&Problem> {
+    pub fn problem(&self) -> Option<&ProblemDocument> {
         match self {
             Self::Refused(problem) => Some(problem),
             _ => None,

@@ -9,7 +9,7 @@
 //! | `proof` | answers HTTP-01 and TLS-ALPN-01 |
 //! | `transport` | sends one request over HTTPS, with limits |
 //!
-//! The leader decides when to send requests. It stores the results in the cluster's log (`pangolin_core::certificates`).
+//! The leader decides when to send requests. It stores the results in the cluster's log (`pangolin_core::decide::certificates`).
 
 mod answer;
 mod client;
@@ -22,7 +22,7 @@ mod transport;
 
 pub use answer::{Authorization, AuthorizationState, Directory, OrderState, RenewalInfo, Submitted};
 pub use client::{Account, AcmeClient, External, NewOrder};
-pub use error::{AcmeError, Problem};
+pub use error::{AcmeError, ProblemDocument};
 pub use jws::AccountKey;
 pub use proof::WebProof;
 pub use rustls_acme::acme::ChallengeType;

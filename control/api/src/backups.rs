@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use pangolin_core::{Body, Cause, ClusterState, RequestId, Revision, revert::Reversal};
+use pangolin_core::{Body, Cause, ClusterState, RequestId, Revision, edit::revert::Reversal};
 use pangolin_wire::{
     ActiveRecoveryKey, Backup, BackupList, NewRecoveryKey, RestoredCatalog, VerifiedBackups,
 };

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method};
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Fence, Object, Refusal, RequestId, Revision,
-    access::{principal::Principal, tenancy},
-    record::Digest,
+    access::principal::Principal, model::record::Digest, state::tenancy,
 };
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_wire::{ApiWrite, Code};

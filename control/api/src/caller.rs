@@ -5,11 +5,9 @@ use std::{net::SocketAddr, time::Duration};
 use http::{HeaderValue, header, request::Parts};
 use pangolin_core::{
     Actor, ClusterState, UserId,
-    access::{
-        account::Session,
-        principal::{self, Principal},
-    },
-    id::SessionId,
+    access::principal::{self, Principal},
+    model::access::Session,
+    values::SessionId,
 };
 use pangolin_raft::Cluster;
 use pangolin_wire::Code;

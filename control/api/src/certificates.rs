@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    access::device::ClientCertificate, certificates::Issuer, command::CertificateIssued, record::Sealed,
+    access::device::ClientCertificate,
+    model::{CertificateIssued, certificates::Issuer, record::Sealed},
 };
 use pangolin_wire::{ImportCertificate, SetIssuer};
 

@@ -2,8 +2,7 @@
 
 use pangolin_core::{
     NameError, Object, Refusal,
-    access::people::AccountRefusal,
-    model::{Fault, InvalidSetting, Key, Problem},
+    model::{BatchRefusal, Fault, InvalidSetting, Key, access::AccountRefusal},
 };
 use pangolin_raft::ProposeError;
 use pangolin_wire::{Code, endpoints::ParameterError, limits::Busy};
@@ -101,7 +100,7 @@ impl ApiFailure {
 
 impl ApiFailure {
     /// A batch was refused. `name` returns the text for an object.
-    pub(crate) fn of_problem(problem: &Problem, name: impl Fn(&Key) -> String) -> Self {
+    pub(crate) fn of_problem(problem: &BatchRefusal, name: impl Fn(&Key) -> String) -> Self {
         let (code, reason) = match problem.fault {
             Fault::Malformed => (Code::Conflict, None),
             Fault::Changed => (Code::Conflict, Some(CHANGED)),

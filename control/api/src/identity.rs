@@ -1,7 +1,10 @@
 //! What the API needs from the node for identity providers and mail.
 
 use futures_util::future::BoxFuture;
-use pangolin_core::{Slug, cluster::keyring::SealedPlace, model::ProviderSpec, record::Sealed};
+use pangolin_core::{
+    Slug,
+    model::{ProviderSpec, cluster::keyring::SealedPlace, record::Sealed},
+};
 
 use crate::failure::ApiFailure;
 

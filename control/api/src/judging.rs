@@ -8,11 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pangolin_core::{
     Body, ClusterState, Refusal,
-    access::tenancy::{check_sizes, usage},
-    lists::shortened,
+    edit::{
+        openings::{Judgement, Opening, judge},
+        restriction::{record_changes, site_warnings},
+    },
     model::{Batch, Fault},
-    openings::{Judgement, Opening, judge},
-    restriction::{record_changes, site_warnings},
+    state::tenancy::{check_sizes, usage},
+    values::shortened,
 };
 
 use crate::{call::Call, failure::ApiFailure, permission, routes::now, settings::without_blocking};

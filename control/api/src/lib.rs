@@ -20,10 +20,10 @@ mod caller;
 mod certificates;
 mod confirmation;
 mod dispatch;
+mod events;
 mod failure;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
-mod history;
 mod identity;
 mod judging;
 mod keyring;

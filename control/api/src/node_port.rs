@@ -10,13 +10,19 @@ use std::{
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
-    cluster::observation::ConnectorSeen,
-    database::{Kind, Reports, operation::Operation},
-    dns_provider::{self, ProviderError, ProviderRecords},
-    id::SessionId,
-    model::{AlertChannelSpec, Connection, traffic::PortKind},
-    problems::summary::Overview,
-    record::{NodeRole, Resource, Target},
+    decide::{
+        database::{Reports, operation::Operation},
+        dns_provider::{ProviderError, ProviderRecords},
+    },
+    explain::problems::summary::Overview,
+    model::{
+        AlertChannelSpec, Connection,
+        database::Kind,
+        observation::ConnectorSeen,
+        record::{NodeRole, Resource, Target},
+        traffic::PortKind,
+    },
+    values::SessionId,
 };
 use pangolin_storage::postgres::Postgres;
 use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, SessionUse, TargetState};
@@ -80,7 +86,7 @@ pub trait NodePort: Send + Sync + 'static {
     }
 
     /// Returns the state, and what this node knows about the others.
-    fn situation(&self) -> pangolin_core::problems::Situation;
+    fn situation(&self) -> pangolin_core::explain::problems::Situation;
 
     /// Whether this node accepts changes. A witness only votes.
     fn accepts_changes(&self) -> bool;
@@ -179,7 +185,7 @@ pub trait NodePort: Send + Sync + 'static {
     /// Reads the records at a DNS provider, and tests the access from every data node. Also returns warnings.
     fn read_dns_provider<'a>(
         &'a self,
-        _connection: dns_provider::Connection<'a>,
+        _connection: pangolin_core::state::Connection<'a>,
     ) -> BoxFuture<'a, Result<(ProviderRecords, Vec<String>), ApiFailure>> {
         Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node uses no DNS providers")) })
     }
@@ -187,7 +193,7 @@ pub trait NodePort: Send + Sync + 'static {
     /// Writes the wanted values at a DNS provider a last time, and deletes the marker.
     fn leave_dns_provider<'a>(
         &'a self,
-        _connection: dns_provider::Connection<'a>,
+        _connection: pangolin_core::state::Connection<'a>,
     ) -> BoxFuture<'a, Result<(), ProviderError>> {
         Box::pin(async { Err(ProviderError::Failed("this node uses no DNS providers".to_owned())) })
     }

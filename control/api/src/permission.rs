@@ -3,14 +3,13 @@
 use std::mem::take;
 
 use http::Method;
-use pangolin_core::{Actor, access::credential_list::RECENT_SIGN_IN, feature};
-use pangolin_raft::ProposeError;
+use pangolin_core::{Actor, state::credential_list::RECENT_SIGN_IN, values::feature};
 use pangolin_wire::{
     Code,
     endpoints::{Declaration, Parameter, Permission},
 };
 
-use crate::{call::Call, failure::ApiFailure, routes::now};
+use crate::{call::Call, failure::ApiFailure, routes::now, settings::require_level};
 
 /// Rejects a caller who must not call the endpoint, and leaves the others only the rights that count for it. The rights are
 /// reduced in steps, so that an error names what is missing.
@@ -39,9 +38,8 @@ pub(crate) fn check(call: &mut Call, declaration: &Declaration) -> Result<(), Ap
         return Ok(());
     }
     // Nodes of earlier versions would apply the change without the limits of the organisation.
-    let (needed, committed) = (feature::THIRD, state.feature_level());
-    if is_change && committed < needed {
-        return Err(ProposeError::Level { what: "a change with a session", needed, committed }.into());
+    if is_change {
+        require_level(&state, feature::THIRD, "a change with a session")?;
     }
     if declaration.options.recent_sign_in && !is_recent(call) {
         return Err(needs_recent_sign_in("this request"));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
-use pangolin_core::{Revision, lists::shortened, record::Digest};
+use pangolin_core::{Revision, model::record::Digest, values::shortened};
 use pangolin_wire::{Code, Envelope, Failure, REVISION_HEADER};
 use serde::Serialize;
 use serde_json::Value;

@@ -5,7 +5,7 @@ use std::{error::Error, sync::Arc};
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty, combinators::UnsyncBoxBody};
-use pangolin_core::{RequestId, id::ClientId};
+use pangolin_core::{RequestId, values::ClientId};
 use pangolin_raft::Cluster;
 use pangolin_wire::{
     Code, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,

@@ -7,10 +7,9 @@ use std::{
 };
 
 use pangolin_core::{
-    Body, ClusterState, Refusal, RequestId, feature,
-    id::ClientId,
-    legacy,
+    Body, ClusterState, FeatureLevel, Refusal, RequestId,
     model::{Batch, Key, OfKind, Spec},
+    values::ClientId,
 };
 use pangolin_raft::ProposeError;
 use pangolin_wire::Code;
@@ -191,16 +190,12 @@ impl Call {
     ) -> Result<AppliedChange, ApiFailure> {
         self.condition()?;
         let (mut request, mut state) = (self.request_id(), self.state.clone());
-        // Most commands of earlier levels have no condition, so they must not be based on an old state.
-        if state.feature_level() < feature::THIRD && !self.has_condition() {
-            state = self.latest().await;
-        }
         let mut turn = None;
         loop {
             let changed = match state.outcome_of(request) {
                 // A repeated request gets the outcomes of its first attempts.
                 Some(_) => self.propose_batch_as(request, state.clone(), Batch::default()).await,
-                None => self.propose_at_level(request, state.clone(), edit(&state)?).await,
+                None => self.propose_batch_as(request, state.clone(), edit(&state)?).await,
             };
             match (changed, self.object.as_ref().filter(|_| self.has_condition())) {
                 (Err(failure), Some(object)) if failure.reason == Some(CHANGED) => {
@@ -216,23 +211,16 @@ impl Call {
             state = self.latest().await;
         }
     }
+}
 
-    /// Proposes a batch, or during an upgrade the earlier command with the same effect.
-    async fn propose_at_level(
-        &self,
-        request: RequestId,
-        state: Arc<ClusterState>,
-        batch: Batch,
-    ) -> Result<AppliedChange, ApiFailure> {
-        let (needed, committed) = (batch.feature_level(), state.feature_level());
-        if committed >= feature::THIRD {
-            return self.propose_batch_as(request, state, batch).await;
-        }
-        let body = legacy::command_for(&state, &batch, &self.actor())?;
-        let body = body.ok_or(ProposeError::Level { what: "this change", needed, committed })?;
-        let (_, findings) = Box::pin(self.judge_batch(state, batch)).await?;
-        self.propose_judged(request, body).await.inspect(|_| self.findings.add(findings))
-    }
+/// Refuses a request with `upgrade_unfinished` below a feature level.
+pub(crate) fn require_level(
+    state: &ClusterState,
+    needed: FeatureLevel,
+    what: &'static str,
+) -> Result<(), ProposeError> {
+    let committed = state.feature_level();
+    if committed < needed { Err(ProposeError::Level { what, needed, committed }) } else { Ok(()) }
 }
 
 /// Replaces a setting if the request contains it.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pangolin_core::{Slug, access::rights::Rights};
+use pangolin_core::{Slug, state::rights::Rights};
 use pangolin_wire::limits::{Busy, Slots};
 use tokio::sync::{Mutex, OwnedSemaphorePermit};
 
@@ -46,7 +46,7 @@ impl SlowSlots {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
-    use pangolin_core::access::rights::Right;
+    use pangolin_core::state::rights::Right;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use http::HeaderValue;
-use pangolin_core::{ClusterState, Object, record::Digest};
+use pangolin_core::{ClusterState, Object, model::record::Digest};
 use pangolin_wire::Code;
 
 use crate::failure::ApiFailure;

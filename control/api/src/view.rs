@@ -3,10 +3,14 @@
 
 use pangolin_core::{
     ClusterState, DomainId, NodeId, Object, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
-    access::{AccessKey, principal::Principal, rights::Right},
-    cluster::tunnels::ProvisioningKey,
-    model::Key,
-    record::{ApiKey, Domain, KeyScope, Org, Resource, Role, Site, Target, User},
+    access::principal::Principal,
+    model::{
+        Key,
+        access::AccessKey,
+        cluster::tunnels::ProvisioningKey,
+        record::{ApiKey, Domain, KeyScope, Org, Resource, Role, Site, Target, User},
+    },
+    state::rights::Right,
 };
 use pangolin_wire::Code;
 

@@ -8,8 +8,11 @@ use std::{
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     ClusterState, DnsName, HostName,
-    cluster::{delegation::ParentAnswers, rollover::ParentRecords},
-    record::{RecordData, RecordKind, RecordSet, Sealed},
+    model::{
+        cluster::rollover::ParentRecords,
+        delegation::ParentAnswers,
+        record::{RecordData, RecordKind, RecordSet, Sealed},
+    },
 };
 use pangolin_wire::{DnsReply, ZoneCheck};
 

@@ -3,8 +3,9 @@
 use std::{collections::BTreeSet, mem};
 
 use pangolin_core::{
-    dns_provider::{ProviderError, ProviderRecords, RecordUpdate},
-    name::{HostName, without_layout_controls},
+    HostName,
+    decide::dns_provider::{ProviderError, ProviderRecords, RecordUpdate},
+    values::without_layout_controls,
 };
 
 use crate::{Api, Result, Settings, transport::Transport};

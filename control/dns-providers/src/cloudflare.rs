@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use http::Method;
 use pangolin_core::{
-    dns_provider::{ProviderError, ProviderRecords, RecordUpdate, SetChange},
-    name::HostName,
-    record::RecordKind,
+    HostName,
+    decide::dns_provider::{ProviderError, ProviderRecords, RecordUpdate, SetChange},
+    model::record::RecordKind,
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::{Method, header};
 use pangolin_core::{
-    dns_provider::{ProviderRecords, RecordUpdate, SetChange},
-    name::HostName,
-    record::RecordKind,
+    HostName,
+    decide::dns_provider::{ProviderRecords, RecordUpdate, SetChange},
+    model::record::RecordKind,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use http::{HeaderMap, HeaderValue, header};
-use pangolin_core::{name::HostName, record::RecordKind};
+use pangolin_core::{HostName, model::record::RecordKind};
 
 use crate::{
     client::printable,

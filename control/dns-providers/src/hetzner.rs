@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use http::Method;
 use pangolin_core::{
-    dns_provider::{ProviderRecords, RecordUpdate, SetChange},
-    name::HostName,
+    HostName,
+    decide::dns_provider::{ProviderRecords, RecordUpdate, SetChange},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

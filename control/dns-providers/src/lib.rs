@@ -28,4 +28,4 @@ mod webhook;
 pub use client::Client;
 pub use settings::{Api, Settings};
 
-type Result<T> = std::result::Result<T, pangolin_core::dns_provider::ProviderError>;
+type Result<T> = std::result::Result<T, pangolin_core::decide::dns_provider::ProviderError>;

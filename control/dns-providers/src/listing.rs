@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
-    dns_provider::{ProviderRecords, ProviderSet, RecordUpdate, SetChange},
-    name::HostName,
-    record::RecordKind,
+    HostName,
+    decide::dns_provider::{ProviderRecords, ProviderSet, RecordUpdate, SetChange},
+    model::record::RecordKind,
 };
 
 use crate::spelling::{Escapes, format_value, parse_name, parse_value};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use http::Method;
 use pangolin_core::{
-    dns_provider::{ProviderError, ProviderRecords, RecordUpdate, SetChange},
-    name::HostName,
+    HostName,
+    decide::dns_provider::{ProviderError, ProviderRecords, RecordUpdate, SetChange},
 };
 use quick_xml::{
     Reader,

@@ -3,7 +3,7 @@
 use std::{fmt, net::IpAddr};
 
 use http::Uri;
-use pangolin_core::{dns_provider::ProviderError, name::HostName};
+use pangolin_core::{HostName, decide::dns_provider::ProviderError};
 
 use crate::Result;
 

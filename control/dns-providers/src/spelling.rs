@@ -2,7 +2,7 @@
 
 use std::{iter, net::IpAddr};
 
-use pangolin_core::{name::HostName, record::RecordKind};
+use pangolin_core::{HostName, model::record::RecordKind};
 
 /// Maximum number of bytes in one string of a TXT record (RFC 1035 §3.3).
 const STRING_MAX: usize = 255;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, header};
-use pangolin_core::{dns_provider::ProviderError, name::HostName};
+use pangolin_core::{HostName, decide::dns_provider::ProviderError};
 use pangolin_http::{HttpsClient, send_plain_with_max};
 use serde::de::DeserializeOwned;
 use serde_json::Value;

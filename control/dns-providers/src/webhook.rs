@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Method;
 use pangolin_core::{
-    dns_provider::{ProviderRecords, RecordUpdate, SetChange},
-    name::HostName,
-    record::RecordKind,
+    HostName,
+    decide::dns_provider::{ProviderRecords, RecordUpdate, SetChange},
+    model::record::RecordKind,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
 use pangolin_core::{
     ClusterState,
-    cluster::observation::{LastRequest, SignInService},
+    model::observation::{LastRequest, SignInService},
 };
 use parking_lot::Mutex;
 

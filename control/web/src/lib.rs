@@ -15,9 +15,7 @@ pub mod providers;
 pub mod seal;
 pub mod templates;
 
+use pangolin_host::clock;
+
 /// How long a change can take to show on this node.
 const APPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
-
-mod clock {
-    pub(crate) use pangolin_peer::{steady_now as steady, wall_now as now};
-}

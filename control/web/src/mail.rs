@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use pangolin_core::{
     ClusterState,
-    access::identity::MailEncryption,
-    cluster::observation::SignInService,
-    model::{Key, MailOAuth, MailSpec},
+    model::{Key, MailOAuth, MailSpec, access::MailEncryption, observation::SignInService},
 };
 use pangolin_identity::mail::{Encryption, Mail, MailServer, OAuth, Outgoing};
 use pangolin_peer::keys::Keyring;

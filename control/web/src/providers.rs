@@ -6,7 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::{ClusterState, RoleId, Slug, access::people::Profile, feature, model::ProviderSpec};
+use pangolin_core::{
+    ClusterState, RoleId, Slug,
+    model::{ProviderSpec, access::Profile},
+    values::feature,
+};
 use pangolin_identity::oidc::{
     AddressProblem, AddressTrust, Answer, ClaimProblem, Claims, OidcClient, OidcSettings,
 };

@@ -1,6 +1,10 @@
 //! The associated data (AAD) of the encrypted secrets for signing in. It binds a secret to its purpose.
 
-use pangolin_core::{Slug, UserId, id::SessionId, model::Key, record::Sealed};
+use pangolin_core::{
+    Slug, UserId,
+    model::{Key, record::Sealed},
+    values::SessionId,
+};
 use pangolin_peer::keys::Keyring;
 
 /// The password for the mail server.

@@ -1,16 +1,16 @@
 //! Access methods: one that succeeds is enough, and one that fails does not block the others.
 
 use super::{
-    ADMINISTRATORS, Access, AccessPolicy, AccessResult, Basic, FAILURES_MAX, Member, Pass, RequestFacts,
-    RequestKind, Session,
+    Access, AccessPolicy, AccessResult, Basic, FAILURES_MAX, Member, Pass, RequestFacts, RequestKind, Session,
 };
+use crate::model::access::{ADMINISTRATORS, includes_guest};
 
 /// The name of the user, if the credentials contain one, or the reason why they give no access.
-type Checked = Result<Option<String>, Problem>;
+type Checked = Result<Option<String>, Rejection>;
 
 /// Reasons why credentials give no access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Problem {
+enum Rejection {
     /// Other credentials can give access.
     Rejected(&'static str),
     /// Signing in again does not help.
@@ -85,10 +85,10 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
         }
     }
     match problem {
-        Some(Problem::Forbidden(why)) => because(Access::Deny, why),
-        Some(Problem::Blocked(why)) => because(Access::Wait, why),
-        Some(Problem::Unsure(why)) => because(Access::Unsure, why),
-        Some(Problem::Rejected(why)) => because(without_access(policy, request.kind), why),
+        Some(Rejection::Forbidden(why)) => because(Access::Deny, why),
+        Some(Rejection::Blocked(why)) => because(Access::Wait, why),
+        Some(Rejection::Unsure(why)) => because(Access::Unsure, why),
+        Some(Rejection::Rejected(why)) => because(without_access(policy, request.kind), why),
         None => match without_access(policy, request.kind) {
             Access::Deny => because(Access::Deny, "no access method"),
             access => because(access, "no credentials"),
@@ -111,16 +111,16 @@ fn without_access(policy: &AccessPolicy, kind: RequestKind) -> Access {
 
 /// Checks conditions for valid credentials. A node that has been isolated for too long rejects credentials that might
 /// have been revoked. Pages of other origins can't open WebSockets or change anything with the visitor's credentials.
-fn still_valid(policy: &AccessPolicy, request: &RequestFacts<'_>, method: &str) -> Result<(), Problem> {
+fn still_valid(policy: &AccessPolicy, request: &RequestFacts<'_>, method: &str) -> Result<(), Rejection> {
     if policy.isolated_grace.is_some_and(|grace| request.isolated > grace) {
-        return Err(Problem::Unsure("node isolated for too long"));
+        return Err(Rejection::Unsure("node isolated for too long"));
     }
     // Browsers add cookies and stored Basic credentials. `SameSite` does not separate hosts of the same domain.
     let is_safe = matches!(request.method, "GET" | "HEAD" | "OPTIONS" | "TRACE");
     let needs_origin = request.kind == RequestKind::WebSocket
         || (!is_safe && (![ACCESS_TOKEN, PERSONAL_TOKEN].contains(&method) || request.token_in_basic));
     match needs_origin && !has_allowed_origin(policy, request) {
-        true => Err(Problem::Forbidden("origin not allowed")),
+        true => Err(Rejection::Forbidden("origin not allowed")),
         false => Ok(()),
     }
 }
@@ -157,22 +157,22 @@ pub(crate) fn is_listed(list: &[Member], user: &str, roles: &[String]) -> bool {
 
 fn user(policy: &AccessPolicy, request: &RequestFacts<'_>, session: Session<'_>) -> Checked {
     let (user, roles, factors, until, idle) = match session {
-        Session::OtherHost => return Err(Problem::Rejected("cookie for another host")),
-        Session::NotHereYet => return Err(Problem::Unsure("session not on this node yet")),
-        Session::Ended => return Err(Problem::Rejected("session ended")),
+        Session::OtherHost => return Err(Rejection::Rejected("cookie for another host")),
+        Session::NotHereYet => return Err(Rejection::Unsure("session not on this node yet")),
+        Session::Ended => return Err(Rejection::Rejected("session ended")),
         Session::Open { user, roles, factors, until, idle } => (user, roles, factors, until, idle),
     };
     if until <= request.now {
-        return Err(Problem::Rejected("session expired"));
+        return Err(Rejection::Rejected("session expired"));
     }
     if policy.idle_limit.is_some_and(|limit| idle >= limit) {
-        return Err(Problem::Rejected("session idle too long"));
+        return Err(Rejection::Rejected("session idle too long"));
     }
     if !is_listed(&policy.users, user, roles) {
-        return Err(Problem::Forbidden("no permission"));
+        return Err(Rejection::Forbidden("no permission"));
     }
     if policy.second_factor && factors < 2 {
-        return Err(Problem::Rejected("second factor required"));
+        return Err(Rejection::Rejected("second factor required"));
     }
     Ok(Some(user.to_owned()))
 }
@@ -188,12 +188,12 @@ impl AccessPolicy {
 
 fn personal_token(policy: &AccessPolicy, request: &RequestFacts<'_>, token: Session<'_>) -> Checked {
     match token {
-        _ if policy.users.is_empty() => Err(Problem::Rejected("accounts give no access")),
+        _ if policy.users.is_empty() => Err(Rejection::Rejected("accounts give no access")),
         Session::Open { until, .. } if until <= request.now => {
-            Err(Problem::Rejected("personal token expired"))
+            Err(Rejection::Rejected("personal token expired"))
         }
         Session::Open { .. } => user(policy, request, token),
-        _ => Err(Problem::Rejected("personal token not valid here")),
+        _ => Err(Rejection::Rejected("personal token not valid here")),
     }
 }
 
@@ -206,38 +206,30 @@ fn shared_secret(
     texts: [&'static str; 2],
 ) -> Checked {
     match accepted {
-        None => Err(Problem::Rejected(texts[1])),
-        Some(generation) if generation != entered => Err(Problem::Rejected(texts[0])),
-        Some(_) if policy.second_factor => Err(Problem::Rejected("second factor required")),
+        None => Err(Rejection::Rejected(texts[1])),
+        Some(generation) if generation != entered => Err(Rejection::Rejected(texts[0])),
+        Some(_) if policy.second_factor => Err(Rejection::Rejected("second factor required")),
         Some(_) => Ok(None),
     }
 }
 
-/// Returns whether guests, given as an address or `*@DOMAIN`, include an email address.
-pub fn includes_guest<'a>(mut guests: impl Iterator<Item = &'a String>, address: &str) -> bool {
-    guests.any(|guest| match guest.strip_prefix("*@") {
-        Some(domain) => address.rsplit_once('@').is_some_and(|(_, own)| own.eq_ignore_ascii_case(domain)),
-        None => guest.eq_ignore_ascii_case(address),
-    })
-}
-
 fn mail(policy: &AccessPolicy, address: &str) -> Checked {
     if !includes_guest(policy.mail.iter(), address) {
-        return Err(Problem::Rejected("email address not allowed"));
+        return Err(Rejection::Rejected("email address not allowed"));
     }
     if policy.second_factor {
-        return Err(Problem::Rejected("second factor required"));
+        return Err(Rejection::Rejected("second factor required"));
     }
     Ok(Some(address.to_owned()))
 }
 
 fn basic(policy: &AccessPolicy, request: &RequestFacts<'_>, basic: Basic) -> Checked {
     if request.failures >= FAILURES_MAX {
-        return Err(Problem::Blocked("too many attempts"));
+        return Err(Rejection::Blocked("too many attempts"));
     }
     match basic {
-        Basic::Wrong => Err(Problem::Rejected("wrong Basic credentials")),
-        Basic::Correct if policy.second_factor => Err(Problem::Rejected("second factor required")),
+        Basic::Wrong => Err(Rejection::Rejected("wrong Basic credentials")),
+        Basic::Correct if policy.second_factor => Err(Rejection::Rejected("second factor required")),
         Basic::Correct => Ok(None),
     }
 }
@@ -245,10 +237,10 @@ fn basic(policy: &AccessPolicy, request: &RequestFacts<'_>, basic: Basic) -> Che
 /// Checks a share link or an access token. `texts`: reasons for unknown, other resource, expired, used up.
 fn pass(request: &RequestFacts<'_>, pass: Pass, texts: [&'static str; 4]) -> Checked {
     match pass {
-        Pass::Unknown => Err(Problem::Rejected(texts[0])),
-        Pass::OtherResource => Err(Problem::Rejected(texts[1])),
-        Pass::Known { until: Some(until), .. } if until <= request.now => Err(Problem::Rejected(texts[2])),
-        Pass::Known { has_uses: false, .. } => Err(Problem::Rejected(texts[3])),
+        Pass::Unknown => Err(Rejection::Rejected(texts[0])),
+        Pass::OtherResource => Err(Rejection::Rejected(texts[1])),
+        Pass::Known { until: Some(until), .. } if until <= request.now => Err(Rejection::Rejected(texts[2])),
+        Pass::Known { has_uses: false, .. } => Err(Rejection::Rejected(texts[3])),
         Pass::Known { .. } => Ok(None),
     }
 }

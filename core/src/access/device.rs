@@ -1,115 +1,14 @@
-//! Devices: client certificates that resources and rules can require. A device is identified by its public key, because the
-//! signature of a certificate has several valid forms.
+//! Checks the client certificate of a visitor.
 
-use std::sync::Arc;
-
-use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
-
-use super::{
-    Access, AccessPolicy, AccessResult, Reason, RequestFacts, Session, account::roles_in, rule::Values,
-    rules::MatchResult,
-};
+use super::{Access, AccessPolicy, AccessResult, Reason, RequestFacts, Session, sign_in::roles_in};
 use crate::{
-    ClusterState,
-    id::{ResourceId, UserId},
-    model::Der,
-    name::Slug,
-    record::Digest,
-    time::Timestamp,
+    model::{
+        record::Digest,
+        rules::{MatchResult, Values},
+    },
+    state::ClusterState,
+    values::{ResourceId, Timestamp},
 };
-
-/// Maximum number of devices of a user.
-pub const USER_DEVICES_MAX: usize = 20;
-/// Maximum number of devices of the cluster. Every node keeps all of them in memory.
-pub const DEVICES_MAX: usize = 50_000;
-/// Maximum number of authorities of an organisation. The edge sends their names in each handshake.
-pub const AUTHORITIES_MAX: usize = 8;
-/// Maximum size of the certificate of an authority, in bytes.
-pub const AUTHORITY_SIZE_MAX: usize = 4096;
-/// Maximum number of revoked certificates of an organisation that have not expired.
-pub const REVOKED_MAX: usize = 2000;
-
-/// The devices of people, and the revoked certificates of other authorities.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Devices {
-    /// Devices whose certificate the cluster has issued, by the SHA-256 of their public key.
-    pub issued: OrdMap<Digest, Device>,
-    /// Revoked certificates from the authorities of organisations, by the SHA-256 of their public key.
-    pub revoked: OrdMap<(Slug, Digest), RevokedCertificate>,
-}
-
-/// A device of a person.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Device {
-    /// The person.
-    pub user: UserId,
-    /// Display name, unique among the devices of the person.
-    pub name: String,
-    /// Creation time.
-    pub created: Timestamp,
-    /// Time of expiry.
-    pub until: Timestamp,
-}
-
-/// A revoked certificate from the authority of an organisation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RevokedCertificate {
-    /// Its subject.
-    pub name: String,
-    /// Its time of expiry.
-    pub until: Timestamp,
-}
-
-/// A change of devices. Variants are only appended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DeviceChange {
-    /// The cluster has issued a certificate.
-    Added {
-        /// SHA-256 of its public key.
-        key: Digest,
-        /// The device.
-        device: Device,
-    },
-    /// The device with this key was revoked.
-    Revoked(Digest),
-    /// A certificate from the authority of an organisation was revoked.
-    CertificateRevoked {
-        /// The organisation.
-        org: Slug,
-        /// SHA-256 of its public key.
-        key: Digest,
-        /// The certificate.
-        certificate: RevokedCertificate,
-    },
-}
-
-impl DeviceChange {
-    /// The variant's name, for logs.
-    #[must_use]
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::Added { .. } => "DeviceAdded",
-            Self::Revoked(_) => "DeviceRevoked",
-            Self::CertificateRevoked { .. } => "DeviceCertificateRevoked",
-        }
-    }
-}
-
-/// Returns the ID by which operators name the device with this key.
-#[must_use]
-pub fn device_id(key: &Digest) -> String {
-    hex::encode(&key.0[..8])
-}
-
-/// What the edge needs to check devices for a resource.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PlannedDevices {
-    /// Whether visitors need a known device.
-    pub required: bool,
-    /// The authorities that the organisation of the resource trusts.
-    pub authorities: Arc<Vec<Der>>,
-}
 
 /// The content of a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,19 +77,6 @@ impl DeviceProblem {
 }
 
 impl ClusterState {
-    /// Returns the devices of a user with their keys, including expired ones.
-    pub fn devices_of(&self, user: UserId) -> impl Iterator<Item = (&Digest, &Device)> {
-        self.devices().issued.iter().filter(move |(_, device)| device.user == user)
-    }
-
-    /// Returns the device with an ID from [`device_id`], and its key.
-    #[must_use]
-    pub fn device_with_id(&self, id: &str) -> Option<(&Digest, &Device)> {
-        let mut first = Digest([0; 32]);
-        hex::decode_to_slice(id, &mut first.0[..8]).ok()?;
-        self.devices().issued.range(first..).next().filter(|(key, _)| key.0[..8] == first.0[..8])
-    }
-
     /// Returns the device of a client that has the private key of a certificate. `is_trusted`: an authority of the resource's
     /// organisation has issued the certificate.
     #[must_use]

@@ -1,52 +1,31 @@
 //! Access control for published services. [`check_access`] decides about each request, based on the policy of the
 //! resource and the properties of the request. There is no default access: missing or invalid data means no access.
 
-pub mod account;
-mod actors;
-mod claims;
-pub mod credential_list;
 mod credentials;
 pub mod device;
-pub mod identity;
-pub mod imported;
-mod listed_rule;
-mod parse;
-mod path;
-pub mod people;
+pub mod planned;
 pub mod principal;
-mod readings;
 mod review;
-pub mod rights;
-mod rule;
 mod rules;
-mod stored;
-pub mod tenancy;
-mod window;
+pub mod sign_in;
 
 use std::{fmt, net::IpAddr, time::Duration};
 
-use crate::{name::HostName, time::Timestamp};
-
+pub use credentials::is_cross_origin;
 pub(crate) use credentials::is_listed;
-pub use credentials::{includes_guest, is_cross_origin};
 use device::ClientDevice;
-pub(crate) use listed_rule::ListedRule;
-pub use parse::{ConditionError, ParsedRule, RuleError, split_rule};
-use path::PathError;
-pub use readings::merge_first_slashes;
-pub use review::{blocking_rule, ipv6_warning, print_rule, rule_to_store, rule_warnings, rules_to_review};
-use rule::Values;
-pub use rule::{Action, Rule};
-pub use stored::{
-    AccessChange, AccessKey, AccessKeyKind, AccessSettings, Accesses, PlannedAccess, SharedSecret,
-    read_access_key,
-};
-pub use window::{TimeWindow, WindowError};
+pub use planned::PlannedAccess;
+pub use review::{blocking_rule, ipv6_warning, rule_warnings, rules_to_review};
 
-/// Default time for which a node without contact to the leader accepts credentials that might have been revoked.
-pub const ISOLATED_GRACE: Duration = Duration::from_secs(3600);
-/// Role whose users have access to every resource of their organisation.
-pub const ADMINISTRATORS: &str = "administrators";
+use crate::{
+    access::device::DeviceProblem,
+    model::{
+        access::ISOLATED_GRACE,
+        rules::{Action, PathError, Rule, Values},
+    },
+    values::{HostName, Timestamp},
+};
+
 /// Number of failed attempts with Basic credentials after which a client has to wait.
 pub const FAILURES_MAX: u32 = 10;
 
@@ -368,5 +347,5 @@ fn without_rules(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessRes
     if !policy.device || result.access == Access::Preflight {
         return result;
     }
-    device::check(policy, request).map_or_else(device::DeviceProblem::refusal, |()| result)
+    crate::access::device::check(policy, request).map_or_else(DeviceProblem::refusal, |()| result)
 }

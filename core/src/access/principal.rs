@@ -3,13 +3,17 @@
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::rights::{Right, Rights};
 use crate::{
-    cluster::{invitation::InvitationText, tunnels::ProvisioningKey},
-    command::Actor,
-    name::Slug,
-    record::{Digest, Site},
-    state::ClusterState,
+    model::{
+        Actor,
+        cluster::{invitation::InvitationText, tunnels::ProvisioningKey},
+        record::{Digest, Site},
+    },
+    state::{
+        ClusterState,
+        rights::{Right, Rights},
+    },
+    values::Slug,
 };
 
 /// Returns the SHA-256 of a generated secret. Such secrets are long and random, so a fast hash is sufficient.

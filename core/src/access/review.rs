@@ -1,13 +1,8 @@
 //! Reviews access rules for operators: which text is stored, and which rules probably don't do what was intended.
 
-use super::{
-    parse::{ParsedRule, RuleError, split_rule},
-    rule::{Action, Condition, Rule, Values},
-};
 use crate::{
-    ClusterState,
-    feature::{self, FeatureLevel},
-    legacy,
+    model::rules::{Action, Condition, ParsedRule, Rule, Values},
+    state::ClusterState,
 };
 
 /// Maximum number of rules that the status of the cluster names.
@@ -15,31 +10,6 @@ const NAMED_MAX: usize = 20;
 /// Methods of HTTP, WebDAV and caches.
 const METHODS: &str = "GET HEAD POST PUT PATCH DELETE OPTIONS TRACE CONNECT QUERY PROPFIND PROPPATCH MKCOL COPY MOVE LOCK \
     UNLOCK REPORT SEARCH MKCALENDAR ACL PURGE";
-
-/// Returns the text to store for a new rule, and the feature level that it needs. If version 0.2.0 would reject the rule or read
-/// it differently, a colon follows its number. This tells it apart from the same words that were stored by that version.
-///
-/// # Errors
-/// The rule is invalid.
-pub fn rule_to_store(text: &str) -> Result<(String, FeatureLevel), RuleError> {
-    let parsed = ParsedRule::strict(text)?;
-    let (priority, _, rest) = split_rule(text)?;
-    let plain = format!("{priority} {rest}");
-    Ok(match parsed.difference.is_none() && legacy::rules::check(&plain).is_ok() {
-        true => (plain, feature::SECOND),
-        false => (format!("{priority}: {rest}"), feature::THIRD),
-    })
-}
-
-/// Returns the number of a stored rule, and the rest as the edge understands it. A rule with a mistake is shown as it was
-/// typed, so that the printed text is not accepted as a correct rule.
-#[must_use]
-pub fn print_rule(stored: &str) -> Option<(u32, String)> {
-    match ParsedRule::strict(stored) {
-        Ok(ParsedRule { rule, .. }) => Some((rule.priority, rule.text())),
-        Err(_) => split_rule(stored).ok().map(|(priority, _, rest)| (priority, rest.to_owned())),
-    }
-}
 
 /// Returns the warnings about a stored rule.
 #[must_use]

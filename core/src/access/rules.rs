@@ -3,40 +3,8 @@
 
 use std::net::IpAddr;
 
-use super::{
-    AccessPolicy, Reason, RequestFacts, device,
-    path::{PathError, RequestPath},
-    rule::{Action, Condition, Rule, Values},
-};
-
-/// Result of a condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum MatchResult {
-    No,
-    Maybe,
-    Yes,
-}
-
-impl MatchResult {
-    /// Combines the results for two readings.
-    pub(super) fn agree(self, other: Self) -> Self {
-        if self == other { self } else { Self::Maybe }
-    }
-
-    fn negate(self) -> Self {
-        match self {
-            Self::No => Self::Yes,
-            Self::Maybe => Self::Maybe,
-            Self::Yes => Self::No,
-        }
-    }
-}
-
-impl From<bool> for MatchResult {
-    fn from(matches: bool) -> Self {
-        if matches { Self::Yes } else { Self::No }
-    }
-}
+use super::{AccessPolicy, Reason, RequestFacts};
+use crate::model::rules::{Action, Condition, MatchResult, PathError, RequestPath, Rule, Values};
 
 /// The rule that applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +65,7 @@ fn find_in(
     Ok(strictest.filter(|found| found.action == Action::Deny))
 }
 
-fn matches(
+pub(crate) fn matches(
     Condition { not, values }: &Condition,
     action: Action,
     (policy, request): (&AccessPolicy, &RequestFacts<'_>),
@@ -131,7 +99,7 @@ fn matches(
             None => MatchResult::Maybe,
         },
         Values::Time(window) => window.contains(request.now).into(),
-        Values::Device => device::matches(policy, request),
+        Values::Device => crate::access::device::matches(policy, request),
     };
     Ok(if *not { result.negate() } else { result })
 }

@@ -1,129 +1,116 @@
-//! The connection to the DNS provider of a zone.
+//! What the cluster stores about its records at a provider, so that the next leader can continue.
 
-use std::{collections::BTreeSet, fmt, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Der, InvalidSetting, Key, Secret, Settings,
-    invalid::{Checked, at_most, in_range},
+use crate::{
+    model::record::RecordKind,
+    values::{HostName, NodeId, Timestamp},
 };
-use crate::{name::HostName, record::Sealed};
 
-/// Most zones with a provider. The leader reads each one regularly.
-pub const DNS_PROVIDERS_MAX: usize = 50;
-/// Longest address of a server, in bytes.
-const ADDRESS_MAX: usize = 500;
+/// Time for which a node is down before its addresses are removed.
+pub(crate) const REMOVE_AFTER: Duration = Duration::from_secs(10);
 
-/// How the cluster changes the records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum DnsApi {
-    /// The API of Cloudflare.
-    Cloudflare,
-    /// Dynamic updates with a TSIG key.
-    Rfc2136,
-    /// The API of Amazon Route 53.
-    Route53,
-    /// The API of Hetzner Cloud.
-    Hetzner,
-    /// The API of deSEC.
-    Desec,
-    /// A program with the webhook protocol of external-dns, on each data node.
-    Webhook,
+/// One value of a record set.
+pub(crate) type Value = (HostName, RecordKind, String);
+
+/// The work of the leaders for one zone. The default is that of a paused connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderProgress {
+    /// The lineage in which an operator has connected or resumed it.
+    pub(crate) lineage: Option<u64>,
+    /// The time of that.
+    pub(crate) since: Timestamp,
+    /// The random text by which the marker names this cluster.
+    pub claim: String,
+    /// Until the first write has succeeded: the claims that it replaces.
+    pub(crate) replaced_claims: Option<BTreeSet<String>>,
+    /// The claim of this cluster before the last start. A late request can bring it back.
+    pub(crate) earlier_claim: Option<String>,
+    /// The number of the latest write.
+    pub(crate) counter: u64,
+    /// The nodes whose addresses are wanted.
+    pub nodes: BTreeSet<NodeId>,
+    /// The nodes whose addresses the provider had at the last successful request.
+    pub confirmed_nodes: BTreeSet<NodeId>,
+    /// The nodes that were removed recently because they were down.
+    pub(crate) outages: BTreeMap<NodeId, Outages>,
+    /// The values that the cluster has written or adopted. Those that it no longer wants have the time of that decision.
+    pub(crate) values: BTreeMap<Value, Option<Timestamp>>,
+    /// The names that the cluster has written. Between a proof and the zone, it changes no other name that has addresses.
+    pub(crate) created_names: BTreeSet<HostName>,
+    /// Why a proof, or all records of a [branch](crate::state::Connection::branch), were not written.
+    pub(crate) proof_errors: BTreeMap<HostName, String>,
+    /// The names for which DNS-01 keeps failing, with the time and the cause. They use other methods for a day.
+    pub(crate) unproved: BTreeMap<HostName, (Timestamp, String)>,
+    /// Whether an alias or a proxy prevents changes of the zone or its wildcard.
+    pub(crate) is_blocked: bool,
+    /// Whether the provider had the wanted values at the last request.
+    pub is_confirmed: bool,
+    /// The time of the latest write.
+    pub written_at: Option<Timestamp>,
+    /// The highest TTL of the addresses. A provider can have a minimum.
+    pub(crate) ttl: u32,
+    /// The records of others at the cluster's names, as texts.
+    pub foreign: Vec<String>,
+    /// Whether another program keeps changing the cluster's records.
+    pub has_second_writer: bool,
+    /// Why the last request has failed.
+    pub failure: Option<ProviderFailure>,
 }
 
-impl DnsApi {
-    /// All APIs.
-    pub const ALL: [Self; 6] =
-        [Self::Cloudflare, Self::Rfc2136, Self::Route53, Self::Hetzner, Self::Desec, Self::Webhook];
-
-    /// Returns the usual longest time until the provider's name servers have a change.
-    #[must_use]
-    pub fn publication_time(self) -> Duration {
-        Duration::from_secs(if self == Self::Rfc2136 { 3 } else { 60 })
-    }
+/// The recent failures of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outages {
+    pub(crate) count: u32,
+    /// When it was listed again. `None`: it still waits for that.
+    pub(crate) returned: Option<Timestamp>,
 }
 
-impl fmt::Display for DnsApi {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
+/// A failure of the requests to a provider.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderFailure {
+    /// What it means.
+    pub kind: FailureKind,
+    /// The cause.
+    pub reason: String,
+    /// The time of the first failed request.
+    pub since: Timestamp,
+    /// The time before which the provider accepts no request.
+    pub not_before: Timestamp,
 }
 
-/// The DNS provider at which the leader keeps the addresses of a zone.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(extend("x-level" = 5))]
-pub struct DnsProviderSpec {
-    /// The API.
-    #[schemars(extend("x-restore" = "current"))]
-    pub provider: DnsApi,
-    /// For RFC 2136: the primary name server, with an optional port.
-    #[serde(default)]
-    #[schemars(extend("x-restore" = "current"))]
-    pub server: Option<String>,
-    /// For the others: the address of the API. Null: the usual one.
-    #[serde(default)]
-    #[schemars(extend("x-restore" = "current"))]
-    pub url: Option<String>,
-    /// The encrypted token or key.
-    #[serde(default)]
-    #[schemars(extend("x-restore" = "current"))]
-    pub token: Option<Secret<Sealed>>,
-    /// Certificates to trust for the API.
-    #[serde(default)]
-    #[schemars(extend("x-restore" = "current"))]
-    pub roots: Vec<Der>,
-    /// Time to live of the records, in seconds.
-    #[schemars(extend("x-restore" = "current"))]
-    pub ttl: u32,
-    /// The names whose addresses the cluster does not change: the zone, or its wildcard.
-    #[serde(default)]
-    #[schemars(extend("x-restore" = "current"))]
-    pub keep: BTreeSet<HostName>,
+/// Kinds of [`ProviderFailure`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailureKind {
+    /// It has begun recently, and might end without an operator.
+    Short,
+    /// It has lasted for minutes.
+    Lasting,
+    /// The provider refuses the token.
+    Refused,
+    /// The marker names another cluster.
+    Claimed,
 }
 
-impl Settings for DnsProviderSpec {
-    fn prepare(&mut self, key: &Key, _: Option<&Self>) -> Checked {
-        let (api, is_dns) = (self.provider, self.provider == DnsApi::Rfc2136);
-        let fields = [
-            ("server", self.server.is_some(), Some(is_dns)),
-            ("token", self.token.is_some(), Some(api != DnsApi::Webhook)),
-            ("url", self.url.is_some(), is_dns.then_some(false)),
-            ("roots", !self.roots.is_empty(), is_dns.then_some(false)),
-        ];
-        if let Some((field, is_set, _)) =
-            fields.into_iter().find(|(_, is_set, needed)| *needed == Some(!is_set))
-        {
-            let reason = if is_set {
-                format!("{api} uses no {field}: remove it")
-            } else {
-                format!("{api} needs a {field}: add it")
-            };
-            return Err(InvalidSetting::new(field, reason));
-        }
-        for (field, address) in [("server", &mut self.server), ("url", &mut self.url)] {
-            let Some(address) = address else { continue };
-            *address = address.trim().to_owned();
-            at_most(field, "bytes in the address", address.len(), ADDRESS_MAX)?;
-            if address.is_empty() || address.contains(|c: char| !c.is_ascii_graphic() || "@?#".contains(c)) {
-                return Err(InvalidSetting::new(
-                    field,
-                    format!("invalid {field}: use an address without spaces, credentials and a query"),
-                ));
-            }
-        }
-        if let Key::DnsProvider(zone) = key
-            && let Some(name) =
-                self.keep.iter().find(|name| name.as_str().trim_start_matches("*.") != zone.as_str())
-        {
-            return Err(InvalidSetting::new(
-                "keep",
-                format!("the cluster does not change {name}: use {zone} or *.{zone}"),
-            ));
-        }
-        in_range("ttl", "TTL", self.ttl, 1..=86_400)
+/// See [`Body::DnsProvider`](crate::Body::DnsProvider).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderChange {
+    /// The zone.
+    pub zone: HostName,
+    /// Whether an operator starts the connection with a new claim. Otherwise it must be active, with the same claim.
+    pub is_start: bool,
+    /// The new progress.
+    pub progress: ProviderProgress,
+}
+
+impl ProviderProgress {
+    /// Returns the values that the cluster wants at the provider.
+    pub fn wanted(&self) -> impl Iterator<Item = &Value> {
+        self.values.iter().filter(|(_, ended)| ended.is_none()).map(|(value, _)| value)
     }
 }

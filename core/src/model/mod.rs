@@ -1,82 +1,21 @@
-//! Settings of each kind of object.
-//!
-//! One type per kind, such as [`TargetSpec`], contains everything that an operator can set. A [`Batch`] changes settings,
-//! and [`ClusterState::get`](crate::ClusterState::get) reads them. Tags, history, restore, undo and export follow from
-//! these types through their [`Shape`], so they never list fields.
-//!
-//! To add a setting, add a field with a default and `#[schemars(extend("x-level" = N))]`, where `N` is the feature level of
-//! the next release. It is stored by name. A released default never changes. A new kind has `x-level` on its
-//! type, and is stored by name completely. Each field also needs `x-restore`: see [`Restore`].
+//! What the cluster stores and sends: settings, records, commands, outcomes and observations. Nothing here needs a state.
 
-mod access;
-mod alerts;
-mod batch;
-mod blueprint;
-mod branding;
-mod cluster;
-pub mod dns;
-mod dns_provider;
-mod domain;
-mod grant;
-mod health;
-mod invalid;
-mod issuer;
-mod key;
-mod maintenance;
-mod org;
-mod port;
-mod problem;
-mod provider;
-mod resource;
-mod restore;
-mod restriction;
-pub mod routing;
-mod rule_ids;
-mod schemas;
-mod secret;
-mod sent_values;
-mod services;
-mod shape;
-mod site;
-mod spec;
-mod target;
-pub mod traffic;
-mod user;
+pub mod access;
+pub mod alerts;
+pub mod certificates;
+pub mod cluster;
+mod command;
+pub mod database;
+pub mod decision;
+pub mod delegation;
+pub mod dns_provider;
+pub mod legacy;
+pub mod observation;
+mod outcome;
+pub mod problems;
+pub mod record;
+pub mod request_log;
+pub mod rules;
+mod settings;
 
-pub use access::{AccessSpec, UsersSpec};
-pub use alerts::{ALERT_CHANNELS_MAX, AlertChannelSpec, AlertFormat};
-pub use batch::{Action, BATCH_MAX, Batch, Operation, is_new_id};
-pub use blueprint::{
-    BlueprintNeeds, BlueprintRefusals, BlueprintSource, BlueprintSpec, Origin, WARNINGS_MAX,
-};
-pub use branding::{LOGO_MAX, Logo, Operator};
-pub use cluster::{CapacitySpec, ClusterSpec};
-pub use dns_provider::{DNS_PROVIDERS_MAX, DnsApi, DnsProviderSpec};
-pub use domain::{DomainSpec, RecordSetSpec, ZoneSpec};
-pub use grant::{Grant, Grants};
-pub use health::HealthRequest;
-pub use invalid::InvalidSetting;
-pub use issuer::{ExternalAccountSpec, IssuerSpec};
-pub use key::{Key, Kind};
-pub use maintenance::{MAINTENANCE_TEXT_MAX, MaintenanceSpec};
-pub use org::OrgSpec;
-pub use port::{PortName, PortSpec, ProxyVersion};
-pub use problem::{Fault, Problem};
-pub use provider::{MailCredentials, MailOAuth, MailSpec, ProviderSpec};
-pub use resource::{RedirectSpec, ResourceSpec, is_traefik_name};
-pub use restore::{Order, Restore};
-pub(crate) use restriction::without_numbers;
-pub use restriction::{AddedRules, Additions, Declaration, RestrictionSpec, SiteLimits};
-pub use secret::{Der, STORED, Secret};
-pub use sent_values::SentValues;
-pub use services::{Connection, PostgresSpec, ServiceKind, ValkeySpec};
-pub use shape::{FieldChange, Form, Shape};
-pub use site::SiteSpec;
-pub use spec::{OfKind, Settings, Spec};
-pub use target::TargetSpec;
-pub use user::{ApiKeySpec, RoleSpec, UserSpec};
-
-/// The default of `enabled`.
-fn enabled() -> bool {
-    true
-}
+pub use self::{command::*, outcome::*, settings::*};

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Interner;
 use crate::{
     access::{
-        AccessKey, AccessSettings, PlannedAccess,
-        account::{PlannedSignIn, needs_second_factor},
-        device::PlannedDevices,
+        PlannedAccess,
+        sign_in::{PlannedSignIn, needs_second_factor},
     },
-    id::ResourceId,
-    model::Der,
-    record::Resource,
+    model::{
+        Der,
+        access::{AccessKey, AccessSettings, PlannedDevices},
+        record::Resource,
+    },
     state::ClusterState,
+    values::ResourceId,
 };
 
 /// Share links and access tokens, by the public half of their text.

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use super::{NameSets, PlannedSet};
 use crate::{
-    certificates::{Account, Issuance, Phase, validated_name},
-    name::{DnsName, HostName},
-    record::{RecordData, RecordKind, Sealed},
-    state::ClusterState,
+    model::{
+        certificates::{Account, Issuance, Phase},
+        record::{RecordData, RecordKind, Sealed},
+    },
+    state::{ClusterState, validated_name, zones::CHALLENGE_LABEL},
+    values::{DnsName, HostName},
 };
-
-/// First label of names with the TXT records of DNS-01 challenges (RFC 8555 §8.4).
-pub const CHALLENGE_LABEL: &str = "_acme-challenge";
 
 /// Returns the names with the TXT records for the challenge of a name: `_acme-challenge.NAME`, and for names outside of
 /// the cluster's zone also `_acme-challenge.NAME.ZONE`. If a domain can't be delegated, a CNAME can point to the second

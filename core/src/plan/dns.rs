@@ -12,14 +12,13 @@ use super::{
     dns_names::{NamePlanner, SharedSets, name_servers},
 };
 use crate::{
-    id::{NodeId, ResourceId},
     model::{
         Key, ZoneSpec,
         dns::{AnswerPolicy, ZoneKey},
+        record::{AdminState, Node, NodeHealth, NodeRole, RecordData, RecordKind, Sealed},
     },
-    name::{HostName, Slug},
-    record::{AdminState, Node, NodeHealth, NodeRole, RecordData, RecordKind, Sealed},
-    state::ClusterState,
+    state::{ClusterState, zones::apexes},
+    values::{HostName, NodeId, ResourceId, Slug},
 };
 
 /// TTL of name servers and their addresses, in seconds. They do not depend on health.
@@ -124,21 +123,6 @@ pub(super) fn plan(
     }
 }
 
-/// Returns the names of all zones: the cluster's own zone and the domains of organisations, except those within another
-/// zone.
-pub(crate) fn apexes(state: &ClusterState) -> Vec<&HostName> {
-    let mut apexes: Vec<&HostName> = state.domains().values().map(|domain| &domain.name).collect();
-    apexes.extend(state.own_zones());
-    apexes.sort_unstable();
-    apexes.dedup();
-    let known: BTreeSet<&HostName> = apexes.iter().copied().collect();
-    apexes.retain(|apex| {
-        let above = std::iter::successors(apex.parent(), HostName::parent);
-        above.into_iter().all(|above| !known.contains(&above))
-    });
-    apexes
-}
-
 /// Returns the zone that contains a name. `zones` are sorted by apex.
 fn zone_of<'a>(zones: &'a mut [ZonePlan], name: &HostName) -> Option<&'a mut ZonePlan> {
     let mut names = std::iter::successors(Some(name.as_str()), |name| Some(name.split_once('.')?.1));
@@ -147,7 +131,7 @@ fn zone_of<'a>(zones: &'a mut [ZonePlan], name: &HostName) -> Option<&'a mut Zon
 }
 
 /// Returns the zones, sorted by apex, with the record sets of the former ones.
-fn zones(state: &ClusterState, former: Vec<ZonePlan>) -> Vec<ZonePlan> {
+pub(crate) fn zones(state: &ClusterState, former: Vec<ZonePlan>) -> Vec<ZonePlan> {
     let mut former: BTreeMap<HostName, _> =
         former.into_iter().map(|zone| (zone.apex, (zone.sets, zone.regional, zone.fail_open))).collect();
     let primary = name_servers(state).into_iter().next().map(|(_, name)| name);
@@ -170,13 +154,6 @@ fn zones(state: &ClusterState, former: Vec<ZonePlan>) -> Vec<ZonePlan> {
         }
     });
     planned.collect()
-}
-
-/// Returns the nodes for NS records, up or down. Leaving nodes are included only if there are no others.
-pub(crate) fn name_server_nodes(state: &ClusterState) -> Vec<&Node> {
-    let data = || state.nodes().values().filter(|node| node.spec.role == NodeRole::Data);
-    let staying: Vec<&Node> = data().filter(|node| node.admin != AdminState::Leaving).collect();
-    if staying.is_empty() { data().collect() } else { staying }
 }
 
 /// Returns the low 32 bits of the log index. A new lineage advances it by far more than a secondary can be behind.
@@ -276,14 +253,6 @@ pub(crate) fn addresses_of(nodes: &[&Node]) -> Vec<IpAddr> {
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
         nodes.iter().flat_map(|node| node.spec.public_addresses.iter().copied()).partition(IpAddr::is_ipv4);
     v4.into_iter().take(ADDRESSES_MAX).chain(v6.into_iter().take(ADDRESSES_MAX)).collect()
-}
-
-/// Returns the zone that contains a name, if there is one.
-#[must_use]
-pub fn served_below<'a>(state: &'a ClusterState, name: &HostName) -> Option<&'a HostName> {
-    let domains = state.domains().values().map(|domain| &domain.name);
-    let zones = state.own_zones().chain(domains);
-    zones.filter(|zone| name.is_within(zone)).min_by_key(|zone| zone.as_str().len())
 }
 
 /// Returns the home nodes and standbys of a resource's sites.

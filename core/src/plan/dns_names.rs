@@ -4,16 +4,15 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{
     Interner, NameSets, PlannedSet, ZonePlan, challenges,
-    dns::{
-        NAME_SERVER_TTL, Serving, addresses_of, apexes, name_server_nodes, nodes_by_region, nodes_in_order,
-        service_binding,
-    },
+    dns::{NAME_SERVER_TTL, Serving, addresses_of, nodes_by_region, nodes_in_order, service_binding},
 };
 use crate::{
-    id::{NodeId, ResourceId},
-    name::{DnsName, HostName, Slug},
-    record::{Node, RecordData, RecordKind, Settings},
-    state::ClusterState,
+    model::record::{Node, RecordData, RecordKind, Settings},
+    state::{
+        ClusterState,
+        zones::{apexes, name_server_nodes},
+    },
+    values::{DnsName, HostName, NodeId, ResourceId, Slug},
 };
 
 /// The values that names with equal record sets share.

@@ -17,15 +17,14 @@ use super::{
 };
 use crate::{
     access::PlannedAccess,
-    id::{CertificateId, NodeId, ResourceId, SiteId, TargetId},
     model::{
         Der, Key, MaintenanceSpec, Operator, PortName, Spec, TargetSpec,
+        record::{Method, NodeRole, Resource, Sealed, Target},
         routing::{HeaderFields, PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
-    name::HostName,
-    record::{Method, NodeRole, Resource, Sealed, Target},
     state::ClusterState,
+    values::{CertificateId, HostName, NodeId, ResourceId, SiteId, TargetId},
 };
 
 /// A target of a route.

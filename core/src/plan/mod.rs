@@ -5,6 +5,7 @@
 
 mod access;
 mod challenges;
+mod changes;
 mod dns;
 mod dns_names;
 mod edge;
@@ -17,9 +18,9 @@ mod shared_map;
 mod tunnel;
 
 pub(crate) use challenges::challenge_obstacle;
-pub use challenges::{CHALLENGE_LABEL, PlannedProof, challenge_names};
-pub use dns::{DnsPlan, NameSets, PlannedSet, RecordSets, ZonePlan, served_below};
-pub(crate) use dns::{NAME_SERVER_TTL, Serving, addresses_of, apexes, name_server_nodes, nodes_in_order};
+pub use challenges::{PlannedProof, challenge_names};
+pub use dns::{DnsPlan, NameSets, PlannedSet, RecordSets, ZonePlan};
+pub(crate) use dns::{NAME_SERVER_TTL, Serving, addresses_of, nodes_in_order};
 pub use edge::{
     EdgePlan, LocalSite, PlannedCertificate, PlannedPort, Route, RouteTarget, Verification, is_routed,
     port_targets, refuses_some, serving_resource,
@@ -34,8 +35,8 @@ pub(crate) use tunnel::tunnel_target;
 pub use tunnel::{SiteTunnel, TunnelNode, TunnelPlan, TunnelTarget};
 
 use crate::{
-    id::{NodeId, Revision},
     state::ClusterState,
+    values::{NodeId, Revision},
 };
 
 /// The plan of one node.

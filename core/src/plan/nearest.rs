@@ -1,6 +1,10 @@
 //! Which names DNS answers with the nodes that are nearest to the client.
 
-use crate::{id::ResourceId, model::dns::AnswerPolicy, name::Slug, record::NodeRole, state::ClusterState};
+use crate::{
+    model::{dns::AnswerPolicy, record::NodeRole},
+    state::ClusterState,
+    values::{ResourceId, Slug},
+};
 
 impl ClusterState {
     /// Returns the region of each data node.

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Plan, challenges, dns, dns_names};
+use super::{Plan, challenges, dns_names};
 use crate::{
-    id::{ResourceId, SiteId},
-    name::HostName,
     state::ClusterState,
+    values::{HostName, ResourceId, SiteId},
 };
 
 /// The keys whose values in a plan might be outdated. All parts of a plan without such keys are always derived again.
@@ -65,7 +64,12 @@ impl Outdated {
 
     /// Adds the names with records for certificate authorities.
     pub(crate) fn add_issuance_names(&mut self, state: &ClusterState) {
-        self.names.add(dns::apexes(state).into_iter().cloned().chain(challenges::proofs(state).into_keys()));
+        self.names.add(
+            crate::state::zones::apexes(state)
+                .into_iter()
+                .cloned()
+                .chain(challenges::proofs(state).into_keys()),
+        );
     }
 
     /// Lists the keys. "All" are those of the state, and those of the former plan, which might have to be removed.

@@ -6,10 +6,9 @@ use std::{
 };
 
 use crate::{
-    feature::FeatureLevel,
-    id::{ClusterId, NodeId},
-    record::{Digest, NodeRole},
+    model::record::{Digest, NodeRole},
     state::ClusterState,
+    values::{ClusterId, NodeId, feature::FeatureLevel},
 };
 
 /// A node of the cluster, for connections in both directions.

@@ -1,7 +1,7 @@
 //! Keeps the plan of a node equal to [`plan`](super::plan) of the latest state, and derives only what has changed.
 
 use super::{Outdated, Plan, access::SharedAccess, dns, dns_names::SharedSets, edge, peers, tunnel};
-use crate::{id::NodeId, state::ClusterState};
+use crate::{state::ClusterState, values::NodeId};
 
 /// Up to this number of objects, debug builds compare each updated plan with one that is derived from nothing.
 const CHECKED_OBJECTS_MAX: usize = 300;
@@ -66,7 +66,7 @@ impl Planner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{id::ResourceId, plan::Route};
+    use crate::{plan::Route, values::ResourceId};
 
     #[test]
     fn a_repair_removes_what_the_state_does_not_contain() {

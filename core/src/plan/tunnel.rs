@@ -10,11 +10,12 @@ use ipnet::Ipv4Net;
 
 use super::{SharedMap, edge::Verification};
 use crate::{
-    id::{Epoch, NodeId, SiteId, TargetId},
-    model::HealthRequest,
-    name::Slug,
-    record::{AdminState, HealthCheck, Method, Node, NodeHealth, NodeRole, Site, Target, TunnelKey},
+    model::{
+        HealthRequest,
+        record::{AdminState, HealthCheck, Method, Node, NodeHealth, NodeRole, Site, Target, TunnelKey},
+    },
     state::ClusterState,
+    values::{Epoch, NodeId, SiteId, Slug, TargetId},
 };
 
 /// A target, as a connector or the nodes of a local site need it.

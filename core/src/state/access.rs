@@ -2,27 +2,14 @@
 
 use super::{Applied, ClusterState, retain};
 use crate::{
-    access::{AccessChange, AccessKey, AccessKeyKind},
-    id::ResourceId,
-    legacy::apply::credential_id,
-    name::check_title,
-    outcome::{Object, Refusal},
+    model::{
+        Object, Refusal,
+        access::{AccessChange, AccessKey, AccessKeyKind},
+    },
+    state::tables::credential_id,
+    values::{ResourceId, check_title},
 };
 
-/// Maximum number of rules of a resource. The edge compares each request with them.
-pub const ACCESS_RULES_MAX: usize = 100;
-/// Maximum number of rules in all rule limits of a resource. The edge checks them for each request.
-pub const RULE_LIMITS_MAX: usize = 1000;
-/// Maximum length of a rule, in bytes.
-pub const ACCESS_RULE_MAX: usize = 1000;
-/// Maximum number of users with Basic credentials per resource. Larger groups need accounts.
-pub const BASIC_USERS_MAX: usize = 50;
-/// Maximum length of a user name of Basic credentials, in bytes.
-pub const BASIC_USER_MAX: usize = 64;
-/// Maximum number of origins of a resource.
-pub const ORIGINS_MAX: usize = 20;
-/// Maximum length of an origin, in bytes: a host name with its scheme and port.
-pub(crate) const ORIGIN_MAX: usize = 300;
 /// Maximum number of share links and access tokens of a resource.
 pub const RESOURCE_KEYS_MAX: usize = 200;
 /// Maximum number of share links and access tokens of the cluster. Every node keeps all of them in memory.
@@ -101,16 +88,6 @@ pub(crate) fn check_hash(hash: &str) -> Result<(), Refusal> {
         true => Ok(()),
         false => Err(invalid("a PIN or password is not an Argon2id hash")),
     }
-}
-
-/// Returns whether a browser could send this text as `Origin`: in lower case, without a path.
-pub(crate) fn is_origin(text: &str) -> bool {
-    let is_valid = |part: &str| {
-        let known = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"+-._:[]".contains(&b);
-        !part.is_empty() && part.bytes().all(known)
-    };
-    text.len() <= ORIGIN_MAX
-        && text.split_once("://").is_some_and(|(scheme, host)| is_valid(scheme) && is_valid(host))
 }
 
 pub(crate) fn invalid(reason: impl Into<String>) -> Refusal {

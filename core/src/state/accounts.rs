@@ -6,20 +6,16 @@ use imbl::OrdMap;
 
 use super::{Applied, ClusterState, access::check_hash, retain};
 use crate::{
-    access::{
-        account::{
-            AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInRules, Totp,
-            sessions_of,
+    model::{
+        Object, Refusal,
+        access::{
+            AccountChange, AccountLink, Credentials, SecondFactor, Session, SignIn, SignInMethod,
+            SignInRules, Totp, sessions_of,
         },
-        people::SignInMethod,
+        record::Digest,
     },
-    feature,
-    id::{ResourceId, SessionId, UserId},
-    legacy::apply::credential_id,
-    name::Slug,
-    outcome::{Object, Refusal},
-    record::Digest,
-    time::Timestamp,
+    state::tables::credential_id,
+    values::{ResourceId, SessionId, Slug, Timestamp, UserId, feature},
 };
 
 /// Maximum number of sessions of a user. A new one ends the oldest one.
@@ -28,8 +24,6 @@ pub const USER_SESSIONS_MAX: usize = 50;
 pub const ACCOUNT_LINKS_MAX: usize = 10_000;
 /// Maximum number of recovery codes of a user.
 pub const RECOVERY_CODES_MAX: usize = 20;
-/// Maximum number of users and roles that can be listed for a resource. Larger groups need a role.
-pub const SIGN_IN_LIST_MAX: usize = 100;
 /// Maximum length of the description of a device, in bytes.
 pub const DEVICE_MAX: usize = 64;
 /// Number of sessions that are checked with each new one, and removed if they have expired.

@@ -2,9 +2,11 @@
 
 use super::{Applied, ClusterState, batch::Resolved};
 use crate::{
-    alerts::{AlertsChange, ChannelProgress},
-    model::{AlertChannelSpec, Key, Spec},
-    name::Slug,
+    model::{
+        AlertChannelSpec, Key, Spec,
+        alerts::{AlertsChange, ChannelProgress},
+    },
+    values::Slug,
 };
 
 impl ClusterState {

@@ -11,13 +11,13 @@ use super::{
     retain,
 };
 use crate::{
-    codec, feature,
-    id::RoleId,
-    legacy::{apply::ADMINISTRATORS, tables::Allocator},
-    model::{Action, BATCH_MAX, Batch, Fault, Key, Kind, Operation, Problem, RoleSpec, Spec, is_new_id},
-    outcome::Refusal,
-    record::{Digest, KeyScope},
-    time::Timestamp,
+    model::{
+        Action, BATCH_MAX, Batch, BatchRefusal, Fault, Key, Kind, Operation, Refusal, RoleSpec, Spec,
+        is_new_id,
+        record::{Digest, KeyScope},
+    },
+    state::{legacy::apply::ADMINISTRATORS, tables::Allocator},
+    values::{RoleId, Timestamp, codec, feature},
 };
 
 /// The changes of a batch, with the final IDs.
@@ -39,7 +39,7 @@ impl ClusterState {
             .map(super::Staged::bytes)
             .filter(|bytes| Sha256::digest(bytes)[..] == digest.0);
         let batch = bytes.and_then(|bytes| codec::decode(&bytes, BATCH_MAX).ok());
-        batch.ok_or_else(|| Refusal::Batch(Problem::new(&Key::Cluster, "", Fault::Malformed)))
+        batch.ok_or_else(|| Refusal::Batch(BatchRefusal::new(&Key::Cluster, "", Fault::Malformed)))
     }
 
     pub(super) fn apply_batch(&mut self, batch: &Batch) -> Applied {
@@ -52,7 +52,7 @@ impl ClusterState {
     }
 
     /// Checks the tags, and returns the final keys of objects with temporary IDs.
-    fn assign_ids(&mut self, batch: &Batch) -> Result<BTreeMap<Key, Key>, Box<Problem>> {
+    fn assign_ids(&mut self, batch: &Batch) -> Result<BTreeMap<Key, Key>, Box<BatchRefusal>> {
         let mut seen = BTreeSet::new();
         for Operation { key, expected, action } in &batch.operations {
             let fault = match (self.spec(key).map(Spec::tag), action, key) {
@@ -64,7 +64,7 @@ impl ClusterState {
                 (_, Action::Delete, Key::Cluster | Key::Node(_)) => Fault::Permanent,
                 _ => continue,
             };
-            return Err(Problem::new(key, "", fault));
+            return Err(BatchRefusal::new(key, "", fault));
         }
         let created = || {
             batch.changes().filter(|operation| operation.expected.is_none()).map(|operation| &operation.key)
@@ -75,7 +75,7 @@ impl ClusterState {
         Ok(temporary.filter_map(|key| Some((key.clone(), key.kind().key(self.next_number())?))).collect())
     }
 
-    fn resolve(&mut self, batch: &Batch, ids: &BTreeMap<Key, Key>) -> Result<Resolved, Box<Problem>> {
+    fn resolve(&mut self, batch: &Batch, ids: &BTreeMap<Key, Key>) -> Result<Resolved, Box<BatchRefusal>> {
         let mut resolved = Resolved { is_restore: batch.restores.is_some(), ..Resolved::default() };
         for Operation { key, action, .. } in batch.changes() {
             let key = ids.get(key).unwrap_or(key).clone();
@@ -90,8 +90,8 @@ impl ClusterState {
                 }
                 true
             });
-            let spec =
-                Spec::from_json(key.kind(), &json).map_err(|_| Problem::new(&key, "", Fault::Malformed))?;
+            let spec = Spec::from_json(key.kind(), &json)
+                .map_err(|_| BatchRefusal::new(&key, "", Fault::Malformed))?;
             resolved.puts.insert(key, (spec, *created));
         }
         self.add_roles_of_administrators(&mut resolved);
@@ -115,7 +115,7 @@ impl ClusterState {
         }
     }
 
-    fn change_objects(&mut self, before: &Self, resolved: &Resolved) -> Result<(), Box<Problem>> {
+    fn change_objects(&mut self, before: &Self, resolved: &Resolved) -> Result<(), Box<BatchRefusal>> {
         for key in resolved.puts.keys().chain(&resolved.deletes) {
             self.release_names(key);
         }
@@ -138,7 +138,7 @@ impl ClusterState {
             let created = before.created_at(key).or(*created).unwrap_or(self.time);
             if !key.kind().is_stored_by_name() {
                 let written = self.write_tables(key, spec, created, &mut allocator);
-                written.map_err(|(field, fault)| Problem::new(key, field, fault))?;
+                written.map_err(|(field, fault)| BatchRefusal::new(key, field, fault))?;
             }
             self.write_named_fields(key, spec);
         }
@@ -233,8 +233,8 @@ impl ClusterState {
 }
 
 /// Names new objects as the batch does, because a refused batch assigns no IDs.
-fn with_temporary_ids(mut problem: Box<Problem>, ids: &BTreeMap<Key, Key>) -> Box<Problem> {
-    let Problem { key, fault, .. } = &mut *problem;
+fn with_temporary_ids(mut problem: Box<BatchRefusal>, ids: &BTreeMap<Key, Key>) -> Box<BatchRefusal> {
+    let BatchRefusal { key, fault, .. } = &mut *problem;
     let other = match fault {
         Fault::Missing(other) | Fault::Taken(_, other) | Fault::InUse(other) => Some(other),
         _ => None,

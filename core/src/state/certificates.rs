@@ -1,13 +1,9 @@
 //! Commands that add or remove certificates.
 
 use crate::{
-    certificates::Source,
-    command::CertificateIssued,
-    feature,
-    id::CertificateId,
-    outcome::{Object, Refusal},
-    record::Certificate,
+    model::{CertificateIssued, Object, Refusal, certificates::Source, record::Certificate},
     state::{Applied, ClusterState},
+    values::{CertificateId, feature},
 };
 
 /// Maximum number of certificates of a cluster.

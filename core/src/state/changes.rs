@@ -18,22 +18,18 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 pub(crate) use self::dns::{Difference, added_or_removed, differences};
 use crate::{
-    cluster::{keyring::KeyringChange, tunnels::TunnelsChange},
-    command::Body,
-    feature,
-    id::{CertificateId, NodeId},
-    legacy::labels::autopilot_edits,
-    name::{HostName, Slug, url_host},
-    outcome::Object,
-    record::{
-        ApiKey, Certificate, Connector, Digest, Domain, HealthCheck, JoinToken, KeyScope, Method, Node, Org,
-        Placement, RecoveryPublic, Resource, Role, Settings, Site, Target, Upgrade, UpgradeNode, UpgradeStep,
-        User,
+    model::{
+        Body, Object,
+        cluster::{keyring::KeyringChange, tunnels::TunnelsChange},
+        decision::{Aspect, CHANGES_MAX, Change, ChangeKind, Decision, Edit, NodeName, Subject, VALUE_MAX},
+        record::{
+            ApiKey, Certificate, Connector, Digest, Domain, HealthCheck, JoinToken, KeyScope, Method, Node,
+            Org, Placement, RecoveryPublic, Resource, Role, Settings, Site, Target, Upgrade, UpgradeNode,
+            UpgradeStep, User,
+        },
     },
-    state::ClusterState,
-    why::decision::{
-        Aspect, CHANGES_MAX, Change, ChangeKind, Decision, Edit, NodeName, Subject, VALUE_MAX, cut,
-    },
+    state::{ClusterState, legacy::labels::autopilot_edits},
+    values::{CertificateId, HostName, NodeId, Slug, cut, feature, url_host},
 };
 
 impl ClusterState {

@@ -2,13 +2,14 @@
 
 use super::{Applied, ClusterState, retain};
 use crate::{
-    access::account::Session,
-    cluster::control_host::{ControlHostChange, ControlName, SecondName},
-    model::Key,
-    name::HostName,
-    outcome::Refusal,
-    plan::{CHALLENGE_LABEL, apexes},
-    record::{RecordKind, Settings},
+    model::{
+        Key, Refusal,
+        access::Session,
+        cluster::control_host::{ControlHostChange, ControlName, SecondName},
+        record::{RecordKind, Settings},
+    },
+    state::zones::{CHALLENGE_LABEL, apexes},
+    values::HostName,
 };
 
 impl ClusterState {

@@ -1,9 +1,9 @@
 //! The records of supervised databases.
 
 use super::{Applied, ClusterState};
-use crate::{
+use crate::model::{
+    Object, Refusal,
     database::{DatabaseChange, Kind},
-    outcome::{Object, Refusal},
 };
 
 impl ClusterState {

@@ -11,11 +11,12 @@ use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::Command,
-    id::Revision,
-    outcome::Object,
+    model::{
+        Command, Object,
+        decision::{Aspect, Change, ChangeKind, Decision, LINKS_MAX, REASON_MAX},
+    },
     state::{ClusterState, changes::Changed},
-    why::decision::{Aspect, Change, ChangeKind, Decision, LINKS_MAX, REASON_MAX, cut},
+    values::{Revision, cut},
 };
 
 /// Number of newest decisions that are all kept. A client can be disconnected for some time, even with several changes
@@ -28,6 +29,7 @@ pub const PER_KIND_MAX: usize = 1000;
 
 /// An aspect of an object. The kind of object comes first, so that each kind is a range.
 type Topic = (u8, Object, Aspect);
+
 /// Number of decisions of a topic, for sorting. The last topic of a kind has the most decisions. Among equal ones, it
 /// has the oldest decision.
 type Load = (u8, usize, Reverse<Revision>, Object, Aspect);
@@ -310,11 +312,12 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::{
-        command::{Actor, Cause},
-        id::{NodeId, ResourceId},
-        record::NodeHealth,
-        time::Timestamp,
-        why::decision::{ChangeKind, Subject},
+        model::{
+            Actor, Cause,
+            decision::{ChangeKind, Subject},
+            record::NodeHealth,
+        },
+        values::{NodeId, ResourceId, Timestamp},
     };
 
     fn decision(index: u64, object: Object, what: ChangeKind) -> Decision {
@@ -412,8 +415,8 @@ mod tests {
         for index in 1..=2500 {
             log.push(decision(index, node(index % 40), ChangeKind::Judged(NodeHealth::Up)));
         }
-        let bytes = crate::codec::encode(&log).expect("encoded");
-        let read: Decisions = crate::codec::decode(&bytes, bytes.len()).expect("decoded");
+        let bytes = crate::values::codec::encode(&log).expect("encoded");
+        let read: Decisions = crate::values::codec::decode(&bytes, bytes.len()).expect("decoded");
         assert_eq!(read, log);
     }
 }

@@ -2,19 +2,33 @@
 
 use super::{Applied, ClusterState, access::limited, retain};
 use crate::{
-    access::device::{
-        DEVICES_MAX, Device, DeviceChange, REVOKED_MAX, RevokedCertificate, USER_DEVICES_MAX, device_id,
+    model::{
+        Object, Refusal,
+        access::{
+            DEVICES_MAX, Device, DeviceChange, REVOKED_MAX, RevokedCertificate, USER_DEVICES_MAX, device_id,
+        },
+        record::Digest,
     },
-    name::{Slug, check_title},
-    outcome::{Object, Refusal},
-    record::Digest,
-    why::decision::cut,
+    values::{Slug, UserId, check_title, cut},
 };
 
 /// Maximum length of the stored subject of a revoked certificate.
 const SUBJECT_MAX: usize = 100;
 
 impl ClusterState {
+    /// Returns the devices of a user with their keys, including expired ones.
+    pub fn devices_of(&self, user: UserId) -> impl Iterator<Item = (&Digest, &Device)> {
+        self.devices().issued.iter().filter(move |(_, device)| device.user == user)
+    }
+
+    /// Returns the device with an ID from `device_id`, and its key.
+    #[must_use]
+    pub fn device_with_id(&self, id: &str) -> Option<(&Digest, &Device)> {
+        let mut first = Digest([0; 32]);
+        hex::decode_to_slice(id, &mut first.0[..8]).ok()?;
+        self.devices().issued.range(first..).next().filter(|(key, _)| key.0[..8] == first.0[..8])
+    }
+
     pub(super) fn change_devices(&mut self, change: &DeviceChange) -> Applied {
         match change {
             DeviceChange::Added { key, device } => self.add_device(*key, device),

@@ -6,11 +6,13 @@ use imbl::OrdMap;
 
 use super::{Applied, ClusterState, retain};
 use crate::{
-    model::dns::{DnsChange, TRANSFER_KEYS_MAX, ZONE_KEY_BYTES, ZoneKey},
-    name::HostName,
-    outcome::Refusal,
-    plan::apexes,
-    record::Sealed,
+    model::{
+        Refusal,
+        dns::{DnsChange, TRANSFER_KEYS_MAX, ZONE_KEY_BYTES, ZoneKey},
+        record::Sealed,
+    },
+    state::zones::apexes,
+    values::HostName,
 };
 
 impl ClusterState {

@@ -5,7 +5,7 @@
 //! read and compare the same bytes.
 
 use super::ClusterState;
-use crate::codec::{self, CodecError, SectionsReader, SectionsWriter};
+use crate::values::codec::{self, CodecError, SectionsReader, SectionsWriter};
 
 fn is_default<T: Default + PartialEq>(part: &T) -> bool {
     *part == T::default()

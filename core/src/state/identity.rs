@@ -4,20 +4,17 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{Applied, ClusterState, retain};
 use crate::{
-    access::{
-        account::sessions_of,
-        identity::{Confirmation, IdentityChange, IdentityProvider, Passkey, ProviderSession, Subject},
+    model::{
+        Object, Refusal,
+        access::{
+            Confirmation, IdentityChange, IdentityProvider, Passkey, ProviderSession, Subject, sessions_of,
+        },
     },
-    feature,
-    id::{ResourceId, RoleId, SessionId, UserId},
-    name::{Slug, TITLE_MAX},
-    outcome::{Object, Refusal},
+    values::{ResourceId, RoleId, SessionId, Slug, TITLE_MAX, UserId, feature},
 };
 
 /// Maximum number of identity providers.
 pub const PROVIDERS_MAX: usize = 20;
-/// Maximum number of roles that a provider assigns.
-pub const CLAIM_ROLES_MAX: usize = 100;
 /// Maximum number of passkeys of a user.
 const PASSKEYS_MAX: usize = 20;
 /// Maximum length of the ID and the public key of a passkey, in bytes.
@@ -26,10 +23,6 @@ const CREDENTIAL_MAX: usize = 1100;
 const SUBJECT_MAX: usize = 255;
 /// Maximum length of URLs, client IDs and host names, in bytes.
 pub(crate) const TEXT_MAX: usize = 500;
-/// Maximum number of guests of a resource. Larger groups share a domain, or have accounts.
-pub const GUESTS_MAX: usize = 200;
-/// Maximum length of an email address, in bytes (RFC 5321 §4.5.3.1.3).
-pub(crate) const EMAIL_MAX: usize = 254;
 /// How long people can take to finish a sign-in after a provider has confirmed them.
 pub(super) const SIGN_IN_TIME: Duration = Duration::from_secs(900);
 
@@ -246,14 +239,4 @@ impl ClusterState {
             }
         }
     }
-}
-
-/// Returns whether a text is an email address in lower case, or `*@DOMAIN`.
-pub(crate) fn is_guest(text: &str) -> bool {
-    let is_valid =
-        |part: &str| !part.is_empty() && !part.contains(|c: char| c.is_whitespace() || c.is_control());
-    let parts = text.rsplit_once('@').filter(|(local, _)| *local == "*" || !local.contains('*'));
-    text.len() <= EMAIL_MAX
-        && text == text.to_lowercase()
-        && parts.is_some_and(|(local, domain)| is_valid(local) && is_valid(domain))
 }

@@ -6,10 +6,9 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    id::{ResourceId, RoleId, SiteId, TargetId, UserId},
-    name::{HostName, Slug},
-    record::{Resource, Role, Site, Target, TunnelKey, User},
+    model::record::{Resource, Role, Site, Target, TunnelKey, User},
     state::ClusterState,
+    values::{HostName, ResourceId, RoleId, SiteId, Slug, TargetId, UserId},
 };
 
 /// Indexes of records by properties other than their ID.

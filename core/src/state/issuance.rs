@@ -4,69 +4,28 @@
 //! commands of a slow or former leader have no effect.
 
 use crate::{
-    certificates::{
-        Bucket, CertificatesChange, Challenge, DETAIL_MAX, DIRECT_CHANGE_MAX, Hold, Issuance,
-        LIMIT_DETAIL_MAX, Order, OrderStep, Phase, Problem, ProblemKind, RenewalState, Revocation, Source,
-        URL_MAX, Window, buckets, give_back, is_direct, take, validated_name, zones,
+    model::{
+        CertificateIssued, Object, Refusal,
+        certificates::{
+            Bucket, CertificatesChange, Challenge, DER_MAX, DETAIL_MAX, Hold, Issuance, LIMIT_DETAIL_MAX,
+            Order, OrderProblem, OrderStep, Phase, ProblemKind, RenewalState, Revocation, Source, Window,
+            check_sealed, check_texts, check_url, give_back, invalid, take,
+        },
     },
-    command::CertificateIssued,
-    feature,
-    id::{CertificateId, Revision},
-    name::HostName,
-    outcome::{Object, Refusal},
-    plan::served_below,
-    record::Sealed,
     state::{
         Applied, ClusterState,
         certificates::{CERTIFICATE_NAMES_MAX, CERTIFICATES_MAX},
+        order_limits::{DIRECT_CHANGE_MAX, buckets, is_direct, validated_name, zones},
         retain,
+        zones::served_below,
     },
-    time::Timestamp,
-    why::decision::cut,
+    values::{CertificateId, HostName, Revision, Timestamp, cut, feature},
 };
 
 /// Maximum number of certificates in a chain.
 const CHAIN_MAX: usize = 10;
-/// Maximum length of a certificate, signing request or encrypted key, in bytes.
-pub(super) const DER_MAX: usize = 32 * 1024;
-/// Maximum number of values in a list of an issuer or account.
-pub(super) const VALUES_MAX: usize = 8;
 /// Maximum number of pending revocations.
 const REVOCATIONS_MAX: usize = 10_000;
-
-pub(super) fn invalid(reason: impl Into<String>) -> Refusal {
-    Refusal::Invalid(reason.into())
-}
-
-pub(super) fn check_url(url: &str) -> Result<(), Refusal> {
-    let plain = url.bytes().all(|byte| byte.is_ascii_graphic());
-    if url.starts_with("https://") && plain && url.len() <= URL_MAX {
-        return Ok(());
-    }
-    let shown = cut(&url.escape_debug().to_string(), 80);
-    Err(invalid(format!("{shown} is not an https address of at most {URL_MAX} bytes")))
-}
-
-pub(super) fn check_sealed(sealed: &Sealed) -> Result<(), Refusal> {
-    if sealed.content.len() <= DER_MAX && sealed.wrapped_key.len() <= DER_MAX {
-        return Ok(());
-    }
-    Err(invalid(format!("a sealed key has at most {DER_MAX} bytes")))
-}
-
-pub(super) fn check_texts<'a>(
-    what: &str,
-    texts: impl ExactSizeIterator<Item = &'a String>,
-) -> Result<(), Refusal> {
-    let count = texts.len();
-    let sound =
-        |text: &String| !text.is_empty() && text.len() <= DETAIL_MAX && !text.contains(char::is_control);
-    let mut texts = texts;
-    if count <= VALUES_MAX && texts.all(sound) {
-        return Ok(());
-    }
-    Err(invalid(format!("at most {VALUES_MAX} {what}, each a text of 1 to {DETAIL_MAX} bytes")))
-}
 
 impl ClusterState {
     /// Returns issuers, accounts, orders and related data of public certificates.
@@ -319,7 +278,7 @@ impl ClusterState {
     fn fail_order(
         &mut self,
         id: CertificateId,
-        problem: &Problem,
+        problem: &OrderProblem,
         again_at: Timestamp,
         hold_until: Option<Timestamp>,
         give_up: bool,
@@ -336,7 +295,7 @@ impl ClusterState {
         renewal.failures = renewal.failures.saturating_add(1);
         renewal.not_before = again_at;
         renewal.parked = park;
-        renewal.problem = Some(Problem { kind: problem.kind, detail: detail.clone(), at: now });
+        renewal.problem = Some(OrderProblem { kind: problem.kind, detail: detail.clone(), at: now });
         if give_up {
             renewal.order = None;
             renewal.surplus = renewal.surplus.saturating_add(u32::from(order.phase >= Phase::Ordered));

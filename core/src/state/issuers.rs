@@ -1,40 +1,19 @@
 //! Checks of issuers, and commands that change the cluster's accounts there.
 
-use super::{
-    Applied, ClusterState,
-    issuance::{DER_MAX, VALUES_MAX, check_sealed, check_texts, check_url, invalid},
-};
+use super::{Applied, ClusterState};
 use crate::{
-    certificates::{Account, ISSUERS_MAX, Issuer},
-    id::CertificateId,
-    outcome::Refusal,
-    record::Sealed,
-    time::Timestamp,
+    model::{
+        Refusal,
+        certificates::{
+            Account, ISSUERS_MAX, Issuer, check_issuer, check_sealed, check_texts, check_url, invalid,
+        },
+        record::Sealed,
+    },
+    values::{CertificateId, Timestamp},
 };
 
 /// Maximum number of accounts. Accounts of removed issuers are kept for revocations.
 const ACCOUNTS_MAX: usize = 64;
-
-pub(crate) fn check_issuer(issuer: &Issuer) -> Result<(), Refusal> {
-    check_url(&issuer.directory)?;
-    check_texts("contacts", issuer.contacts.iter())?;
-    check_texts("CAA names", issuer.caa.iter())?;
-    check_texts("profiles", issuer.profile.iter())?;
-    if issuer.roots.len() > VALUES_MAX || issuer.roots.iter().any(|root| root.len() > DER_MAX) {
-        return Err(invalid(format!(
-            "at most {VALUES_MAX} certificates to trust, of at most {DER_MAX} bytes"
-        )));
-    }
-    if let Some(external) = &issuer.external {
-        check_texts("external accounts", std::iter::once(&external.key_id))?;
-        check_sealed(&external.key)?;
-    }
-    let rates = [issuer.rates.orders, issuer.rates.zone, issuer.rates.set, issuer.rates.failures];
-    if rates.into_iter().flatten().any(|rate| rate.burst == 0) {
-        return Err(invalid("a rate lets at least one through"));
-    }
-    Ok(())
-}
 
 /// Checks a list of issuers.
 pub(crate) fn check_issuers(issuers: &[Issuer]) -> Result<(), Refusal> {

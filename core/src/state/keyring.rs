@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use super::{Applied, ClusterState};
 use crate::{
-    certificates::Issuance,
-    cluster::keyring::{Kek, KeyringChange, Keys, REWRAPPED_MAX, Rewrapped, SealedPlace},
-    id::NodeId,
-    model::{Key, Spec},
-    outcome::{Object, Refusal},
-    record::{AdminState, Digest, NodeRole, Sealed},
+    model::{
+        Key, Object, Refusal, Spec,
+        certificates::Issuance,
+        cluster::keyring::{Kek, KeyringChange, Keys, REWRAPPED_MAX, Rewrapped, SealedPlace},
+        record::{AdminState, Digest, NodeRole, Sealed},
+    },
+    values::NodeId,
 };
 
 fn invalid(reason: impl Into<String>) -> Refusal {
@@ -216,7 +217,7 @@ impl ClusterState {
         if let Some((place, _)) = self.sealed().iter().find(|(_, sealed)| sealed.kek <= number) {
             return Err(invalid(format!("something is still sealed with an older key: {place:?}")));
         }
-        let lacks = |node: &&crate::record::Node| {
+        let lacks = |node: &&crate::model::record::Node| {
             node.spec.role == NodeRole::Data
                 && node.admin != AdminState::Leaving
                 && !self.keys.holders.contains(&node.id)

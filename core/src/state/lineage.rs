@@ -1,9 +1,10 @@
 //! Starts a new lineage after a recovery.
 
 use crate::{
-    command::{Cause, LineageBegun},
-    outcome::{Object, Refusal},
-    record::{AdminState, NodeHealth},
+    model::{
+        Cause, LineageBegun, Object, Refusal,
+        record::{AdminState, NodeHealth},
+    },
     state::{Applied, ClusterState},
 };
 

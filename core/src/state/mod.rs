@@ -7,9 +7,11 @@ pub(crate) mod access;
 pub(crate) mod accounts;
 mod alerts;
 mod batch;
+mod batch_builder;
 mod certificates;
 pub(crate) mod changes;
 mod control_host;
+pub mod credential_list;
 mod databases;
 mod decisions;
 mod devices;
@@ -21,95 +23,94 @@ mod index;
 mod issuance;
 pub(crate) mod issuers;
 mod keyring;
+pub mod legacy;
 mod lineage;
+mod narrow;
 mod node_authority;
 pub(crate) mod nodes;
+mod order_limits;
 mod origins;
-mod outdated;
 mod people;
 mod provider_links;
+pub mod recent;
 mod recovery_proofs;
 mod relations;
 mod requests;
 pub(crate) mod restrictions;
+pub mod rights;
 mod rollover;
 mod set_aside;
 mod site_secrets;
 mod sites;
 mod specs;
 mod staging;
+pub mod tables;
+pub mod tenancy;
 mod time_reset;
 mod tunnels;
+pub(crate) mod two_owners;
 mod upgrade;
+pub mod zones;
 
 use std::net::Ipv4Addr;
 
-pub(crate) use access::is_origin;
-pub use access::{
-    ACCESS_KEYS_MAX, ACCESS_RULE_MAX, ACCESS_RULES_MAX, BASIC_USER_MAX, BASIC_USERS_MAX, ORIGINS_MAX,
-    RESOURCE_KEYS_MAX, RULE_LIMITS_MAX,
-};
-pub use accounts::{ACCOUNT_LINKS_MAX, DEVICE_MAX, RECOVERY_CODES_MAX, SIGN_IN_LIST_MAX, USER_SESSIONS_MAX};
+pub use access::{ACCESS_KEYS_MAX, RESOURCE_KEYS_MAX};
+pub use accounts::{ACCOUNT_LINKS_MAX, DEVICE_MAX, RECOVERY_CODES_MAX, USER_SESSIONS_MAX};
 pub use changes::settings::edits;
 pub(crate) use changes::{settings::kind_and_name, url};
 pub use decisions::{Decisions, PER_KIND_MAX, PER_TOPIC_MAX, RECENT_MAX};
-pub(crate) use identity::is_guest;
-pub use identity::{CLAIM_ROLES_MAX, GUESTS_MAX, PROVIDERS_MAX};
+pub use identity::PROVIDERS_MAX;
 use imbl::{OrdMap, OrdSet};
 use index::Index;
 pub(crate) use index::TargetsByResource;
-pub(crate) use issuers::check_issuer;
 pub use lineage::begin_index;
-pub(crate) use nodes::{DOWN_TIME_MIN_S, STABLE_MAX_MS};
+use requests::Requests;
 pub use requests::{REQUEST_LIFETIME, REQUESTS_MAX};
+use set_aside::SetAside;
 pub use specs::SpecChange;
 use specs::{NamedFields, UnusualResources};
-pub use staging::{CATALOG_MAX, STAGED_PART_MAX};
+pub(crate) use staging::Staged;
 
 use crate::{
-    access::{
-        Accesses,
-        account::Accounts,
-        device::Devices,
-        identity::Identity,
-        people::{AccountRefusal, People},
-        tenancy::{self, Limits, Tenancy, sizes::LongObjects},
+    model::{
+        Actor, Batch, Body, Cause, Command, Fence, Key, Limits, Outcome, Refusal, Spec,
+        access::{Accesses, AccountRefusal, Accounts, Devices, Identity, People},
+        alerts::ChannelProgress,
+        certificates::Issuance,
+        cluster::{
+            keyring::Keys,
+            node_authority::AuthorityReplacement,
+            rollover::Rollovers,
+            tunnels::{Invitations, TunnelSettings},
+        },
+        database::{Database, Kind},
+        dns::Dns,
+        dns_provider::ProviderProgress,
+        legacy::Routing,
+        problems::RecordedProblems,
+        record::{
+            ApiKey, Autopilot, Certificate, Cluster, Connector, Digest, Domain, JoinToken, Leadership, Node,
+            Org, Placement, RecordKind, RecordSet, RecoveryPublic, Resource, Role, Settings, Site, Target,
+            Upgrade, User,
+        },
+        routing::Proxies,
     },
-    alerts::ChannelProgress,
-    certificates::Issuance,
-    cluster::{
-        keyring::Keys,
-        node_authority::AuthorityReplacement,
-        rollover::Rollovers,
-        tunnels::{Invitations, TunnelSettings},
+    state::{
+        legacy::restriction::Restrictions,
+        tables::Traffic,
+        tenancy::{Tenancy, sizes::LongObjects},
     },
-    codec::CodecError,
-    command::{Actor, Body, Cause, Command, Fence},
-    database::{Database, Kind},
-    dns_provider::ProviderProgress,
-    feature::{self, FeatureLevel},
-    id::{
-        CertificateId, DomainId, Epoch, NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId,
-        TokenId, UserId,
+    values::{
+        CertificateId, DnsName, DomainId, Epoch, HostName, NodeId, RequestId, ResourceId, Revision, RoleId,
+        SiteId, Slug, TargetId, Timestamp, TokenId, UserId,
+        codec::CodecError,
+        feature::{self, FeatureLevel},
     },
-    legacy::{
-        restriction::Restrictions,
-        tables::{Routing, Traffic},
-    },
-    model::{Batch, Key, Spec, dns::Dns, routing::Proxies},
-    name::{DnsName, HostName, Slug},
-    outcome::{Outcome, Refusal},
-    problems::recorded::RecordedProblems,
-    record::{
-        ApiKey, Autopilot, Certificate, Cluster, Connector, Digest, Domain, JoinToken, Leadership, Node, Org,
-        Placement, RecordKind, RecordSet, RecoveryPublic, Resource, Role, Settings, Site, Target, Upgrade,
-        User,
-    },
-    time::Timestamp,
 };
-use requests::Requests;
-use set_aside::SetAside;
-pub(crate) use staging::Staged;
+pub use dns_providers::Connection;
+pub(crate) use narrow::{narrow, without_new_access};
+pub use node_authority::unready;
+pub(crate) use order_limits::{DIRECT_CHANGE_MAX, buckets, domains, is_direct, validated_name};
 
 /// The state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -119,9 +120,9 @@ pub struct ClusterState {
     pub(crate) sequence: u64,
     pub(crate) cluster: Option<Cluster>,
     pub(crate) settings: Option<Settings>,
-    leadership: Option<Leadership>,
+    pub(crate) leadership: Option<Leadership>,
     pub(crate) nodes: OrdMap<NodeId, Node>,
-    tokens: OrdMap<TokenId, JoinToken>,
+    pub(crate) tokens: OrdMap<TokenId, JoinToken>,
     pub(crate) orgs: OrdMap<Slug, Org>,
     pub(crate) users: OrdMap<UserId, User>,
     pub(crate) roles: OrdMap<RoleId, Role>,
@@ -133,19 +134,19 @@ pub struct ClusterState {
     pub(crate) record_sets: OrdMap<(DnsName, RecordKind), RecordSet>,
     pub(crate) placements: OrdMap<SiteId, Placement>,
     pub(crate) connectors: OrdMap<SiteId, Connector>,
-    certificates: OrdMap<CertificateId, Certificate>,
-    requests: Requests,
+    pub(crate) certificates: OrdMap<CertificateId, Certificate>,
+    pub(crate) requests: Requests,
     pub(crate) feature_level: FeatureLevel,
-    upgrade: Option<Upgrade>,
-    recovery: Option<RecoveryPublic>,
+    pub(crate) upgrade: Option<Upgrade>,
+    pub(crate) recovery: Option<RecoveryPublic>,
     /// The highest epoch of removed sites. A site that is restored from a backup starts above it.
     pub(crate) epoch_floor: Epoch,
     pub(crate) staged: Option<Staged>,
     pub(crate) autopilot: Autopilot,
-    decisions: Decisions,
+    pub(crate) decisions: Decisions,
     pub(crate) dns: Dns,
     pub(crate) issuance: Issuance,
-    keys: Keys,
+    pub(crate) keys: Keys,
     pub(crate) traffic: Traffic,
     pub(crate) rollovers: Rollovers,
     pub(crate) tunnels: TunnelSettings,
@@ -158,26 +159,26 @@ pub struct ClusterState {
     pub(crate) invitations: Invitations,
     pub(crate) accesses: Accesses,
     pub(crate) accounts: Accounts,
-    authority_replacement: AuthorityReplacement,
+    pub(crate) authority_replacement: AuthorityReplacement,
     pub(crate) identity: Identity,
-    named_fields: NamedFields,
+    pub(crate) named_fields: NamedFields,
     pub(crate) people: People,
-    devices: Devices,
-    problems: RecordedProblems,
-    alerts: OrdMap<Slug, ChannelProgress>,
-    direct_names: OrdSet<HostName>,
-    databases: OrdMap<Kind, Database>,
+    pub(crate) devices: Devices,
+    pub(crate) problems: RecordedProblems,
+    pub(crate) alerts: OrdMap<Slug, ChannelProgress>,
+    pub(crate) direct_names: OrdSet<HostName>,
+    pub(crate) databases: OrdMap<Kind, Database>,
     /// The restrictions of feature level 4.
     pub(crate) restrictions: OrdMap<Slug, Restrictions>,
-    replaced_secrets: site_secrets::ReplacedSecrets,
-    recovery_proofs: recovery_proofs::RecoveryProofs,
-    dns_providers: OrdMap<HostName, ProviderProgress>,
-    second_name: Option<crate::cluster::control_host::SecondName>,
-    removed_control_hosts: imbl::OrdSet<HostName>,
+    pub(crate) replaced_secrets: site_secrets::ReplacedSecrets,
+    pub(crate) recovery_proofs: recovery_proofs::RecoveryProofs,
+    pub(crate) dns_providers: OrdMap<HostName, ProviderProgress>,
+    pub(crate) second_name: Option<crate::model::cluster::control_host::SecondName>,
+    pub(crate) removed_control_hosts: imbl::OrdSet<HostName>,
     /// Derived from the tables and `named_fields`.
-    specs: OrdMap<Key, Spec>,
+    pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
-    unusual: UnusualResources,
+    pub(crate) unusual: UnusualResources,
     /// Derived from `specs`.
     pub(crate) long_objects: LongObjects,
     /// Derived from the records.
@@ -402,7 +403,7 @@ impl ClusterState {
     }
 
     /// Returns a changed copy of the state, so that a refused command has no partial effect. The copy is cheap.
-    fn changed_by(&self, command: &Command) -> Result<(Self, Option<crate::outcome::Object>), Refusal> {
+    fn changed_by(&self, command: &Command) -> Result<(Self, Option<crate::model::Object>), Refusal> {
         self.check(command.fence)?;
         let mut next = self.clone();
         let unstaged;
@@ -557,7 +558,7 @@ impl ClusterState {
         given: Option<u64>,
         taken: impl Fn(&Self) -> &OrdMap<K, V>,
         key: impl Fn(u64) -> K,
-        object: impl Fn(u64) -> crate::outcome::Object,
+        object: impl Fn(u64) -> crate::model::Object,
     ) -> Result<u64, Refusal> {
         let Some(number) = given else { return Ok(self.next_number()) };
         if taken(self).contains_key(&key(number)) {
@@ -590,4 +591,4 @@ pub(crate) fn retain<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, keep: imp
 }
 
 /// The object that a command created, if any, or the reason why the command was refused.
-pub(crate) type Applied = Result<Option<crate::outcome::Object>, Refusal>;
+pub(crate) type Applied = Result<Option<crate::model::Object>, Refusal>;

@@ -1,11 +1,14 @@
 //! Commands that replace the authority for connections between nodes.
 
-use super::{Applied, ClusterState, retain};
+use super::{Applied, retain};
 use crate::{
-    cluster::node_authority::{AuthorityChange, AuthorityReplacement, AuthorityStep, unready},
-    id::NodeId,
-    outcome::{Object, Refusal},
-    record::Authority,
+    model::{
+        Object, Refusal,
+        cluster::node_authority::{AuthorityChange, AuthorityReplacement, AuthorityStep},
+        record::{Authority, Node},
+    },
+    state::ClusterState,
+    values::NodeId,
 };
 
 impl ClusterState {
@@ -50,4 +53,11 @@ impl ClusterState {
             retain(&mut self.tokens, |_, token| token.used.is_some());
         }
     }
+}
+
+/// Returns the nodes for which a replacement of the authority waits.
+pub fn unready(state: &ClusterState) -> impl Iterator<Item = &Node> {
+    let replacement = state.authority_replacement();
+    let nodes = state.nodes().values().filter(|_| replacement.step().is_some());
+    nodes.filter(|node| !replacement.ready.contains(&node.id))
 }

@@ -5,30 +5,23 @@ use std::{net::SocketAddr, time::Duration};
 use imbl::OrdMap;
 
 use crate::{
-    command::{Cause, ClusterCreated, NodeAdmitted},
-    feature,
-    id::{NodeId, Revision, TokenId},
-    name::{SLUG_MAX, Slug},
-    outcome::{Object, Refusal},
-    record::{
-        AdminState, Autopilot, Cluster, JoinToken, Leadership, Node, NodeHealth, NodeRole, NodeSpec,
-        Settings, UpgradeStep,
+    model::{
+        Cause, ClusterCreated, DOWN_TIME_MIN_S, NODES_MAX, NodeAdmitted, Object, Refusal, STABLE_MAX_MS,
+        record::{
+            AdminState, Autopilot, Cluster, JoinToken, Leadership, Node, NodeHealth, NodeRole, NodeSpec,
+            Settings, UpgradeStep,
+        },
     },
     state::{Applied, ClusterState},
+    values::{NodeId, Revision, SLUG_MAX, Slug, TokenId, feature},
 };
 
-/// Maximum number of nodes. Their tunnel addresses are in the first block of the tunnel network.
-pub(crate) const NODES_MAX: u32 = 250;
 /// Maximum number of join tokens.
 pub(crate) const TOKENS_MAX: usize = 1000;
 /// Maximum number of public addresses of a node.
 pub(crate) const PUBLIC_ADDRESSES_MAX: usize = 16;
 /// If a node goes down within this time after it came up, it counts as flapping.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
-/// Maximum time for which a learner is observed before it votes, in ms: ten minutes.
-pub(crate) const STABLE_MAX_MS: u32 = 600_000;
-/// Minimum time for the removal or replacement of a node that is down, in seconds. It might only be restarting.
-pub(crate) const DOWN_TIME_MIN_S: u32 = 5;
 /// Maximum number of names to try for a node whose name another node gets.
 const RENAMES_MAX: usize = 16;
 /// Maximum prefix length of the tunnel network, so that it has enough addresses for nodes and some sites.
@@ -436,7 +429,7 @@ fn check_spec(spec: &NodeSpec) -> Result<(), Refusal> {
         return Err(Refusal::Limit { what: "public addresses of a node".into(), limit });
     }
     for (what, text) in [("tunnel endpoint", &spec.tunnel_endpoint), ("version", &spec.version)] {
-        crate::name::check_title(what, text, feature::FIRST)
+        crate::values::check_title(what, text, feature::FIRST)
             .map_err(|error| Refusal::Invalid(error.to_string()))?;
     }
     Ok(())

@@ -14,18 +14,12 @@ use super::{
     retain,
 };
 use crate::{
-    access::{
-        account::{AccountChange, Credentials},
-        identity::Subject,
-        people::{Grant, Origin},
+    model::{
+        Actor, Body, Command, Key, Refusal, Spec, UserSpec,
+        access::{AccountChange, Credentials, Grant, Origin, Subject},
+        record::Digest,
     },
-    command::{Actor, Body, Command},
-    feature,
-    id::UserId,
-    model::{Key, Spec, UserSpec},
-    name::Slug,
-    outcome::Refusal,
-    record::Digest,
+    values::{Slug, UserId, feature},
 };
 
 /// Returns the secrets in credentials. Their use and a new encryption key don't change them.

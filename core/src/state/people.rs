@@ -2,16 +2,15 @@
 
 use super::{Applied, ClusterState, access::limited, retain};
 use crate::{
-    access::{
-        credential_list::CredentialId,
-        people::{
-            AccountRecord, AccountRefusal, PERSONAL_TOKENS_MAX, PeopleChange, PersonalToken, USER_TOKENS_MAX,
+    model::{
+        Object, Refusal,
+        access::{
+            AccountRecord, AccountRefusal, CredentialId, PERSONAL_TOKENS_MAX, PeopleChange, PersonalToken,
+            USER_TOKENS_MAX,
         },
     },
-    id::{SessionId, UserId},
-    legacy::apply::credential_id,
-    name::check_title,
-    outcome::{Object, Refusal},
+    state::tables::credential_id,
+    values::{SessionId, UserId, check_title},
 };
 
 impl ClusterState {

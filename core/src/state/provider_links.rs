@@ -4,22 +4,17 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{Applied, ClusterState, access::limited};
 use crate::{
-    access::{
-        account::sessions_of,
-        identity::{Confirmation, IdentityProvider, Subject},
-        people::{
-            AccountRefusal, CHECKED_SESSIONS_MAX, Profile, ProviderAnswer, ProviderLink, REFRESH_TOKEN_MAX,
-            REFRESH_TOKENS_MAX, RefreshToken, SessionCheck,
+    model::{
+        Actor, Key, Object, ProviderSpec, Refusal,
+        access::{
+            AccountRefusal, CHECKED_SESSIONS_MAX, Confirmation, IdentityProvider, Profile, ProviderAnswer,
+            ProviderLink, REFRESH_TOKEN_MAX, REFRESH_TOKENS_MAX, RefreshToken, SessionCheck, Subject,
+            sessions_of,
         },
-        rights::Rights,
+        record::{Sealed, User},
     },
-    command::Actor,
-    id::{RoleId, UserId},
-    model::{Key, ProviderSpec},
-    name::{Slug, TITLE_MAX, check_title},
-    outcome::{Object, Refusal},
-    record::{Sealed, User},
-    time::Timestamp,
+    state::rights::Rights,
+    values::{RoleId, Slug, TITLE_MAX, Timestamp, UserId, check_title},
 };
 
 /// A provider, and the ID of an account there.

@@ -5,8 +5,8 @@
 
 use super::ClusterState;
 use crate::{
-    feature,
-    record::{Digest, RecoveryPublic},
+    model::record::{Digest, RecoveryPublic},
+    values::feature,
 };
 
 /// Number of keys whose proofs are kept. A client can activate a key long after it has created it.

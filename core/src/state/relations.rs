@@ -4,21 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterState, PROVIDERS_MAX, batch::Resolved};
 use crate::{
-    certificates::ISSUERS_MAX,
-    id::{ResourceId, RoleId},
     model::{
-        ALERT_CHANNELS_MAX, DNS_PROVIDERS_MAX, Fault, Key, Kind, PortName, Problem, ResourceSpec, Spec,
-        ZoneSpec, dns::SECONDARIES_MAX, routing::PATHS_MAX, traffic::PortKind,
+        ALERT_CHANNELS_MAX, BatchRefusal, DNS_PROVIDERS_MAX, Fault, Key, Kind, PortName, ResourceSpec, Spec,
+        ZoneSpec,
+        certificates::ISSUERS_MAX,
+        dns::SECONDARIES_MAX,
+        record::{Domain, Method, RecordKind, Resource, Target},
+        routing::PATHS_MAX,
+        traffic::PortKind,
     },
-    name::{DnsName, HostName, Slug},
-    plan::apexes,
-    record::{Domain, Method, RecordKind, Resource, Target},
+    state::zones::apexes,
+    values::{DnsName, HostName, ResourceId, RoleId, Slug},
 };
 
-type Checked = Result<(), Box<Problem>>;
+type Checked = Result<(), Box<BatchRefusal>>;
 
 fn require(key: &Key, field: &str, holds: bool, fault: impl FnOnce() -> Fault) -> Checked {
-    if holds { Ok(()) } else { Err(Problem::new(key, field, fault())) }
+    if holds { Ok(()) } else { Err(BatchRefusal::new(key, field, fault())) }
 }
 
 fn at_most(key: &Key, field: &str, count: usize, limit: usize) -> Checked {
@@ -79,7 +81,7 @@ impl ClusterState {
                         issuers.iter().find(|other| other.name != *name && other.directory == spec.directory)
                     {
                         let fault = Fault::Taken(spec.directory.clone(), Key::Issuer(other.name.clone()));
-                        return Err(Problem::new(key, "directory", fault));
+                        return Err(BatchRefusal::new(key, "directory", fault));
                     }
                 }
                 (Key::Restriction(org, _), _) => self.check_org(key, "", org)?,
@@ -262,8 +264,9 @@ impl ClusterState {
     fn check_domain_of(&self, resource: &Resource) -> Checked {
         let key = Key::Resource(resource.id);
         let domain = self.domains.get(&resource.domain).filter(|domain| domain.org == resource.org);
-        let domain = domain
-            .ok_or_else(|| Problem::new(&key, "domainId", Fault::Missing(Key::Domain(resource.domain))))?;
+        let domain = domain.ok_or_else(|| {
+            BatchRefusal::new(&key, "domainId", Fault::Missing(Key::Domain(resource.domain)))
+        })?;
         let outside = || Fault::Outside(resource.host.to_string(), Some(domain.name.clone()));
         require(&key, "fullDomain", resource.host.is_within(&domain.name), outside)
     }
@@ -295,7 +298,7 @@ impl ClusterState {
                 || self.control_aliases().chain(self.removed_control_hosts()).any(|alias| alias == host))
             .then_some(Key::Cluster));
             if let Some(by) = holder {
-                return Err(Problem::new(key, "fullDomain", Fault::Taken(host.to_string(), by)));
+                return Err(BatchRefusal::new(key, "fullDomain", Fault::Taken(host.to_string(), by)));
             }
         }
         for port in spec.ports.keys().filter(|port| before.is_none_or(|old| !old.ports.contains_key(port))) {

@@ -6,9 +6,8 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    id::{ClientId, RequestId, Revision},
-    outcome::Outcome,
-    time::Timestamp,
+    model::Outcome,
+    values::{ClientId, RequestId, Revision, Timestamp},
 };
 
 /// Time for which an outcome is remembered, measured by the times in the log.
@@ -22,7 +21,7 @@ pub(super) const REQUESTS_MIN: usize = 1024;
 
 /// Outcomes by request, and the order in which they expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     answers: OrdMap<RequestId, (Timestamp, Revision, Outcome)>,
     by_age: OrdSet<(Timestamp, RequestId)>,
     /// Highest dropped serial of each client that still has remembered requests.

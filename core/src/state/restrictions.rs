@@ -4,12 +4,8 @@ use std::{borrow::Cow, collections::BTreeSet};
 
 use super::{ClusterState, SpecChange};
 use crate::{
-    command::Command,
-    feature,
-    id::{ResourceId, SiteId},
-    model::{Key, Origin, ResourceSpec, RestrictionSpec, Spec},
-    name::{HostName, Slug},
-    outcome::Refusal,
+    model::{Command, Key, Origin, Refusal, ResourceSpec, RestrictionSpec, Spec},
+    values::{HostName, ResourceId, SiteId, Slug, feature},
 };
 
 /// Maximum size of the restrictions of an organisation, in bytes. They outlast resources, so its other limits don't bound them.

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use super::{Applied, ClusterState};
 use crate::{
-    cluster::rollover::{KeptKey, KnownParentRecords, ParentRecords, Rollovers},
-    model::dns::{KEY_TTL, ZONE_KEY_BYTES, ZoneKey},
-    name::HostName,
-    outcome::Refusal,
-    record::Sealed,
+    model::{
+        Refusal,
+        cluster::rollover::{KeptKey, KnownParentRecords, ParentRecords, Rollovers},
+        dns::{KEY_TTL, ZONE_KEY_BYTES, ZoneKey},
+        record::Sealed,
+    },
+    values::HostName,
 };
 
 fn invalid(reason: impl Into<String>) -> Refusal {

@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, batch::Resolved, retain};
 use crate::{
-    access::{AccessKey, people::Grant},
-    cluster::tunnels::ProvisioningKey,
-    id::{SiteId, UserId},
-    legacy::Catalog,
-    model::Key,
-    name::Slug,
-    record::{ApiKey, Digest, KeyScope, Site, User},
-    time::Timestamp,
+    model::{
+        Key,
+        access::{AccessKey, Grant},
+        cluster::tunnels::ProvisioningKey,
+        record::{ApiKey, Digest, KeyScope, Site, User},
+    },
+    state::legacy::Catalog,
+    values::{SiteId, Slug, Timestamp, UserId},
 };
 
 /// Credentials and permissions of objects that earlier restores removed.

@@ -4,12 +4,8 @@ use imbl::OrdMap;
 
 use super::ClusterState;
 use crate::{
-    command::Command,
-    feature,
-    id::SiteId,
-    model::{Key, Secret, Spec},
-    outcome::Refusal,
-    record::Digest,
+    model::{Command, Key, Refusal, Secret, Spec, record::Digest},
+    values::{SiteId, feature},
 };
 
 /// Number of replaced secrets that are remembered for each site. A file can be many replacements behind.

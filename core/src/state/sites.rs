@@ -1,11 +1,12 @@
 //! Commands that change placements and connectors.
 
 use crate::{
-    command::Cause,
-    id::{NodeId, SiteId},
-    outcome::{Object, Refusal},
-    record::{Connector, Placement, TunnelKey},
+    model::{
+        Cause, Object, Refusal,
+        record::{Connector, Placement, TunnelKey},
+    },
     state::{Applied, ClusterState},
+    values::{NodeId, SiteId},
 };
 
 /// Maximum number of standbys of a site.

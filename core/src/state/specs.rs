@@ -9,14 +9,12 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::ClusterState;
 use crate::{
-    access::tenancy::sizes,
-    id::{NodeId, ResourceId, SiteId, TargetId},
     model::{
         AccessSpec, CapacitySpec, ClusterSpec, Key, OfKind, OrgSpec, PortName, PortSpec, ResourceSpec,
         SiteSpec, Spec, TargetSpec, traffic::PortKind,
     },
-    name::Slug,
-    time::Timestamp,
+    state::tenancy::sizes,
+    values::{NodeId, ResourceId, SiteId, Slug, TargetId, Timestamp},
 };
 
 /// The fields that the tables do not contain, as JSON with sorted keys and without defaults. An object that uses no such field
@@ -70,7 +68,7 @@ impl ClusterState {
     }
 
     /// Returns the additional names of the control host: its second name, and the aliases in the settings.
-    pub fn control_aliases(&self) -> impl Iterator<Item = &crate::name::HostName> {
+    pub fn control_aliases(&self) -> impl Iterator<Item = &crate::values::HostName> {
         let own = self.settings().map(|settings| &settings.control_host);
         let second = self.second_name().map(|second| &second.name.host);
         let aliases = self.cluster_spec().into_iter().flat_map(|spec| &spec.control_aliases);

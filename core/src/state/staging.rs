@@ -6,12 +6,7 @@ use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
 use super::{Applied, ClusterState};
-use crate::{outcome::Refusal, record::Digest};
-
-/// Maximum length of a part, in bytes. It is below the limit of a command.
-pub const STAGED_PART_MAX: usize = 192 * 1024;
-/// Maximum length of an encoded catalog, in bytes. This is enough for some million resources.
-pub const CATALOG_MAX: usize = 256 * 1024 * 1024;
+use crate::model::{CATALOG_MAX, Refusal, STAGED_PART_MAX, record::Digest};
 
 /// The parts of a catalog that are stored so far.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,9 +9,8 @@ use imbl::OrdMap;
 
 use super::{ClusterState, RECENT_MAX, retain};
 use crate::{
-    access::AccessKey,
-    cluster::tunnels::ProvisioningKey,
-    time::{TIME_AHEAD_MAX, Timestamp},
+    model::{access::AccessKey, cluster::tunnels::ProvisioningKey},
+    values::{TIME_AHEAD_MAX, Timestamp},
 };
 
 /// Duration of a time step of TOTP, in milliseconds.

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use super::{Applied, ClusterState, retain};
 use crate::{
-    cluster::tunnels::{
-        INVITATION_LIFETIME_MAX, INVITATIONS_MAX, Invitation, PROVISIONING_KEYS_MAX,
-        PROVISIONING_LIFETIME_MAX, ProvisioningKey, TunnelsChange,
+    model::{
+        Object, Refusal,
+        cluster::tunnels::{
+            INVITATION_LIFETIME_MAX, INVITATIONS_MAX, Invitation, PROVISIONING_KEYS_MAX,
+            PROVISIONING_LIFETIME_MAX, ProvisioningKey, TunnelsChange,
+        },
+        record::Digest,
     },
-    feature,
-    id::SiteId,
-    legacy::apply::credential_id,
-    outcome::{Object, Refusal},
-    record::Digest,
+    state::tables::credential_id,
+    values::{SiteId, feature},
 };
 
 fn unusable_key(key: &str, why: &str) -> Refusal {
@@ -67,7 +68,7 @@ impl ClusterState {
     fn create_provisioning_key(&mut self, key: ProvisioningKey) -> Applied {
         credential_id(&key.id)?;
         self.need_org(&key.org)?;
-        crate::name::check_title("name", &key.name, self.feature_level)
+        crate::values::check_title("name", &key.name, self.feature_level)
             .map_err(|error| Refusal::Invalid(error.to_string()))?;
         if key.uses == Some(0) {
             return Err(Refusal::Invalid("a provisioning key is for 1 site at least".to_owned()));

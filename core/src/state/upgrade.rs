@@ -3,12 +3,15 @@
 use imbl::OrdMap;
 
 use crate::{
-    command::{Cause, UpgradeChange},
-    feature::{self, FeatureLevel},
-    id::NodeId,
-    outcome::{Object, Refusal},
-    record::{Upgrade, UpgradeNode, UpgradeStep},
+    model::{
+        Cause, Object, Refusal, UpgradeChange,
+        record::{Upgrade, UpgradeNode, UpgradeStep},
+    },
     state::{Applied, ClusterState},
+    values::{
+        NodeId,
+        feature::{self, FeatureLevel},
+    },
 };
 
 impl ClusterState {

@@ -2,10 +2,9 @@
 
 use pangolin_core::{
     ResourceId,
-    access::print_rule,
-    model::Key,
+    edit::revert::{restore, undo},
+    model::{Key, rules::print_rule},
     plan::serving_resource,
-    revert::{restore, undo},
 };
 
 use super::{facts::host, *};
@@ -264,7 +263,7 @@ fn disabling_what_a_site_has_disabled_opens_nothing() {
     let mut after = before.clone();
     edit(&mut after, Kind::Resource, "wiki", &json!({ "enabled": false }));
     assert_ne!(before.specs(), after.specs());
-    assert_eq!(pangolin_core::openings::judge(&before, &after).openings, []);
+    assert_eq!(pangolin_core::edit::openings::judge(&before, &after).openings, []);
 }
 
 #[test]

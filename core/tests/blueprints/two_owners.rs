@@ -3,9 +3,9 @@
 use pangolin_core::{
     NodeId, ResourceId,
     access::{Access, Location, RequestFacts, RequestKind, check_access},
+    edit::revert::undo,
     model::Key,
     plan::serving_resource,
-    revert::undo,
 };
 
 use super::{

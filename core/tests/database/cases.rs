@@ -2,20 +2,21 @@
 
 use pangolin_core::{
     NodeId, Timestamp,
-    database::{
-        Contact, Database, Durability, EpochStart, Kind, Pause, Phase, Report, Reports, Tracker,
+    decide::database::{
+        Report, Reports, Tracker,
         agent::last_common_position,
         check::check,
         choice::{Detached, eligible, obstacle, promotable},
-        describe,
         fitness::unfit,
         forecast::forecast,
         operation::{Context, Operation, operate},
         overview::DatabaseStatus,
         report::{Claims, Facts, Replication, Request, Server},
-        size_text,
     },
-    record::Digest,
+    model::{
+        database::{Contact, Database, Durability, EpochStart, Kind, Pause, Phase, describe, size_text},
+        record::Digest,
+    },
 };
 
 use super::leader::hosts;

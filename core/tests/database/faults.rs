@@ -1,8 +1,11 @@
 //! What happens to a database in a run: faults, and operations at any time.
 
 use pangolin_core::{
-    database::{Durability, Kind, Phase, operation::Operation},
-    record::AdminState,
+    decide::database::operation::Operation,
+    model::{
+        database::{Durability, Kind, Phase},
+        record::AdminState,
+    },
 };
 
 use super::{

@@ -2,11 +2,12 @@
 
 use pangolin_core::{
     NodeId, Timestamp,
-    database::{
-        Agent, Durability, Kind, Phase, Report,
+    decide::database::{
+        Agent, Report,
         agent::{Lease, Saved, Step},
         report::Facts,
     },
+    model::database::{Durability, Kind, Phase},
 };
 
 use super::{

@@ -2,12 +2,15 @@
 
 use pangolin_core::{
     NodeId, Timestamp,
-    database::{
-        Database, Host, Hosts, Kind, Reply, Report, Tracker,
+    decide::database::{
+        Host, Hosts, Reply, Report, Tracker,
         operation::{Context, Operation, operate},
         report::Request,
     },
-    record::{AdminState, Digest},
+    model::{
+        database::{Database, Kind},
+        record::{AdminState, Digest},
+    },
 };
 
 use super::{

@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     NodeId,
-    database::{
-        Kind,
-        report::{Replication, Server},
-    },
+    decide::database::report::{Replication, Server},
+    model::database::Kind,
 };
 
 use super::random::Random;

@@ -1,6 +1,6 @@
 //! Runs of the simulator.
 
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 
 use super::world::{Bug, Violation, World};
 

@@ -2,12 +2,12 @@
 
 use pangolin_core::{
     Body, NodeId, Outcome,
-    command::LineageBegun,
-    database::{
-        DatabaseChange, Kind, Phase,
-        choice::{Detached, eligible},
+    decide::database::choice::{Detached, eligible},
+    model::{
+        LineageBegun,
+        database::{DatabaseChange, Kind, Phase},
     },
-    feature,
+    values::feature,
 };
 
 use super::cases::record;

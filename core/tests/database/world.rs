@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     NodeId, Timestamp,
-    database::{Agent, Database, Kind, Pause, Phase, Reply, Report, operation::Operation},
+    decide::database::{Agent, Reply, Report, operation::Operation},
+    model::database::{Database, Kind, Pause, Phase},
 };
 
 use super::{

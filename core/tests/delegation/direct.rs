@@ -1,8 +1,11 @@
 //! Certificates and problems of a zone that has only address records.
 
-use pangolin_core::certificates::{
-    Phase, ProofMethod, Rate, certificates_due, certificates_unneeded, certificates_wanted,
-    direct_names_change, proof_methods, served_certificate,
+use pangolin_core::{
+    decide::certificates::{
+        ProofMethod, certificates_due, certificates_unneeded, certificates_wanted, direct_names_change,
+        proof_methods, served_certificate,
+    },
+    model::certificates::{Phase, Rate},
 };
 
 use super::*;
@@ -209,7 +212,8 @@ fn a_closed_firewall_delays_the_first_certificate_only_by_minutes() {
     for (failures, seconds) in [(0, 10), (1, 60), (2, 180), (6, 720)] {
         renewal.failures = failures;
         assert_eq!(again_at(&lab.state, &renewal, lab.now).since(lab.now).as_secs(), seconds);
-        renewal.problem = Some(Problem { kind: ProblemKind::Unproved, detail: String::new(), at: lab.now });
+        renewal.problem =
+            Some(OrderProblem { kind: ProblemKind::Unproved, detail: String::new(), at: lab.now });
     }
 }
 
@@ -276,7 +280,7 @@ fn the_long_message_of_a_limit_is_kept_only_from_level_5_on() {
         let mut lab = Lab::new();
         facts::upgrade(&mut lab.state, level);
         lab.answer("demo.test", both_nodes());
-        let problem = Problem { kind: ProblemKind::RateLimited, detail: "x".repeat(700), at: START };
+        let problem = OrderProblem { kind: ProblemKind::RateLimited, detail: "x".repeat(700), at: START };
         lab.order(vec![OrderStep::Failed {
             problem,
             again_at: START + HOUR,
@@ -305,5 +309,7 @@ fn single_certificates_replace_an_imported_wildcard_before_it_expires() {
         assert_eq!(lab.due(), [CONTROL, &lab.application()]);
         lab.issue_all();
         assert!(served(&lab) > end);
+        let ends = [certificates_unneeded(&lab.state, end).len(), certificates_due(&lab.state, end).len()];
+        assert!(ends.iter().sum::<usize>() > 0, "the expired one is deleted, or replaced with a fallback");
     }
 }

@@ -1,6 +1,6 @@
 //! Records that hide a published name.
 
-use pangolin_core::{model::dns::DnsChange, record::RecordData};
+use pangolin_core::model::{dns::DnsChange, record::RecordData};
 
 use super::*;
 

@@ -1,9 +1,9 @@
 //! A cluster with objects of every kind, in which every setting differs from its default.
 
 use pangolin_core::{
-    Actor, Body, ClusterState, NodeId, Object, Refusal, feature,
-    model::{Batch, Form, Key, Kind, Shape, Spec, dns::DnsChange},
-    record::RecordKind,
+    Actor, Body, ClusterState, NodeId, Object, Refusal,
+    model::{Batch, Form, Key, Kind, Shape, Spec, dns::DnsChange, record::RecordKind},
+    values::feature,
 };
 use serde_json::{Value, json};
 

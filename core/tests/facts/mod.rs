@@ -6,40 +6,39 @@ pub(crate) mod full;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use pangolin_core::{
-    Actor, Body, Cause, CertificateId, ClusterId, ClusterState, Command, DnsName, DomainId, Epoch, Fence,
-    HostName, NodeId, Object, Outcome, RequestId, ResourceId, Revision, RoleId, SiteId, Slug, TargetId,
-    Timestamp, TokenId, UserId,
-    access::{
-        AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret,
-        account::{AccountChange, AccountLink, SecondFactor, Session, SignIn, SignInRules, Totp},
-        identity::{ClaimRole, Confirmation, IdentityChange, IdentityProvider, Passkey},
-    },
-    certificates::{
-        CertificatesChange, Challenge, Issuer, OrderStep, Problem, ProblemKind, Rate, Rates, Window,
-    },
-    cluster::{
-        keyring::{KeyringChange, Rewrapped, SealedPlace},
-        node_authority::{AuthorityChange, AuthorityStep},
-        rollover::{KeptKey, ParentRecords},
-        tunnels::{Capacity, TunnelsChange},
-    },
-    command::{CertificateIssued, ClusterCreated, LineageBegun, NodeAdmitted, UpgradeChange},
-    feature::{self, FeatureLevel},
-    id::{ClientId, SessionId},
-    legacy::{
-        commands::{CatalogChange, RoutingChange, TrafficChange},
-        object::{Action, HealthCheckPatch, ObjectChange, Patch, TargetPatch},
-        tables::TargetRouting,
-    },
+    Actor, Body, Cause, CertificateId, ClusterId, ClusterState, Command, DnsName, DomainId, Epoch,
+    FeatureLevel, Fence, HostName, NodeId, Object, Outcome, RequestId, ResourceId, Revision, RoleId, SiteId,
+    Slug, TargetId, Timestamp, TokenId, UserId,
     model::{
+        CertificateIssued, ClusterCreated, LineageBegun, NodeAdmitted, UpgradeChange,
+        access::{
+            AccessChange, AccessKey, AccessKeyKind, AccessSettings, AccountChange, AccountLink, ClaimRole,
+            Confirmation, IdentityChange, IdentityProvider, Passkey, SecondFactor, Session, SharedSecret,
+            SignIn, SignInRules, Totp,
+        },
+        certificates::{
+            CertificatesChange, Challenge, Issuer, OrderProblem, OrderStep, ProblemKind, Rate, Rates, Window,
+        },
+        cluster::{
+            keyring::{KeyringChange, Rewrapped, SealedPlace},
+            node_authority::{AuthorityChange, AuthorityStep},
+            rollover::{KeptKey, ParentRecords},
+            tunnels::{Capacity, TunnelsChange},
+        },
         dns::{AnswerPolicy, DnsChange},
+        legacy::{
+            Action, CatalogChange, HealthCheckPatch, ObjectChange, Patch, RoutingChange, TargetPatch,
+            TargetRouting, TrafficChange,
+        },
+        record::{
+            AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
+            NodeRole, NodeSpec, RecordData, RecordKind, RecordSet, RecoveryPublic, Sealed, Settings,
+            TunnelKey,
+        },
         routing::{HeaderField, PathMatch, PathRule, Redirect},
         traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
     },
-    record::{
-        AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
-        NodeRole, NodeSpec, RecordData, RecordKind, RecordSet, RecoveryPublic, Sealed, Settings, TunnelKey,
-    },
+    values::{ClientId, SessionId, feature},
 };
 
 pub(crate) fn slug(text: &str) -> Slug {
@@ -179,7 +178,7 @@ pub(crate) fn order_steps() -> Vec<OrderStep> {
 
 pub(crate) fn failed_step() -> OrderStep {
     OrderStep::Failed {
-        problem: Problem {
+        problem: OrderProblem {
             kind: ProblemKind::Unproved,
             detail: "no TXT record".to_owned(),
             at: Timestamp(1),

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use pangolin_core::cluster::observation::HostAddress;
+use pangolin_core::model::observation::HostAddress;
 
 use super::*;
 

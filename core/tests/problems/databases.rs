@@ -1,16 +1,18 @@
 //! The status, the problems and the forecast of a supervised database.
 
 use pangolin_core::{
-    database::{
-        Contact, Database, DatabaseChange, Durability, EpochStart, Kind, Member, Pause, Phase, Report,
-        Reports,
+    decide::database::{
+        Report, Reports,
         forecast::{DatabaseEffect, forecast},
         hosts,
         overview::DatabaseStatus,
         report::{Activity, Claims, Replication, Server},
     },
-    problems::ProblemKind,
-    record::Digest,
+    model::{
+        database::{Contact, Database, DatabaseChange, Durability, EpochStart, Kind, Member, Pause, Phase},
+        problems::ProblemKind,
+        record::Digest,
+    },
 };
 
 use super::{Body, Lab, NOW, NodeId, Situation, Timestamp, facts, feature, problems};
@@ -18,7 +20,7 @@ use super::{Body, Lab, NOW, NodeId, Situation, Timestamp, facts, feature, proble
 /// Returns a record with the first node as the primary, and the reports of working agents.
 fn healthy(lab: &Lab) -> (Database, Reports) {
     let (primary, standbys) = (lab.nodes[0], || lab.nodes[1..].iter().copied());
-    let member = |(node, host): (NodeId, pangolin_core::database::Host)| {
+    let member = |(node, host): (NodeId, pangolin_core::decide::database::Host)| {
         let contact = Contact { name: host.name, address: (host.address, 7421).into(), key: Digest([7; 32]) };
         (node, Member { contact, has_server: true, copies: 0 })
     };

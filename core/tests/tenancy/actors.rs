@@ -2,12 +2,12 @@
 
 use pangolin_core::{
     Actor, Body, ClusterState, NodeId, Refusal, Timestamp, UserId,
-    access::{
-        account::{AccountChange, AccountLink},
-        people::{PeopleChange, PersonalToken},
+    model::{
+        Batch, Key, Kind,
+        access::{AccountChange, AccountLink, PeopleChange, PersonalToken},
+        record::{AdminState, Digest},
+        traffic::PortKind,
     },
-    model::{Batch, Key, Kind, traffic::PortKind},
-    record::{AdminState, Digest},
 };
 use serde_json::{Value, json};
 

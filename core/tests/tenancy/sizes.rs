@@ -1,11 +1,10 @@
 //! Objects count with their encoded size, and a full state still has room for protection.
 
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, Command, Outcome, ResourceId, SiteId, TargetId,
-    access::tenancy::{STATE_MAX, check_sizes, largest_org, staged_limit, state_limit, usage},
-    certificates::CertificatesChange,
-    feature::{self, FeatureLevel},
-    model::{Action, Batch, Key, Operation, Secret},
+    Actor, Body, Cause, ClusterState, Command, FeatureLevel, Outcome, ResourceId, SiteId, TargetId,
+    model::{Action, Batch, Key, Operation, Secret, certificates::CertificatesChange},
+    state::tenancy::{STATE_MAX, check_sizes, largest_org, staged_limit, state_limit, usage},
+    values::feature,
 };
 use serde_json::{Value, json};
 

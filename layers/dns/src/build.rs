@@ -3,7 +3,7 @@
 use std::{collections::HashSet, sync::Arc};
 
 use pangolin_core::{
-    id::Revision,
+    Revision,
     plan::{DnsPlan, ZonePlan},
 };
 

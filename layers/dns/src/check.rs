@@ -12,11 +12,14 @@ use domain::{
     rdata::AllRecordData,
 };
 use pangolin_core::{
-    cluster::rollover::ParentRecords,
-    model::dns::ZoneKey,
-    name::HostName,
-    plan::{CHALLENGE_LABEL, PlannedSet, ZonePlan},
-    record::{RecordData, RecordKind},
+    HostName,
+    model::{
+        cluster::rollover::ParentRecords,
+        dns::ZoneKey,
+        record::{RecordData, RecordKind},
+    },
+    plan::{PlannedSet, ZonePlan},
+    state::zones::CHALLENGE_LABEL,
 };
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{fmt, io, net::SocketAddr};
 
-use pangolin_core::name::HostName;
+use pangolin_core::HostName;
 
 /// Transport protocol of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

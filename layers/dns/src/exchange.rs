@@ -6,7 +6,7 @@ use domain::{
     base::{Message, MessageBuilder, Name, Rtype, iana::Class},
     rdata::AllRecordData,
 };
-use pangolin_core::name::HostName;
+use pangolin_core::HostName;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},

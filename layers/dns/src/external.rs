@@ -9,7 +9,7 @@ use domain::{
     base::{Rtype, iana::Rcode},
     rdata::AllRecordData,
 };
-use pangolin_core::{name::HostName, plan::ZonePlan};
+use pangolin_core::{HostName, plan::ZonePlan};
 
 use crate::{
     check::{PORT, required_records, server_addresses},

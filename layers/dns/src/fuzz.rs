@@ -12,12 +12,12 @@ use domain::{
     tsig::ClientTransaction,
 };
 use pangolin_core::{
-    Timestamp, decode_text,
-    id::Revision,
-    model::dns::ZoneKey,
-    name::HostName,
+    HostName, Revision, Timestamp, decode_text,
+    model::{
+        dns::ZoneKey,
+        record::{RecordData, Sealed},
+    },
     plan::{DnsPlan, PlannedSet, RecordSets, ZonePlan},
-    record::{RecordData, Sealed},
 };
 
 use crate::{

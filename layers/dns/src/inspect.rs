@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use domain::base::{Message, MessageBuilder, Name, Rtype, iana::Class};
-use pangolin_core::record::RecordKind;
+use pangolin_core::model::record::RecordKind;
 
 use crate::{DnsError, DnsServer, zonefile::record_lines};
 

@@ -58,7 +58,6 @@ mod shared;
 mod sign;
 mod store;
 mod tcp;
-mod tcp_slots;
 mod transfer;
 mod udp;
 mod update;

@@ -7,9 +7,9 @@ use std::{
 
 use domain::base::iana::Rtype;
 use pangolin_core::{
-    name::{HostName, Slug},
+    HostName, Slug,
+    model::record::RecordKind,
     plan::{NameSets, ZonePlan},
-    record::RecordKind,
 };
 
 use crate::{
@@ -218,9 +218,11 @@ impl NameTable {
 mod tests {
     use pangolin_core::{
         Timestamp,
-        model::dns::ZoneKey,
+        model::{
+            dns::ZoneKey,
+            record::{RecordData, Sealed},
+        },
         plan::{PlannedSet, RecordSets, SharedMap},
-        record::{RecordData, Sealed},
     };
     use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
 

@@ -7,6 +7,14 @@ use std::net::IpAddr;
 pub(crate) struct Network(u64);
 
 impl Network {
+    /// Returns the address that stands for the network of a client.
+    pub(crate) fn first_address(client: IpAddr) -> IpAddr {
+        match client.to_canonical() {
+            IpAddr::V4(address) => IpAddr::V4((address.to_bits() >> 8 << 8).into()),
+            IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 72 << 72).into()),
+        }
+    }
+
     /// Returns the network of a client.
     pub(crate) fn of(client: IpAddr) -> Self {
         match client.to_canonical() {

@@ -9,7 +9,7 @@ use domain::{
     base::{Rtype, iana::Rcode},
     rdata::AllRecordData,
 };
-use pangolin_core::{cluster::delegation::ParentAnswer, name::HostName};
+use pangolin_core::{HostName, model::delegation::ParentAnswer};
 
 use crate::{
     exchange::{ReplyMessage, parsed_records, send_query},

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use pangolin_core::name::Slug;
+use pangolin_core::Slug;
 
 use crate::geo::{self, GeoDatabase};
 

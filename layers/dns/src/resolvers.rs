@@ -10,7 +10,7 @@ use domain::{
     base::{Rtype, iana::Rcode},
     rdata::AllRecordData,
 };
-use pangolin_core::name::HostName;
+use pangolin_core::HostName;
 use parking_lot::Mutex;
 
 use crate::{

@@ -14,7 +14,8 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use pangolin_core::{id::Revision, name::HostName, plan::DnsPlan, record::Sealed};
+use pangolin_core::{HostName, Revision, model::record::Sealed, plan::DnsPlan};
+use pangolin_host::connections::ConnectionLimiter;
 use parking_lot::Mutex;
 use socket2::Socket;
 use tokio::{
@@ -35,9 +36,9 @@ use crate::{
     limit::Limiter,
     name_table::DefectiveSet,
     notify,
+    shared::Limits,
     shared::{Shared, unix_seconds},
     tcp,
-    tcp_slots::{Limits, Slots},
     transfer::{TransferKey, TransferKeys, Transfers},
     udp,
 };
@@ -97,10 +98,13 @@ impl DnsServer {
             store: ArcSwap::default(),
             counters: Counters::default(),
             limiter: config.rate_limit.map(Limiter::new),
-            slots: Slots::default(),
+            connections: ConnectionLimiter::new(
+                config.max_tcp_connections,
+                config.max_tcp_connections_per_network,
+            ),
             limits: Limits {
                 tcp_connections: config.max_tcp_connections,
-                tcp_connections_per_network: config.max_tcp_connections_per_network,
+
                 tcp_queries: config.max_tcp_queries,
                 tcp_idle: config.tcp_idle,
             },

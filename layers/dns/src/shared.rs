@@ -2,27 +2,30 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
+    sync::Arc,
     sync::atomic::{AtomicBool, Ordering},
-    time::SystemTime,
+    time::Duration,
 };
 
 use arc_swap::ArcSwap;
+use pangolin_host::connections::ConnectionLimiter;
 use tokio::sync::watch;
 
-use crate::{
-    Context, Policy, Store, Transport,
-    counters::Counters,
-    limit::Limiter,
-    tcp_slots::{Limits, Slots},
-    transfer::Transfers,
-};
+use crate::{Context, Policy, Store, Transport, counters::Counters, limit::Limiter, transfer::Transfers};
+
+/// Limits for TCP connections.
+pub(crate) struct Limits {
+    pub(crate) tcp_connections: usize,
+    pub(crate) tcp_queries: usize,
+    pub(crate) tcp_idle: Duration,
+}
 
 /// State shared by the server's threads and its handle.
 pub(crate) struct Shared {
     pub(crate) store: ArcSwap<Store>,
     pub(crate) counters: Counters,
     pub(crate) limiter: Option<Limiter>,
-    pub(crate) slots: Slots,
+    pub(crate) connections: Arc<ConnectionLimiter>,
     pub(crate) limits: Limits,
     pub(crate) policy: ArcSwap<Policy>,
     pub(crate) leader_contact: AtomicBool,
@@ -57,5 +60,5 @@ impl Shared {
 
 /// Returns the seconds since 1970, truncated to 32 bits (RFC 9018).
 pub(crate) fn unix_seconds() -> u32 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs() as u32)
+    (pangolin_host::clock::now().0 / 1000) as u32
 }

@@ -14,8 +14,8 @@ use aws_lc_rs::{
 };
 use domain::{base::iana::Rtype, rdata::dnssec::RtypeBitmap};
 use pangolin_core::{
+    HostName,
     model::dns::{KEY_TTL, ZoneKey},
-    name::HostName,
     plan::ZonePlan,
 };
 use parking_lot::Mutex;

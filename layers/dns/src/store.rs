@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use domain::base::iana::Rtype;
 use imbl::HashMap;
-use pangolin_core::{id::Revision, plan::Interner};
+use pangolin_core::{Revision, plan::Interner};
 
 use crate::{
     distance::nearest,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
+use pangolin_host::connections::Permit;
 use tokio::{
     io::{AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -92,13 +93,12 @@ fn accept(
     connections: &TaskTracker,
 ) {
     let mut tally = Tally::default();
-    let network = Network::of(client.ip());
-    if !shared.slots.acquire(network, &shared.limits) {
+    let Some(permit) = shared.connections.admit(Network::first_address(client.ip())) else {
         tally.tcp_refused += 1;
         shared.counters.add(&mut tally);
         return;
-    }
-    let slot = Slot { network, shared: Arc::clone(shared) };
+    };
+    let slot = Slot { _permit: permit, shared: Arc::clone(shared) };
     shared.counters.tcp_open.fetch_add(1, Ordering::Relaxed);
     tally.tcp_connections += 1;
     shared.counters.add(&mut tally);
@@ -113,13 +113,12 @@ fn accept(
 
 /// A counted connection. Dropping it releases its slot.
 struct Slot {
-    network: Network,
+    _permit: Permit,
     shared: Arc<Shared>,
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.shared.slots.release(self.network);
         self.shared.counters.tcp_open.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -234,7 +233,7 @@ impl Connection<'_> {
 
     fn idle(&self) -> Duration {
         let limits = &self.shared.limits;
-        let crowded = self.shared.slots.open() > limits.tcp_connections / 2;
+        let crowded = self.shared.connections.open() > limits.tcp_connections / 2;
         if crowded { limits.tcp_idle / 5 } else { limits.tcp_idle }
     }
 }

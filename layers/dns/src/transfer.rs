@@ -17,9 +17,9 @@ use domain::{
     tsig::{Algorithm, Key, KeyName, ServerError, ServerSequence, ServerTransaction},
 };
 use pangolin_core::{
-    name::HostName,
+    HostName,
+    model::record::RecordKind,
     plan::{DnsPlan, PlannedSet, RecordSets, ZonePlan},
-    record::RecordKind,
 };
 
 use crate::{

@@ -16,8 +16,8 @@ use domain::{
 };
 use pangolin_core::{
     HostName,
-    dns_provider::{ProviderError, ProviderRecords, ProviderSet, RecordUpdate, SetChange},
-    record::RecordKind,
+    decide::dns_provider::{ProviderError, ProviderRecords, ProviderSet, RecordUpdate, SetChange},
+    model::record::RecordKind,
 };
 
 use crate::{

@@ -12,9 +12,9 @@ use domain::{
     },
 };
 use pangolin_core::{
-    name::HostName,
+    HostName,
+    model::record::{RecordData, RecordKind},
     plan::{PlannedSet, ZonePlan},
-    record::{RecordData, RecordKind},
 };
 
 use crate::{defect::Defect, name::WireName, request::HEADER_LEN};

@@ -13,16 +13,17 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     DnsName, HostName, decode_text,
-    legacy::check_record_set,
-    model::dns::ZONE_FILE_MAX,
-    record::{RecordData, RecordKind, RecordSet},
+    model::{
+        dns::ZONE_FILE_MAX,
+        record::{RecordData, RecordKind, RecordSet, check_record_set},
+    },
 };
 pub use print::print_zone;
 pub(crate) use print::record_lines;
 
 use self::{
     names::NameReader,
-    reader::{Problem, ReadEntry, Reader, Record},
+    reader::{ReadEntry, Reader, Record, RecordError},
     tokens::Entries,
 };
 use crate::DnsError;
@@ -138,10 +139,10 @@ impl Importer {
     fn add(&mut self, found: ReadEntry) {
         let ReadEntry { line, record, warnings } = found;
         let with_warnings = |why: String| [&[why][..], &warnings].concat().join("; ");
-        match record.and_then(|record| self.add_record(record).map_err(Problem::Invalid)) {
+        match record.and_then(|record| self.add_record(record).map_err(RecordError::Invalid)) {
             Ok(()) => warnings.iter().for_each(|warning| self.warnings.push(line, warning)),
-            Err(Problem::Skipped(why)) => self.skipped.push(line, &with_warnings(why)),
-            Err(Problem::Invalid(why)) => self.invalid.push(line, &with_warnings(why)),
+            Err(RecordError::Skipped(why)) => self.skipped.push(line, &with_warnings(why)),
+            Err(RecordError::Invalid(why)) => self.invalid.push(line, &with_warnings(why)),
         }
     }
 
@@ -276,7 +277,8 @@ svc IN HTTPS 1 . alpn=h2
     fn printed_zones_contain_public_keys_and_import_skips_them() {
         let zone = host("z.test");
         let (_, public) = crate::new_zone_key().expect("a key");
-        let private = pangolin_core::record::Sealed { kek: 1, wrapped_key: Vec::new(), content: Vec::new() };
+        let private =
+            pangolin_core::model::record::Sealed { kek: 1, wrapped_key: Vec::new(), content: Vec::new() };
         let made_at = pangolin_core::Timestamp(0);
         let key = pangolin_core::model::dns::ZoneKey { public: public.clone(), private, made_at };
         let plan = ZonePlan { key: Some(key), ..bare(&zone) };

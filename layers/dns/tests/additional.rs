@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use domain::base::{Message, Name, Rtype, iana::Rcode, name::ToName as _, rdata::UnknownRecordData};
 use pangolin_core::{
-    model::dns::ZoneKey,
+    model::{dns::ZoneKey, record::RecordData},
     plan::{DnsPlan, ZonePlan},
-    record::RecordData,
 };
 
 use crate::{

@@ -6,9 +6,9 @@ use domain::base::{
     opt::{Cookie, UnknownOptData},
 };
 use pangolin_core::{
-    name::HostName,
+    HostName,
+    model::record::{RecordData, RecordKind},
     plan::{DnsPlan, PlannedSet},
-    record::{RecordData, RecordKind},
 };
 use pangolin_dns::{CookieSecret, DnsError, Outcome, Policy, Signers, Store, Transport, answer};
 

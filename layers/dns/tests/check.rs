@@ -8,7 +8,7 @@ use std::{
 
 use pangolin_core::{
     HostName,
-    cluster::delegation::ParentAnswer,
+    model::delegation::ParentAnswer,
     plan::{DnsPlan, ZonePlan},
 };
 use pangolin_dns::{Alias, Checked, Resolvers, check_zone, query_parent};
@@ -42,7 +42,7 @@ fn zones() -> Vec<ZonePlan> {
 }
 
 /// Starts a server for the parent zone `test` with these records.
-fn parent(sets: &[(&str, u32, Vec<pangolin_core::record::RecordData>)]) -> OurServer {
+fn parent(sets: &[(&str, u32, Vec<pangolin_core::model::record::RecordData>)]) -> OurServer {
     let zone = zone::zone("test", 1, &[&[("test", 3600, vec![ns("ns.else.example")])], sets].concat());
     OurServer::start(&DnsPlan { zones: vec![zone], ..DnsPlan::default() })
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use domain::base::{Message, Rtype, ToName as _, iana::Rcode};
-use pangolin_core::{plan::DnsPlan, record::RecordData};
+use pangolin_core::{model::record::RecordData, plan::DnsPlan};
 use pangolin_dns::{print_zone, read_zone};
 
 use crate::{

@@ -4,9 +4,11 @@
 use std::{path::Path, process::Command};
 
 use pangolin_core::{
-    model::dns::ZoneKey,
+    model::{
+        dns::ZoneKey,
+        record::{RecordData, RecordKind},
+    },
     plan::{DnsPlan, ZonePlan},
-    record::{RecordData, RecordKind},
 };
 use pangolin_dns::{delegation_signer, read_value};
 use serde_json::Value;

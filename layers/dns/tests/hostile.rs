@@ -6,7 +6,7 @@ use domain::base::{
     Message, Rtype,
     iana::{Opcode, Rcode},
 };
-use pangolin_core::record::Sealed;
+use pangolin_core::model::record::Sealed;
 use pangolin_dns::{Outcome, Store, Transport, answer};
 use proptest::{collection::vec, prelude::*};
 

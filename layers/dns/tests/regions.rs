@@ -8,8 +8,8 @@ use domain::base::{
     opt::UnknownOptData,
 };
 use pangolin_core::{
+    model::record::RecordData,
     plan::{DnsPlan, PlannedSet},
-    record::RecordData,
 };
 use pangolin_dns::{Context, GeoDatabase, Outcome, Policy, Signers, Store, Transport, answer};
 use serde_json::{Value, json};

@@ -3,9 +3,11 @@
 
 use domain::base::{Message, Rtype, iana::Rcode};
 use pangolin_core::{
-    model::dns::ZoneKey,
+    model::{
+        dns::ZoneKey,
+        record::{RecordData, RecordKind},
+    },
     plan::{DnsPlan, ZonePlan},
-    record::{RecordData, RecordKind},
 };
 use pangolin_dns::{ask_parent, delegation_signer, read_value};
 

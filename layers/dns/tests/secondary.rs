@@ -20,8 +20,8 @@ use domain::{
     tsig::{Algorithm, ClientSequence, ClientTransaction, Key},
 };
 use pangolin_core::{
+    model::record::{RecordData, RecordKind, Sealed},
     plan::{DnsPlan, PlannedSet},
-    record::{RecordData, RecordKind, Sealed},
 };
 
 use crate::{

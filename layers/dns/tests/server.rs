@@ -193,7 +193,7 @@ fn servfail_before_the_first_plan_and_older_plans_are_ignored() {
     assert_eq!(server.revision(), Some(at(9)));
     assert_eq!(app(), "NOERROR aa\nan app.z.test. 15 A 192.0.2.1", "the previous plan is still served");
 
-    let restored = pangolin_core::id::Revision { lineage: 2, index: 1 };
+    let restored = pangolin_core::values::Revision { lineage: 2, index: 1 };
     server.apply(restored, &plan(3), &no_keys).expect("a plan of a later lineage");
     assert_eq!((app().as_str(), serial().as_str()), (APP, "3"));
     server.apply(at(1000), &plan(1000), &no_keys).expect("ignored");

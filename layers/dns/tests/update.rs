@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    dns_provider::{ProviderError, ProviderRecords, ProviderSet, RecordUpdate, SetChange},
-    record::RecordKind::{self, A, Aaaa, Cname, Txt},
+    decide::dns_provider::{ProviderError, ProviderRecords, ProviderSet, RecordUpdate, SetChange},
+    model::record::RecordKind::{self, A, Aaaa, Cname, Txt},
 };
 use pangolin_dns::UpdateClient;
 

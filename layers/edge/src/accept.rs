@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use pangolin_host::connections::Permit;
 use socket2::Socket;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -15,7 +16,6 @@ use tokio::{
 use crate::{
     context::EdgeContext,
     counters::bump,
-    limits::Permit,
     listen::{ACCEPT_PAUSE, is_gone, prepare},
     service,
     signal::seldom,

@@ -8,27 +8,28 @@ use std::{
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header};
 use pangolin_core::{
     ResourceId,
-    id::EdgeRequestId,
     model::routing::{ClientSource, TrustedProxies},
+    values::EdgeRequestId,
 };
+use pangolin_host::connections::{Permit, client_network};
 use rustls::pki_types::CertificateDer;
 
 use crate::{
-    access::{self, AccessOutcome, RequestInfo, device::ClientChain},
+    access::{self, AccessOutcome, RequestInfo, SignedIn, claims::Claims, device::ClientChain},
     body::{EdgeBody, RunningRequest},
     compression::Negotiation,
     connection::Activity,
     context::EdgeContext,
     headers::{self, ClientFields},
-    limits::{self, Permit},
     logo,
-    page::{self, Page, PageInfo, PageKind, Problem},
+    page::{self, FailedRequest, Page, PageInfo, PageKind},
     plain,
     pool::Owner,
     proxy,
     request::{Host, host_of, is_multiplexed},
     request_body::RequestBody,
     request_log::Trace,
+    snapshot::{Route, Snapshot},
     traefik::{self, Origin},
 };
 
@@ -48,6 +49,28 @@ pub(crate) struct ClientConnection {
     activity: Arc<Activity>,
     permit: Arc<Permit>,
     owner: Arc<Owner>,
+}
+
+/// Where a connection comes from.
+pub(crate) struct Accepted {
+    pub(crate) peer: SocketAddr,
+    pub(crate) permit: Permit,
+    pub(crate) origin: Origin,
+    /// Whether responses can announce HTTP/3.
+    pub(crate) can_use_http3: bool,
+}
+
+/// A request for a published name.
+#[derive(Clone, Copy)]
+struct Routed<'a> {
+    route: &'a Route,
+    host: &'a Host,
+    id: &'a HeaderValue,
+    trace: &'a Arc<Trace>,
+    /// The client, if a trusted proxy has forwarded the request.
+    forwarded: Option<IpAddr>,
+    /// The network of the client, for limits.
+    source: IpAddr,
 }
 
 /// Result of the TLS handshake of a client.
@@ -71,8 +94,7 @@ pub(crate) fn request_id() -> (EdgeRequestId, HeaderValue) {
 impl ClientConnection {
     pub(crate) fn new(
         context: &Arc<EdgeContext>,
-        (peer, permit): (SocketAddr, Permit),
-        (origin, can_use_http3): (Origin, bool),
+        Accepted { peer, permit, origin, can_use_http3 }: Accepted,
         tls: TlsSession<'_>,
         activity: &Arc<Activity>,
     ) -> Self {
@@ -122,9 +144,9 @@ impl ClientConnection {
             return finish(response);
         }
         let mut trace = None;
-        let response = match self.respond(request, &host, (number, &id), &mut trace).await {
+        let response = match self.respond(request, &host, number, &id, &mut trace).await {
             Ok(response) => response,
-            Err(Problem { page, reason }) => {
+            Err(FailedRequest { page, reason }) => {
                 let (request, status) = (id.to_str().unwrap_or_default(), page.status.as_u16());
                 if page.status.is_server_error() {
                     tracing::warn!(request, host = host.name, status, reason, "request failed");
@@ -133,7 +155,7 @@ impl ClientConnection {
                     tracing::info!(request, host = host.name, status, reason, "request rejected");
                     trace.iter().for_each(|trace| trace.refused(&reason, None));
                 }
-                self.page(&page, (&host, &method), &id)
+                self.page(&page, &host, &method, &id)
             }
         };
         trace.iter().for_each(|trace| trace.responded(response.status()));
@@ -141,7 +163,7 @@ impl ClientConnection {
     }
 
     /// Returns a page with the name and logo of the operator, if the host is published.
-    fn page(&self, page: &Page, (host, method): (&Host, &Method), id: &HeaderValue) -> Response<EdgeBody> {
+    fn page(&self, page: &Page, host: &Host, method: &Method, id: &HeaderValue) -> Response<EdgeBody> {
         let snapshot = self.context.snapshot.load();
         let route = snapshot.route(&host.name).filter(|route| route.resource != ResourceId::default());
         let published = route.map(|_| (&*host.name, &*snapshot.operator));
@@ -154,14 +176,15 @@ impl ClientConnection {
         &self,
         request: Request<RequestBody>,
         host: &Host,
-        (number, id): (EdgeRequestId, &HeaderValue),
+        number: EdgeRequestId,
+        id: &HeaderValue,
         traced: &mut Option<Arc<Trace>>,
-    ) -> Result<Response<EdgeBody>, Problem> {
-        let (forwarded, client);
+    ) -> Result<Response<EdgeBody>, FailedRequest> {
+        let forwarded;
         let route = {
             let snapshot = self.context.snapshot.load();
             forwarded = self.forwarded(&snapshot.proxies, request.headers());
-            client = forwarded.unwrap_or_else(|| self.peer.ip());
+            let client = forwarded.unwrap_or_else(|| self.peer.ip());
             let is_control = snapshot.is_control_host(&host.name);
             let route = snapshot.route(&host.name);
             *traced = (!is_control).then(|| {
@@ -170,34 +193,10 @@ impl ClientConnection {
                 let subject = (resource, resource.is_none_or(|id| snapshot.is_logged(id)));
                 Arc::new(Trace::of_request(&self.context, (number, &request), (&host.name, client), subject))
             });
-            let is_direct = self.origin != Origin::Traefik;
-            if is_direct
-                && host.name != *self.name
-                && !snapshot.certificates.shared_by(&self.name, &host.name)
-            {
-                return Err(page::MISDIRECTED.into());
-            }
-            let connection = (self.origin, &*self.name);
-            let checked = match snapshot.tls(&host.name) {
-                // Only a connection with this server name reaches the port, which checks the client's network.
-                Some(_) => Err(page::MISDIRECTED),
-                None => traefik::check_request(
-                    (&self.context, &snapshot),
-                    connection,
-                    &host.name,
-                    request.headers(),
-                ),
-            };
-            if let Err(page) = checked {
-                // The connection might be older than the port or the middlewares. A new one uses them.
-                if is_direct && host.name == *self.name {
-                    self.activity.retire();
-                }
-                return Err(page.into());
-            }
+            self.check_name(&snapshot, host, request.headers())?;
             match traced.as_ref() {
                 Some(trace) => {
-                    Some((Arc::clone(route.ok_or_else(|| Problem::from(page::NOT_PUBLISHED))?), trace))
+                    Some((Arc::clone(route.ok_or_else(|| FailedRequest::from(page::NOT_PUBLISHED))?), trace))
                 }
                 None => None,
             }
@@ -206,47 +205,81 @@ impl ClientConnection {
             let client = forwarded.map_or(self.peer, |client| SocketAddr::new(client, self.peer.port()));
             return Ok(Box::pin(self.local(request, client, host, id)).await);
         };
-        let source = forwarded.map_or_else(|| self.permit.source(), limits::client_network);
-        let version = request.version();
-        // Some browsers, such as Firefox, send no certificate over HTTP/3. They would be refused from the second request on.
-        let keep_devices_on_tcp = |mut response: Response<EdgeBody>| {
-            if route.devices().is_some() {
-                self.context.http3.revoke_announcement(response.headers_mut());
+        let source = forwarded.map_or_else(|| self.permit.source(), client_network);
+        let (routed, version) =
+            (Routed { route: &route, host, id, trace, forwarded, source }, request.version());
+        let mut response = match self.admit(&routed, request).await? {
+            AccessOutcome::Forward(request, claims, user) => {
+                return self.forward(&routed, request, claims, user).await;
             }
-            response
+            AccessOutcome::Respond(response) => response,
+            AccessOutcome::RespondLast(response) => self.close_after(response, version),
         };
+        self.keep_devices_on_tcp(&route, &mut response);
+        Ok(response)
+    }
+
+    /// Checks that this connection can carry requests for a host.
+    fn check_name(&self, snapshot: &Snapshot, host: &Host, headers: &HeaderMap) -> Result<(), Page> {
+        let is_direct = self.origin != Origin::Traefik;
+        if is_direct && host.name != *self.name && !snapshot.certificates.shared_by(&self.name, &host.name) {
+            return Err(page::MISDIRECTED);
+        }
+        let connection = (self.origin, &*self.name);
+        let checked = match snapshot.tls(&host.name) {
+            // Only a connection with this server name reaches the port, which checks the client's network.
+            Some(_) => Err(page::MISDIRECTED),
+            None => traefik::check_request((&self.context, snapshot), connection, &host.name, headers),
+        };
+        if let Err(page) = checked {
+            // The connection might be older than the port or the middlewares. A new one uses them.
+            if is_direct && host.name == *self.name {
+                self.activity.retire();
+            }
+            return Err(page);
+        }
+        Ok(())
+    }
+
+    /// Checks the access of the visitor.
+    async fn admit(&self, routed: &Routed<'_>, request: Request<RequestBody>) -> Result<AccessOutcome, Page> {
+        let Routed { route, host, id, trace, forwarded, source } = *routed;
         if route.devices().is_some() {
             // Browsers share connections between names, but select a certificate for one name.
             if host.name != *self.name {
-                return Err(page::MISDIRECTED.into());
+                return Err(page::MISDIRECTED);
             }
             if !self.was_asked {
                 trace.refused("the connection was opened without a certificate", None);
-                let response = keep_devices_on_tcp(page::response(&self.context, &page::NOT_ASKED, id));
-                return Ok(self.close_after(response, version));
+                return Ok(AccessOutcome::RespondLast(page::response(&self.context, &page::NOT_ASKED, id)));
             }
         }
         // The certificate of a proxy says nothing about its clients.
         let chain = self.chain.as_ref().filter(|_| forwarded.is_none());
+        let client = forwarded.unwrap_or_else(|| self.peer.ip());
         let info =
             RequestInfo { resource: route.resource, host, client, source, request_id: id, chain, trace };
-        let (mut request, claims, user) =
-            match access::admit(&self.context, route.access.as_deref(), request, info).await {
-                AccessOutcome::Forward(request, claims, user) => (request, claims, user),
-                AccessOutcome::Respond(response) => return Ok(keep_devices_on_tcp(response)),
-                AccessOutcome::RespondLast(response) => {
-                    return Ok(self.close_after(keep_devices_on_tcp(response), version));
-                }
-            };
+        Ok(access::admit(&self.context, route.access.as_deref(), request, info).await)
+    }
+
+    /// Returns the response of a target, or the maintenance page.
+    async fn forward(
+        &self,
+        routed: &Routed<'_>,
+        mut request: Request<RequestBody>,
+        claims: Claims,
+        user: Option<SignedIn>,
+    ) -> Result<Response<EdgeBody>, FailedRequest> {
+        let Routed { route, host, id, trace, forwarded, source } = *routed;
         // After the access check, because the text is only for people with access.
         let maintenance = self.context.snapshot.load().maintenance.get(&route.resource).cloned();
-        if let Some(spec) = maintenance.as_ref().filter(|spec| spec.is_active(pangolin_peer::wall_now())) {
+        if let Some(spec) = maintenance.as_ref().filter(|spec| spec.is_active(pangolin_host::clock::now())) {
             trace.in_maintenance();
             let page = page::maintenance(spec, spec.end.map(|end| end.0));
-            return Ok(self.page(&page, (host, request.method()), id));
+            return Ok(self.page(&page, host, request.method(), id));
         }
         let automatic = maintenance.filter(|spec| spec.automatic);
-        let open = self.context.open.add((claims, Arc::clone(trace)), &self.activity, version);
+        let open = self.context.open.add((claims, Arc::clone(trace)), &self.activity, request.version());
         let fields = forwarded.map(|client| ClientFields::new(SocketAddr::new(client, 0)));
         let client = proxy::ClientInfo {
             fields: fields.as_ref().unwrap_or(&self.fields),
@@ -261,27 +294,45 @@ impl ClientConnection {
             needs_healthy_target: automatic.is_some(),
         };
         let replace_page =
-            |problem: Problem| match automatic.filter(|_| problem.page.kind == PageKind::Unreachable) {
-                Some(spec) => Problem { page: page::maintenance(&spec, None), ..problem },
+            |problem: FailedRequest| match automatic.filter(|_| problem.page.kind == PageKind::Unreachable) {
+                Some(spec) => FailedRequest { page: page::maintenance(&spec, None), ..problem },
                 None => problem,
             };
         let negotiation = route.compression.then(|| Negotiation::begin(&mut request));
         let mut response = tokio::select! {
             biased;
-            response = proxy::forward(&self.context, &route, request, &client) => response.map_err(replace_page)?,
+            response = proxy::forward(&self.context, route, request, &client) => response.map_err(replace_page)?,
             () = open.withdrawn() => return Err(page::WITHDRAWN.into()),
         };
+        self.finish(routed, &mut response, negotiation);
+        Ok(response.map(|body| body.until_withdrawn(open)))
+    }
+
+    /// Adapts the response of a target to the resource and to this connection.
+    fn finish(
+        &self,
+        routed: &Routed<'_>,
+        response: &mut Response<EdgeBody>,
+        negotiation: Option<Negotiation>,
+    ) {
+        let Routed { route, host, trace, source, .. } = *routed;
         if route.access.is_some() {
             access::clean_set_cookies(response.headers_mut());
         }
         self.context.http3.announce(response.headers_mut(), host, self.can_use_http3);
-        self.context.http3.avoid_for_connection_auth(route.resource, &mut response);
-        response = keep_devices_on_tcp(response);
+        self.context.http3.avoid_for_connection_auth(route.resource, response);
+        self.keep_devices_on_tcp(route, response);
         route.response_fields.apply(response.headers_mut());
         if let Some(negotiation) = negotiation {
-            negotiation.apply(&mut response, (&self.context.compressors, source), trace);
+            negotiation.apply(response, (&self.context.compressors, source), trace);
         }
-        Ok(response.map(|body| body.until_withdrawn(open)))
+    }
+
+    /// Some browsers, such as Firefox, send no certificate over HTTP/3. They would be refused from the second request on.
+    fn keep_devices_on_tcp(&self, route: &Route, response: &mut Response<EdgeBody>) {
+        if route.devices().is_some() {
+            self.context.http3.revoke_announcement(response.headers_mut());
+        }
     }
 
     /// Closes the connection after this response, and after its other open requests.

@@ -4,7 +4,10 @@
 
 use std::{cmp::Ordering, net::IpAddr};
 
-use pangolin_core::{TargetId, cluster::observation::TargetHealth, model::traffic::Share};
+use pangolin_core::{
+    TargetId,
+    model::{observation::TargetHealth, traffic::Share},
+};
 use siphasher::sip::SipHasher13;
 
 /// State of a target: the worst of what is known about the target and the tunnels to its site. Best first.

@@ -135,7 +135,7 @@ impl Certificates {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::record::Sealed;
+    use pangolin_core::model::record::Sealed;
 
     use super::*;
 

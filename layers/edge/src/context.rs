@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body::Body as _;
+use pangolin_host::connections::ConnectionLimiter;
 use rustls::ServerConfig;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -17,7 +18,6 @@ use crate::{
     gate::Gate,
     headers,
     http3::Http3,
-    limits::ConnectionLimiter,
     local_service::LocalService,
     page::RenderPage,
     proofs::Proofs,

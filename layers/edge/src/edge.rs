@@ -12,10 +12,10 @@ use arc_swap::ArcSwap;
 use http::HeaderValue;
 use pangolin_core::{
     NodeId, Revision, SiteId, TargetId,
-    cluster::observation::TargetHealth,
-    model::traffic::PortKind,
+    model::{observation::TargetHealth, traffic::PortKind},
     plan::{EdgePlan, Verification},
 };
+use pangolin_host::connections::ConnectionLimiter;
 use pangolin_peer::keys::IssuedCertificate;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, server::NoServerSessionStorage};
@@ -45,7 +45,6 @@ use crate::{
     error::{EdgeError, EdgeProblem},
     gate::Gate,
     http3::{self, Http3},
-    limits::ConnectionLimiter,
     listen,
     local_service::LocalService,
     pool::TargetProblem,

@@ -11,7 +11,7 @@ use pangolin_core::{
         Pass, PlannedAccess, Session,
         device::{ClientCertificate, ClientDevice, DeviceProblem},
     },
-    id::SessionId,
+    values::SessionId,
 };
 
 use crate::{access::personal_token::PersonalToken, body::EdgeBody};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use pangolin_core::cluster::observation::TargetHealth;
+use pangolin_core::model::observation::TargetHealth;
 use pangolin_http::Backoff;
 
 /// How long the last reported health stays valid without new reports. When a connector reconnects, or its control

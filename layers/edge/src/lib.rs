@@ -39,7 +39,6 @@ mod hello;
 mod http1;
 mod http2;
 mod http3;
-mod limits;
 mod listen;
 mod local_service;
 mod logo;
@@ -92,10 +91,10 @@ pub use gate::{
     ClientPlace, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionGuard,
     SessionState, SignedInUser, UserVisit, Visit, Visitor,
 };
-pub use limits::client_network;
 pub use local_service::LocalService;
 pub use logo::logo_path;
 pub use page::{Page, PageInfo, PageKind, RenderPage};
+pub use pangolin_host::connections::client_network;
 pub use pool::TargetProblem;
 pub use ports::owner::PortOwner;
 pub use probe::{ProbeHistory, ProbeResult};

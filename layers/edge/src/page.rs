@@ -67,19 +67,19 @@ const fn unreachable(status: StatusCode, title: &'static str, text: &'static str
 
 /// Why a visitor gets an error page.
 #[derive(Clone, Debug)]
-pub(crate) struct Problem {
+pub(crate) struct FailedRequest {
     pub(crate) page: Page,
     /// For the log. It can contain addresses, which visitors must not see.
     pub(crate) reason: String,
 }
 
-impl Problem {
+impl FailedRequest {
     pub(crate) fn new(page: Page, reason: impl Into<String>) -> Self {
         Self { page, reason: reason.into() }
     }
 }
 
-impl From<Page> for Problem {
+impl From<Page> for FailedRequest {
     fn from(page: Page) -> Self {
         Self { reason: page.title.to_lowercase(), page }
     }
@@ -215,7 +215,7 @@ pub(crate) fn response_with(
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if page.status == StatusCode::SERVICE_UNAVAILABLE {
         let wait = match page.kind {
-            PageKind::Maintenance(Some(end)) => end.since(pangolin_peer::wall_now()).min(RETRY_MAX),
+            PageKind::Maintenance(Some(end)) => end.since(pangolin_host::clock::now()).min(RETRY_MAX),
             PageKind::Maintenance(None) => MAINTENANCE_RETRY,
             PageKind::Unreachable | PageKind::Other => Duration::from_secs(2),
         };

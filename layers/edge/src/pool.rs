@@ -19,7 +19,7 @@ use std::{
 };
 
 use http::StatusCode;
-use pangolin_core::{NodeId, cluster::observation::TargetHealth, plan::RouteTarget};
+use pangolin_core::{NodeId, model::observation::TargetHealth, plan::RouteTarget};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 

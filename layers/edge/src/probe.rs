@@ -6,7 +6,10 @@ use std::{
 };
 
 use http::StatusCode;
-use pangolin_core::{cluster::observation::TargetHealth, plan::RouteTarget, record::Method};
+use pangolin_core::{
+    model::{observation::TargetHealth, record::Method},
+    plan::RouteTarget,
+};
 use pangolin_http::fields::{might_be_response, read_status};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -6,7 +6,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderValue, Method, Request, Response, header};
 use pangolin_core::{
     ClusterId,
-    certificates::{TEST_TOKEN, test_answer},
+    decide::certificates::{TEST_TOKEN, test_answer},
 };
 use rustls::{
     ServerConfig,

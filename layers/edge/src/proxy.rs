@@ -8,7 +8,8 @@ use std::{
 
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::upgrade::OnUpgrade;
-use pangolin_core::{cluster::observation::TargetHealth, model::traffic::Balancing};
+use pangolin_core::model::{observation::TargetHealth, traffic::Balancing};
+use pangolin_host::connections::Permit;
 use tokio::time::sleep;
 
 use crate::{
@@ -20,9 +21,8 @@ use crate::{
     counters::bump,
     dial::{Cause, DialError, Via},
     headers::{self, ClientFields},
-    limits::Permit,
     outgoing::OutgoingRequest,
-    page::{self, Problem},
+    page::{self, FailedRequest},
     pool::{AcquireError, Claim, Lease, Owner, Reuse, SendError, TargetPool},
     probe::Waiting,
     progress::Progress,
@@ -61,7 +61,7 @@ pub(crate) async fn forward(
     route: &Route,
     mut request: Request<RequestBody>,
     client: &ClientInfo<'_>,
-) -> Result<Response<EdgeBody>, Problem> {
+) -> Result<Response<EdgeBody>, FailedRequest> {
     let mut path = path_of(request.uri());
     let whole = route;
     let mut route = route;
@@ -80,7 +80,7 @@ pub(crate) async fn forward(
     if client.needs_healthy_target
         && route.targets.iter().all(|pool| pool.health() == TargetHealth::Unhealthy)
     {
-        return Err(Problem::new(page::UNREACHABLE, "the health checks of all targets fail"));
+        return Err(FailedRequest::new(page::UNREACHABLE, "the health checks of all targets fail"));
     }
     let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| {
         request.version() == Version::HTTP_11 && headers::wanted_upgrade(request.headers()).is_some()
@@ -147,7 +147,7 @@ pub(crate) async fn forward(
                     Exchange::TimedOut => {
                         let reason = format!("no response within {:?}", context.limits.response_timeout);
                         pool.note_problem(Some(page::TIMED_OUT.status), &reason);
-                        return Err(Problem::new(page::TIMED_OUT, reason));
+                        return Err(FailedRequest::new(page::TIMED_OUT, reason));
                     }
                     Exchange::NoBody => return Err(page::NO_BODY.into()),
                     Exchange::Invalid(reason) | Exchange::Refused(reason)
@@ -155,9 +155,12 @@ pub(crate) async fn forward(
                             && retries.failed_targets.is_empty()
                             && route.targets.len() > 1 =>
                     {
-                        (retries.target_failed(Instant::now(), index), Problem::new(page::BROKEN, reason))
+                        (
+                            retries.target_failed(Instant::now(), index),
+                            FailedRequest::new(page::BROKEN, reason),
+                        )
                     }
-                    Exchange::Invalid(reason) => return Err(Problem::new(page::BROKEN, reason)),
+                    Exchange::Invalid(reason) => return Err(FailedRequest::new(page::BROKEN, reason)),
                     Exchange::Refused(reason) => {
                         tracing::info!(
                             request = client.request_id.to_str().unwrap_or_default(),
@@ -178,7 +181,7 @@ pub(crate) async fn forward(
                         }
                         (
                             if outgoing.can_be_sent() { next } else { RetryAction::GiveUp },
-                            Problem::new(page::BROKEN, reason),
+                            FailedRequest::new(page::BROKEN, reason),
                         )
                     }
                     Exchange::Broken(reason) => {
@@ -189,7 +192,7 @@ pub(crate) async fn forward(
                         let next = if outgoing.can_be_sent() { next } else { RetryAction::GiveUp };
                         let page =
                             if protocol.is_fallback(&pool.target) { page::NO_UPGRADE } else { page::BROKEN };
-                        let problem = Problem::new(page, reason);
+                        let problem = FailedRequest::new(page, reason);
                         (next, Box::pin(explain_broken(context, pool, via, problem, next)).await)
                     }
                 }
@@ -228,7 +231,7 @@ async fn acquire(
     (retries, reuse, claim): (&mut RetryState, Reuse, Option<&Claim>),
     (index, route): (usize, &Route),
     active_request: &ActiveRequest,
-) -> Result<Lease, (RetryAction, Problem)> {
+) -> Result<Lease, (RetryAction, FailedRequest)> {
     let reuse = if retries.new_only { Reuse::None } else { reuse };
     let error = match pool
         .acquire(&context.connector, protocol, &retries.exclude, (reuse, claim), active_request)
@@ -261,14 +264,14 @@ async fn acquire(
 }
 
 /// Returns the error page and log message for a failed connection.
-fn problem_of(error: &DialError) -> Problem {
+fn problem_of(error: &DialError) -> FailedRequest {
     let page = match error.cause {
         Cause::Disconnected => page::UNREACHABLE,
         Cause::Path => page::NOT_REACHED,
         Cause::Target => page::REFUSED,
         Cause::Tls => page::no_tls(&error.reason),
     };
-    Problem::new(page, error.reason.clone())
+    FailedRequest::new(page, error.reason.clone())
 }
 
 /// Asks the site why a connection broke before a response. This is necessary because a connector accepts connections
@@ -277,9 +280,9 @@ async fn explain_broken(
     context: &Arc<EdgeContext>,
     pool: &Arc<TargetPool>,
     via: Via,
-    problem: Problem,
+    problem: FailedRequest,
     next: RetryAction,
-) -> Problem {
+) -> FailedRequest {
     if next != RetryAction::GiveUp {
         let (context, pool) = (Arc::clone(context), Arc::clone(pool));
         context.background.clone().spawn(async move {
@@ -292,7 +295,7 @@ async fn explain_broken(
     match context.connector.reason(&pool.target, via).await {
         Some(reason) => {
             pool.explain_problem(&reason);
-            Problem::new(page::REFUSED, reason)
+            FailedRequest::new(page::REFUSED, reason)
         }
         None => problem,
     }
@@ -402,13 +405,16 @@ fn finish(
     lease: Lease,
     upgrade: Option<OnUpgrade>,
     client: &ClientInfo<'_>,
-) -> Result<Response<EdgeBody>, Problem> {
+) -> Result<Response<EdgeBody>, FailedRequest> {
     let switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     headers::clean_response(response.headers_mut(), switched);
     response.headers_mut().insert(headers::VIA, headers::via_value(lease.upstream.via));
     let body = match (switched, upgrade) {
         (true, None) => {
-            return Err(Problem::new(page::BROKEN, "the target changed the protocol without being asked"));
+            return Err(FailedRequest::new(
+                page::BROKEN,
+                "the target changed the protocol without being asked",
+            ));
         }
         (true, Some(upgrade)) => {
             upgrade::join(context, (upgrade, lease), Arc::clone(client.open), Arc::clone(client.permit));

@@ -19,6 +19,7 @@ use hyper::{
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 use pangolin_core::model::routing::ClientSource;
+use pangolin_host::connections::Permit;
 use rustls::server::Acceptor;
 use tokio::{
     io::AsyncWriteExt,
@@ -29,7 +30,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::task::TaskTracker;
 
 use crate::{
-    answer::{ClientConnection, TlsSession, request_id},
+    answer::{Accepted, ClientConnection, TlsSession, request_id},
     body::RunningRequest,
     client_address,
     config::{CONNECTION_WINDOW, PING_INTERVAL, PING_TIMEOUT, STREAM_WINDOW},
@@ -38,9 +39,7 @@ use crate::{
     context::EdgeContext,
     counters::bump,
     hello::ClientHello,
-    http3,
-    limits::Permit,
-    plain,
+    http3, plain,
     ports::{IncomingConnection, PrefixedStream, proxy_connection},
     request_body::RequestBody,
     request_log::Trace,
@@ -133,8 +132,12 @@ pub(crate) async fn serve_http(
     let activity = Arc::new(Activity::new(Instant::now()));
     let is_direct =
         origin == Origin::Direct && http3::is_direct(&context, stream.get_ref().0.inner().socket());
-    let client =
-        Arc::new(ClientConnection::new(&context, (peer, permit), (origin, is_direct), tls, &activity));
+    let client = Arc::new(ClientConnection::new(
+        &context,
+        Accepted { peer, permit, origin, can_use_http3: is_direct },
+        tls,
+        &activity,
+    ));
     let io = ClientStream::new(stream, |tls| tls.get_ref().0.inner().socket(), Arc::clone(&activity), !h2);
     let http1_activity = (!h2).then(|| Arc::clone(&activity));
     let service = service_fn(move |request: Request<Incoming>| {

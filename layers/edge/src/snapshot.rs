@@ -17,7 +17,8 @@ use pangolin_core::{
         routing::{PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
-    plan::{self, EdgePlan, RouteTarget, SharedMap},
+    plan,
+    plan::{EdgePlan, RouteTarget, SharedMap},
 };
 
 use crate::{

@@ -7,7 +7,7 @@ use std::{
 
 use pangolin_core::{
     HostName, SiteId, TargetId,
-    cluster::observation::TargetHealth,
+    model::observation::TargetHealth,
     plan::{EdgePlan, Route, RouteTarget, SharedMap},
 };
 use parking_lot::Mutex;

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use pangolin_host::connections::Permit;
 use tokio::io::copy_bidirectional;
 
 use crate::{
-    access::open::OpenRequest, context::EdgeContext, early_response::ReadToEnd, limits::Permit, pool::Lease,
+    access::open::OpenRequest, context::EdgeContext, early_response::ReadToEnd, pool::Lease,
     request_log::CountedStream,
 };
 

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use pangolin_core::{
     NodeId,
+    model::record::Method,
     plan::{RouteTarget, Verification},
-    record::Method,
 };
 use rustls::pki_types::ServerName;
 use tokio::time::timeout;

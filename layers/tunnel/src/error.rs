@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr};
 
-use pangolin_core::id::{Revision, SiteId};
+use pangolin_core::{Revision, SiteId};
 
 /// The tunnel layer could not start, apply a plan, or continue.
 #[derive(Debug, thiserror::Error)]

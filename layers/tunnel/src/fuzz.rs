@@ -3,7 +3,7 @@
 
 use std::{net::Ipv4Addr, time::Instant};
 
-use pangolin_core::{record::Digest, time::Timestamp};
+use pangolin_core::{Timestamp, model::record::Digest};
 
 use crate::{
     control::{

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use gotatun::x25519::{PublicKey, StaticSecret};
-use pangolin_core::record::TunnelKey;
+use pangolin_core::model::record::TunnelKey;
 use zeroize::Zeroizing;
 
 /// A private WireGuard key (Curve25519). It is erased from memory when dropped, and never printed.

@@ -38,9 +38,3 @@ pub use stream::{TunnelDatagrams, TunnelStream};
 
 /// MTU inside the tunnels. It leaves room for IPv6 and PPPoE, and is Newt's default.
 pub const DEFAULT_MTU: u16 = 1280;
-
-/// Returns the current time of this host.
-fn wall_clock() -> pangolin_core::time::Timestamp {
-    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    pangolin_core::time::Timestamp(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
-}

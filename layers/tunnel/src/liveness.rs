@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::{cluster::observation::Reachability, time::Timestamp};
+use pangolin_core::{Timestamp, model::observation::Reachability};
 
 use crate::probe::{PROBE_INTERVAL, PROBE_LIFETIME};
 

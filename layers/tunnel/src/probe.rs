@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-pub use pangolin_core::cluster::tunnels::{PROBE_PORT, probe_rule};
+pub use pangolin_core::model::cluster::tunnels::{PROBE_PORT, probe_rule};
 
 /// How often a site probes each node. Four probes are sent per lifetime, so three can be lost in a row.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(250);

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::name::url_host;
+use pangolin_core::values::url_host;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, Response, header, uri::PathAndQuery};
-use pangolin_core::error_text::error_text;
+use pangolin_core::values::error_text::error_text;
 use rustls::{
     ClientConfig,
     pki_types::{CertificateDer, ServerName},

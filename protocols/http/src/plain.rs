@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{Request, Response, header, uri::PathAndQuery};
-use pangolin_core::error_text::error_text;
+use pangolin_core::values::error_text::error_text;
 use tokio::net::TcpStream;
 
 use crate::{HttpsError, https::RESPONSE_MAX};

@@ -1,11 +1,8 @@
 //! Limits connections of hosts that have not proved to be members.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv6Addr},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
+use pangolin_host::connections::client_network;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +31,7 @@ impl ConnectionLimit {
 
     /// Runs the task of a connection from `address`, or returns why it was closed.
     pub(crate) async fn run<T>(&self, address: IpAddr, task: impl Future<Output = T>) -> Result<T, String> {
-        let place = self.enter(network(address));
+        let place = self.enter(client_network(address));
         match timeout(self.duration, place.end.run_until_cancelled(task)).await {
             Ok(Some(result)) => Ok(result),
             Ok(None) => Err("too many connections without a member certificate".to_owned()),
@@ -72,17 +69,6 @@ struct Permit<'a> {
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.limit.open.lock().connections.remove(&self.serial);
-    }
-}
-
-/// One host can have all addresses of an IPv6 /64 (RFC 4291 §2.5.1).
-pub(crate) fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(v6) => {
-            let prefix = u128::from(v6) >> 64 << 64;
-            IpAddr::V6(Ipv6Addr::from(prefix))
-        }
-        v4 => v4,
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use pangolin_core::record::Digest;
+use pangolin_core::model::record::Digest;
 use tokio::time::timeout;
 
 use crate::{

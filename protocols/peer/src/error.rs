@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr, time::Duration};
 
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 
 use crate::keys::IdentityError;
 

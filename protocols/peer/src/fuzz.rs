@@ -6,7 +6,7 @@
 use std::{os::unix::fs::PermissionsExt as _, path::Path, sync::LazyLock, time::SystemTime};
 
 use bytes::BytesMut;
-use pangolin_core::id::{ClusterId, NodeId};
+use pangolin_core::{ClusterId, NodeId};
 
 use crate::{
     bulk,

@@ -6,15 +6,9 @@ use std::io;
 
 use bytes::{Buf, BufMut as _};
 use pangolin_core::{
-    feature::{self, FeatureLevel},
-    id::{ClusterId, NodeId},
-    plan::PeerPlan,
-    record::Digest,
-    time::Timestamp,
+    ClusterId, FeatureLevel, NodeId, Timestamp, model::record::Digest, plan::PeerPlan, values::feature,
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-
-use crate::clock::wall_now;
 
 /// The newest version of the protocol that this program supports.
 pub(crate) const VERSION: u16 = 1;
@@ -78,7 +72,7 @@ pub(crate) struct Program {
 impl Program {
     /// Information about this node.
     pub(crate) fn own(instance: u64) -> Self {
-        Self { level: feature::NEWEST, clock: wall_now(), instance }
+        Self { level: feature::NEWEST, clock: pangolin_host::clock::now(), instance }
     }
 
     fn encode(self, out: &mut Vec<u8>) {

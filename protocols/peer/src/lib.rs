@@ -12,7 +12,6 @@
 //! Not here: the content of requests, and the membership.
 
 mod bulk;
-mod clock;
 mod connection_limit;
 mod control;
 mod copies;
@@ -34,7 +33,6 @@ mod socket;
 mod tls;
 
 pub use bulk::PeerStream;
-pub use clock::{steady_now, wall_now};
 pub use error::PeerError;
 pub use frame::MESSAGE_MAX;
 pub use futures_util::future::BoxFuture;

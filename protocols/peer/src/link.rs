@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::{id::NodeId, plan::PlannedPeer, record::Digest};
+use pangolin_core::{NodeId, model::record::Digest, plan::PlannedPeer};
 use pangolin_http::Backoff;
 use tokio::{
     net::TcpStream,

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use pangolin_core::{id::NodeId, record::Digest};
+use pangolin_core::{NodeId, model::record::Digest};
 use rustls::server::Acceptor;
 use tokio::{
     net::{TcpListener, TcpStream},

@@ -1,7 +1,7 @@
 //! Nodes that joined after the plan of this node was created.
 
 use futures_util::future::BoxFuture;
-use pangolin_core::{id::NodeId, record::Digest};
+use pangolin_core::{NodeId, model::record::Digest};
 
 /// What a node that is not in the plan can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use pangolin_core::{cluster::observation::Reachability, id::NodeId, plan::PeerPlan, time::Timestamp};
+use pangolin_core::{NodeId, Timestamp, model::observation::Reachability, plan::PeerPlan};
 use tokio::{
     net::TcpListener,
     runtime::Handle,

@@ -3,7 +3,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
-use pangolin_core::record::Digest;
+use pangolin_core::model::record::Digest;
 use pangolin_http::tls::Verifier;
 use rcgen::CertificateParams;
 use rustls::{

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 
 use crate::bulk::PeerStream;
 

@@ -8,11 +8,9 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use pangolin_core::{
-    cluster::observation::Reachability,
-    id::NodeId,
+    NodeId, Timestamp,
+    model::{observation::Reachability, record::Digest},
     plan::{PeerPlan, PlannedPeer},
-    record::Digest,
-    time::Timestamp,
 };
 use parking_lot::{Mutex, RwLock};
 use tokio::{
@@ -23,7 +21,6 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    clock::steady_now,
     hello::{Hello, Lane, Party, Program, check_hello, is_newer},
     join::JoinService,
     keys::random,
@@ -279,7 +276,7 @@ impl Shared {
             if same || link.is_cancelled() {
                 return false;
             }
-            seen.insert(link.node, Reachability { alive, since: steady_now() });
+            seen.insert(link.node, Reachability { alive, since: pangolin_host::clock::steady() });
             true
         });
     }

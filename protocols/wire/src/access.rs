@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pangolin_core::{HostName, ResourceId, RoleId, access::AccessKeyKind};
+use pangolin_core::{HostName, ResourceId, RoleId, model::access::AccessKeyKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

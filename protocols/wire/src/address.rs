@@ -2,7 +2,10 @@
 
 use std::{fmt, net::Ipv6Addr, str::FromStr};
 
-use pangolin_core::{name::url_host, record::Method, typed::target_address};
+use pangolin_core::{
+    model::record::Method,
+    values::{typed::target_address, url_host},
+};
 
 use crate::Target;
 

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use pangolin_core::{Slug, model::AlertFormat, problems::Severity};
+use pangolin_core::{
+    Slug,
+    model::{AlertFormat, problems::Severity},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -9,10 +9,10 @@ use pangolin_core::{
     model::{
         BlueprintSpec, TargetSpec,
         dns::AnswerPolicy,
+        record::{KeyScope, Method},
         routing::{HeaderField, PathMatch},
         traffic::Balancing,
     },
-    record::{KeyScope, Method},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -734,20 +734,21 @@ impl HealthCheck {
 
 impl Default for HealthCheck {
     fn default() -> Self {
-        pangolin_core::record::HealthCheck::default().into()
+        pangolin_core::model::record::HealthCheck::default().into()
     }
 }
 
-impl From<HealthCheck> for pangolin_core::record::HealthCheck {
+impl From<HealthCheck> for pangolin_core::model::record::HealthCheck {
     fn from(check: HealthCheck) -> Self {
         let HealthCheck { path, interval, timeout, unhealthy_threshold } = check;
         Self { path, interval, timeout, unhealthy_threshold }
     }
 }
 
-impl From<pangolin_core::record::HealthCheck> for HealthCheck {
-    fn from(check: pangolin_core::record::HealthCheck) -> Self {
-        let pangolin_core::record::HealthCheck { path, interval, timeout, unhealthy_threshold } = check;
+impl From<pangolin_core::model::record::HealthCheck> for HealthCheck {
+    fn from(check: pangolin_core::model::record::HealthCheck) -> Self {
+        let pangolin_core::model::record::HealthCheck { path, interval, timeout, unhealthy_threshold } =
+            check;
         Self { path, interval, timeout, unhealthy_threshold }
     }
 }

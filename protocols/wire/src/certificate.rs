@@ -3,8 +3,7 @@
 use std::fmt;
 
 use pangolin_core::{
-    CertificateId, HostName, Slug,
-    certificates::{CertificateStatus, Phase},
+    CertificateId, HostName, Slug, decide::certificates::CertificateStatus, model::certificates::Phase,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

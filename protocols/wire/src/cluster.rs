@@ -5,9 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ipnet::Ipv4Net;
 use pangolin_core::{
     ClusterId, FeatureLevel, HostName, NodeId, Revision, SiteId, Slug, TokenId,
-    cluster::agreement::StateHash,
-    record,
-    record::{AdminState, NodeHealth, NodeRole, UpgradeStep},
+    model::{
+        cluster::agreement::StateHash,
+        record::{self, AdminState, NodeHealth, NodeRole, UpgradeStep},
+    },
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -37,7 +37,7 @@ pub fn random_secret() -> String {
 /// A new personal token, `ID.SECRET`.
 #[must_use]
 pub fn random_personal_token() -> String {
-    let prefix = pangolin_core::access::people::PERSONAL_TOKEN_PREFIX;
+    let prefix = pangolin_core::model::access::PERSONAL_TOKEN_PREFIX;
     format!("{prefix}{}.{}", random_text(CREDENTIAL_ID_LEN - prefix.len()), random_secret())
 }
 

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, fmt};
 
-pub use pangolin_core::database::{
+pub use pangolin_core::decide::database::{
     forecast::{DatabaseEffect, DatabaseForecast},
     overview::{DatabaseEpoch, DatabaseFinding, DatabaseMember, DatabasePhase, DatabaseRole, DatabaseStatus},
 };
-use pangolin_core::{NodeId, database::Durability};
+use pangolin_core::{NodeId, model::database::Durability};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

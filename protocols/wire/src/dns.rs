@@ -5,11 +5,8 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 use pangolin_core::{
     DnsName, DomainId, HostName, Slug,
-    cluster::{
-        delegation::{DelegationState, address_records, node_records},
-        rollover::KeptKey,
-    },
-    model::dns::AnswerPolicy,
+    decide::delegation::{DelegationState, address_records, node_records},
+    model::{cluster::rollover::KeptKey, dns::AnswerPolicy},
 };
 use serde::{Deserialize, Serialize};
 
@@ -242,7 +239,7 @@ impl Zone {
                 .as_ref()
                 .is_none_or(|found| !found.has_provider && (found.uses_addresses || !is_delegated(zone)))
         });
-        let zones = pangolin_core::lists::listed(fixed.map(|zone| &zone.zone))?;
+        let zones = pangolin_core::values::listed(fixed.map(|zone| &zone.zone))?;
         Some(format!(
             "With A records for {zones}, failover needs a person: a lost node stays in DNS until you remove it.\nRun `pangolinctl dns \
              provider connect`, or delegate the zone."

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pangolin_core::{RoleId, Slug, access::identity::MailEncryption};
+use pangolin_core::{RoleId, Slug, model::access::MailEncryption};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,17 +3,18 @@
 //! A journal contains the observations of one node, and a copy of the most important decisions of the cluster. The copy
 //! remains after the cluster has deleted the decisions. The text of a decision comes from [`Change`].
 //!
-//! The node stores [`JournalEntry`] with `pangolin_core::codec`, and new versions must read old journals. So only
+//! The node stores [`JournalEntry`] with `pangolin_core::values::codec`, and new versions must read old journals. So only
 //! append variants to [`JournalEvent`], and never change their fields. A golden test checks the encoding.
 
 use std::{fmt, net::IpAddr};
 
 use pangolin_core::{
-    CertificateId, Decision, HostName, NodeId, Object, Revision, SiteId, Timestamp,
-    id::Epoch,
-    model::ServiceKind,
-    record::{AdminState, NodeHealth},
-    why::decision::{Change, ChangeKind, NodeName, Subject},
+    CertificateId, Decision, Epoch, HostName, NodeId, Object, Revision, SiteId, Timestamp,
+    model::{
+        ServiceKind,
+        decision::{Change, ChangeKind, NodeName, Subject},
+        record::{AdminState, NodeHealth},
+    },
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -403,7 +404,7 @@ pub struct JournalPage {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::codec;
+    use pangolin_core::values::codec;
 
     use super::*;
 

@@ -82,7 +82,7 @@ pub use manifest::*;
 pub use nodes::*;
 pub use pages::*;
 pub use pangolin::*;
-pub use pangolin_core::moment::Moment;
+pub use pangolin_core::values::Moment;
 pub use people::*;
 pub use problems::*;
 pub use requests::*;

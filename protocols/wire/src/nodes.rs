@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use pangolin_core::{NodeId, Slug, record::UpgradeStep};
+use pangolin_core::{NodeId, Slug, model::record::UpgradeStep};
 use serde::{Deserialize, Serialize};
 
 use crate::{Moment, Node, QuorumStatus, RaftPart, shape::response};

@@ -2,7 +2,8 @@
 
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Slug,
-    problems::{ClusterProblem, Severity, summary::NodeSummary},
+    explain::problems::summary::NodeSummary,
+    model::problems::{ClusterProblem, Severity},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

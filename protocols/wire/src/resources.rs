@@ -1,6 +1,8 @@
 //! Resources with their states, and publishing in one request.
 
-use pangolin_core::{CertificateId, HostName, ResourceId, SiteId, Slug, certificates::CertificateStatus};
+use pangolin_core::{
+    CertificateId, HostName, ResourceId, SiteId, Slug, decide::certificates::CertificateStatus,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{

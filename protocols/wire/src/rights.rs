@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use pangolin_core::{Slug, UserId, access::rights::Right};
+use pangolin_core::{Slug, UserId, state::rights::Right};
 use serde::{Deserialize, Serialize};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pangolin_core::{NodeId, traffic::Counts};
+use pangolin_core::{NodeId, model::request_log::Counts};
 use serde::{Deserialize, Serialize};
 
 use crate::{HistoryRange, Moment, shape::response};

@@ -2,11 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pangolin_core::{
-    Decision, Revision, Slug,
-    outcome::Object,
-    why::{self, decision::Subject},
-};
+use pangolin_core::{Decision, Object, Revision, Slug, explain::why, model::decision::Subject};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

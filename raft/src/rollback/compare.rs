@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use pangolin_peer::{PeerError, Service};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

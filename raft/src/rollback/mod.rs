@@ -12,7 +12,7 @@ use std::{
 };
 
 use openraft::{EntryPayload, raft::AppendEntriesRequest};
-use pangolin_core::{Body, Timestamp, id::NodeId};
+use pangolin_core::{Body, NodeId, Timestamp};
 use pangolin_storage::LogStore;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -10,11 +10,11 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{
-    command::{Actor, Body, Cause, ClusterCreated, Fence},
-    id::{ClientId, ClusterId, NodeId, RequestId},
-    legacy::commands::CatalogChange,
+    Actor, Body, Cause, ClusterId, Fence, NodeId, RequestId,
+    model::{ClusterCreated, legacy::CatalogChange},
     plan::{PeerPlan, PlannedPeer},
     samples,
+    values::ClientId,
 };
 use pangolin_peer::{
     BoundPeers, BoxFuture, PeerError, Peers, Service,

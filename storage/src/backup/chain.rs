@@ -114,10 +114,7 @@ fn find_gap(files: &[Header], lineage: u64, reached: u64) -> Option<(u64, u64)> 
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::{
-        id::{ClusterId, NodeId},
-        record::Digest,
-    };
+    use pangolin_core::{ClusterId, NodeId, model::record::Digest};
 
     use super::*;
 

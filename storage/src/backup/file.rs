@@ -13,10 +13,9 @@ use std::io::{Read as _, Write as _};
 
 use flate2::{Compression, read::ZlibDecoder, write::ZlibEncoder};
 use pangolin_core::{
-    ClusterState, Revision, Slug, Timestamp,
-    codec::{self, DECODE_MAX},
-    id::{ClusterId, NodeId},
-    record::{Digest, RecoveryPublic, Sealed},
+    ClusterId, ClusterState, NodeId, Revision, Slug, Timestamp,
+    model::record::{Digest, RecoveryPublic, Sealed},
+    values::codec::{self, DECODE_MAX},
 };
 use pangolin_peer::keys::{Escrow, Keyring, Locked, RecoveryKey};
 use serde::{Deserialize, Serialize};
@@ -369,7 +368,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::{Actor, Cause, Command, Fence, command::Body, samples};
+    use pangolin_core::{Actor, Body, Cause, Command, Fence, samples};
     use proptest::prelude::*;
 
     use super::*;

@@ -1,11 +1,12 @@
 //! Directories that contain backups.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read as _, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    fs::{self, File},
+    io::{self, Read as _},
     path::{Path, PathBuf},
 };
+
+use pangolin_host::{AtomicFile, Durability};
 
 use super::{
     Header,
@@ -93,18 +94,9 @@ impl BackupFolder {
     pub fn write(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
         create(&self.0)?;
         let (temporary, path) = (self.0.join(format!("{name}{TEMPORARY}")), self.0.join(name));
-        let written = (|| {
-            let mut file =
-                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
-            fs::rename(&temporary, &path)
-        })();
-        written.map_err(|error| {
-            // Free the space of an incomplete file: the disk might be full.
-            let _ = fs::remove_file(&temporary);
-            StorageError::io("write", &path, &error)
-        })?;
+        let file =
+            AtomicFile { path: &path, temporary: &temporary, mode: 0o600, durability: Durability::Either };
+        file.write(bytes).map_err(|error| StorageError::io("write", &path, &error))?;
         sync_dir(&self.0)
     }
 

@@ -97,11 +97,7 @@ fn bucket(at: Timestamp, unit: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::{
-        Revision,
-        id::{ClusterId, NodeId},
-        record::Digest,
-    };
+    use pangolin_core::{ClusterId, NodeId, Revision, model::record::Digest};
 
     use super::*;
     use crate::backup::Kind;

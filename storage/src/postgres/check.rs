@@ -1,7 +1,7 @@
 //! Tests a connection to Postgres, and explains how to correct the database.
 
 use deadpool_postgres::PoolError;
-use pangolin_core::error_text::error_text;
+use pangolin_core::values::error_text::error_text;
 use tokio_postgres::{config::SslNegotiation, error::SqlState};
 
 use super::Postgres;

@@ -2,7 +2,7 @@
 
 use std::{cmp::Ordering, time::Duration};
 
-use pangolin_core::{ClusterState, Object, Revision, Timestamp, why::decision::Aspect};
+use pangolin_core::{ClusterState, Object, Revision, Timestamp, model::decision::Aspect};
 use tokio_postgres::{Row, Transaction, types::Type};
 
 use super::{

@@ -1,8 +1,9 @@
 //! The table `event`: one row for each change of an object, and for each gap in the history.
 
 use pangolin_core::{
-    Decision, Revision, Slug, Timestamp, codec,
-    why::decision::{CHANGES_MAX, Change, ChangeKind},
+    Decision, Revision, Slug, Timestamp,
+    model::decision::{CHANGES_MAX, Change, ChangeKind},
+    values::codec,
 };
 use serde_json::{Value, json};
 use tokio_postgres::{

@@ -23,7 +23,7 @@ mod usage;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use deadpool_postgres::{Manager, Object, Pool, PoolError};
-use pangolin_core::{error_text::error_text, model::PostgresSpec};
+use pangolin_core::{model::PostgresSpec, values::error_text::error_text};
 use tokio::{runtime::Handle, sync::Mutex, time::timeout};
 use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, SslNegotiation, TargetSessionAttrs};
 use tokio_postgres_rustls::MakeRustlsConnect;

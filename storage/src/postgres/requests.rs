@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use pangolin_core::{
     NodeId, ResourceId, SiteId, TargetId, Timestamp,
-    id::EdgeRequestId,
-    traffic::{LoggedRequest, Protocol, RequestFilter, RequestOutcome},
+    model::request_log::{LoggedRequest, Protocol, RequestFilter, RequestOutcome},
+    values::EdgeRequestId,
 };
 use serde_json::json;
 use tokio_postgres::{Row, Transaction, types::Type};

@@ -8,9 +8,7 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use pangolin_core::{
     CertificateId, ClusterState,
-    access::print_rule,
-    certificates::Source,
-    model::{Key, Kind, Spec},
+    model::{Key, Kind, Spec, certificates::Source, rules::print_rule},
 };
 use serde_json::{Value, json};
 

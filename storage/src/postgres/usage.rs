@@ -4,7 +4,7 @@
 
 use pangolin_core::{
     NodeId, Timestamp,
-    traffic::{Counts, Grouping, LATENCY_BOUNDS_MS, UsageFilter, UsageKey, UsageSums},
+    model::request_log::{Counts, Grouping, LATENCY_BOUNDS_MS, UsageFilter, UsageKey, UsageSums},
 };
 use serde_json::json;
 use tokio_postgres::{Row, types::Type};

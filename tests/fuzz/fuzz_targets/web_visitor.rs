@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| pangolin_pages::fuzz::visitor(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| pangolin_web::fuzz::visitor(data));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use pangolin_core::{database::Kind, record::NodeRole};
+use pangolin_core::model::{database::Kind, record::NodeRole};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use pangolin_core::database::{Kind, check::peer_port};
+use pangolin_core::{decide::database::check::peer_port, model::database::Kind};
 use tokio::time::sleep;
 
 use super::{

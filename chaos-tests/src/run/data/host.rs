@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use nix::unistd::{User, getegid};
-use pangolin_core::database::{Kind, check::peer_port};
+use pangolin_core::{decide::database::check::peer_port, model::database::Kind};
 use pangolin_storage::supervised::LocalPostgres;
 
 use super::supervisor::{Launcher, Part, Unit, UnitId};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, anyhow};
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 use pangolin_storage::supervised::LocalValkey;
 use parking_lot::Mutex;
 use tokio::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 use tokio::time::sleep;
 
 use super::{

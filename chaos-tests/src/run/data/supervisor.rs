@@ -12,7 +12,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

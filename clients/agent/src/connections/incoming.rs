@@ -5,11 +5,11 @@ use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 use anyhow::{Context as _, bail, ensure};
 use pangolin_core::{
     NodeId,
-    database::{
-        Kind,
+    decide::database::{
         report::{Request, Server},
         tracker::REPORT_LIFETIME,
     },
+    model::database::Kind,
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader},

@@ -14,7 +14,7 @@ use std::{
 use anyhow::Context as _;
 use pangolin_core::{
     Timestamp,
-    database::report::{Answer, MESSAGE_MAX, Request},
+    decide::database::report::{Answer, MESSAGE_MAX, Request},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{

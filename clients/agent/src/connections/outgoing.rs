@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{anyhow, bail};
 use pangolin_core::{
     NodeId,
-    database::{Contact, Kind},
+    model::database::{Contact, Kind},
 };
 use tokio::{
     io::BufReader,

@@ -12,11 +12,12 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use pangolin_core::database::{
-    Database,
-    agent::last_common_position,
-    report::{Activity, Server},
-    size_text,
+use pangolin_core::{
+    decide::database::{
+        agent::last_common_position,
+        report::{Activity, Server},
+    },
+    model::database::{Database, size_text},
 };
 use rustix::process::Signal;
 use tokio::{

@@ -3,8 +3,8 @@
 use std::{fs, os::unix::fs::MetadataExt as _, sync::Arc, time::Duration};
 
 use pangolin_core::{
-    database::report::{Facts, Finding},
-    problems::list_in_words,
+    decide::database::report::{Facts, Finding},
+    values::list_in_words,
 };
 use tokio::time::{sleep, timeout};
 

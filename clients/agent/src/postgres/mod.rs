@@ -13,7 +13,8 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context as _, anyhow};
 use pangolin_core::{
     NodeId, Timestamp,
-    database::{Database, Phase, report::Server},
+    decide::database::report::Server,
+    model::database::{Database, Phase},
 };
 use pangolin_storage::supervised::{LocalPostgres, Row};
 use rustix::process::Signal;

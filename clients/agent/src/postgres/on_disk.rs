@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use pangolin_core::database::{Kind, position_text};
+use pangolin_core::model::database::{Kind, position_text};
 
 use crate::config::PostgresConfig;
 

@@ -6,10 +6,11 @@ use anyhow::bail;
 use futures_util::FutureExt as _;
 use pangolin_core::{
     NodeId, Timestamp,
-    database::{
-        ACCOUNT, Database, Kind, position_text,
+    decide::database::{
+        ACCOUNT,
         report::{Replication, Server},
     },
+    model::database::{Database, Kind, position_text},
 };
 use pangolin_storage::supervised::Row;
 use tokio::task::{JoinHandle, block_in_place};

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use pangolin_core::{
     NodeId,
-    database::{Database, Durability},
+    model::database::{Database, Durability},
 };
 
 use super::standby_name;

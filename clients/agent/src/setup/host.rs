@@ -1,16 +1,17 @@
 //! Programs, users and files of the host.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, Permissions},
     io::{self, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::Path,
     process::{Command, Stdio},
 };
 
 use anyhow::{Context as _, anyhow, ensure};
 use nix::unistd::{Gid, Group, Uid, User, getegid, geteuid, setegid, seteuid, setgroups};
-use pangolin_core::{database::report::SOCKET, decode_text};
+use pangolin_core::{decide::database::report::SOCKET, decode_text};
+use pangolin_host::{AtomicFile, Durability};
 
 const NODE_CONFIG: &str = "/etc/pangolin/pangolin.toml";
 const NODE_RUNTIME_DIR: &str = "/run/pangolin";
@@ -116,18 +117,13 @@ pub(super) fn firewall_advice(port: u16) -> Option<String> {
 
 /// Replaces a file in one step, also if the host fails.
 pub(super) fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
-    let write = || {
-        let new = path.with_extension("pangolin-new");
-        // A file that can't be removed fails the next call.
-        let _ = fs::remove_file(&new);
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
-        file.write_all(bytes)?;
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    let new = path.with_extension("pangolin-new");
+    let file = AtomicFile { path, temporary: &new, mode: 0o600, durability: Durability::New };
+    file.write_with(|file| {
+        file.write_all(bytes).and_then(|()| file.set_permissions(Permissions::from_mode(mode)))
+    })
+    .map(drop)
+    .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Writes a file that all users can read, in a directory of root.

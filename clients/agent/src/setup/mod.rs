@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use pangolin_core::{database::Kind, decode_text};
+use pangolin_core::{decode_text, model::database::Kind};
 
 use self::{host::systemctl, server::Server};
 use crate::{

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::host::{self, Owner, output, systemctl};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 
 use super::host::Owner;
 

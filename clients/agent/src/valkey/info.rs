@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     NodeId,
-    database::report::{VALKEY_EMPTY, VALKEY_UNKNOWN},
+    decide::database::report::{VALKEY_EMPTY, VALKEY_UNKNOWN},
 };
 
 /// Seconds since the last reply of a replica, after which it no longer counts as streaming. It replies every second.

@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use pangolin_core::cluster::invitation::InvitationError;
+use pangolin_core::model::cluster::invitation::InvitationError;
 
 use super::TUNNELS_MAX;
 use crate::{dial::TrustError, endpoint::EndpointError, key::SecretFileError};

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use pangolin_core::{decode_text, toml_error};
+use pangolin_core::{decode_text, values::toml_error};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 

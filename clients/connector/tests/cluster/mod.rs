@@ -23,8 +23,10 @@ use pangolin_connector::{
 };
 use pangolin_core::{
     NodeId, TargetId,
-    cluster::observation::{Attachment, TargetHealth},
-    record::Method,
+    model::{
+        observation::{Attachment, TargetHealth},
+        record::Method,
+    },
 };
 use pangolin_tunnel::{
     Backend, DEFAULT_MTU, SecretKey,

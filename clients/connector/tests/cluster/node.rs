@@ -16,9 +16,11 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use pangolin_core::{
     Epoch, NodeId, Revision, SiteId, TargetId, Timestamp,
-    cluster::observation::ConnectorSeen,
+    model::{
+        observation::ConnectorSeen,
+        record::{Digest, HealthCheck, Method, TunnelKey},
+    },
     plan::{SiteTunnel, TunnelNode, TunnelPlan, TunnelTarget},
-    record::{Digest, HealthCheck, Method, TunnelKey},
 };
 use pangolin_tunnel::{
     BackendChoice, DEFAULT_MTU, SecretKey, TunnelConfig, TunnelLayer,

@@ -1,7 +1,7 @@
 //! Share links and access tokens.
 
 use clap::{Args, Subcommand};
-use pangolin_core::{ResourceId, access::AccessKeyKind};
+use pangolin_core::{ResourceId, model::access::AccessKeyKind};
 use pangolin_wire::{
     AccessKeyList, CreateAccessKey, CreatedAccessKey,
     endpoints::{DeleteAccessKey, GetAccessKeys, PutAccessKey},

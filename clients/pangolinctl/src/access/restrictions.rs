@@ -1,7 +1,7 @@
 //! Lists and lifts the restrictions that operators have added to the resources of sites.
 
 use clap::Subcommand;
-use pangolin_core::{HostName, Slug, typed::host_name};
+use pangolin_core::{HostName, Slug, values::typed::host_name};
 use pangolin_wire::{
     Resource, RestrictionList,
     endpoints::{DeleteRestrictions, GetResource, GetRestrictions},

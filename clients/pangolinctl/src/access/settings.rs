@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::Args;
 use pangolin_core::{
     ResourceId,
-    access::{Rule, RuleError, split_rule},
+    model::rules::{Rule, RuleError, split_rule},
 };
 use pangolin_wire::{
     AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess, User,

@@ -2,11 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use pangolin_core::{
-    NodeId,
-    database::{ACCOUNT, Kind},
-    problems::list_in_words,
-};
+use pangolin_core::{NodeId, decide::database::ACCOUNT, model::database::Kind, values::list_in_words};
 use pangolin_wire::{
     AdoptDatabase, ClientResponse, ConnectService, DatabaseCheck, DatabaseMember, DatabaseRole,
     DatabaseStatus, ServiceList,

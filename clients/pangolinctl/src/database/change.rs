@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use pangolin_core::{NodeId, database::Kind};
+use pangolin_core::{NodeId, model::database::Kind};
 use pangolin_wire::{
     ClusterStatus, DatabaseFailover, DatabasePhase, DatabaseRebuild, DatabaseRelease, DatabaseRole,
     DatabaseStatus, DatabaseSwitchover, FailoverLoss, ServiceList,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Subcommand, ValueEnum};
 use pangolin_core::{
     NodeId,
-    database::{Durability, Kind},
+    model::database::{Durability, Kind},
 };
 use pangolin_wire::{
     ClientResponse, DatabaseRole, DatabaseSettings, DatabaseStatus,

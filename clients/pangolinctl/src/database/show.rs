@@ -1,6 +1,6 @@
 //! Prints the primary and the standbys of a database.
 
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 use pangolin_wire::{
     ClientResponse, DatabaseFinding, DatabaseMember, DatabaseStatus, ServiceList, endpoints::GetDatabase,
 };

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use pangolin_core::{HostName, model::DnsApi, typed::host_name};
+use pangolin_core::{HostName, model::DnsApi, values::typed::host_name};
 use pangolin_wire::{
     ConnectDnsProvider, DnsProviderChanges, DnsProviderList, ResumeDnsProvider,
     endpoints::{DeleteDnsProvider, Endpoint, GetDnsProviders, PostDnsProviderResume, PutDnsProvider},

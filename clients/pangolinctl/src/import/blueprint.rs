@@ -7,11 +7,12 @@ use std::{
 };
 
 use pangolin_core::{
-    HostName, Slug,
-    blueprint::{self, Defaults},
-    decode_text,
-    manifest::{Manifest, VERSION},
-    typed::{host_name, short_name},
+    HostName, Slug, decode_text,
+    edit::{
+        blueprint::{self, Defaults},
+        manifest::{Manifest, VERSION},
+    },
+    values::typed::{host_name, short_name},
 };
 use pangolin_wire::{MANIFEST_MAX, yaml};
 use serde_json::{Map, Value, json};
@@ -121,8 +122,11 @@ mod tests {
     #[test]
     fn the_example_of_the_manual_is_converted_as_editors_save_it() {
         let manual = include_str!("../../../../docs/blueprints.md");
-        let example =
-            manual.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("an example");
+        let example = manual
+            .split("```yaml\n")
+            .find(|rest| rest.starts_with("public-resources"))
+            .and_then(|rest| rest.split("```").next())
+            .expect("an example");
         let (org, domain): (Slug, _) = ("home".parse().expect("a name"), "apps.example.com".parse().ok());
         let mut args = Args { file: PathBuf::new(), site: Some(org.clone()), domain, manifest: org.clone() };
         let windows = format!("\u{feff}{}", example.replace('\n', "\r\n"));

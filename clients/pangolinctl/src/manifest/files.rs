@@ -10,7 +10,7 @@ use std::{
 
 use pangolin_core::{
     Slug, decode_text,
-    manifest::{ErrorKind, Manifest, Source, join},
+    edit::manifest::{ErrorKind, Manifest, Source, join},
 };
 use pangolin_wire::{MANIFEST_MAX, yaml};
 use serde_json::{Map, Value, json};

@@ -7,7 +7,7 @@ mod node;
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use pangolin_core::{Slug, typed::short_name};
+use pangolin_core::{Slug, values::typed::short_name};
 use pangolin_wire::{
     AppliedManifest, ClientResponse, ManifestAction, ManifestChange, ManifestField,
     endpoints::{

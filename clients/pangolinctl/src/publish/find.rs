@@ -1,6 +1,6 @@
 //! Finds the objects behind a name, and refuses what can't be published. Changes nothing.
 
-use pangolin_core::{HostName, SiteId, Slug, model::traffic::PortKind, typed::check_domain};
+use pangolin_core::{HostName, SiteId, Slug, model::traffic::PortKind, values::typed::check_domain};
 use pangolin_wire::{
     AccessMode, Domain, Org, Resource, Settings, Site, Target,
     endpoints::{GetDomains, GetOrgs, GetResources, GetSettings, GetSite, GetSites, GetTargets},

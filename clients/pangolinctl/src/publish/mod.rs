@@ -16,8 +16,8 @@ use clap::Args;
 use ipnet::IpNet;
 use pangolin_core::{
     HostName,
-    record::Method,
-    typed::{host_name, network},
+    model::record::Method,
+    values::typed::{host_name, network},
 };
 use pangolin_wire::{
     AccessMode, CreateInvitation, CreatedInvitation, JournalPage, Node, Site,

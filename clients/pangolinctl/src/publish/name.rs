@@ -3,7 +3,9 @@
 use std::{net::IpAddr, time::Duration};
 
 use pangolin_core::{
-    HostName, certificates::CertificateStatus, cluster::delegation::DelegationState, problems::hidden_name_id,
+    HostName,
+    decide::{certificates::CertificateStatus, delegation::DelegationState},
+    explain::problems::hidden_name_id,
 };
 use pangolin_wire::{
     Certificate, CertificateIssuer, Problem, ProblemList, Zone,

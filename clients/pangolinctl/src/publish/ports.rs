@@ -2,7 +2,7 @@
 
 use std::{fmt, ops::RangeInclusive, str::FromStr};
 
-use pangolin_core::{model::traffic::PortKind, record::Method};
+use pangolin_core::model::{record::Method, traffic::PortKind};
 use pangolin_wire::Address;
 
 use crate::{port::port_number, print};

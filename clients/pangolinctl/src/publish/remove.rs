@@ -1,7 +1,7 @@
 //! `pangolinctl unpublish`.
 
 use clap::Args;
-use pangolin_core::{HostName, cluster::delegation::DelegationState};
+use pangolin_core::{HostName, decide::delegation::DelegationState};
 use pangolin_wire::{
     Address, Domain, RecordSetList, Resource, SettingsChange, Target, Zone,
     endpoints::{

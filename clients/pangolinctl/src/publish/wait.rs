@@ -7,9 +7,11 @@ use std::{
 
 use pangolin_core::{
     HostName,
-    access::AccessKeyKind,
-    certificates::pem,
-    record::{AdminState, Method, NodeHealth, NodeRole},
+    model::{
+        access::AccessKeyKind,
+        record::{AdminState, Method, NodeHealth, NodeRole},
+    },
+    values::pem,
 };
 use pangolin_wire::{
     AccessMode, CreatedAccessKey, Issuer, Node, Port, Target, TargetCondition,

@@ -8,7 +8,7 @@ mod run;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use pangolin_core::{NodeId, record::NodeHealth};
+use pangolin_core::{NodeId, model::record::NodeHealth};
 use pangolin_wire::{
     ClusterStatus, RaftPart, UpgradeAction,
     endpoints::{GetStatus, PostUpgrade},
@@ -143,8 +143,13 @@ fn describe(status: &ClusterStatus) -> String {
     text
 }
 
+const ONE_WAY: &str = "Upgraded nodes refuse changes of settings until the last one runs the new version. Then a rollback is not possible.";
+
 fn levels(status: &ClusterStatus) -> String {
     let (level, common) = (status.feature_level, status.common_level);
+    if level < pangolin_core::values::feature::THIRD {
+        return format!("Feature level {level}. {ONE_WAY}");
+    }
     if common > level {
         return format!(
             "Feature level {level}; all nodes support {common}. To raise it, run `pangolinctl upgrade finish`; after \

@@ -2,7 +2,7 @@
 
 use pangolin_core::{
     NodeId,
-    record::{NodeHealth, UpgradeStep},
+    model::record::{NodeHealth, UpgradeStep},
 };
 use pangolin_wire::{ClusterStatus, NodeStatus, RaftPart};
 
@@ -176,7 +176,7 @@ pub(super) fn name(status: &ClusterStatus, id: NodeId) -> String {
 mod tests {
     use pangolin_core::{
         FeatureLevel, Revision, SiteId, Timestamp,
-        record::{AdminState, NodeRole},
+        model::record::{AdminState, NodeRole},
     };
     use pangolin_wire::{LeaderStatus, Moment, QuorumStatus, SiteStatus, UpgradeNodeStatus, UpgradeStatus};
 

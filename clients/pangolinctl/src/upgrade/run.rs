@@ -8,7 +8,8 @@ use std::{
 
 use pangolin_core::{
     NodeId,
-    record::{AdminState, NodeHealth},
+    model::record::{AdminState, NodeHealth},
+    values::feature,
 };
 use pangolin_wire::{
     Backup, ClusterStatus, NodeStatus, Settings, TransferLeader, UpdateNode, UpgradeAction,
@@ -17,7 +18,7 @@ use pangolin_wire::{
 use tokio::{process::Command, time::sleep};
 
 use super::{
-    Run,
+    ONE_WAY, Run,
     order::{self, Readiness},
 };
 use crate::{failure::Failure, print, session::Session};
@@ -34,6 +35,10 @@ const TUNNEL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn run(session: &Session, options: &Run, rollback: bool) -> Result<(), Failure> {
     let again = if rollback { "pangolinctl upgrade rollback" } else { "pangolinctl upgrade run" };
     let status = open(session, options, rollback).await?;
+    let is_one_way = !rollback && status.feature_level < feature::THIRD;
+    if is_one_way {
+        print::remark(ONE_WAY);
+    }
     let upgrade = Upgrade { session, options, rollback };
     let mut remaining = order::remaining_nodes(&status);
     while let Some(node) = remaining.first().copied() {
@@ -49,6 +54,9 @@ pub(super) async fn run(session: &Session, options: &Run, rollback: bool) -> Res
     if rollback {
         session.send(PostUpgrade, &UpgradeAction::Finish).await?;
         return print::line("All nodes run the previous version again.");
+    }
+    if is_one_way {
+        return print::line("All nodes run the new version. To finish, run `pangolinctl upgrade finish`.");
     }
     print::line(
         "All nodes run the new version. If everything works, run `pangolinctl upgrade finish`. To go back instead, \

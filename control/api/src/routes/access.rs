@@ -1,13 +1,14 @@
 //! Access settings of resources.
 
 use pangolin_core::{
-    ClusterState, ResourceId, Slug, Timestamp,
-    access::{account::needs_second_factor, print_rule},
-    feature,
-    model::{AccessSpec, Key, ResourceSpec, Secret, UsersSpec},
-    record,
-    state::BASIC_USERS_MAX,
+    ClusterState, ResourceId, Slug,
+    access::sign_in::needs_second_factor,
+    model::{
+        AccessSpec, Key, ResourceSpec, Secret, UsersSpec, access::BASIC_USERS_MAX, record, rules::print_rule,
+    },
+    values::feature,
 };
+pub(crate) use pangolin_host::clock::now;
 use pangolin_identity::password::{self, Caller, HashError};
 use pangolin_wire::{
     AccessMode, ResourceAccess, SetAccess, SetSignIn,
@@ -291,12 +292,6 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         requests_per_minute: settings.requests_per_minute,
         cluster_requests_per_minute: settings.cluster_requests_per_minute,
     }
-}
-
-/// The time of this node, because the log time can be hours old.
-pub(crate) fn now() -> Timestamp {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    Timestamp::default() + since
 }
 
 #[cfg(test)]

@@ -5,15 +5,18 @@ use std::{net::IpAddr, time::Duration};
 use pangolin_core::{
     ClusterState, ResourceId, Timestamp,
     access::{
-        Access, AccessKeyKind, AccessPolicy, Basic, Location, Pass, Reason, RequestFacts, RequestKind, Rule,
-        Session,
-        account::{PlannedSignIn, needs_second_factor, roles_in},
+        Access, AccessPolicy, Basic, Location, Pass, Reason, RequestFacts, RequestKind, Session,
         check_access,
         device::{ClientCertificate, ClientDevice},
+        sign_in::{PlannedSignIn, needs_second_factor, roles_in},
     },
-    model::AccessSpec,
-    model::traffic::{PortKind, PortRules},
-    record::{Resource, User},
+    model::{
+        AccessSpec,
+        access::AccessKeyKind,
+        record::{Resource, User},
+        rules::Rule,
+        traffic::{PortKind, PortRules},
+    },
 };
 use pangolin_wire::{
     AccessDecision, AccessExplanation,

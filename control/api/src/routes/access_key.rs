@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use pangolin_core::{
     Body, ClusterState, RequestId,
-    access::{self, AccessChange, AccessKeyKind, read_access_key},
-    id::ClientId,
-    record,
+    model::{
+        access::{AccessChange, AccessKeyKind, read_access_key},
+        record,
+    },
+    values::ClientId,
 };
 use pangolin_wire::{
     AccessKey, AccessKeyList, AccessMode, CreateAccessKey, CreatedAccessKey,
@@ -58,7 +60,7 @@ async fn create(call: CallTo<PutAccessKey>) -> Reply<PutAccessKey> {
     let default_lifetime = if kind == AccessKeyKind::Link { LINK_LIFETIME } else { 0 };
     let lifetime = Some(lifetime_seconds.unwrap_or(default_lifetime)).filter(|seconds| *seconds > 0);
     let created = call.app.cluster.corrected_clock();
-    let key = access::AccessKey {
+    let key = pangolin_core::model::access::AccessKey {
         resource,
         kind,
         name: name.unwrap_or_else(|| label(kind).to_owned()),
@@ -127,7 +129,7 @@ fn label(kind: AccessKeyKind) -> &'static str {
     }
 }
 
-fn render((id, key): (&String, &access::AccessKey)) -> AccessKey {
+fn render((id, key): (&String, &pangolin_core::model::access::AccessKey)) -> AccessKey {
     AccessKey {
         access_key_id: id.clone(),
         resource_id: key.resource,

@@ -2,9 +2,11 @@
 
 use pangolin_core::{
     ClusterState,
-    access::account::{PlannedSignIn, needs_second_factor, roles_in},
-    model::UsersSpec,
-    record::{Resource, User},
+    access::sign_in::{PlannedSignIn, needs_second_factor, roles_in},
+    model::{
+        UsersSpec,
+        record::{Resource, User},
+    },
 };
 use pangolin_wire::{NameList, SignInAccess};
 

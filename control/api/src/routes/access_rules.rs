@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     FeatureLevel,
-    access::{print_rule, rule_to_store, split_rule},
-    state::{ACCESS_RULE_MAX, ACCESS_RULES_MAX},
+    model::{
+        access::{ACCESS_RULE_MAX, ACCESS_RULES_MAX},
+        rules::{print_rule, rule_to_store, split_rule},
+    },
 };
 use pangolin_raft::ProposeError;
 

@@ -3,14 +3,16 @@
 use pangolin_core::{
     ClusterState,
     access::{
-        Action, ParsedRule,
-        account::{PlannedSignIn, needs_second_factor},
-        ipv6_warning, rule_warnings, split_rule,
+        ipv6_warning, rule_warnings,
+        sign_in::{PlannedSignIn, needs_second_factor},
     },
-    lists::{listed, shortened},
-    model::{AccessSpec, Key, traffic::PortKind},
-    openings::{self, Opening, OpeningKind, one_factor_methods},
-    record,
+    edit::openings::{self, Opening, OpeningKind, one_factor_methods},
+    model::{
+        AccessSpec, Key, record,
+        rules::{Action, ParsedRule, split_rule},
+        traffic::PortKind,
+    },
+    values::{listed, shortened},
 };
 use pangolin_wire::{AccessMode, SetAccess};
 

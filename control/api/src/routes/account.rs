@@ -4,14 +4,11 @@ use std::time::Duration;
 
 use pangolin_core::{
     Body, ClusterState, RequestId, Revision, Slug, UserId,
-    access::{
-        account::{AccountChange, AccountLink, sessions_of},
-        read_access_key,
+    model::{
+        Key, OrgSpec,
+        access::{AccountChange, AccountLink, read_access_key, sessions_of},
     },
-    feature,
-    id::ClientId,
-    model::{Key, OrgSpec},
-    name::without_layout_controls,
+    values::{ClientId, without_layout_controls},
 };
 use pangolin_wire::{
     Code, CreateAccountLink, CreatedAccountLink, OrgSignIn, SetOrgSignIn, UserSession, UserSessionList,
@@ -139,10 +136,7 @@ async fn remove_second_factor(call: CallTo<DeleteSecondFactor>) -> Reply<DeleteS
         super::person::account(&changed.state, call.view_of(&changed).user(user)?).credentials.into_iter();
     let left = left.filter(|own| ["passkey", "token", "key", "device"].contains(&own.kind.as_str()));
     let left: Vec<String> = left.map(|own| format!("{} ({})", own.credential_id, own.name)).collect();
-    let remedy = match changed.state.feature_level() >= feature::THIRD {
-        true => format!("run `pangolinctl user credential remove {email} ID`"),
-        false => "run `pangolinctl upgrade finish`, and repeat this command".to_owned(),
-    };
+    let remedy = format!("run `pangolinctl user credential remove {email} ID`");
     let warning =
         (!left.is_empty()).then(|| format!("these still work: {}. To remove one, {remedy}", left.join(", ")));
     Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))

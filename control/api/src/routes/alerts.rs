@@ -5,9 +5,7 @@ use std::net::IpAddr;
 use http::Uri;
 use pangolin_core::{
     ClusterState, Slug,
-    cluster::keyring::SealedPlace,
-    model::{AlertChannelSpec, AlertFormat, Key},
-    problems::Severity,
+    model::{AlertChannelSpec, AlertFormat, Key, cluster::keyring::SealedPlace, problems::Severity},
 };
 use pangolin_wire::{
     AlertChannel, AlertChannelList, Code, SetAlertChannel,

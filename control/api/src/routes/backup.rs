@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Cause, ClusterState, Revision, feature,
-    lists::shortened,
+    Cause, ClusterState, Revision,
+    edit::{
+        openings::{Opening, OpeningKind, judge},
+        restriction::site_warnings,
+    },
     model::Kind,
-    openings::{Opening, OpeningKind, judge},
-    restriction::site_warnings,
+    values::{feature, shortened},
 };
-use pangolin_raft::ProposeError;
 use pangolin_wire::{
     BackupList, BackupSummary, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, Code,
     RestoreCatalog, RevertedChanges, UndoChange,
@@ -28,7 +29,7 @@ use crate::{
     judging,
     response::ApiResponse,
     route_table::Routes,
-    settings::without_blocking,
+    settings::{require_level, without_blocking},
     traffic::{
         has_edge,
         messages::{TrafficQuery, TrafficReply},
@@ -80,6 +81,7 @@ async fn verify(call: CallTo<PostBackupsVerify>) -> Reply<PostBackupsVerify> {
 }
 
 async fn restore(call: CallTo<PostRestore>) -> Reply<PostRestore> {
+    require_level(&call.state, feature::THIRD, "a restore")?;
     let RestoreCatalog { at } = call.body()?;
     let restored = call.app.node.backups().restore(at, call.cause(), call.request_id()).await?;
     let message = match restored.from {
@@ -126,10 +128,7 @@ async fn prepare_undo(
     call: &Call,
     UndoChange { revision }: UndoChange,
 ) -> Result<PreparedReversal, ApiFailure> {
-    let committed = call.state.feature_level();
-    if committed < feature::THIRD {
-        return Err(ProposeError::Level { what: "undo", needed: feature::THIRD, committed }.into());
-    }
+    require_level(&call.state, feature::THIRD, "undo")?;
     let prepared = call.app.node.backups().prepare_undo(revision).await?;
     if !prepared.reversal.changes.is_empty() {
         return Ok(prepared);

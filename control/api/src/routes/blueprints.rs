@@ -3,14 +3,11 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Body, ClusterState, HostName, ResourceId, SiteId, Slug, blueprint,
-    cluster::tunnels::TunnelsChange,
-    feature,
-    lists::listed,
-    model::{Batch, BlueprintSource, Key, ResourceSpec},
-    restriction,
+    Body, ClusterState, HostName, ResourceId, SiteId, Slug,
+    edit::{blueprint, restriction},
+    model::{Batch, BlueprintSource, Key, ResourceSpec, cluster::tunnels::TunnelsChange},
+    values::{feature, listed},
 };
-use pangolin_raft::ProposeError;
 use pangolin_wire::{
     Code, HandOver, HandedOver, HostRestrictions, RestrictionList,
     endpoints::{DeleteRestrictions, GetRestrictions, PostSiteHandOver},
@@ -21,6 +18,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::require_level,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -51,15 +49,9 @@ async fn list(call: CallTo<GetRestrictions>) -> Reply<GetRestrictions> {
         .with_warnings(warning))
 }
 
-/// Below feature level 4, no restrictions are stored.
-fn need_restrictions(state: &ClusterState, what: &'static str) -> Result<(), ApiFailure> {
-    let (needed, committed) = (feature::FOURTH, state.feature_level());
-    if committed < needed { Err(ProposeError::Level { what, needed, committed }.into()) } else { Ok(()) }
-}
-
 async fn lift(call: CallTo<DeleteRestrictions>) -> Reply<DeleteRestrictions> {
     let DeleteRestrictions(org, host) = call.path();
-    need_restrictions(&call.state, "lifting a restriction")?;
+    require_level(&call.state, feature::FOURTH, "lifting a restriction")?;
     let missing = || {
         ApiFailure::new(Code::NotFound, format!("{host} has no restrictions in org {org}"))
             .hint("Use a host name from `pangolinctl access restriction list`.")
@@ -97,7 +89,7 @@ fn describe(state: &ClusterState, org: &Slug, host: &HostName) -> Vec<String> {
 async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
     let PostSiteHandOver(site) = call.path();
     let (HandOver { resource_ids, manifest }, state) = (call.body()?, &call.state);
-    need_restrictions(state, "a hand-over")?;
+    require_level(state, feature::FOURTH, "a hand-over")?;
     let named: BTreeSet<ResourceId> = resource_ids.into_iter().collect();
     let in_manifest = |id: &ResourceId| {
         manifest.is_some() && state.resource_spec(*id).is_some_and(|spec| spec.manifest == manifest)

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Body, CertificateId, ClusterState, HostName, Object, Slug,
-    certificates::{
-        CertificateStatus, CertificatesChange, Issuer, Source, certificate_status, certificates_wanted,
-        is_fallback, renew_at,
+    decide::{
+        certificates::{CertificateStatus, certificate_status, certificates_wanted, is_fallback, renew_at},
+        delegation::{DelegationState, Delegations, Validation},
     },
-    cluster::delegation::{DelegationState, Delegations, Validation},
-    model::{IssuerSpec, Key},
-    name::HOST_NAME_MAX,
+    model::{
+        IssuerSpec, Key,
+        certificates::{CertificatesChange, Issuer, Source},
+    },
+    values::HOST_NAME_MAX,
 };
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, Code, ImportedCertificate, IssuerList, Moment,

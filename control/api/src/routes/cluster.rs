@@ -2,9 +2,8 @@
 
 use pangolin_core::{
     Body, Object,
-    command::UpgradeChange,
-    model::{ClusterSpec, Key},
-    restriction::upgrade_notes,
+    edit::restriction::upgrade_notes,
+    model::{ClusterSpec, Key, UpgradeChange},
 };
 use pangolin_raft::ServerState;
 use pangolin_wire::{

@@ -4,14 +4,15 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use pangolin_core::{
     Body, ClusterState, HostName, Object,
-    cluster::{
-        control_host::{
-            ControlHostChange, ControlName, lacks_certificate, needs_confirmation, removal_effects,
-            removal_obstacles, tied_to_name, zone_for,
-        },
-        delegation::{DelegationSeen, Delegations},
+    decide::delegation::Delegations,
+    explain::control_host::{
+        lacks_certificate, needs_confirmation, removal_effects, removal_obstacles, tied_to_name, zone_for,
     },
-    lists::listed,
+    model::{
+        cluster::control_host::{ControlHostChange, ControlName},
+        delegation::DelegationSeen,
+    },
+    values::listed,
 };
 use pangolin_wire::{
     Code, ControlHostEffects, ControlHostNames, RemoveControlHost, SetControlHost,
@@ -25,6 +26,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::require_level,
 };
 
 const UNCHANGED: &str = "nothing was changed";
@@ -76,12 +78,7 @@ async fn set(call: CallTo<PostControlHost>) -> Reply<PostControlHost> {
     })?;
     let name = ControlName { host: host.clone(), zone };
     let preparation = command(ControlHostChange::Prepared(name.clone()));
-    let (needed, committed) = (preparation.feature_level(), state.feature_level());
-    if needed > committed {
-        return Err(
-            pangolin_raft::ProposeError::Level { what: "another control host", needed, committed }.into()
-        );
-    }
+    require_level(&state, preparation.feature_level(), "another control host")?;
     state
         .after(preparation.clone(), call.actor())
         .map_err(|refusal| ApiFailure::from(refusal).field("name"))?;
@@ -160,7 +157,7 @@ async fn check_name_servers(call: &Call, state: &ClusterState, zone: &HostName) 
     let nodes = state
         .nodes()
         .values()
-        .filter(|node| is_needed && node.spec.role == pangolin_core::record::NodeRole::Data);
+        .filter(|node| is_needed && node.spec.role == pangolin_core::model::record::NodeRole::Data);
     let names: Vec<_> = nodes.filter_map(|node| zone.child(node.spec.name.as_str()).ok()).collect();
     for name in &names {
         check_records(call, state, name).await?;

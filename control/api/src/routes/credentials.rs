@@ -1,6 +1,6 @@
 //! Credentials in requests: those from the client are checked, and missing ones are created.
 
-use pangolin_core::{access::principal, record::Digest};
+use pangolin_core::{access::principal, model::record::Digest};
 use pangolin_wire::{CREDENTIAL_ID_LEN, check_secret, random_id, random_secret};
 
 use crate::failure::ApiFailure;

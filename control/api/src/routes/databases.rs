@@ -3,17 +3,17 @@
 use std::ops::RangeInclusive;
 
 use pangolin_core::{
-    ClusterState, NodeId, Object,
-    database::{
-        Kind, Reports,
+    NodeId, Object,
+    decide::database::{
+        Reports,
         check::check,
         choice::possible_loss,
         hosts,
         operation::{Operation, is_failover_safe},
     },
-    feature,
+    model::database::Kind,
+    values::feature,
 };
-use pangolin_raft::ProposeError;
 use pangolin_wire::{
     AdoptDatabase, Code, DatabaseCheck, DatabaseFailover, DatabaseFinding, DatabaseStatus,
     DatabaseSwitchover, FailoverLoss, ReplacedData,
@@ -30,6 +30,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::require_level,
 };
 
 /// Length of a password. Its verifier is in the log and in backups, so it must be too long to guess.
@@ -69,15 +70,6 @@ async fn show(call: CallTo<GetDatabase>) -> Reply<GetDatabase> {
     Ok(ApiResponse::new(call.state.revision(), status.summary.clone(), status))
 }
 
-/// Nodes of earlier versions know nothing about agents.
-fn require_level(state: &ClusterState) -> Result<(), ApiFailure> {
-    let (needed, committed) = (feature::THIRD, state.feature_level());
-    match needed > committed {
-        true => Err(ProposeError::Level { what: "the failover of a database", needed, committed }.into()),
-        false => Ok(()),
-    }
-}
-
 fn require_node(call: &Call, node: Option<NodeId>) -> Result<(), ApiFailure> {
     match node.filter(|node| !call.state.nodes().contains_key(node)) {
         Some(unknown) => Err(ApiFailure::not_found(&Object::Node(unknown))),
@@ -86,7 +78,7 @@ fn require_node(call: &Call, node: Option<NodeId>) -> Result<(), ApiFailure> {
 }
 
 async fn reports(call: &Call, kind: Kind, node: Option<NodeId>) -> Result<Reports, ApiFailure> {
-    require_level(&call.state)?;
+    require_level(&call.state, feature::THIRD, "the failover of a database")?;
     require_node(call, node)?;
     call.app.node.database_reports(kind).await.map_err(|reason| {
         ApiFailure::new(Code::Behind, format!("the reports of the agents are not available: {reason}"))
@@ -140,7 +132,7 @@ async fn operate(
     operation: Operation,
     message: String,
 ) -> Result<ApiResponse<()>, ApiFailure> {
-    require_level(&call.state)?;
+    require_level(&call.state, feature::THIRD, "the failover of a database")?;
     call.app.node.operate_database(kind, operation, call.cause()).await?;
     Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message))
 }
@@ -223,8 +215,8 @@ async fn settings(call: CallTo<PostDatabaseSettings>) -> Reply<PostDatabaseSetti
         return Err(ApiFailure::invalid(message).field("durability"));
     }
     let value = match durability {
-        pangolin_core::database::Durability::Prefer => "`prefer`: without a standby, commits continue",
-        pangolin_core::database::Durability::Require => "`require`: without a standby, commits wait",
+        pangolin_core::model::database::Durability::Prefer => "`prefer`: without a standby, commits continue",
+        pangolin_core::model::database::Durability::Require => "`require`: without a standby, commits wait",
     };
     let message = format!("the durability of {kind} is {value}");
     operate(&call, kind, Operation::SetDurability(durability), message).await

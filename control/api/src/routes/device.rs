@@ -5,10 +5,13 @@ use std::{ops::RangeInclusive, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use pangolin_core::{
     Body, ClusterState, Slug, Timestamp,
-    access::device::{self, ClientCertificate, DeviceChange, RevokedCertificate, device_id},
-    certificates::pem,
-    model::{Der, Key, OrgSpec},
-    record::Digest,
+    access::device::ClientCertificate,
+    model::{
+        Der, Key, OrgSpec,
+        access::{self, DeviceChange, RevokedCertificate, device_id},
+        record::Digest,
+    },
+    values::pem,
 };
 use pangolin_wire::{
     Code, CreateDevice, CreatedDevice, Device, DeviceAuthorities, DeviceCertificate, DeviceList,
@@ -59,7 +62,7 @@ async fn create(call: CallTo<PutDevice>) -> Reply<PutDevice> {
     let issued =
         port.issue_device(&format!("{name} ({})", user.email), cluster, Duration::from_secs(seconds))?;
     let (ClientCertificate { key, until, .. }, _) = port.read_client_certificate(&issued.certificate)?;
-    let device = device::Device { user: id, name: name.clone(), created: now(), until };
+    let device = access::Device { user: id, name: name.clone(), created: now(), until };
     let changed = call.propose(Body::Devices(Box::new(DeviceChange::Added { key, device }))).await?;
     // A repeated request gets the outcome of the first one, which had another key.
     let Some(stored) = changed.state.devices().issued.get(&key) else {
@@ -113,7 +116,7 @@ pub(super) fn missing(id: &str) -> ApiFailure {
         .hint("To list them, run `pangolinctl device list`.")
 }
 
-fn render(state: &ClusterState, (key, device): (&Digest, &device::Device)) -> Device {
+fn render(state: &ClusterState, (key, device): (&Digest, &access::Device)) -> Device {
     Device {
         device_id: device_id(key),
         user_id: device.user,

@@ -9,13 +9,14 @@ use std::collections::BTreeSet;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_core::{
     Body, ClusterState, DnsName, HostName,
-    cluster::delegation::{Comparison, Delegations},
+    decide::delegation::{Comparison, Delegations},
     model::{
         ClusterSpec, Key, RecordSetSpec, ResourceSpec, ZoneSpec,
         dns::{DEFAULT_TTL, DnsChange},
+        record::{self, RecordData, RecordKind},
     },
-    plan::{DnsPlan, ZonePlan, dns_of, served_below},
-    record::{self, RecordData, RecordKind},
+    plan::{DnsPlan, ZonePlan, dns_of},
+    state::zones::served_below,
 };
 use pangolin_wire::{
     AddRecord, Code, CreateTransferKey, NewTransferKey, RecordSet, RecordSetList, RegionRule, RegionRuleList,

@@ -4,14 +4,15 @@ use std::{collections::BTreeSet, time::Duration};
 
 use pangolin_core::{
     Body, ClusterState, HostName, RequestId,
-    cluster::{delegation::Delegations, keyring::SealedPlace},
-    dns_provider::{Connection, Foreign, ProviderChange, ProviderProgress},
-    feature,
-    id::ClientId,
-    lists::listed,
-    model::{DnsProviderSpec, Key, Settings as _},
+    decide::{delegation::Delegations, dns_provider::Foreign},
+    model::{
+        DnsProviderSpec, Key, Settings as _,
+        cluster::keyring::SealedPlace,
+        dns_provider::{ProviderChange, ProviderProgress},
+    },
+    state::Connection,
+    values::{ClientId, feature, listed},
 };
-use pangolin_raft::ProposeError;
 use pangolin_wire::{
     Code, ConnectDnsProvider, DnsProvider, DnsProviderChanges, DnsProviderList, ResumeDnsProvider,
     endpoints::{DeleteDnsProvider, GetDnsProviders, PostDnsProviderResume, PutDnsProvider},
@@ -26,6 +27,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::require_level,
 };
 
 /// The TTL of records, in seconds, unless the operator chooses another one. Most providers allow no less.
@@ -83,10 +85,7 @@ fn find<'a>(state: &'a ClusterState, zone: &HostName) -> Result<Connection<'a>, 
 }
 
 fn check_zone(call: &Call, state: &ClusterState, zone: &HostName) -> Result<(), ApiFailure> {
-    let (needed, committed) = (feature::FIFTH, state.feature_level());
-    if committed < needed {
-        return Err(ProposeError::Level { what: "a DNS provider", needed, committed }.into());
-    }
+    require_level(state, feature::FIFTH, "a DNS provider")?;
     let mut zones = state.domains().values().map(|domain| &domain.name).chain(state.own_zones());
     if state.dns_provider(zone).is_none() && !zones.any(|known| known == zone) {
         return Err(ApiFailure::new(Code::NotFound, format!("there is no zone or domain {zone}"))

@@ -2,10 +2,9 @@
 
 use pangolin_core::{
     ClusterState, DomainId, HostName, Object,
-    certificates::imported_without_domain,
-    model::{DomainSpec, Key},
-    plan::served_below,
-    record,
+    decide::certificates::imported_without_domain,
+    model::{DomainSpec, Key, record},
+    state::zones::served_below,
 };
 use pangolin_wire::{
     CreateDomain, Domain, DomainList,

@@ -4,13 +4,16 @@ use std::net::IpAddr;
 
 use pangolin_core::{
     ClusterState, Slug,
-    access::identity::{ANY_DOMAIN, ClaimRole, MailEncryption},
-    certificates::pem,
-    cluster::keyring::SealedPlace,
-    feature,
-    model::{Der, Key, MailCredentials, MailOAuth, MailSpec, ProviderSpec, Secret, Spec},
-    record::Sealed,
-    typed::{host_name, mail_address},
+    model::{
+        Der, Key, MailCredentials, MailOAuth, MailSpec, ProviderSpec, Secret, Spec,
+        access::{ANY_DOMAIN, ClaimRole, MailEncryption},
+        cluster::keyring::SealedPlace,
+        record::Sealed,
+    },
+    values::{
+        pem,
+        typed::{host_name, mail_address},
+    },
 };
 use pangolin_identity::mail::check_sender;
 use pangolin_wire::{
@@ -109,7 +112,7 @@ fn merge(
     wanted: &SetIdentityProvider,
     state: &ClusterState,
 ) -> Result<ProviderSpec, ApiFailure> {
-    let (id, is_upgraded) = (&wanted.provider_id, state.feature_level() >= feature::THIRD);
+    let id = &wanted.provider_id;
     let missing = |what, field: &str| {
         Err(ApiFailure::invalid(format!("the identity provider {id} is new: {what} is missing")).field(field))
     };
@@ -127,11 +130,8 @@ fn merge(
         let is_same = issuer_url(issuer) == issuer_url(&provider.issuer);
         // A secret belongs to one issuer.
         provider.client_secret.take_if(|_| !is_same);
-        // For earlier versions, another slash at the end is another issuer.
-        if is_upgraded || !is_same {
-            provider.issuer =
-                format!("{}{}", issuer_url(issuer), if issuer.trim().ends_with('/') { "/" } else { "" });
-        }
+        provider.issuer =
+            format!("{}{}", issuer_url(issuer), if issuer.trim().ends_with('/') { "/" } else { "" });
     }
     if let Some(secret) = &wanted.client_secret {
         let place = SealedPlace::IdentityProvider(id.clone());
@@ -155,7 +155,7 @@ fn merge(
         provider.scopes = scopes.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned).collect();
     }
     if let Some(is_trusted) = wanted.emails_verified {
-        (provider.emails_verified, provider.unverified_emails) = (is_trusted, is_trusted && is_upgraded);
+        (provider.emails_verified, provider.unverified_emails) = (is_trusted, is_trusted);
     }
     assign(&mut provider.roots, &wanted.roots.as_deref().map(roots).transpose()?);
     assign(&mut provider.name, &wanted.name);

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Body, ClusterState, HostName, Object, RequestId, UserId,
-    access::{
-        account::{AccountChange, Totp},
-        imported::check_imported_hash,
+    model::{
+        ClusterSpec, Key, UserSpec,
+        access::{AccountChange, Totp, check_imported_hash},
+        cluster::keyring::SealedPlace,
     },
-    cluster::keyring::SealedPlace,
-    id::ClientId,
-    model::{ClusterSpec, Key, UserSpec},
+    values::ClientId,
 };
 use pangolin_identity::totp::SECRET_LEN;
 use pangolin_wire::{

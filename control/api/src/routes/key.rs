@@ -2,9 +2,11 @@
 
 use pangolin_core::{
     Actor, ClusterState, Object, UserId,
-    access::rights::Rights,
-    model::{ApiKeySpec, Key},
-    record::{self, KeyScope},
+    model::{
+        ApiKeySpec, Key,
+        record::{self, KeyScope},
+    },
+    state::rights::Rights,
 };
 use pangolin_wire::{
     ApiKey, ApiKeyList, Code, CreateApiKey, CreatedApiKey,

@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     Body, ClusterState, NodeId, Timestamp,
-    cluster::{
-        keyring::{KeyringChange, RotationState, rotation_state},
-        node_authority::{AuthorityStep, unready},
+    decide::keyring::rotation_state,
+    model::{
+        cluster::{
+            keyring::{KeyringChange, RotationState},
+            node_authority::AuthorityStep,
+        },
+        record::NodeRole,
     },
-    record::NodeRole,
+    state::unready,
 };
 use pangolin_wire::{
     Code, KeyStatus, KeyUse, KeyringStatus, Moment,

@@ -27,7 +27,6 @@ pub(crate) mod manifest;
 mod node;
 mod node_conditions;
 mod org;
-mod pages;
 pub(crate) mod pangolin;
 mod person;
 mod problems;
@@ -50,6 +49,7 @@ mod traffic;
 mod tunnels;
 mod usage;
 mod user;
+mod visitor_pages;
 mod what_if;
 mod whoami;
 mod why;
@@ -90,7 +90,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         domain::routes,
         resource::routes,
         resource_search::routes,
-        pages::routes,
+        visitor_pages::routes,
         pangolin::routes,
         target::routes,
         dns::routes,

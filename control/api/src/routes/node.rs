@@ -2,7 +2,10 @@
 
 use std::net::SocketAddr;
 
-use pangolin_core::{Body, ClusterState, NodeId, Object, record, record::AdminState};
+use pangolin_core::{
+    Body, ClusterState, NodeId, Object,
+    model::record::{self, AdminState},
+};
 use pangolin_wire::{
     Node, NodeList, PublishService, PublishedService, ReplaceNode, UpdateNode,
     endpoints::{

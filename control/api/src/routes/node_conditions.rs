@@ -1,6 +1,6 @@
 //! The condition of all nodes. This node responds alone, so it does not wait for a leader, and it reads no resources.
 
-use pangolin_core::{ClusterState, NodeId, problems::Situation, record};
+use pangolin_core::{ClusterState, NodeId, explain::problems::Situation, model::record};
 use pangolin_raft::RaftStatus;
 use pangolin_wire::{
     HomeSite, NodeCondition, NodeConditionList, QuorumStatus, RaftPart, UpgradeProgress,

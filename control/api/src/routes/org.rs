@@ -2,9 +2,8 @@
 
 use pangolin_core::{
     ClusterState, Object, Slug,
-    access::tenancy::{Limits, usage},
-    model::{Key, OrgSpec},
-    record,
+    model::{Key, Limits, OrgSpec, record},
+    state::tenancy::usage,
 };
 use pangolin_wire::{
     CreateOrg, Org, OrgLimits, OrgList, OrgUsage, UpdateOrg,

@@ -4,16 +4,16 @@ use std::{collections::BTreeSet, time::Duration};
 
 use pangolin_core::{
     Body, ClusterState, RequestId, Timestamp, UserId,
-    access::{
-        account::{applications_of, sessions_of},
-        credential_list::CredentialId,
-        device::{DeviceChange, device_id},
-        people::{Grant, PeopleChange, PersonalToken},
-        read_access_key,
+    access::sign_in::applications_of,
+    model::{
+        Key, UserSpec,
+        access::{
+            CredentialId, DeviceChange, Grant, PeopleChange, PersonalToken, device_id, read_access_key,
+            sessions_of,
+        },
+        record,
     },
-    id::ClientId,
-    model::{Key, UserSpec},
-    record,
+    values::ClientId,
 };
 use pangolin_wire::{
     AccountLinkInfo, AccountLinkList, Code, CreatePersonalToken, CreatedPersonalToken, LastSignIn,
@@ -84,7 +84,7 @@ fn shared_secrets(state: &ClusterState, id: UserId) -> Option<String> {
         let access = state.access_of(resource.id);
         !access.public && (access.pin.is_some() || access.password.is_some() || !access.basic.is_empty())
     });
-    let hosts = pangolin_core::lists::listed(shared.map(|resource| &resource.host))?;
+    let hosts = pangolin_core::values::listed(shared.map(|resource| &resource.host))?;
     Some(format!(
         "these applications also accept a PIN or a password that people share: {hosts}. If {} knows it, replace it with \
          `pangolinctl access set`",
@@ -248,7 +248,7 @@ pub(super) fn ended_tokens_of_others(
     });
     let holders: BTreeSet<&String> =
         ended.filter_map(|token| Some(&before.users().get(&token.user)?.email)).collect();
-    let (holders, email) = (pangolin_core::lists::listed(holders)?, &before.users().get(&creator)?.email);
+    let (holders, email) = (pangolin_core::values::listed(holders)?, &before.users().get(&creator)?.email);
     Some(format!("the personal tokens that {email} has created for these people have ended: {holders}"))
 }
 

@@ -2,15 +2,19 @@
 
 use pangolin_core::{
     ClusterState, HostName, Object,
-    certificates::{CertificateStatus, certificate_status, is_fallback, served_certificate},
-    model::MaintenanceSpec,
-    problems::{
-        ClusterProblem, ProblemKind, Severity, hidden_name_id,
-        recorded::ProblemRecord,
-        summary::{ApplicationState, Effects, sentence},
+    decide::certificates::{CertificateStatus, certificate_status, is_fallback, served_certificate},
+    explain::{
+        problems::{
+            hidden_name_id,
+            summary::{ApplicationState, Effects, sentence},
+        },
+        why::About,
     },
-    record::{AdminState, Certificate, Resource},
-    why::About,
+    model::{
+        MaintenanceSpec,
+        problems::{ClusterProblem, ProblemKind, ProblemRecord, Severity},
+        record::{AdminState, Certificate, Resource},
+    },
 };
 use pangolin_wire::{
     ApplicationStatus, Code, Moment, Problem, ProblemList,

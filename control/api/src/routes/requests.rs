@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use pangolin_core::{
     ClusterState,
-    model::{ClusterSpec, Key},
-    traffic::{RequestFilter, RequestOutcome},
+    model::{
+        ClusterSpec, Key,
+        request_log::{RequestFilter, RequestOutcome},
+    },
 };
 use pangolin_wire::{
     RequestPage, RequestRetention, UpdateRequestRetention,

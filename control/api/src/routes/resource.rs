@@ -4,8 +4,8 @@ use pangolin_core::{
     ClusterState, DomainId, HostName, Object, ResourceId, Slug, TargetId,
     model::{
         AccessSpec, Batch, Key, ResourceSpec, STORED, Secret, Settings as _, Spec, TargetSpec, UsersSpec,
+        record,
     },
-    record,
 };
 use pangolin_wire::{
     AccessMode, Code, CreateApplication, CreateResource, Maintenance, Redirect, Resource, ResourceList,
@@ -208,7 +208,7 @@ async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
         assign(&mut resource.middlewares, &middlewares);
         more.iter().try_for_each(|more| more.apply(&call, &key, &mut resource))?;
         resource.prepare(&key, Some(before))?;
-        pangolin::pass_on_names(state, id, [before, &resource], &mut batch)?;
+        more.iter().try_for_each(|more| more.pass_on_names(state, id, &resource, &mut batch))?;
         batch.put(state, key.clone(), &resource.into());
         Ok(batch)
     };

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     ClusterState, HostName,
-    certificates::certificate_status,
-    model::traffic::PortKind,
-    problems::summary::{ApplicationState, Effects},
-    record::{Certificate, Method, Resource, Target},
+    decide::certificates::certificate_status,
+    explain::problems::summary::{ApplicationState, Effects},
+    model::{
+        record::{Certificate, Method, Resource, Target},
+        traffic::PortKind,
+    },
 };
 use pangolin_wire::{
     Moment, Pagination, ResourceCounts, ResourceSummary, ResourceSummaryList, ServedCertificate,

@@ -2,8 +2,7 @@
 
 use pangolin_core::{
     ClusterState, Object, RoleId,
-    model::{Key, RoleSpec, UsersSpec},
-    record,
+    model::{Key, RoleSpec, UsersSpec, record},
 };
 use pangolin_wire::{
     CreateRole, Role, RoleDetails, RoleList, UpdateRole,
@@ -97,9 +96,10 @@ async fn update(call: CallTo<PostRole>) -> Reply<PostRole> {
     let changed = call.update(Key::Role(id), change).await?;
     let role = render(&changed.state, call.view_of(&changed).role(id)?);
     let can = if viewers { "now gives" } else { "no longer gives" };
-    let message = match has_viewers {
-        true => format!("role {} {can} the right to read org {}", role.name, role.org_id),
-        false => format!("role {id} updated"),
+    let message = if has_viewers {
+        format!("role {} {can} the right to read org {}", role.name, role.org_id)
+    } else {
+        format!("role {id} updated")
     };
     Ok(ApiResponse::new(changed.revision, message, role))
 }

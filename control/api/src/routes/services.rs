@@ -1,11 +1,9 @@
 //! Connections of the cluster to Postgres and Valkey.
 
 use pangolin_core::{
-    certificates::pem,
-    cluster::keyring::SealedPlace,
-    model::{Batch, Connection, Der, ServiceKind, Spec},
+    model::{Batch, Connection, Der, ServiceKind, Spec, cluster::keyring::SealedPlace},
+    values::pem,
 };
-use pangolin_raft::ProposeError;
 use pangolin_wire::{
     Code, ConnectService, ServiceList,
     endpoints::{DeletePostgres, DeleteValkey, GetPostgres, GetValkey, PutPostgres, PutValkey},
@@ -17,6 +15,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    settings::require_level,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -73,10 +72,7 @@ async fn connect(
     let (key, state, url) = (kind.key(), call.latest().await, wanted.url.trim());
     let mut batch = Batch::default();
     // Nodes of earlier versions can't test the connection.
-    let (needed, committed) = (batch.feature_level(), state.feature_level());
-    if needed > committed {
-        return Err(ProposeError::Level { what: "this connection", needed, committed }.into());
-    }
+    require_level(&state, batch.feature_level(), "this connection")?;
     let before = state.spec(&key);
     // A password is never sent to another server than the one that it was entered for.
     let same = before.and_then(Connection::of).filter(|known| known.url == url);

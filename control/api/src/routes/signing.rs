@@ -3,7 +3,10 @@
 
 use std::net::SocketAddr;
 
-use pangolin_core::{HostName, cluster::rollover::KeptKey, model::dns::DnsChange};
+use pangolin_core::{
+    HostName,
+    model::{cluster::rollover::KeptKey, dns::DnsChange},
+};
 use pangolin_wire::{
     Code, EndRollover,
     endpoints::{DeleteSigning, PostRollover, PutRollover, PutSigning, StopSigningQuery},

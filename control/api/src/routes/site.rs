@@ -2,8 +2,7 @@
 
 use pangolin_core::{
     ClusterState, Object, SiteId,
-    model::{self, Key, SiteSpec},
-    record,
+    model::{self, Key, SiteSpec, record},
 };
 use pangolin_wire::{
     ChangeSiteSecret, Code, Connector, CreateSite, CreatedSite, Site, SiteList, UpdateSite,
@@ -166,7 +165,7 @@ pub(super) fn port_suffix(state: &ClusterState) -> String {
 /// Whether the control host still uses a certificate from the internal issuer.
 pub(super) fn has_internal_certificate(state: &ClusterState) -> bool {
     let Some(settings) = state.settings() else { return true };
-    let served = pangolin_core::certificates::served_certificate(state, &settings.control_host);
+    let served = pangolin_core::decide::certificates::served_certificate(state, &settings.control_host);
     served.is_none_or(|certificate| !state.issuance().sources.contains_key(&certificate.id))
 }
 
@@ -184,7 +183,7 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         multi_homed: connector.multi_homed,
         since: connector.since.into(),
     });
-    let allowed = pangolin_core::blueprint::permission(state, site.id);
+    let allowed = pangolin_core::edit::blueprint::permission(state, site.id);
     let placement = state.placements().get(&site.id);
     Site {
         site_id: site.id,
@@ -202,6 +201,6 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         local: local.map(|nodes| nodes.iter().copied().collect()),
         region: state.site_spec(site.id).and_then(|spec| spec.region.clone()),
         blueprints: allowed.cloned(),
-        blueprint_warnings: pangolin_core::blueprint::warnings(state, site.id),
+        blueprint_warnings: pangolin_core::edit::blueprint::warnings(state, site.id),
     }
 }

@@ -6,10 +6,12 @@ use std::{
 };
 
 use pangolin_core::{
-    NodeId, Object, SiteId,
-    cluster::observation::Report,
-    problems::{ProblemKind, Situation},
-    record::{AdminState, Node, Site},
+    NodeId, Object, Report, SiteId,
+    explain::problems::Situation,
+    model::{
+        problems::ProblemKind,
+        record::{AdminState, Node, Site},
+    },
 };
 use pangolin_wire::{
     Moment, Pagination, SiteOutage, SiteSummary, SiteSummaryList, SiteTarget, SiteTargetList, SiteTunnel,

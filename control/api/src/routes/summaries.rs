@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use pangolin_core::{
-    RoleId, Slug, access::credential_list::CredentialId, name::without_layout_controls, record::User,
+    RoleId, Slug,
+    model::{access::CredentialId, record::User},
+    values::without_layout_controls,
 };
 use pangolin_wire::{
     RoleSummary, RoleSummaryList, UserSummary, UserSummaryList,

@@ -2,8 +2,7 @@
 
 use pangolin_core::{
     ClusterState, Object, TargetId,
-    model::{Key, Spec, TargetSpec},
-    record::{self},
+    model::{Key, Spec, TargetSpec, record},
 };
 use pangolin_wire::{
     Target, TargetList, UpdateTarget,
@@ -46,7 +45,8 @@ async fn create(call: CallTo<PutTarget>) -> Reply<PutTarget> {
         _ => None,
     })?;
     let target = render(&call, &changed.state, call.view_of(&changed).target(id)?);
-    Ok(ApiResponse::new(changed.revision, format!("target {id} of resource {resource} created"), target))
+    Ok(ApiResponse::new(changed.revision, format!("target {id} of resource {resource} created"), target)
+        .with_warnings(check_warning(&changed.state, id)))
 }
 
 async fn list(call: CallTo<GetTargets>) -> Reply<GetTargets> {
@@ -80,7 +80,18 @@ async fn update(call: CallTo<PostTarget>) -> Reply<PostTarget> {
         |before: &Spec| pangolin::change_target(&call, more.as_ref(), &key, merged(before, &update)?);
     let changed = call.change_settings(&key, change).await?;
     let target = render(&call, &changed.state, call.view_of(&changed).target(id)?);
-    Ok(ApiResponse::new(changed.revision, format!("target {id} updated"), target))
+    Ok(ApiResponse::new(changed.revision, format!("target {id} updated"), target)
+        .with_warnings(check_warning(&changed.state, id)))
+}
+
+/// Warns about a check that a Newt can't run.
+fn check_warning(state: &ClusterState, id: TargetId) -> Option<String> {
+    let spec = state.target_spec(id).filter(|spec| spec.health_request.is_elsewhere())?;
+    let applies =
+        spec.health_check.as_ref()?.path.is_none() && state.site_spec(spec.site_id)?.local.is_none();
+    applies.then(|| {
+        "if the site uses Newt, this check only connects to the target itself: give it a path".to_owned()
+    })
 }
 
 async fn remove(call: CallTo<DeleteTarget>) -> Reply<DeleteTarget> {

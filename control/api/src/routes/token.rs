@@ -2,7 +2,10 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use pangolin_core::{Body, Object, record, record::NodeRole};
+use pangolin_core::{
+    Body, Object,
+    model::record::{self, NodeRole},
+};
 use pangolin_wire::{
     CreateToken, CreatedToken, LastJoinCheck, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token, TokenList,
     endpoints::{DeleteToken, GetJoinCheck, GetTokens, PutToken},

@@ -4,9 +4,9 @@ use pangolin_core::{
     ClusterState, ResourceId,
     model::{
         Key, PortName, PortSpec, ResourceSpec, SiteSpec, TargetSpec,
+        record::{self, Method},
         traffic::{PortKind, PortRules},
     },
-    record::{self, Method},
 };
 use pangolin_wire::{
     ClosePort, Port, PortList, SetBalancing, SetLocal, SetShare,

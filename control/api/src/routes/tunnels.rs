@@ -2,13 +2,15 @@
 
 use pangolin_core::{
     Body, ClusterState, InvitationText, Object, RequestId, SiteId,
-    cluster::{
-        invitation::ADDRESSES_MAX,
-        tunnels::{ProvisioningKey as Record, TunnelsChange},
+    model::{
+        CapacitySpec, Key, SiteSpec,
+        cluster::{
+            invitation::ADDRESSES_MAX,
+            tunnels::{ProvisioningKey as Record, TunnelsChange},
+        },
+        record::Digest,
     },
-    id::ClientId,
-    model::{CapacitySpec, Key, SiteSpec},
-    record::Digest,
+    values::ClientId,
 };
 use pangolin_wire::{
     Code, CreateInvitation, CreateProvisioningKey, CreatedInvitation, CreatedProvisioningKey,

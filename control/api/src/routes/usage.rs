@@ -4,8 +4,10 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use pangolin_core::{
     ClusterState, NodeId, ResourceId, SiteId, TargetId, Timestamp,
-    model::Key,
-    traffic::{Counts, Grouping, Step, UsageFilter, UsageSums},
+    model::{
+        Key,
+        request_log::{Counts, Grouping, Step, UsageFilter, UsageSums},
+    },
 };
 use pangolin_storage::postgres::HoursInMemory;
 use pangolin_wire::{

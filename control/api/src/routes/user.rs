@@ -2,10 +2,8 @@
 
 use pangolin_core::{
     ClusterState, Object, Slug, UserId,
-    lists::listed,
-    model::{Key, UserSpec},
-    name::without_layout_controls,
-    record,
+    model::{Key, UserSpec, record},
+    values::{listed, without_layout_controls},
 };
 use pangolin_wire::{
     CreateUser, Membership, SetMembership, UpdateUser, User, UserList,

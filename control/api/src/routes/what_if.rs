@@ -4,13 +4,15 @@ use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use pangolin_core::{
     ClusterState, NodeId, Object, Revision, SiteId, Slug,
-    database::forecast::forecast as database_forecast,
-    problems::{
-        Situation,
-        what_if::{self, Affected, Dependencies, Effect, Forecast, Loss},
+    decide::database::forecast::forecast as database_forecast,
+    explain::{
+        problems::{
+            Situation,
+            what_if::{self, Affected, Dependencies, Effect, Forecast, Loss},
+        },
+        why::{About, FindError, Kind},
     },
-    recent::Recent,
-    why::{About, FindError, Kind},
+    state::recent::Recent,
 };
 use pangolin_wire::{
     AffectedName, Code, DatabaseForecast, LossForecast, Outage, Risk, WhatIf,

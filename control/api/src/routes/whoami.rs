@@ -1,6 +1,6 @@
 //! The identity and the rights of the caller.
 
-use pangolin_core::{Actor, access::credential_list::RECENT_SIGN_IN};
+use pangolin_core::{Actor, state::credential_list::RECENT_SIGN_IN};
 use pangolin_wire::{CallerInfo, CallerSession, endpoints::GetCaller};
 
 use crate::{

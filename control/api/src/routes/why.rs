@@ -9,9 +9,8 @@ use std::{
 use futures_util::future::join_all;
 use pangolin_core::{
     ClusterState, NodeId, Revision, SiteId,
-    cluster::observation::ConnectorSeen,
-    database,
-    why::{self, About, Fact, FindError, Kind},
+    explain::why::{self, About, Fact, FindError, Kind},
+    model::observation::ConnectorSeen,
 };
 use pangolin_wire::{
     Code, DatabasePhase, Event, EventPage, Explanation,
@@ -23,8 +22,8 @@ use super::problems::{Verdict, verdict};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
+    events::{EventRequest, History},
     failure::ApiFailure,
-    history::{EventRequest, History},
     pagination::page_size,
     response::ApiResponse,
     route_table::Routes,
@@ -51,8 +50,9 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     if let Some(id) = request::request_id(&call, &name).filter(|_| kind.is_none()) {
         return request::explain(&call, id).await;
     }
-    let is_supervised = |found: &database::Kind| call.state.databases().contains_key(found);
-    if let Some(found) = database::Kind::named(&name).filter(is_supervised)
+    let is_supervised =
+        |found: &pangolin_core::model::database::Kind| call.state.databases().contains_key(found);
+    if let Some(found) = pangolin_core::model::database::Kind::named(&name).filter(is_supervised)
         && kind.is_none()
         && call.principal.can_read_cluster()
     {
@@ -60,8 +60,8 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     }
     let kind = kind.map(|kind| kind_of(&kind)).transpose()?;
     let mut history = History::new(&call, &call.state);
-    let unsupervised =
-        database::Kind::named(&name).filter(|_| kind.is_none() && call.principal.can_read_cluster());
+    let unsupervised = pangolin_core::model::database::Kind::named(&name)
+        .filter(|_| kind.is_none() && call.principal.can_read_cluster());
     let (about, explanation) = history.explain(kind, &name).await.map_err(|error| {
         let failure = not_found(error);
         match unsupervised.filter(|_| failure.code == Code::NotFound) {
@@ -95,7 +95,10 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     Ok(ApiResponse::new(call.state.revision(), format!("why {}", explanation.about), explanation))
 }
 
-async fn explain_database(call: &Call, kind: database::Kind) -> ApiResponse<Explanation> {
+async fn explain_database(
+    call: &Call,
+    kind: pangolin_core::model::database::Kind,
+) -> ApiResponse<Explanation> {
     let status = super::databases::status(call, kind).await;
     let facts = Explanation::new(&why::database(&call.state, &status));
     let (prefix, (all, _)) = (format!("database:{}:", kind.command()), call.app.node.problems().await);

@@ -1,6 +1,6 @@
 //! Explains one request of the request log, for `GET /why`.
 
-use pangolin_core::{id::EdgeRequestId, traffic::RequestFilter, why};
+use pangolin_core::{explain::why, model::request_log::RequestFilter, values::EdgeRequestId};
 use pangolin_wire::{Code, Explanation, RequestPage, VisitorRequest, bytes_text, micros_text};
 
 use super::requests::newest;

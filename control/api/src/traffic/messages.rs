@@ -3,7 +3,7 @@
 
 use pangolin_core::{
     SiteId, Timestamp, TokenId,
-    traffic::{LoggedRequest, RequestFilter, UsageFilter, UsageSums},
+    model::request_log::{LoggedRequest, RequestFilter, UsageFilter, UsageSums},
 };
 use pangolin_wire::{BackupSummary, JoinCheck, NodeLoad};
 use serde::{Deserialize, Serialize};

@@ -13,8 +13,10 @@ use futures_util::future::join_all;
 use messages::{TrafficQuery, TrafficReply};
 use pangolin_core::{
     NodeId, ResourceId, Slug, Timestamp,
-    model::Key,
-    record::{Node, NodeRole},
+    model::{
+        Key,
+        record::{Node, NodeRole},
+    },
 };
 use pangolin_storage::{
     StorageError,

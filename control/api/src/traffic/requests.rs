@@ -4,10 +4,12 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use pangolin_core::{
     NodeId, Timestamp,
-    id::EdgeRequestId,
-    model::Key,
-    record::Node,
-    traffic::{LoggedRequest, RequestFilter},
+    model::{
+        Key,
+        record::Node,
+        request_log::{LoggedRequest, RequestFilter},
+    },
+    values::EdgeRequestId,
 };
 use pangolin_wire::{HistoryRange, Moment, NodeRequestLog, RequestPage, VisitorRequest};
 

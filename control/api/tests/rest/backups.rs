@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, BackupPort, PreparedReversal};
-use pangolin_core::{Body, Cause, ClusterState, Fence, RequestId, Revision, revert};
+use pangolin_core::{Body, Cause, ClusterState, Fence, RequestId, Revision, edit::revert};
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_wire::{
     ActiveRecoveryKey, Backup, BackupList, Code, NewRecoveryKey, Pagination, RestoredCatalog, VerifiedBackups,

@@ -8,11 +8,13 @@ use http_body_util::{BodyExt as _, Full};
 use pangolin_api::{Caller, Credentials};
 use pangolin_core::{
     Body, UserId,
-    access::account::{AccountChange, Session, Totp},
-    id::SessionId,
-    model::{Batch, Key},
-    record::Digest,
+    model::{
+        Batch, Key,
+        access::{AccountChange, Session, Totp},
+        record::Digest,
+    },
     samples,
+    values::SessionId,
 };
 use serde_json::{Value, json};
 

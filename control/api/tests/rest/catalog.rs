@@ -1,7 +1,7 @@
 //! Organisations, users, roles, keys, sites, domains, resources and targets: all methods, and invalid requests.
 
 use http::{Method, StatusCode};
-use pangolin_core::record::{KeyScope, Method as TargetMethod};
+use pangolin_core::model::record::{KeyScope, Method as TargetMethod};
 use pangolin_wire::*;
 use serde_json::{Value, json};
 

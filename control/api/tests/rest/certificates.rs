@@ -1,6 +1,6 @@
 //! Certificates and issuers: who can see them, and what can be imported.
 
-use pangolin_core::certificates::CertificateStatus;
+use pangolin_core::decide::certificates::CertificateStatus;
 use pangolin_wire::*;
 use serde_json::json;
 

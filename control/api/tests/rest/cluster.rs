@@ -1,7 +1,7 @@
 //! Routes of the cluster: health, status, nodes, tokens, leaving, leadership and settings.
 
 use http::{Method, StatusCode};
-use pangolin_core::{NodeId, record::AdminState};
+use pangolin_core::{NodeId, model::record::AdminState};
 use pangolin_wire::*;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
-//! During an upgrade from version 0.2, routes propose its commands instead of batches. Clients notice no difference.
+//! Routes have the same effect at each feature level from 3 on. Below it, settings can't change.
 
 use http::{Method, StatusCode};
-use pangolin_core::{feature, model::Spec};
+use pangolin_core::{model::Spec, values::feature};
 use serde_json::{Value, json};
 
 use crate::{Server, catalog::create_objects};
@@ -108,7 +108,7 @@ fn settings(server: &Server) -> Vec<Value> {
 
 #[tokio::test]
 async fn routes_have_the_same_effect_at_both_levels() {
-    let (old, new) = (Server::at_level(feature::SECOND).await, Server::start().await);
+    let (old, new) = (Server::at_level(feature::THIRD).await, Server::start().await);
     for server in [&old, &new] {
         create_objects(server, "lab").await;
     }
@@ -123,25 +123,18 @@ async fn routes_have_the_same_effect_at_both_levels() {
         }
         assert_eq!(settings(&old), settings(&new), "{line}");
     }
-    assert_eq!(old.cluster.state().feature_level(), feature::SECOND);
+    assert_eq!(old.cluster.state().feature_level(), feature::THIRD);
 }
 
 #[tokio::test]
-async fn new_settings_and_manifests_wait_for_the_end_of_the_upgrade() {
+async fn settings_do_not_change_below_level_3() {
     let server = Server::at_level(feature::SECOND).await;
-    create_objects(&server, "lab").await;
     let before = server.cluster.state().revision();
-    let manifest = json!({ "version": 1, "manifest": "shop", "org": "lab", "sites": { "a": {} } });
     for (method, path, body) in [
-        (Method::PUT, "/org/lab/manifest/shop", manifest),
-        (
-            Method::POST,
-            "/target/5/settings",
-            json!({ "path": "/a", "rewritePath": "/", "restorePrefix": true }),
-        ),
+        (Method::PUT, "/org", json!({ "orgId": "lab" })),
+        (Method::POST, "/cluster/autopilot", json!({ "stableMilliseconds": 5 })),
+        (Method::POST, "/cluster/restore", json!({ "at": before.to_string() })),
         (Method::POST, "/database/postgres/adopt", json!({})),
-        // No command of level 2 changes both.
-        (Method::POST, "/resource/4/settings", json!({ "name": "App", "balancing": "cookie" })),
     ] {
         let response = server.send(method, path, body.to_string()).await;
         let reason = response.body["reason"].as_str();
@@ -157,7 +150,7 @@ async fn new_settings_and_manifests_wait_for_the_end_of_the_upgrade() {
 
 #[tokio::test]
 async fn concurrent_changes_of_one_object_are_all_kept() {
-    for server in [Server::at_level(feature::SECOND).await, Server::start().await] {
+    for server in [Server::at_level(feature::THIRD).await, Server::start().await] {
         let id = create_objects(&server, "lab").await.resource.resource_id;
         let path = format!("/resource/{id}/access");
         let add =

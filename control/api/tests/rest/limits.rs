@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use pangolin_core::{access::tenancy::STATE_MAX, feature};
+use pangolin_core::{state::tenancy::STATE_MAX, values::feature};
 use pangolin_wire::{Code, REQUEST_BODY_MAX};
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::UnixStream};

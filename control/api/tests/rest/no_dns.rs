@@ -6,8 +6,10 @@ use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, DnsPort, NewKey, ZoneRecords};
 use pangolin_core::{
     HostName, RequestId,
-    cluster::rollover::ParentRecords,
-    record::{RecordData, RecordKind},
+    model::{
+        cluster::rollover::ParentRecords,
+        record::{RecordData, RecordKind},
+    },
 };
 use pangolin_wire::{Code, DnsReply, ZoneCheck};
 

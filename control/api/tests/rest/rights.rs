@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use http::header;
 use pangolin_api::Credentials;
-use pangolin_core::{UserId, feature};
+use pangolin_core::{
+    Actor, Body, Cause, Fence, NodeId, UserId, model::legacy::CatalogChange, values::feature,
+};
+use pangolin_raft::Proposal;
 use pangolin_wire::{Code, REQUEST_ID_HEADER};
 use serde_json::{Value, json};
 
@@ -220,9 +223,20 @@ async fn waiting_for_events_ends_with_the_session_and_with_the_rights() {
 #[tokio::test]
 async fn during_an_upgrade_sessions_only_read() {
     let server = Server::at_level(feature::SECOND).await;
-    let user =
-        server.ok("PUT /user", json!({ "email": "a@example.com", "name": "A", "administrator": true })).await;
-    let ada = server.sign_in(UserId(user["userId"].as_u64().expect("an ID")), 2, 0).await;
+    let user = CatalogChange::UserCreated {
+        id: None,
+        email: "a@example.com".into(),
+        name: "A".into(),
+        administrator: true,
+    };
+    let (cause, body) = (Cause::new(Actor::Node(NodeId(1)), ""), Body::Catalog(Box::new(user)));
+    server
+        .cluster
+        .propose(Proposal { request: None, cause, fence: Fence::None, body })
+        .await
+        .expect("a user of 0.2");
+    let id = server.cluster.state().user_with_email("a@example.com").expect("created").id;
+    let ada = server.sign_in(id, 2, 0).await;
     ada.ok(&server, "GET /orgs", NONE).await;
     let key = json!({ "name": "k", "scope": "cluster", "readOnly": true });
     for refused in [

@@ -16,11 +16,13 @@ use pangolin_api::{
     NewToken, NodePort,
 };
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, Fence, NodeId, Object, Outcome, RequestId, Slug, TokenId,
-    command::ClusterCreated,
-    feature::{self, FeatureLevel},
-    record::{self, JoinToken, NodeSpec},
+    Actor, Body, Cause, ClusterState, FeatureLevel, Fence, NodeId, Object, Outcome, RequestId, Slug, TokenId,
+    model::{
+        ClusterCreated,
+        record::{self, JoinToken, NodeSpec},
+    },
     samples,
+    values::feature,
 };
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_wire::{
@@ -279,9 +281,9 @@ impl NodePort for OneNode {
         })
     }
 
-    fn situation(&self) -> pangolin_core::problems::Situation {
+    fn situation(&self) -> pangolin_core::explain::problems::Situation {
         let state = ClusterState::clone(&self.cluster.state());
-        pangolin_core::problems::Situation {
+        pangolin_core::explain::problems::Situation {
             state_size: 0,
             agents: Default::default(),
             now: state.time(),

@@ -1,7 +1,7 @@
 //! Capacities of nodes, regions of sites, and provisioning keys: all methods, and invalid requests.
 
 use http::Method;
-use pangolin_core::{InvitationText, access::principal, cluster::tunnels::INVITATIONS_MAX};
+use pangolin_core::{InvitationText, access::principal, model::cluster::tunnels::INVITATIONS_MAX};
 use pangolin_wire::{
     Code, CreatedInvitation, CreatedProvisioningKey, Node, NodeList, ProvisioningKeyList, Site,
 };

@@ -7,9 +7,11 @@ use pangolin_api::{ApiFailure, CertificatePort, CheckedCertificate, NewDevice};
 use pangolin_core::{
     Timestamp,
     access::device::ClientCertificate,
-    certificates::{Issuer, Rates},
-    command::CertificateIssued,
-    record::Sealed,
+    model::{
+        CertificateIssued,
+        certificates::{Issuer, Rates},
+        record::Sealed,
+    },
 };
 use pangolin_peer::keys::{IdentityError, IssuedDevice, read_client_certificate};
 use pangolin_wire::{ImportCertificate, SetIssuer};

@@ -2,7 +2,10 @@
 
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, IdentityPort, ProviderTest};
-use pangolin_core::{Slug, cluster::keyring::SealedPlace, model::ProviderSpec, record::Sealed};
+use pangolin_core::{
+    Slug,
+    model::{ProviderSpec, cluster::keyring::SealedPlace, record::Sealed},
+};
 use pangolin_wire::Code;
 
 pub(crate) struct UncheckedIdentity;

@@ -1,7 +1,7 @@
 //! Access to resources: settings, share links, access tokens, and explanations.
 
 use http::{Method, header};
-use pangolin_core::access::read_access_key;
+use pangolin_core::model::access::read_access_key;
 use pangolin_identity::password;
 use pangolin_wire::*;
 use serde_json::json;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use pangolin_core::record::AdminState;
+use pangolin_core::model::record::AdminState;
 use pangolin_wire::*;
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! Cloudflare: single records with IDs, and batches.
 
-use pangolin_core::dns_provider::ProviderError;
+use pangolin_core::decide::dns_provider::ProviderError;
 use pangolin_dns_providers::Api;
 use serde_json::{Value, json};
 

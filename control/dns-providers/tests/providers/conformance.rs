@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use pangolin_core::{
-    dns_provider::{ProviderError, ProviderSet, RecordUpdate, SetChange},
-    name::HostName,
+    HostName,
+    decide::dns_provider::{ProviderError, ProviderSet, RecordUpdate, SetChange},
 };
 use pangolin_dns_providers::Client;
 

@@ -1,6 +1,6 @@
 //! deSEC: cursors, bulk requests with a high minimum TTL, and dynDNS.
 
-use pangolin_core::dns_provider::ProviderError;
+use pangolin_core::decide::dns_provider::ProviderError;
 use pangolin_dns_providers::Api;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Route 53: XML, a sorted list, and deletions that must match exactly.
 
-use pangolin_core::dns_provider::ProviderError;
+use pangolin_core::decide::dns_provider::ProviderError;
 use pangolin_dns_providers::Api;
 use quick_xml::escape::{escape, unescape};
 

@@ -16,7 +16,7 @@ use lettre::{
     },
 };
 use oauth2::{AuthType, ClientSecret, RefreshToken, Scope, TokenResponse as _, TokenUrl, basic::BasicClient};
-use pangolin_core::{error_text::error_text, typed::host_name};
+use pangolin_core::values::{error_text::error_text, typed::host_name};
 use pangolin_http::HttpsClient;
 use tokio::time::timeout;
 use uuid::Uuid;

@@ -1,6 +1,6 @@
 //! What a provider says about a user.
 
-use pangolin_core::name::is_layout_control;
+use pangolin_core::values::is_layout_control;
 use serde_json::{Map, Value};
 
 /// Maximum length of a user's ID at a provider, in bytes (OpenID Connect Core §2).

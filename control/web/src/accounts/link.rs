@@ -4,16 +4,13 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState,
-    access::{
-        account::{AccountChange, AccountLink},
-        read_access_key,
-    },
-    typed::mail_address,
+    model::access::{AccountChange, AccountLink, read_access_key},
+    values::typed::mail_address,
 };
 use pangolin_identity::password::LENGTH_MIN;
 
 use super::{
-    AccountPages, FIRST_RUN, HOME, Problem, SET_PASSWORD, message,
+    AccountPages, ChangeFailure, FIRST_RUN, HOME, SET_PASSWORD, message,
     request::{Destination, PageRequest},
     session::has_rights,
     unavailable,
@@ -64,8 +61,8 @@ impl AccountPages {
         let change = AccountChange::LinkUsed { id, administrator, password };
         let revision = match self.change(user, "used a one-time link", change).await {
             Ok(revision) => revision,
-            Err(Problem::Refused(refusal)) => return form(Some(&refusal.to_string())),
-            Err(Problem::Unavailable) => return unavailable(),
+            Err(ChangeFailure::Refused(refusal)) => return form(Some(&refusal.to_string())),
+            Err(ChangeFailure::Unavailable) => return unavailable(),
         };
         let state = self.cluster.state();
         let user = known.map(|user| user.id).or_else(|| state.user_with_email(&email).map(|user| user.id));

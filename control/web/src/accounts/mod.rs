@@ -25,10 +25,9 @@ use std::{net::SocketAddr, sync::Arc};
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use pangolin_core::{
-    Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId,
-    access::{account::AccountChange, people::AccountRefusal},
-    command::Actor,
-    id::ClientId,
+    Actor, Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId,
+    model::access::{AccountChange, AccountRefusal},
+    values::ClientId,
 };
 use pangolin_edge::{EdgeBody, RequestBody};
 use pangolin_raft::{Cluster, Proposal};
@@ -89,7 +88,7 @@ pub struct AccountPages {
 }
 
 /// Why a change was not made.
-enum Problem {
+enum ChangeFailure {
     Refused(Refusal),
     /// There is no leader, for example.
     Unavailable,
@@ -144,7 +143,7 @@ impl AccountPages {
         &self,
         headers: &http::HeaderMap,
         peer: SocketAddr,
-    ) -> Option<(UserId, pangolin_core::id::SessionId)> {
+    ) -> Option<(UserId, pangolin_core::values::SessionId)> {
         let login = request::login(&self.cluster, headers).await?;
         let session = (login.user.id, login.id);
         self.activity.record(
@@ -187,7 +186,7 @@ impl AccountPages {
         user: Option<UserId>,
         reason: &str,
         change: AccountChange,
-    ) -> Result<Revision, Problem> {
+    ) -> Result<Revision, ChangeFailure> {
         let body = Body::Account(Box::new(change));
         self.commit(user, reason, Some(new_request()), body).await.map(|(revision, _)| revision)
     }
@@ -199,7 +198,7 @@ impl AccountPages {
         login: &Login,
         reason: &str,
         body: Body,
-    ) -> Result<Revision, Problem> {
+    ) -> Result<Revision, ChangeFailure> {
         self.commit_proved((login.user.id, request.seen), reason, Some(new_request()), body).await
     }
 
@@ -210,7 +209,7 @@ impl AccountPages {
         reason: &str,
         request: Option<RequestId>,
         body: Body,
-    ) -> Result<Revision, Problem> {
+    ) -> Result<Revision, ChangeFailure> {
         let (cause, fence) =
             (Cause::new(Actor::User(user), reason), self.cluster.state().account_fence(user, proved));
         self.propose(Proposal { request, cause, fence, body }).await.map(|(revision, _)| revision)
@@ -223,19 +222,19 @@ impl AccountPages {
         reason: &str,
         request: Option<RequestId>,
         body: Body,
-    ) -> Result<(Revision, Option<Object>), Problem> {
+    ) -> Result<(Revision, Option<Object>), ChangeFailure> {
         let actor = user.map_or_else(|| Actor::Node(self.cluster.status().node), Actor::User);
         self.propose(Proposal { request, cause: Cause::new(actor, reason), fence: Fence::None, body }).await
     }
 
-    async fn propose(&self, proposal: Proposal) -> Result<(Revision, Option<Object>), Problem> {
+    async fn propose(&self, proposal: Proposal) -> Result<(Revision, Option<Object>), ChangeFailure> {
         let reason = proposal.cause.reason.clone();
         let committed = self.cluster.propose(proposal).await.map_err(|error| {
             info!(%error, reason, "failed to change an account");
-            Problem::Unavailable
+            ChangeFailure::Unavailable
         })?;
         let _ = self.cluster.wait_applied(committed.revision, APPLY_TIMEOUT).await;
-        committed.outcome.into_result().map(|made| (committed.revision, made)).map_err(Problem::Refused)
+        committed.outcome.into_result().map(|made| (committed.revision, made)).map_err(ChangeFailure::Refused)
     }
 }
 

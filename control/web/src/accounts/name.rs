@@ -2,9 +2,7 @@
 
 use pangolin_core::{
     Body, ClusterState, UserId,
-    access::credential_list::CredentialId,
-    feature,
-    model::{Batch, Key, Spec, UserSpec},
+    model::{Batch, Key, Spec, UserSpec, access::CredentialId},
 };
 
 use super::{
@@ -15,8 +13,7 @@ use super::{
 
 /// Returns whether a user chooses their own name. An identity provider would replace it at the next sign-in.
 pub(super) fn can_rename(state: &ClusterState, user: UserId) -> bool {
-    state.feature_level() >= feature::THIRD
-        && !state.credentials_of(user).iter().any(|known| matches!(known.id, CredentialId::Provider(..)))
+    !state.credentials_of(user).iter().any(|known| matches!(known.id, CredentialId::Provider(..)))
 }
 
 impl AccountPages {

@@ -3,12 +3,9 @@
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState,
-    access::{
-        account::{applications_of, sessions_of},
-        credential_list::{CredentialId, MissingProof},
-        device::device_id,
-    },
-    feature,
+    access::sign_in::applications_of,
+    model::access::{CredentialId, device_id, sessions_of},
+    state::credential_list::MissingProof,
 };
 use pangolin_identity::password::LENGTH_MIN;
 
@@ -36,7 +33,7 @@ const APPLICATIONS_MAX: usize = 500;
 fn applications(state: &ClusterState, request: &PageRequest, login: &Login) -> Vec<Application> {
     let mut found: Vec<_> = applications_of(state, &login.user).collect();
     found.sort_by_cached_key(|resource| resource.name.to_lowercase());
-    let application = |resource: &pangolin_core::record::Resource| Application {
+    let application = |resource: &pangolin_core::model::record::Resource| Application {
         id: resource.id.to_string(),
         name: resource.name.clone(),
         host: resource.host.to_string(),
@@ -104,9 +101,7 @@ impl AccountPages {
         };
         let (linked, others): (Vec<_>, Vec<_>) =
             state.identity().providers.iter().partition(|(id, _)| is_linked(*id));
-        let is_current = state.feature_level() >= feature::THIRD;
-        let others =
-            others.into_iter().filter(|(_, known)| is_current && known.confirms_address(&login.user.email));
+        let others = others.into_iter().filter(|(_, known)| known.confirms_address(&login.user.email));
         let others = others
             .map(|(id, known)| Provider { name: known.name.clone(), address: format!("{START}{id}?link=1") });
         let devices = state.devices_of(user).map(|(key, device)| Credential {
@@ -133,7 +128,7 @@ impl AccountPages {
             recovery_codes: authenticator.map(|known| known.recovery_codes.len()),
             passkeys: &of_kind("passkey"),
             new_passkey: self.new_passkey(login),
-            tokens: is_current.then(|| of_kind("token")),
+            tokens: of_kind("token"),
             devices: &devices.collect::<Vec<_>>(),
             linked: &linked.into_iter().map(|(_, known)| known.name.clone()).collect::<Vec<_>>(),
             providers: &others.collect::<Vec<_>>(),

@@ -9,10 +9,7 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::Response;
 use pangolin_core::{
     Body, UserId,
-    access::{
-        account::SecondFactor,
-        identity::{IdentityChange, Passkey},
-    },
+    model::access::{IdentityChange, Passkey, SecondFactor},
 };
 use pangolin_edge::{UserVisit, Visit};
 use pangolin_identity::passkey::{self, Expected};

@@ -9,10 +9,8 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::{Response, StatusCode};
 use pangolin_core::{
     Revision, Slug, Timestamp, UserId,
-    cluster::observation::SignInService,
-    codec,
-    model::{Key, ProviderSpec},
-    record::Sealed,
+    model::{Key, ProviderSpec, observation::SignInService, record::Sealed},
+    values::codec,
 };
 use pangolin_identity::oidc::{Attempt, OidcClient, Prompt};
 use pangolin_peer::keys::Keyring;

@@ -3,20 +3,17 @@
 use http::{Response, StatusCode};
 use pangolin_core::{
     Body, Object, Refusal, Revision, Slug, UserId,
-    access::{
-        account::SecondFactor,
-        identity::{Confirmation, IdentityChange},
-        people::{AccountRefusal, PeopleChange},
+    model::{
+        ProviderSpec,
+        access::{AccountRefusal, Confirmation, IdentityChange, PeopleChange, SecondFactor},
+        observation::SignInService,
     },
-    cluster::observation::SignInService,
-    feature,
-    id::SessionId,
-    model::ProviderSpec,
+    values::{SessionId, feature},
 };
 use pangolin_identity::oidc::{Answer, Attempt, ClaimProblem, OidcClient, OidcError};
 
 use super::{
-    ACCOUNT, AccountPages, Problem, message,
+    ACCOUNT, AccountPages, ChangeFailure, message,
     provider::RETURN,
     request::{Destination, PageRequest},
     sentence,
@@ -136,13 +133,13 @@ impl AccountPages {
         };
         let session = match confirmed {
             Ok(session) => session,
-            Err(Problem::Refused(refusal)) => {
+            Err(ChangeFailure::Refused(refusal)) => {
                 let problem =
                     providers::address(provider, claims).err().map(|problem| format!("; {problem}"));
                 let reason = format!("{refusal}{}{}{gap}", remedy(&refusal), problem.unwrap_or_default());
                 return refuse_user(&reason, &sentence(&refusal));
             }
-            Err(Problem::Unavailable) => return unavailable(),
+            Err(ChangeFailure::Unavailable) => return unavailable(),
         };
         let Purpose::SignIn(destination) = purpose else { return see_other(&request.address(ACCOUNT), None) };
         let missing = Vec::from_iter(providers::missing_claims(provider, claims)).join(", ");
@@ -163,26 +160,26 @@ impl AccountPages {
         &self,
         confirmation: Confirmation,
         refresh_token: Option<&str>,
-    ) -> Result<(UserId, SessionId), Problem> {
+    ) -> Result<(UserId, SessionId), ChangeFailure> {
         let (id, reason) = (confirmation.id, format!("signed in with {}", confirmation.provider));
         let body = if self.cluster.state().feature_level() >= feature::THIRD {
             let sealed =
                 refresh_token.map(|token| self.keys.now().seal(token.as_bytes(), &seal::refresh_token(id)));
-            let refresh_token = sealed.transpose().map_err(|_| Problem::Unavailable)?;
+            let refresh_token = sealed.transpose().map_err(|_| ChangeFailure::Unavailable)?;
             Body::People(Box::new(PeopleChange::Confirmed { confirmation, refresh_token, link_to: None }))
         } else {
             Body::Identity(Box::new(IdentityChange::Confirmed(confirmation)))
         };
-        let mut result = Err(Problem::Unavailable);
+        let mut result = Err(ChangeFailure::Unavailable);
         for _ in 0..ATTEMPTS {
             result = self.commit(None, &reason, None, body.clone()).await;
-            if !matches!(result, Err(Problem::Unavailable)) {
+            if !matches!(result, Err(ChangeFailure::Unavailable)) {
                 break;
             }
         }
         match result? {
             (_, Some(Object::User(user))) => Ok((user, id)),
-            _ => Err(Problem::Unavailable),
+            _ => Err(ChangeFailure::Unavailable),
         }
     }
 
@@ -191,7 +188,7 @@ impl AccountPages {
         &self,
         confirmation: Confirmation,
         proof: (UserId, Revision),
-    ) -> Result<(UserId, SessionId), Problem> {
+    ) -> Result<(UserId, SessionId), ChangeFailure> {
         let (id, reason) = (confirmation.id, format!("linked an account at {}", confirmation.provider));
         let change = PeopleChange::Confirmed { confirmation, refresh_token: None, link_to: Some(proof.0) };
         self.commit_proved(proof, &reason, None, Body::People(Box::new(change))).await.map(|_| (proof.0, id))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::{Response, StatusCode};
 use pangolin_core::{
     Body,
-    access::identity::{IdentityChange, ProviderSession},
+    model::access::{IdentityChange, ProviderSession},
 };
 
 use super::{AccountPages, message, request::PageRequest, unavailable};

@@ -9,7 +9,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use form_urlencoded::Serializer;
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
-use pangolin_core::{ClusterState, HostName, access::principal, id::SessionId, record::User};
+use pangolin_core::{ClusterState, HostName, access::principal, model::record::User, values::SessionId};
 use pangolin_edge::{RequestBody, UserVisit};
 use pangolin_raft::Cluster;
 use serde::{Deserialize, Serialize};

@@ -9,10 +9,7 @@ use std::{
 use http::{Response, StatusCode};
 use pangolin_core::{
     Body, ClusterState, Timestamp, UserId,
-    access::{
-        account::{AccountChange, AccountLink},
-        read_access_key,
-    },
+    model::access::{AccountChange, AccountLink, read_access_key},
 };
 use pangolin_identity::mail::Mail;
 use pangolin_wire::{random_id, random_secret};

@@ -3,18 +3,16 @@
 use http::{Response, StatusCode};
 use pangolin_core::{
     Actor, Body, ClusterState, HostName, Revision, UserId,
-    access::{
-        account::{AccountChange, PlannedSignIn, SecondFactor, Session},
-        principal,
-        rights::Rights,
-    },
-    id::SessionId,
+    access::{principal, sign_in::PlannedSignIn},
+    model::access::{AccountChange, SecondFactor, Session},
+    state::rights::Rights,
+    values::SessionId,
 };
 use pangolin_edge::{SessionState, UserVisit, Visit};
 use pangolin_wire::random_secret;
 
 use super::{
-    ACCOUNT, AccountPages, HOME, Problem, SECOND_FACTOR, SIGN_IN, SIGN_OUT,
+    ACCOUNT, AccountPages, ChangeFailure, HOME, SECOND_FACTOR, SIGN_IN, SIGN_OUT,
     request::{Destination, Login, PageRequest, login_cookie},
     sign_in::{control_host, proof_scope},
 };
@@ -101,9 +99,9 @@ impl AccountPages {
         UserVisit { user, session: id, revision: proved }: UserVisit,
         second_factor: Option<SecondFactor>,
         destination: Option<&Destination>,
-    ) -> Result<Response<String>, Problem> {
+    ) -> Result<Response<String>, ChangeFailure> {
         let new = NewSession::new(request);
-        let mut result = Err(Problem::Unavailable);
+        let mut result = Err(ChangeFailure::Unavailable);
         for _ in 0..ATTEMPTS {
             let (session, second_factor) = (new.session.clone(), second_factor.clone());
             let body =
@@ -111,7 +109,7 @@ impl AccountPages {
             // Without a request ID: the ID of the session makes it safe to repeat this. The cluster remembers a limited number
             // of requests, and those of operators must not be displaced.
             result = self.commit_proved((user, proved), "signed in", None, body).await;
-            if !matches!(result, Err(Problem::Unavailable)) {
+            if !matches!(result, Err(ChangeFailure::Unavailable)) {
                 break;
             }
         }
@@ -125,7 +123,7 @@ impl AccountPages {
             (None, Some(SecondFactor::Passkey { .. })) => "a passkey",
             (None, _) => "a password",
         };
-        if let (false, Err(Problem::Refused(refusal))) = (is_open, &result) {
+        if let (false, Err(ChangeFailure::Refused(refusal))) = (is_open, &result) {
             self.records.sign_in_refused(user, email, request.peer, &refusal.to_string());
         }
         let mut revision = if is_open { state.revision() } else { result? };

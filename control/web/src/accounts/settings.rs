@@ -6,15 +6,12 @@ use aws_lc_rs::rand;
 use http::{Response, StatusCode};
 use pangolin_core::{
     Body,
-    access::{
-        account::{AccountChange, Session, Totp},
-        credential_list::CredentialId,
-        identity::IdentityChange,
-        people::PeopleChange,
-        principal,
+    access::principal,
+    model::{
+        access::{AccountChange, CredentialId, PeopleChange, Session, Totp},
+        record::Digest,
     },
-    feature,
-    record::Digest,
+    values::feature,
 };
 use pangolin_identity::{
     password::{self, Caller, LENGTH_MIN},
@@ -22,7 +19,7 @@ use pangolin_identity::{
 };
 
 use super::{
-    ACCOUNT, AccountPages, Problem, SECOND_FACTOR, SIGN_IN,
+    ACCOUNT, AccountPages, ChangeFailure, SECOND_FACTOR, SIGN_IN,
     overview::proof_text,
     request::{Destination, Login, PageRequest},
     sentence,
@@ -84,16 +81,10 @@ impl AccountPages {
             Some(CredentialId::Passkey(id)) => {
                 // Otherwise the password would be enough to replace the second factor.
                 self.need_proof(login)?;
-                match state.feature_level() >= feature::THIRD {
-                    true => (
-                        removed(CredentialId::Passkey(id)),
-                        "The passkey was removed. All other sessions were ended.",
-                    ),
-                    false => (
-                        Body::Identity(Box::new(IdentityChange::PasskeyRemoved { user, id })),
-                        "The passkey was removed.",
-                    ),
-                }
+                (
+                    removed(CredentialId::Passkey(id)),
+                    "The passkey was removed. All other sessions were ended.",
+                )
             }
             _ => return Err(Failure::text("There is no such passkey or token.")),
         };
@@ -270,11 +261,11 @@ impl Failure {
     }
 }
 
-impl From<Problem> for Failure {
-    fn from(problem: Problem) -> Self {
+impl From<ChangeFailure> for Failure {
+    fn from(problem: ChangeFailure) -> Self {
         match problem {
-            Problem::Refused(refusal) => Self::Text(sentence(&refusal)),
-            Problem::Unavailable => Self::Unavailable,
+            ChangeFailure::Refused(refusal) => Self::Text(sentence(&refusal)),
+            ChangeFailure::Unavailable => Self::Unavailable,
         }
     }
 }

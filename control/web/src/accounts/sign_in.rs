@@ -5,17 +5,15 @@ use std::{net::IpAddr, time::Duration};
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, HostName, Refusal, ResourceId, Revision, UserId,
-    access::{
-        account::{Credentials, SecondFactor, Totp},
-        principal,
-    },
-    id::SessionId,
+    access::principal,
+    model::access::{Credentials, SecondFactor, Totp},
+    values::SessionId,
 };
 use pangolin_edge::{PasswordCheck, UserVisit, Visit};
 use pangolin_identity::{recovery, totp};
 
 use super::{
-    AccountPages, Problem, RESET, SIGN_IN, SIGN_IN_CODE,
+    AccountPages, ChangeFailure, RESET, SIGN_IN, SIGN_IN_CODE,
     provider::START,
     request::{Destination, Login, PageRequest},
     sentence,
@@ -227,10 +225,10 @@ impl AccountPages {
         }
         match self.open_session(request, proved, second_factor, destination).await {
             Ok(response) => response,
-            Err(Problem::Refused(refusal)) => {
+            Err(ChangeFailure::Refused(refusal)) => {
                 self.ask_password(request, destination, Some(&sentence(&refusal)))
             }
-            Err(Problem::Unavailable) => unavailable(),
+            Err(ChangeFailure::Unavailable) => unavailable(),
         }
     }
 
@@ -259,11 +257,11 @@ impl AccountPages {
         };
         match self.open_session(request, proved, Some(factor), destination).await {
             Ok(response) => response,
-            Err(Problem::Refused(refusal @ Refusal::Account(_))) => {
+            Err(ChangeFailure::Refused(refusal @ Refusal::Account(_))) => {
                 self.ask_password(request, destination, Some(&sentence(&refusal)))
             }
-            Err(Problem::Refused(_)) => again(CODE_USED),
-            Err(Problem::Unavailable) => unavailable(),
+            Err(ChangeFailure::Refused(_)) => again(CODE_USED),
+            Err(ChangeFailure::Unavailable) => unavailable(),
         }
     }
 

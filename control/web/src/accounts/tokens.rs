@@ -5,10 +5,7 @@ use std::time::Duration;
 use http::{Response, StatusCode};
 use pangolin_core::{
     Body, ResourceId,
-    access::{
-        people::{PeopleChange, PersonalToken},
-        read_access_key,
-    },
+    model::access::{PeopleChange, PersonalToken, read_access_key},
 };
 use pangolin_wire::random_personal_token;
 

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, ops::Deref, str::FromStr, sync::Arc};
 
-use pangolin_core::{Revision, Slug, access::rights::Right};
+use pangolin_core::{Revision, Slug, state::rights::Right};
 use pangolin_wire::{
     CallerInfo, Failure, Org, ProblemList,
     endpoints::{GetCaller, GetOrgs, PageQuery},

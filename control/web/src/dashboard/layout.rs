@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use maud::{DOCTYPE, Markup, html};
-use pangolin_core::{problems::Severity, record::NodeHealth};
+use pangolin_core::model::{problems::Severity, record::NodeHealth};
 use pangolin_wire::Problem;
 
 use super::{

@@ -13,7 +13,7 @@ use std::{
 };
 
 use http::{Response, header, request::Parts};
-use pangolin_core::{Actor, NodeId, UserId, access::rights::Rights};
+use pangolin_core::{Actor, NodeId, UserId, state::rights::Rights};
 use pangolin_edge::EdgeBody;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};

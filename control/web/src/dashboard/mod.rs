@@ -25,7 +25,7 @@ pub use api::CallApi;
 use content::PageError;
 use context::PageContext;
 use http::{Method, Request, Response, StatusCode, header};
-use pangolin_core::{Actor, UserId, access::rights::Rights, id::SessionId};
+use pangolin_core::{Actor, UserId, state::rights::Rights, values::SessionId};
 use pangolin_edge::{EdgeBody, RequestBody};
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;

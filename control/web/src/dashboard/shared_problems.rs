@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use pangolin_core::{Revision, Slug, access::rights::Right, recent::Recent};
+use pangolin_core::{
+    Revision, Slug,
+    state::{recent::Recent, rights::Right},
+};
 use pangolin_wire::{Failure, ProblemList, endpoints::GetProblems};
 use tokio::sync::Mutex;
 

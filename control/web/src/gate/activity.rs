@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::{HostName, NodeId, Timestamp, UserId, id::SessionId};
+use pangolin_core::{HostName, NodeId, Timestamp, UserId, values::SessionId};
 use pangolin_raft::Cluster;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use http::HeaderValue;
-use pangolin_core::{ClusterState, HostName, ResourceId, UserId, id::SessionId};
+use pangolin_core::{ClusterState, HostName, ResourceId, UserId, values::SessionId};
 use pangolin_edge::{RecentMap, SignedInUser, UserVisit, Visitor};
 use pangolin_identity::assertion::{Assertion, AssertionKey, public_keys};
 use parking_lot::Mutex;

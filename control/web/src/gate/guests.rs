@@ -7,7 +7,7 @@ use std::time::Duration;
 use aws_lc_rs::{constant_time::verify_slices_are_equal, digest};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
-use pangolin_core::{Timestamp, access::includes_guest};
+use pangolin_core::{Timestamp, model::access::includes_guest};
 use pangolin_edge::{Gate as _, SIGN_IN_PATH, Visit, Visitor};
 use pangolin_identity::mail::Mail;
 use tracing::warn;

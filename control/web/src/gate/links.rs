@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use pangolin_core::{
-    Body, Cause, ClusterState, Fence, RequestId, ResourceId,
-    access::{AccessChange, AccessKey, AccessKeyKind, Pass, read_access_key},
-    command::Actor,
-    id::ClientId,
+    Actor, Body, Cause, ClusterState, Fence, RequestId, ResourceId,
+    access::Pass,
+    model::access::{AccessChange, AccessKey, AccessKeyKind, read_access_key},
+    values::ClientId,
 };
 use pangolin_edge::{Visit, Visitor};
 use pangolin_raft::Proposal;

@@ -5,19 +5,19 @@ use std::{net::Ipv4Addr, time::SystemTime};
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use pangolin_core::{
-    Body, Cause, Fence, HostName, ResourceId,
-    access::{
-        AccessChange, AccessKey, AccessKeyKind, AccessSettings, PlannedAccess, SharedSecret,
-        account::{AccountChange, Session},
-        read_access_key,
+    Actor, Body, Cause, Fence, HostName, Object, ResourceId,
+    access::PlannedAccess,
+    model::{
+        access::{
+            AccessChange, AccessKey, AccessKeyKind, AccessSettings, AccountChange, Session, SharedSecret,
+            read_access_key,
+        },
+        legacy::CatalogChange,
+        record::Digest,
     },
-    command::Actor,
-    id::SessionId,
-    legacy::commands::CatalogChange,
-    outcome::Object,
     plan::plan,
-    record::Digest,
     samples,
+    values::SessionId,
 };
 use pangolin_identity::password;
 use pangolin_peer::{

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use form_urlencoded::Serializer;
 use http::{Request, Response, StatusCode};
 use pangolin_core::{
-    ClusterState, ResourceId, Slug, Timestamp, access::account::roles_in, name::without_layout_controls,
-    record::User,
+    ClusterState, ResourceId, Slug, Timestamp, access::sign_in::roles_in, model::record::User,
+    values::without_layout_controls,
 };
 use pangolin_edge::{PersonalToken, SessionState, SignedInUser, UserVisit, Visit, Visitor};
 

@@ -118,7 +118,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::{UserId, id::SessionId};
+    use pangolin_core::{UserId, values::SessionId};
 
     use super::*;
 

@@ -73,8 +73,8 @@ pub struct Account<'a> {
     pub passkeys: &'a [Credential],
     /// The form that adds a passkey.
     pub new_passkey: Option<PasskeyForm>,
-    /// The personal tokens. `None` during an upgrade from a version without them.
-    pub tokens: Option<Vec<Credential>>,
+    /// The personal tokens.
+    pub tokens: Vec<Credential>,
     /// The devices.
     pub devices: &'a [Credential],
     /// The names of the identity providers to which the account is linked.
@@ -141,8 +141,8 @@ impl Account<'_> {
                     (section("Applications", &self.applications()))
                     (section("Sessions", &self.sessions()))
                     @if self.can_rename { (section("Name", &self.name())) }
-                    @if let Some(tokens) = self.tokens.as_ref().filter(|own| self.allows_local || !own.is_empty()) {
-                        (section("Personal tokens", &self.tokens(tokens)))
+                    @if self.allows_local || !self.tokens.is_empty() {
+                        (section("Personal tokens", &self.tokens()))
                     }
                 }
                 div {
@@ -246,10 +246,10 @@ impl Account<'_> {
         }
     }
 
-    fn tokens(&self, tokens: &[Credential]) -> Markup {
+    fn tokens(&self) -> Markup {
         html! {
             p { "With a token as their password, programs such as git and calendars use applications in your name." }
-            (credential_list(tokens, true))
+            (credential_list(&self.tokens, true))
             @if self.can_add() {
                 form method="post" action=(action("token")) {
                     label for="token-name" { "Name of the program" }
@@ -330,7 +330,7 @@ mod tests {
             passkeys: std::slice::from_ref(&credential),
             new_passkey: None,
             devices: std::slice::from_ref(&credential),
-            tokens: Some(vec![credential.clone()]),
+            tokens: vec![credential.clone()],
             linked: &[text()],
             providers: &[Provider { name: text(), address: text() }],
             has_password: true,

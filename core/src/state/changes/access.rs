@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Changes, Edits, Record, dns::differences};
 use crate::{
-    access::{AccessKeyKind, AccessSettings, SharedSecret, account::SignIn},
+    model::access::{AccessKeyKind, AccessSettings, SharedSecret, SignIn},
     state::ClusterState,
 };
 

@@ -6,13 +6,11 @@ use super::{
     dns::{added_or_removed, differences},
 };
 use crate::{
-    access::{
-        account::{Credentials, SignInRules},
-        credential_list::CredentialId,
-        identity::{IdentityProvider, MailServer},
+    model::{
+        access::{CredentialId, Credentials, IdentityProvider, MailServer, SignInRules},
+        decision::Subject,
     },
-    id::UserId,
-    why::decision::Subject,
+    values::UserId,
 };
 
 impl Changes<'_> {

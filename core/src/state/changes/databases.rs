@@ -1,9 +1,9 @@
 //! Changes of supervised databases.
 
 use super::Changes;
-use crate::{
+use crate::model::{
     database::{Kind, describe},
-    why::decision::{ChangeKind, Subject},
+    decision::{ChangeKind, Subject},
 };
 
 impl Changes<'_> {

@@ -1,7 +1,7 @@
 //! Devices that were added or revoked.
 
 use super::{Changes, Edits, Record as _, dns::added_or_removed};
-use crate::access::device::device_id;
+use crate::model::access::device_id;
 
 impl Changes<'_> {
     pub(super) fn devices(&mut self) {

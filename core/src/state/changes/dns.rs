@@ -4,10 +4,12 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::{Changes, Edits, Record};
 use crate::{
-    cluster::rollover::{KnownParentRecords, ParentRecords},
-    name::HostName,
+    model::{
+        cluster::rollover::{KnownParentRecords, ParentRecords},
+        decision::Subject,
+    },
     state::ClusterState,
-    why::decision::Subject,
+    values::HostName,
 };
 
 /// An entry that differs between two maps.

@@ -1,7 +1,11 @@
 //! Which nodes the leader lists at DNS providers.
 
 use super::{Changes, Edits, differences};
-use crate::{ClusterState, dns_provider::ProviderProgress, lists::listed, why::decision::Subject};
+use crate::{
+    model::{decision::Subject, dns_provider::ProviderProgress},
+    state::ClusterState,
+    values::listed,
+};
 
 fn nodes(state: &ClusterState, progress: &ProviderProgress) -> String {
     let names = progress.nodes.iter().map(|id| state.node_name(*id));

@@ -6,9 +6,9 @@ use super::{
     Changes, Edits, certificate_named,
     dns::{Difference, differences},
 };
-use crate::{
+use crate::model::{
     certificates::{Account, Hold, Issuance, Issuer, RenewalState, Window},
-    why::decision::{ChangeKind, Subject},
+    decision::{ChangeKind, Subject},
 };
 
 impl Changes<'_> {

@@ -1,7 +1,7 @@
 //! Changes of the key-encryption keys.
 
 use super::{Changes, Edits};
-use crate::{cluster::keyring::Kek, why::decision::Subject};
+use crate::model::{cluster::keyring::Kek, decision::Subject};
 
 impl Changes<'_> {
     pub(super) fn keyring(&mut self) {

@@ -1,7 +1,7 @@
 //! Problems that have started or ended.
 
 use super::{Changes, Difference, differences};
-use crate::why::decision::ChangeKind;
+use crate::model::decision::ChangeKind;
 
 impl Changes<'_> {
     pub(super) fn problems(&mut self) {

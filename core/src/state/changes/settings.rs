@@ -4,10 +4,12 @@ use serde_json::Value;
 
 use super::{Changes, Edits, Record};
 use crate::{
-    feature,
-    model::{FieldChange, Form, Key, Shape, Spec},
+    model::{
+        FieldChange, Form, Key, Shape, Spec,
+        decision::{Change, ChangeKind, EDITS_MAX, Edit, Subject, VALUE_MAX},
+    },
     state::{ClusterState, SpecChange},
-    why::decision::{Change, ChangeKind, EDITS_MAX, Edit, Subject, VALUE_MAX, cut},
+    values::{cut, feature},
 };
 
 impl Changes<'_> {

@@ -2,7 +2,8 @@
 
 use super::{Changes, Edits, Record, dns::differences};
 use crate::{
-    cluster::tunnels::ProvisioningKey, outcome::Object, state::ClusterState, why::decision::Subject,
+    model::{Object, cluster::tunnels::ProvisioningKey, decision::Subject},
+    state::ClusterState,
 };
 
 impl Changes<'_> {

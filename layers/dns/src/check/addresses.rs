@@ -6,9 +6,9 @@ use std::{
 };
 
 use domain::{base::Rtype, rdata::AllRecordData};
-use pangolin_core::{name::HostName, plan::ZonePlan};
+use pangolin_core::{HostName, plan::ZonePlan};
 
-use pangolin_core::cluster::delegation::ADDRESS_TTL;
+use pangolin_core::decide::delegation::ADDRESS_TTL;
 
 use super::{ALIASES_MAX, Checked, Delegation, PORT, addresses_at, resolve_addresses};
 use crate::{

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use pangolin_core::cluster::observation::LocationDatabases;
+use pangolin_core::model::observation::LocationDatabases;
 
 use super::{GeoDatabase, GeoError};
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use domain::base::Name;
-use pangolin_core::{DnsName, HostName, name::unescape};
+use pangolin_core::{DnsName, HostName, values::unescape};
 
 use super::tokens::Token;
 

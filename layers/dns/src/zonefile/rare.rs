@@ -1,7 +1,7 @@
 //! Parses the values of rare record types, which the `domain` crate does not support.
 
 use domain::{base::iana::Rtype, utils::base64};
-use pangolin_core::record::RecordKind;
+use pangolin_core::model::record::RecordKind;
 
 use super::{
     loc,

@@ -3,8 +3,10 @@
 use domain::base::iana::{Class, Rtype};
 use pangolin_core::{
     DnsName, HostName,
-    model::dns::DEFAULT_TTL,
-    record::{RecordData, RecordKind},
+    model::{
+        dns::DEFAULT_TTL,
+        record::{RecordData, RecordKind},
+    },
 };
 
 use super::{
@@ -32,14 +34,14 @@ pub(super) struct Record {
 }
 
 /// Why an entry is not imported.
-pub(super) enum Problem {
+pub(super) enum RecordError {
     /// The cluster creates these records itself, or does not support them.
     Skipped(String),
     /// The entry is invalid.
     Invalid(String),
 }
 
-impl From<String> for Problem {
+impl From<String> for RecordError {
     fn from(why: String) -> Self {
         Self::Invalid(why)
     }
@@ -50,7 +52,7 @@ pub(super) struct ReadEntry {
     /// Number of its first line, from 1.
     pub(super) line: usize,
     /// The record, or `None` for a directive.
-    pub(super) record: Result<Option<Record>, Problem>,
+    pub(super) record: Result<Option<Record>, RecordError>,
     /// Warnings.
     pub(super) warnings: Vec<String>,
 }
@@ -90,7 +92,7 @@ impl<'a> Reader<'a> {
                     }
                     match self.generate(directive, values) {
                         Ok(lines) => self.read_generated(line, &lines, &mut each),
-                        Err(why) => each(self.found(line, Err(Problem::Invalid(why)))),
+                        Err(why) => each(self.found(line, Err(RecordError::Invalid(why)))),
                     }
                 }
                 _ => {
@@ -102,7 +104,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn found(&mut self, line: usize, record: Result<Option<Record>, Problem>) -> ReadEntry {
+    fn found(&mut self, line: usize, record: Result<Option<Record>, RecordError>) -> ReadEntry {
         ReadEntry { line, record, warnings: std::mem::take(&mut self.names.warnings) }
     }
 
@@ -137,7 +139,7 @@ impl<'a> Reader<'a> {
             for entry in Entries::new(text) {
                 let record = match entry {
                     Ok(entry) => self.record(&entry),
-                    Err(error) => Err(Problem::Invalid(error.why)),
+                    Err(error) => Err(RecordError::Invalid(error.why)),
                 };
                 let found = self.found(line, record.map(Some));
                 let wrong = found.record.is_err();
@@ -149,7 +151,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn record(&mut self, entry: &Entry<'_>) -> Result<Record, Problem> {
+    fn record(&mut self, entry: &Entry<'_>) -> Result<Record, RecordError> {
         let mut tokens = entry.tokens.as_slice();
         if let ([first, rest @ ..], false) = (tokens, entry.indented) {
             // If this name is invalid, the next records must not get the previous name.
@@ -174,10 +176,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks whether operators can create this type of record for this name.
-    fn check_owner(&self, owner: &DnsName, kind: RecordKind) -> Result<(), Problem> {
+    fn check_owner(&self, owner: &DnsName, kind: RecordKind) -> Result<(), RecordError> {
         let zone = self.names.zone;
         let (kind_name, at_apex) = (rtype(kind), **owner == *zone);
-        let unused = |why: &str| Err(Problem::Skipped(format!("{kind_name} of {owner}: {why}")));
+        let unused = |why: &str| Err(RecordError::Skipped(format!("{kind_name} of {owner}: {why}")));
         match kind {
             SOA => return unused("the cluster creates this record"),
             RecordKind::Ns if at_apex => return unused("the nodes are the name servers of the zone"),
@@ -193,10 +195,10 @@ impl<'a> Reader<'a> {
             _ => {}
         }
         if !owner.is_within(zone) {
-            return Err(Problem::Invalid(format!("{owner} is not in the zone {zone}")));
+            return Err(RecordError::Invalid(format!("{owner} is not in the zone {zone}")));
         }
         if kind.needs_host_name() && owner.host().is_none() {
-            return Err(Problem::Invalid(format!(
+            return Err(RecordError::Invalid(format!(
                 "{owner} is not a host name, which {kind} records need: use letters, digits and inner hyphens"
             )));
         }

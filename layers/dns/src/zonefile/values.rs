@@ -5,8 +5,8 @@ use domain::{
     zonefile::inplace::{Entry, Zonefile},
 };
 use pangolin_core::{
-    name::unescape,
-    record::{RecordData, RecordKind},
+    model::record::{RecordData, RecordKind},
+    values::unescape,
 };
 
 use super::{

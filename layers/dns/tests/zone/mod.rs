@@ -9,12 +9,12 @@ use domain::{
     rdata::AllRecordData,
 };
 use pangolin_core::{
-    Timestamp,
-    id::Revision,
-    model::dns::ZoneKey,
-    name::HostName,
+    HostName, Revision, Timestamp,
+    model::{
+        dns::ZoneKey,
+        record::{RecordData, Sealed},
+    },
     plan::{DnsPlan, PlannedSet, RecordSets, ZonePlan},
-    record::{RecordData, Sealed},
 };
 use pangolin_dns::{
     Context, CookieSecret, Outcome, Policy, Secret, Signers, Store, Transport, answer, delegation_signer,

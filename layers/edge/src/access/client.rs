@@ -4,7 +4,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header, request::Parts, uri::PathAndQuery,
 };
-use pangolin_core::access::{RequestKind, read_access_key};
+use pangolin_core::{access::RequestKind, model::access::read_access_key};
 
 use crate::{
     cookies::cookie_values,

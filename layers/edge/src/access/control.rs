@@ -5,8 +5,11 @@ use std::sync::Arc;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use pangolin_core::{
     ResourceId,
-    access::{AccessKeyKind, AccessPolicy, Pass, PlannedAccess, read_access_key},
-    record::Digest,
+    access::{AccessPolicy, Pass, PlannedAccess},
+    model::{
+        access::{AccessKeyKind, read_access_key},
+        record::Digest,
+    },
 };
 
 use super::{client::BasicCredentials, device::DeviceControl};
@@ -88,7 +91,7 @@ impl AccessControl {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::access::AccessSettings;
+    use pangolin_core::model::access::AccessSettings;
 
     use super::*;
 

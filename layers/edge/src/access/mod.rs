@@ -3,7 +3,7 @@
 //! On these hosts, paths below `/.pangolin/` belong to the edge and are never forwarded.
 
 mod answer;
-mod claims;
+pub(crate) mod claims;
 pub(crate) mod client;
 pub(crate) mod cluster_rate;
 pub(crate) mod control;
@@ -13,7 +13,7 @@ pub(crate) mod personal_token;
 pub(crate) mod rate;
 mod user_fields;
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use answer::Refused;
 use bytes::Bytes;
@@ -23,9 +23,11 @@ use control::AccessControl;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use pangolin_core::{
-    HostName, Timestamp,
-    access::{Access, Basic, FAILURES_MAX, Reason, RequestFacts, check_access, merge_first_slashes},
+    HostName,
+    access::{Access, Basic, FAILURES_MAX, Reason, RequestFacts, check_access},
+    model::rules::merge_first_slashes,
 };
+use pangolin_host::clock::now;
 use personal_token::PersonalToken;
 use tokio::time::timeout;
 
@@ -357,11 +359,6 @@ async fn answer_own(
     };
     let request: Request<Bytes> = Request::from_parts(head, body);
     context.gate.answer(visitor, visit, request).await
-}
-
-fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -7,8 +7,10 @@ use base64::{
 use http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts};
 use pangolin_core::{
     ResourceId,
-    access::{people::PERSONAL_TOKEN_PREFIX, read_access_key},
-    record::Digest,
+    model::{
+        access::{PERSONAL_TOKEN_PREFIX, read_access_key},
+        record::Digest,
+    },
 };
 
 use super::client::{self, BasicCredentials};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use zstd::stream::raw::CParameter;
 
-use crate::limits::Permit;
+use pangolin_host::connections::Permit;
 
 /// Higher levels need much more time for slightly smaller responses.
 const GZIP_LEVEL: u32 = 4;

@@ -9,13 +9,14 @@ use std::{net::IpAddr, sync::Arc};
 
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
+use pangolin_host::connections::ConnectionLimiter;
 
 use self::{
     body::CompressedBody,
     coding::{Coding, Encoder},
     decision::Decision,
 };
-use crate::{body::EdgeBody, limits::ConnectionLimiter, request_log::Trace};
+use crate::{body::EdgeBody, request_log::Trace};
 
 /// Most responses that an edge compresses at the same time. Each needs up to about 1 MiB. Further ones stay
 /// uncompressed.

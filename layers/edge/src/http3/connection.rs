@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use pangolin_host::connections::Permit;
 use quinn::Incoming;
 use rustls::pki_types::CertificateDer;
 use tokio::{
@@ -22,12 +23,11 @@ use super::{
 };
 use crate::{
     accept::admit_client,
-    answer::{ClientConnection, TlsSession},
+    answer::{Accepted, ClientConnection, TlsSession},
     body::RunningRequest,
     connection::{Activity, LINGER, TimeoutStatus},
     context::EdgeContext,
     counters::bump,
-    limits::Permit,
     traefik::Origin,
 };
 
@@ -114,7 +114,12 @@ async fn open(
     let activity = Arc::new(Activity::new(Instant::now()));
     let connection = Connection {
         context: Arc::clone(context),
-        client: ClientConnection::new(context, (peer, permit), (Origin::Direct, true), tls, &activity),
+        client: ClientConnection::new(
+            context,
+            Accepted { peer, permit, origin: Origin::Direct, can_use_http3: true },
+            tls,
+            &activity,
+        ),
         requests: TaskTracker::new(),
         quic,
         address: peer.ip(),

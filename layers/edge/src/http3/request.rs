@@ -100,7 +100,7 @@ async fn send(sender: &mut Sender, response: Response<EdgeBody>) -> Option<()> {
         head.headers.entry(header::CONTENT_LENGTH).or_insert(length.into());
     }
     if !head.headers.contains_key(header::DATE) {
-        head.headers.insert(header::DATE, http_date(pangolin_peer::wall_now())?);
+        head.headers.insert(header::DATE, http_date(pangolin_host::clock::now())?);
     }
     sender.send_response(Response::from_parts(head, ())).await.ok()?;
     loop {

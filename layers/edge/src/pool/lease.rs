@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
-use pangolin_core::record::Method;
+use pangolin_core::model::record::Method;
 
 use super::{Claim, RunningGuard, SharedConnection, TargetPool};
 use crate::{

@@ -25,6 +25,7 @@ use std::{
 use foreign::ForeignPorts;
 pub(crate) use forward::{PrefixedStream, copy_until_idle};
 use pangolin_core::{model::traffic::PortKind, plan::EdgePlan};
+use pangolin_host::connections::Permit;
 use parking_lot::Mutex;
 pub(crate) use proxy_header::encode as encode_proxy_header;
 use state::{PortState, PortStates};
@@ -32,7 +33,7 @@ pub(crate) use tcp::{IncomingConnection, proxy_connection};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{context::EdgeContext, limits::Permit, snapshot::Port};
+use crate::{context::EdgeContext, snapshot::Port};
 
 impl Port {
     /// Returns a permit for a client if the rules and limits allow it.

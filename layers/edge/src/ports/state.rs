@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use pangolin_core::{ResourceId, model::traffic::PortKind};
 use tokio_util::sync::CancellationToken;
 
-use crate::limits::ConnectionLimiter;
+use pangolin_host::connections::ConnectionLimiter;
 
 /// State of one resource's port: limits new connections and closes existing ones.
 #[derive(Debug)]

@@ -2,12 +2,12 @@
 
 use std::{net::IpAddr, sync::Arc, time::Instant};
 
+use pangolin_host::connections::client_network;
 use tokio::time::sleep;
 
 use crate::{
     balance::{Selector, hash_address},
     context::EdgeContext,
-    limits,
     pool::TargetPool,
     request_log::Trace,
     retry::{PathFailure, RetryAction, RetryState},
@@ -26,7 +26,7 @@ pub(super) struct TargetSearch<'a> {
 impl<'a> TargetSearch<'a> {
     pub(super) fn new(context: &'a EdgeContext, route: &'a Route, client: IpAddr, trace: &'a Trace) -> Self {
         // There are no cookies here, so the client's address is the key.
-        let selector = route.selector(|| hash_address(limits::client_network(client)));
+        let selector = route.selector(|| hash_address(client_network(client)));
         Self { context, route, selector, retries: RetryState::default(), trace }
     }
 

@@ -9,6 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::model::traffic::{PortKind, PortRules};
+use pangolin_host::connections::Permit;
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,6 @@ use crate::{
     context::EdgeContext,
     counters::bump,
     dial::{BoxedDatagrams, Via},
-    limits::Permit,
     listen::ACCEPT_PAUSE,
     pool::TargetPool,
     request_log::Trace,

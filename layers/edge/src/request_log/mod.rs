@@ -17,10 +17,12 @@ use std::{
 use http::{Request, StatusCode};
 use pangolin_core::{
     ResourceId,
-    id::EdgeRequestId,
-    model::traffic::PortKind,
+    model::{
+        request_log::{LoggedRequest, MAINTENANCE_REASON, Protocol, RequestOutcome},
+        traffic::PortKind,
+    },
     plan::RouteTarget,
-    traffic::{LoggedRequest, MAINTENANCE_REASON, Protocol, RequestOutcome},
+    values::EdgeRequestId,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -244,7 +246,7 @@ impl Trace {
             {
                 let new_bytes = (entry.bytes_in - counted.0, entry.bytes_out - counted.1);
                 (*due, *counted) = (now + PROGRESS_INTERVAL, (entry.bytes_in, entry.bytes_out));
-                let entry = LoggedRequest { at: pangolin_peer::wall_now(), ..entry.clone() };
+                let entry = LoggedRequest { at: pangolin_host::clock::now(), ..entry.clone() };
                 slot.send(FinishedRequest { entry, is_logged: self.is_logged, is_open: true, new_bytes });
             }
         });
@@ -254,7 +256,7 @@ impl Trace {
 impl Drop for Trace {
     fn drop(&mut self) {
         if let Some(mut entry) = self.entry.get_mut().take() {
-            (entry.at, entry.duration_us) = (pangolin_peer::wall_now(), micros_since(self.start));
+            (entry.at, entry.duration_us) = (pangolin_host::clock::now(), micros_since(self.start));
             let (_, counted) = *self.progress.get_mut();
             let new_bytes = (entry.bytes_in - counted.0, entry.bytes_out - counted.1);
             self.queue.add(FinishedRequest { entry, is_logged: self.is_logged, is_open: false, new_bytes });

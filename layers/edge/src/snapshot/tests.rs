@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 
 use pangolin_core::{
     SiteId, TargetId,
-    access::{AccessSettings, PlannedAccess},
+    access::PlannedAccess,
+    model::{access::AccessSettings, record::Method},
     plan::{PlannedPort, Route as PlannedRoute, RouteTarget},
-    record::Method,
 };
 
 use proptest::{collection::vec, option, prelude::*, sample::select, test_runner::RngSeed};

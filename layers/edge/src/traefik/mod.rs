@@ -12,7 +12,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::{HostName, error_text::error_text, model::traffic::ProxyProtocol};
+use pangolin_core::{HostName, model::traffic::ProxyProtocol, values::error_text::error_text};
+use pangolin_host::connections::Permit;
 use pangolin_peer::keys::{AuthorityKey, IssuedCertificate};
 pub use requests::{MIDDLEWARES_FIELD, PLAIN_HTTP, middlewares_value};
 pub(crate) use requests::{Origin, check_request, forwarded_client, is_plain_http};
@@ -28,7 +29,6 @@ use crate::{
     context::EdgeContext,
     counters::bump,
     hello::ClientHello,
-    limits::Permit,
     listen::prepare,
     ports::{PrefixedStream, copy_until_idle, encode_proxy_header},
     service,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use pangolin_core::record::Method;
+use pangolin_core::model::record::Method;
 use pangolin_edge::Limits;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -16,13 +16,15 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use pangolin_core::{
     ResourceId, Revision, Timestamp, UserId,
     access::{
-        AccessKey, AccessKeyKind, AccessSettings, Member, Pass, PlannedAccess, SharedSecret,
-        account::PlannedSignIn,
+        Member, Pass, PlannedAccess,
         device::{ClientCertificate, ClientDevice, DeviceProblem},
-        read_access_key,
+        sign_in::PlannedSignIn,
     },
-    id::SessionId,
-    record::{Digest, Method},
+    model::{
+        access::{AccessKey, AccessKeyKind, AccessSettings, SharedSecret, read_access_key},
+        record::{Digest, Method},
+    },
+    values::SessionId,
 };
 use pangolin_edge::{
     ClientPlace, EdgeBody, Gate, GateVersion, PasswordCheck, PersonalToken, PlaceQuery, SessionState,

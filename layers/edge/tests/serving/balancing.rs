@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     SiteId, TargetId,
-    cluster::observation::TargetHealth,
-    model::traffic::{Balancing, Share},
-    record::Method,
+    model::{
+        observation::TargetHealth,
+        record::Method,
+        traffic::{Balancing, Share},
+    },
 };
 use pangolin_edge::{TargetCondition, Via};
 

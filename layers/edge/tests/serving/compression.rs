@@ -10,7 +10,7 @@ use http::{HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Incoming;
-use pangolin_core::{model::routing::HeaderField, record::Method};
+use pangolin_core::model::{record::Method, routing::HeaderField};
 use pangolin_edge::Via;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;

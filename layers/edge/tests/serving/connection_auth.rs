@@ -18,9 +18,11 @@ use hyper_util::{
 };
 use pangolin_core::{
     NodeId, SiteId, TargetId,
-    cluster::observation::TargetHealth,
-    model::routing::{ClientSource, TrustedProxies},
-    record::Method,
+    model::{
+        observation::TargetHealth,
+        record::Method,
+        routing::{ClientSource, TrustedProxies},
+    },
 };
 use pangolin_edge::Via;
 use tokio::net::TcpListener;

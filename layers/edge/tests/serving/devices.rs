@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use pangolin_core::{access::AccessSettings, model::Der, record::Method};
+use pangolin_core::model::{Der, access::AccessSettings, record::Method};
 use pangolin_edge::Limits;
 use pangolin_peer::keys::{IssuedDevice, read_client_certificate};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};

@@ -9,7 +9,7 @@ use std::{
 };
 
 use http_body_util::BodyExt;
-use pangolin_core::{NodeId, SiteId, record::Method};
+use pangolin_core::{NodeId, SiteId, model::record::Method};
 use pangolin_edge::Via;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

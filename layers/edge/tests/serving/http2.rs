@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::atomic::Ordering::Relaxed, time::Duration};
 use bytes::Bytes;
 use h2::Reason;
 use http::{Request, Response};
-use pangolin_core::record::Method;
+use pangolin_core::model::record::Method;
 use pangolin_edge::Via;
 use tokio::net::TcpListener;
 

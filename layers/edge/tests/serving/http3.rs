@@ -7,10 +7,10 @@ use h3::error::Code;
 use pangolin_core::{
     ResourceId, TargetId,
     model::{
+        record::Method,
         routing::{ClientSource, TrustedProxies},
         traffic::{PortKind, PortRules},
     },
-    record::Method,
 };
 use pangolin_edge::{Limits, Via};
 

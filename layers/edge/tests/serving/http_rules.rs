@@ -6,7 +6,10 @@ use futures_util::{SinkExt, StreamExt};
 use http::{Request, Response};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use pangolin_core::{TargetId, model::routing::HeaderField, record::Method};
+use pangolin_core::{
+    TargetId,
+    model::{record::Method, routing::HeaderField},
+};
 use pangolin_edge::{TargetCondition, Via};
 use tokio::net::TcpListener;
 use tokio_tungstenite::{client_async, tungstenite::Message};

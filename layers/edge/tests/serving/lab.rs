@@ -22,8 +22,8 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use pangolin_core::{
     CertificateId, HostName, NodeId, ResourceId, Revision, SiteId, TargetId,
+    model::record::{Method, Sealed},
     plan::{EdgePlan, PlannedCertificate, Route, RouteTarget},
-    record::{Method, Sealed},
 };
 use pangolin_edge::{
     BodyError, BoundEdge, BoxedDatagrams, Datagrams, DialError, Dialed, Dialer, Edge, EdgeBody, EdgeConfig,

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::{TargetId, plan::RouteTarget, record::Method};
+use pangolin_core::{TargetId, model::record::Method, plan::RouteTarget};
 use pangolin_edge::{BoundEdge, EdgeError, Limits, Via};
 use tokio::net::TcpStream;
 

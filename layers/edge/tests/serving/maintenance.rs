@@ -4,10 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use pangolin_core::{
     ResourceId, TargetId,
-    cluster::observation::TargetHealth,
-    model::{Logo, MaintenanceSpec, Operator},
-    moment::Moment,
-    record::Method,
+    model::{Logo, MaintenanceSpec, Operator, observation::TargetHealth, record::Method},
+    values::Moment,
 };
 use pangolin_edge::logo_path;
 
@@ -26,7 +24,7 @@ async fn the_clock_of_the_edge_decides_about_planned_maintenance() {
     let target = Target::start("web", TargetProtocol::Http1).await;
     let mut lab = Lab::start();
     lab.publish_local(HOST, Method::Http, 1, &target);
-    let (now, minute) = (pangolin_peer::wall_now(), Duration::from_secs(60));
+    let (now, minute) = (pangolin_host::clock::now(), Duration::from_secs(60));
     for (start, end, status) in [
         (now + minute * 5, now + minute * 10, 200),
         (now - minute * 10, now - minute * 5, 200),

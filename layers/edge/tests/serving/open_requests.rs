@@ -10,10 +10,7 @@ use http::HeaderValue;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Incoming;
-use pangolin_core::{
-    Timestamp,
-    access::{AccessKeyKind, PlannedAccess},
-};
+use pangolin_core::{Timestamp, access::PlannedAccess, model::access::AccessKeyKind};
 use tokio::{sync::mpsc, time::sleep};
 
 use crate::{

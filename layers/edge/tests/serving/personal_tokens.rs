@@ -2,7 +2,10 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use pangolin_core::access::{AccessSettings, Member, account::PlannedSignIn};
+use pangolin_core::{
+    access::{Member, sign_in::PlannedSignIn},
+    model::access::AccessSettings,
+};
 
 use crate::{
     access::{HOST, ask, basic, lab, settings},

@@ -11,9 +11,11 @@ use std::{
 
 use pangolin_core::{
     ResourceId, SiteId, TargetId,
-    model::traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
+    model::{
+        record::Method,
+        traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
+    },
     plan::{PlannedPort, Route, RouteTarget},
-    record::Method,
 };
 use pangolin_edge::{TargetCondition, Via};
 use tokio::{

@@ -1,6 +1,6 @@
 //! Probes of targets that serve no page.
 
-use pangolin_core::{TargetId, record::Method};
+use pangolin_core::{TargetId, model::record::Method};
 use pangolin_edge::{ProbeHistory, ProbeResult, Via};
 
 use crate::lab::{Lab, raw_target};

@@ -4,7 +4,10 @@ use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use pangolin_core::{TargetId, cluster::observation::TargetHealth, record::Method};
+use pangolin_core::{
+    TargetId,
+    model::{observation::TargetHealth, record::Method},
+};
 use pangolin_edge::{BodyError, Via};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

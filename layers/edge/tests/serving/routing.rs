@@ -6,10 +6,10 @@ use pangolin_core::{
     ResourceId, SiteId, TargetId,
     model::{
         Key, Settings as _, TargetSpec,
+        record::Method,
         routing::{ClientSource, HeaderField, HeaderFields, PathMatch, PathRule, Redirect, TrustedProxies},
     },
     plan::Route,
-    record::Method,
 };
 use pangolin_edge::Via;
 use tokio::{

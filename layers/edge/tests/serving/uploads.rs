@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use pangolin_core::{TargetId, record::Method};
+use pangolin_core::{TargetId, model::record::Method};
 use pangolin_edge::{BodyError, Limits, TargetCondition, Via};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

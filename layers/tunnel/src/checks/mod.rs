@@ -8,10 +8,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     Timestamp,
-    cluster::{
-        health::{Streak, Thresholds},
-        observation::TargetHealth,
-    },
+    decide::health::{Streak, Thresholds},
+    model::observation::TargetHealth,
 };
 pub use pangolin_http::BoxConnection;
 use tokio::{
@@ -206,7 +204,7 @@ mod tests {
         let (gate, open) = watch::channel(false);
         let (waiting, mut are_waiting) = watch::channel(0);
         let checker =
-            Checker { dial: BlockedDial { open, waiting }, clock: crate::wall_clock, agent: "test" };
+            Checker { dial: BlockedDial { open, waiting }, clock: pangolin_host::clock::now, agent: "test" };
         let (wanted, is_wanted) = watch::channel(checks(300));
         let (healths, mut are_healths) = watch::channel(Healths::new());
         let all: fn(&BTreeMap<u64, Check>) -> &BTreeMap<u64, Check> = |checks| checks;

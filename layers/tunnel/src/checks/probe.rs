@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, StatusCode, Uri, header, response::Parts};
-use pangolin_core::name::url_host;
+use pangolin_core::values::url_host;
 use pangolin_http::send_for_head;
 use tokio::time::timeout;
 

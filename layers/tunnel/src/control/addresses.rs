@@ -11,8 +11,8 @@ use std::{
 
 use pangolin_core::{
     ClusterState, HostName, NodeId,
+    model::record::{Node, NodeRole},
     plan::TunnelNode,
-    record::{Node, NodeRole},
 };
 use serde::{Deserialize, Serialize};
 
@@ -141,7 +141,7 @@ impl NewtEndpoint {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::record::TunnelKey;
+    use pangolin_core::model::record::TunnelKey;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::{
 
 use pangolin_core::{
     NodeId, SiteId, TargetId,
-    cluster::observation::{Attachment, ConnectorSeen, TargetHealth},
+    model::observation::{Attachment, ConnectorSeen, TargetHealth},
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use pangolin_core::{SiteId, blueprint::Container};
+use pangolin_core::{SiteId, edit::blueprint::Container};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,

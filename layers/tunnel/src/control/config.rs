@@ -7,8 +7,8 @@ use std::{
 
 use pangolin_core::{
     NodeId,
+    model::record::Method,
     plan::{SiteTunnel, TunnelNode, TunnelTarget},
-    record::Method,
 };
 
 use super::messages::{

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, io::Read};
 
 use flate2::read::GzDecoder;
-use pangolin_core::{blueprint::Container, record::TunnelKey};
+use pangolin_core::{edit::blueprint::Container, model::record::TunnelKey};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 

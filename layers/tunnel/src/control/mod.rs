@@ -32,9 +32,11 @@ use std::{
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     NodeId, SiteId, Timestamp,
-    cluster::observation::ConnectorSeen,
+    model::{
+        observation::ConnectorSeen,
+        record::{Digest, TunnelKey},
+    },
     plan::TunnelPlan,
-    record::{Digest, TunnelKey},
 };
 use tokio::sync::{mpsc, watch};
 use zeroize::Zeroizing;
@@ -204,8 +206,8 @@ pub(crate) use service::fuzz_bodies;
 pub(crate) fn check_token(
     key: &[u8; 32],
     token: &str,
-    now: pangolin_core::time::Timestamp,
-    credential: impl FnOnce(pangolin_core::id::SiteId) -> Option<pangolin_core::record::Digest>,
+    now: pangolin_core::values::Timestamp,
+    credential: impl FnOnce(pangolin_core::values::SiteId) -> Option<pangolin_core::model::record::Digest>,
 ) -> bool {
     token::Tokens::new(key).check(token, now, credential).is_ok()
 }

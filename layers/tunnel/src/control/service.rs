@@ -16,8 +16,10 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use pangolin_core::{
     NodeId, SiteId, TargetId,
-    cluster::observation::{Attachment, ConnectorSeen, TargetHealth},
-    record::Digest,
+    model::{
+        observation::{Attachment, ConnectorSeen, TargetHealth},
+        record::Digest,
+    },
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

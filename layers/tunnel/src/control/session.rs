@@ -16,9 +16,11 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     Epoch, NodeId, TargetId, Timestamp,
-    cluster::observation::{Attachment, ConnectorSeen, TargetHealth},
+    model::{
+        observation::{Attachment, ConnectorSeen, TargetHealth},
+        record::TunnelKey,
+    },
     plan::{SiteTunnel, TunnelNode, TunnelTarget},
-    record::TunnelKey,
 };
 
 use self::known_config::{ConfigUpdate, CurrentConfig, KnownConfig};

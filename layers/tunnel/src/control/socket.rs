@@ -3,7 +3,7 @@
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use futures_util::{SinkExt as _, StreamExt as _};
-use pangolin_core::{NodeId, SiteId, cluster::decide::tunnel_end, plan::TunnelPlan, record::Digest};
+use pangolin_core::{NodeId, SiteId, decide::tunnel_end, model::record::Digest, plan::TunnelPlan};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use pangolin_core::{SiteId, Timestamp, record::Digest};
+use pangolin_core::{SiteId, Timestamp, model::record::Digest};
 use zeroize::Zeroizing;
 
 /// Lifetime of a token. A connector requests one for each socket and uses it immediately. The token is part of the URL,

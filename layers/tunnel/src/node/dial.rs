@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::id::SiteId;
+use pangolin_core::SiteId;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::record::TunnelKey;
+use pangolin_core::model::record::TunnelKey;
 
 /// Last endpoints of the sites, by the WireGuard key of their connector.
 pub type SiteEndpoints = BTreeMap<TunnelKey, SocketAddr>;

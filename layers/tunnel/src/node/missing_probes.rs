@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::id::SiteId;
+use pangolin_core::SiteId;
 
 /// Length of a handshake initiation (WireGuard whitepaper §5.4.2). WireGuard counts it as received data, although it
 /// does not show that the site has a session.

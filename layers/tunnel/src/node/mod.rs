@@ -18,11 +18,11 @@ use std::{
 
 use ipnet::Ipv4Net;
 use pangolin_core::{
-    cluster::observation::Reachability,
-    id::{Revision, SiteId},
+    Revision, SiteId,
+    model::{observation::Reachability, record::TunnelKey},
     plan::TunnelPlan,
-    record::TunnelKey,
 };
+use pangolin_host::clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -36,7 +36,6 @@ use crate::{
     error::TunnelError,
     key::SecretKey,
     liveness::Liveness,
-    wall_clock,
     wireguard::{Device, KernelDevice},
 };
 
@@ -248,7 +247,7 @@ impl TunnelLayer {
     /// Without probes, the tunnel then counts as dead until new data arrives. Has no effect on connectors with probes.
     pub fn record_move(&self, site: SiteId) {
         let mut state = self.0.state.lock();
-        if state.liveness.record_move(site, Instant::now(), wall_clock()) {
+        if state.liveness.record_move(site, Instant::now(), clock::now()) {
             tracing::info!(%site, "the connector closed its tunnel to this node");
             if let Some(key) = state.sites.get(&site).and_then(|peer| peer.key) {
                 state.endpoints.forget(key);
@@ -290,7 +289,7 @@ impl TunnelLayer {
 
 impl State {
     fn set_sites(&mut self, wanted: BTreeMap<SiteId, SitePeer>) {
-        let wall = wall_clock();
+        let wall = clock::now();
         for (site, peer) in &self.sites {
             if wanted.get(site) != Some(peer) {
                 self.liveness.remove(*site);

@@ -6,9 +6,9 @@ use std::{
 };
 
 use pangolin_core::{
-    id::SiteId,
+    SiteId,
+    model::record::TunnelKey,
     plan::{SiteTunnel, TunnelPlan},
-    record::TunnelKey,
 };
 
 use crate::wireguard::{Peer, PeerChange};
@@ -86,7 +86,7 @@ pub(super) fn change(
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::id::Epoch;
+    use pangolin_core::Epoch;
 
     use super::*;
 

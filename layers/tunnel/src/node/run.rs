@@ -8,7 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::id::SiteId;
+use pangolin_core::SiteId;
+use pangolin_host::clock;
 use tokio::{
     net::UdpSocket,
     sync::mpsc,
@@ -27,7 +28,6 @@ use crate::{
     liveness::COUNTER_INTERVAL,
     probe::{KEEPALIVE, PROBE_PORT, Probe, probe_rule},
     stack::Stack,
-    wall_clock,
     wireguard::PeerState,
 };
 
@@ -148,7 +148,7 @@ impl TunnelLayer {
     fn record_probe(&self, from: Ipv4Addr) -> bool {
         let mut state = self.0.state.lock();
         let Some(site) = state.by_address.get(&from).copied() else { return false };
-        if state.liveness.record_probe(site, Instant::now(), wall_clock()) {
+        if state.liveness.record_probe(site, Instant::now(), clock::now()) {
             tracing::info!(%site, "tunnel is alive");
             self.0.seen.send_replace(state.liveness.seen());
         }
@@ -178,7 +178,7 @@ impl TunnelLayer {
 
     fn update_liveness(&self) {
         let mut state = self.0.state.lock();
-        if state.liveness.tick(Instant::now(), wall_clock()) {
+        if state.liveness.tick(Instant::now(), clock::now()) {
             let seen = state.liveness.seen();
             let alive = seen.values().filter(|seen| seen.alive).count();
             tracing::info!(alive, of = seen.len(), "live tunnels changed");

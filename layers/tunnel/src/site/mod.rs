@@ -24,7 +24,10 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::{cluster::observation::Reachability, id::NodeId, record::TunnelKey};
+use pangolin_core::{
+    NodeId,
+    model::{observation::Reachability, record::TunnelKey},
+};
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::interface::PortDatagrams;

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use pangolin_http::Backoff;
 
 use super::SiteNode;
@@ -98,7 +98,7 @@ pub(super) fn late_handshakes(before: u32, reply: Option<HandshakeReply>) -> u32
 mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
-    use pangolin_core::record::TunnelKey;
+    use pangolin_core::model::record::TunnelKey;
 
     use super::*;
     use crate::probe::PROBE_LIFETIME;

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 
 /// Maximum number of probes with a stored time: those of 4 seconds to 16 nodes.
 const SENT_MAX: usize = 256;

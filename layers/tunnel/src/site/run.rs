@@ -8,7 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::{cluster::observation::Reachability, id::NodeId};
+use pangolin_core::{NodeId, model::observation::Reachability};
+use pangolin_host::clock;
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
@@ -27,7 +28,6 @@ use crate::{
     error::TunnelError,
     liveness::Liveness,
     probe::{KEEPALIVE, PROBE_INTERVAL, PROBE_PORT, Probe},
-    wall_clock,
     wireguard::{Device, HandshakeReplies, Peer, PeerChange},
 };
 
@@ -175,7 +175,7 @@ impl SiteTask {
         }
         for node in change.add {
             self.paths.insert(node.node, Path::new(node));
-            self.liveness.add(node.node, wall_clock());
+            self.liveness.add(node.node, clock::now());
             self.probe(&node);
         }
         for node in change.moved {
@@ -207,7 +207,7 @@ impl SiteTask {
     }
 
     fn mark_alive(&mut self, node: NodeId) {
-        if self.liveness.record_probe(node, Instant::now(), wall_clock()) {
+        if self.liveness.record_probe(node, Instant::now(), clock::now()) {
             tracing::info!(%node, "tunnel is alive");
             self.seen.send_replace(self.liveness.seen());
         }
@@ -232,7 +232,7 @@ impl SiteTask {
             self.read_handshakes().await?;
         }
         let now = Instant::now();
-        if self.liveness.tick(now, wall_clock()) {
+        if self.liveness.tick(now, clock::now()) {
             let dead: Vec<_> =
                 self.paths.keys().filter(|node| !self.liveness.is_alive(**node)).map(|node| node.0).collect();
             tracing::info!(?dead, "tunnels not responding");

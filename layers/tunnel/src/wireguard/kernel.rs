@@ -20,7 +20,7 @@ use defguard_wireguard_rs::{
 };
 use ipnet::Ipv4Net;
 use nix::net::if_::if_nametoindex;
-use pangolin_core::record::TunnelKey;
+use pangolin_core::model::record::TunnelKey;
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{Peer, PeerChange, PeerState, firewall::Firewall, link};

@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::record::TunnelKey;
+use pangolin_core::model::record::TunnelKey;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::packet_filter::is_allowed;

@@ -9,7 +9,7 @@ use gotatun::{
     tun::{IpRecv, IpSend, MtuWatcher},
     x25519::PublicKey,
 };
-use pangolin_core::record::TunnelKey;
+use pangolin_core::model::record::TunnelKey;
 use tokio::sync::{RwLock, mpsc};
 
 use super::{Peer, PeerChange, PeerState, socket::BoundSocket};

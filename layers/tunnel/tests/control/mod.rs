@@ -11,7 +11,10 @@ mod transcripts;
 
 use std::sync::Arc;
 
-use pangolin_core::{Epoch, NodeId, TargetId, cluster::observation::TargetHealth, record::TunnelKey};
+use pangolin_core::{
+    Epoch, NodeId, TargetId,
+    model::{observation::TargetHealth, record::TunnelKey},
+};
 use serde_json::json;
 
 use self::{

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use futures_util::SinkExt as _;
-use pangolin_core::{Epoch, NodeId, record::TunnelKey};
+use pangolin_core::{Epoch, NodeId, model::record::TunnelKey};
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
 

@@ -9,9 +9,9 @@ use std::{
 
 use ipnet::Ipv4Net;
 use pangolin_core::{
-    id::{Epoch, NodeId, Revision, SiteId},
+    Epoch, NodeId, Revision, SiteId,
+    model::record::TunnelKey,
     plan::{SiteTunnel, TunnelPlan},
-    record::TunnelKey,
 };
 use pangolin_tunnel::{
     BackendChoice, DATAGRAM_MAX, DEFAULT_MTU, SecretKey, TunnelConfig, TunnelLayer,

@@ -55,7 +55,7 @@ async fn connections_to_closed_ports_fail_immediately() {
     let (node, site) = pair().await;
     let refused = node.layer.dial_tcp(SITE, 81, TIMEOUT).await.err().unwrap();
     assert!(matches!(refused, DialError::Refused { port: 81, .. }), "{refused}");
-    let unknown = node.layer.dial_tcp(pangolin_core::id::SiteId(5), 81, TIMEOUT).await.err().unwrap();
+    let unknown = node.layer.dial_tcp(pangolin_core::values::SiteId(5), 81, TIMEOUT).await.err().unwrap();
     assert!(matches!(unknown, DialError::UnknownSite(_)), "{unknown}");
     site.stop().await;
     node.stop().await;
@@ -151,7 +151,7 @@ async fn connections_of_unchanged_peers_survive_a_new_plan() {
     let age = async || node.layer.stats().await.unwrap()[&SITE].last_handshake.unwrap();
     let before = age().await;
     let other =
-        (pangolin_core::id::SiteId(10), "100.90.1.10".parse().unwrap(), SecretKey::generate().public());
+        (pangolin_core::values::SiteId(10), "100.90.1.10".parse().unwrap(), SecretKey::generate().public());
     let more = plan(node.address, &[(SITE, SITE_ADDRESS, site.key), other]);
     node.layer.apply(revision(2), &more).await.unwrap();
     assert!(age().await >= before, "there was a new handshake");
@@ -193,7 +193,7 @@ async fn invalid_datagrams_on_the_wireguard_port_are_ignored() {
 async fn a_site_cannot_connect_to_a_node() {
     let node = Node::start(1, BackendChoice::InProcess).await;
     let (address, key) = (Ipv4Addr::new(100, 90, 1, 10), SecretKey::generate());
-    let sites = [(pangolin_core::id::SiteId(10), address, key.public())];
+    let sites = [(pangolin_core::values::SiteId(10), address, key.public())];
     node.layer.apply(revision(1), &plan(node.address, &sites)).await.unwrap();
     let mut hostile = Hostile::start(address, &key, &node).await;
     let here = SocketAddrV4::new(address, 5000);

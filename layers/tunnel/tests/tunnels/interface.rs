@@ -95,7 +95,7 @@ fn three_nodes_on_one_host_use_their_own_interfaces() {
         for node in &nodes {
             node.echo(1000).await;
         }
-        site.wait_for(pangolin_core::id::NodeId(2), false, TIMEOUT).await;
+        site.wait_for(pangolin_core::values::NodeId(2), false, TIMEOUT).await;
         let two = Node::start_with(2, BackendChoice::Tun, key, listen).await;
         two.admit(1, &site).await;
         two.wait_for(true, TIMEOUT).await;
@@ -121,7 +121,8 @@ fn a_site_cannot_reach_services_of_the_node_or_other_sites() {
         let node = Node::start(1, BackendChoice::Tun).await;
         let site = Site::start().await;
         let (address, key) = (Ipv4Addr::new(100, 90, 1, 10), SecretKey::generate());
-        let sites = [(SITE, SITE_ADDRESS, site.key), (pangolin_core::id::SiteId(10), address, key.public())];
+        let sites =
+            [(SITE, SITE_ADDRESS, site.key), (pangolin_core::values::SiteId(10), address, key.public())];
         node.layer.apply(revision(1), &plan(node.address, &sites)).await.unwrap();
         site.connect_to(&[&node]);
         node.wait_for(true, TIMEOUT).await;

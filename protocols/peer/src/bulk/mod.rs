@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use stream::CHUNK_WIRE;
 pub use stream::PeerStream;
 use tokio::{

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use pangolin_core::record::Digest;
+use pangolin_core::model::record::Digest;
 use pangolin_http::tls::Verifier;
 use rustls::{
     RootCertStore,

@@ -8,7 +8,8 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use pangolin_core::id::TokenId;
+use pangolin_core::TokenId;
+use pangolin_host::connections::client_network;
 use parking_lot::Mutex;
 use tokio::{
     net::TcpStream,
@@ -21,7 +22,6 @@ use super::{
     ANSWER_MAX, DONE, EXPORTER, LATER, PROOF, REFUSED, REQUEST_HEAD, REQUEST_MAX, read_block, verify,
     write_block,
 };
-use crate::connection_limit::network;
 
 /// Longest time between two requests of a host.
 const IDLE: Duration = Duration::from_secs(30);
@@ -203,7 +203,7 @@ impl WrongProofs {
     /// How long requests from an address are still refused. None if they are not.
     fn closed_to(&self, address: IpAddr, now: Instant) -> Option<Duration> {
         let counts = self.counts.lock();
-        let (count, since) = counts.get(&network(address))?;
+        let (count, since) = counts.get(&client_network(address))?;
         let left = WRONG_WINDOW.saturating_sub(now - *since);
         (*count >= WRONG_MAX && !left.is_zero()).then_some(left)
     }
@@ -216,7 +216,7 @@ impl WrongProofs {
                 return;
             }
         }
-        let entry = counts.entry(network(address)).or_insert((0, now));
+        let entry = counts.entry(client_network(address)).or_insert((0, now));
         if now - entry.1 >= WRONG_WINDOW {
             *entry = (0, now);
         }

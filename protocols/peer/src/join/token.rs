@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use pangolin_core::{id::TokenId, record::Digest};
+use pangolin_core::{TokenId, model::record::Digest};
 use zeroize::Zeroizing;
 
 use crate::keys::{IdentityError, random, sha256};

@@ -6,11 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use pangolin_core::{
-    id::{ClusterId, NodeId},
-    name::HostName,
-    time::Timestamp,
-};
+use pangolin_core::{ClusterId, HostName, NodeId, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose, SanType, SerialNumber,

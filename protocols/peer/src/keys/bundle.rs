@@ -8,7 +8,7 @@ use aws_lc_rs::{
         EcdsaKeyPair,
     },
 };
-use pangolin_core::certificates::pem::{self, ENCRYPTED_KEY, Section};
+use pangolin_core::values::pem::{self, ENCRYPTED_KEY, Section};
 use rustls::{crypto::aws_lc_rs::sign::any_supported_type, sign::CertifiedKey};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use x509_parser::{prelude::X509Certificate, time::ASN1Time};

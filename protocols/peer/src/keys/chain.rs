@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use pangolin_core::{name::HostName, record::Digest, time::Timestamp};
+use pangolin_core::{HostName, Timestamp, model::record::Digest};
 use rcgen::{CertificateParams, DistinguishedName};
 use rustls::{
     RootCertStore, client::verify_server_cert_signed_by_trust_anchor, crypto::aws_lc_rs,

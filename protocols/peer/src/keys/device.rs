@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use pangolin_core::{access::device::ClientCertificate, time::Timestamp};
+use pangolin_core::{Timestamp, access::device::ClientCertificate};
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose,
 };
@@ -139,7 +139,7 @@ mod tests {
         };
         assert!(!read("wrong").status.success());
         let output = read(&password);
-        let sections = pangolin_core::certificates::pem::sections(&String::from_utf8_lossy(&output.stdout));
+        let sections = pangolin_core::values::pem::sections(&String::from_utf8_lossy(&output.stdout));
         let [certificate, key] = &sections.expect("PEM")[..] else { panic!("{output:?}") };
         assert_eq!(certificate.der, issued.certificate);
         let digest = |pkcs8: &[u8]| NodeKey::from_pkcs8(pkcs8).expect("a key").spki_digest();

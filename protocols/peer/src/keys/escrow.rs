@@ -2,8 +2,8 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_core::{
-    codec,
-    record::{RecoveryPublic, Sealed},
+    model::record::{RecoveryPublic, Sealed},
+    values::codec,
 };
 
 use super::{Escrow, Keyring, KeyringError, Locked, RecoveryKey};

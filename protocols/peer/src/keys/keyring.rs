@@ -18,7 +18,7 @@ use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hkdf,
 };
-use pangolin_core::record::{Digest, Sealed};
+use pangolin_core::model::record::{Digest, Sealed};
 use zeroize::Zeroizing;
 
 use super::{IdentityError, private_file::PrivateFileError, random};
@@ -107,12 +107,6 @@ impl Keyring {
     /// Numbers of all KEKs.
     pub fn numbers(&self) -> impl Iterator<Item = u32> {
         self.keys.keys().copied()
-    }
-
-    /// Whether a KEK is retired.
-    #[must_use]
-    pub fn is_retired(&self, number: u32) -> bool {
-        self.retired.contains(&number)
     }
 
     /// Identifies a KEK without revealing it. None if it is missing.

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use pangolin_core::{codec, record::Sealed};
+use pangolin_core::{model::record::Sealed, values::codec};
 
 use super::{Keyring, KeyringError, private_file};
 

@@ -28,7 +28,7 @@ pub(crate) use escrow::text_of as escrow_of;
 pub(crate) use key::sha256;
 pub use key::{NodeKey, is_issued_by, spki_digest_of_certificate, validity_of_certificate};
 pub use keyring::{Keyring, KeyringError};
-use pangolin_core::id::{ClusterId, NodeId};
+use pangolin_core::{ClusterId, NodeId};
 pub use recovery::{Escrow, Locked, RecoveryKey, RecoveryKeyError, fingerprint};
 
 /// Everything that a node needs for connections to other nodes.

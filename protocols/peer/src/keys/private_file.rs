@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use pangolin_host::{AtomicFile, Durability};
 use rustix::fs::OFlags;
 use zeroize::Zeroizing;
 
@@ -160,21 +161,14 @@ pub fn write(path: &Path, content: &[u8]) -> Result<(), PrivateFileError> {
     name.push(path.file_name().ok_or_else(|| error(io::ErrorKind::InvalidInput.into()))?);
     name.push(format!(".{}.new", hex::encode(suffix)));
     let new = directory.join(name);
-    let written = (|| {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
+    let file = AtomicFile { path, temporary: &new, mode: 0o600, durability: Durability::New };
+    let written = file.write_with(|file| {
         if let Some((user, group)) = foreign_owner(directory)? {
-            fchown(&file, Some(user), Some(group))?;
+            fchown(&*file, Some(user), Some(group))?;
         }
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        File::open(directory)?.sync_all()
-    })();
-    written.map_err(|source| {
-        // Deletes the incomplete file, which contains a secret.
-        let _ = fs::remove_file(&new);
-        error(source)
-    })
+        file.write_all(content)
+    });
+    written.map(drop).map_err(error)
 }
 
 fn io_error(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> PrivateFileError {

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use pangolin_peer::{PeerError, Service};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use pangolin_peer::keys::{NodeIdentity, node_name};
 use rustls::{ClientConfig, RootCertStore, version::TLS13};
 use rustls_pki_types::{PrivateKeyDer, ServerName};

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use pangolin_core::{id::TokenId, record::Digest};
+use pangolin_core::{TokenId, model::record::Digest};
 use pangolin_peer::{
     BoxFuture,
     join::{Declined, JoinClient, JoinError, JoinService, JoinTokenText, REQUEST_MAX},

@@ -4,9 +4,9 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use pangolin_core::{
-    id::{ClusterId, NodeId},
+    ClusterId, NodeId,
+    model::record::Digest,
     plan::{PeerPlan, PlannedPeer},
-    record::Digest,
 };
 use pangolin_peer::{
     BoundPeers, BoxFuture, Handler, PeerError, PeerStream, Peers, Service,

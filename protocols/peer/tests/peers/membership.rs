@@ -2,11 +2,7 @@
 
 use std::sync::Arc;
 
-use pangolin_core::{
-    id::{ClusterId, NodeId},
-    plan::PeerPlan,
-    record::Digest,
-};
+use pangolin_core::{ClusterId, NodeId, model::record::Digest, plan::PeerPlan};
 use pangolin_peer::{Admission, BoundPeers, BoxFuture, NewMemberCheck, PeerError, Service};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;

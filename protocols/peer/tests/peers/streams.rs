@@ -3,7 +3,7 @@
 use std::{io::ErrorKind, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use pangolin_peer::{BoxFuture, Handler, MESSAGE_MAX, PeerError, PeerStream, Service};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -32,7 +32,7 @@ use connect::Tls;
 pub fn stop_reason_file(socket: &Path) -> PathBuf {
     socket.with_extension("stopped")
 }
-pub use pangolin_core::error_text::error_text;
+pub use pangolin_core::values::error_text::error_text;
 pub use pangolin_http::{HttpsClient, HttpsError};
 pub use visit::{Visit, VisitError, Visitor};
 

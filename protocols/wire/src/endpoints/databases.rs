@@ -1,6 +1,6 @@
 //! Failover of Postgres and Valkey.
 
-use pangolin_core::{NodeId, database::Kind};
+use pangolin_core::{NodeId, model::database::Kind};
 use schemars::{JsonSchema as _, Schema, SchemaGenerator};
 
 use super::{

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 use tokio::time::sleep;
 
 use super::{Fault, Injector, POLL_INTERVAL, Part, RECOVERY_TIMEOUT, UnitId, load};

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Slug,
-    access::{imported::check_imported_hash, ipv6_warning},
-    model::STORED,
-    pangolin::{convert_rule, merge_networks},
-    state::{ACCESS_RULES_MAX, SIGN_IN_LIST_MAX},
+    access::ipv6_warning,
+    edit::pangolin::{convert_rule, merge_networks},
+    model::{
+        STORED,
+        access::{ACCESS_RULES_MAX, SIGN_IN_LIST_MAX, check_imported_hash},
+    },
 };
 use serde_json::{Map, Value, json};
 

@@ -9,7 +9,7 @@ use std::{
     thread,
 };
 
-pub(super) use pangolin_core::pangolin::Row;
+pub(super) use pangolin_core::edit::pangolin::Row;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pangolin_core::{HostName, Slug, typed::check_domain};
+use pangolin_core::{HostName, Slug, values::typed::check_domain};
 
 pub(super) struct Domains {
     /// The domains of Pangolin that only one organisation uses.

@@ -22,7 +22,10 @@ use std::{
 };
 
 use pangolin_core::{
-    HostName, Slug, access::imported::check_imported_hash, manifest::VERSION, model::STORED, typed::host_name,
+    HostName, Slug,
+    edit::manifest::VERSION,
+    model::{STORED, access::check_imported_hash},
+    values::typed::host_name,
 };
 use pangolin_wire::{CREDENTIAL_ID_LEN, yaml};
 use serde_json::{Value, json};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     Slug,
-    blueprint::imported_name,
-    name::{SLUG_MAX, TITLE_MAX, is_layout_control},
+    edit::blueprint::imported_name,
+    values::{SLUG_MAX, TITLE_MAX, is_layout_control},
 };
 
 use super::report::{Report, Section};

@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pangolin_core::{Slug, access::imported::check_imported_hash, name::TITLE_MAX, typed::mail_address};
+use pangolin_core::{
+    Slug,
+    model::access::check_imported_hash,
+    values::{TITLE_MAX, typed::mail_address},
+};
 
 use super::{
     Import,

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     DomainId, HostName, ResourceId, Slug,
+    edit::pangolin::{convert_resource, fields_of},
     model::{
         Key, MAINTENANCE_TEXT_MAX, PortName, PortSpec, ProxyVersion, ResourceSpec, Settings as _,
         traffic::Balancing,
     },
-    pangolin::{convert_resource, fields_of},
-    typed::host_name,
+    values::typed::host_name,
 };
 use serde_json::{Value, json};
 

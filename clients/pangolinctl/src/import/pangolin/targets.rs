@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     ResourceId, SiteId, Slug, TargetId,
-    model::{Key, Settings as _, TargetSpec, routing::PathRule},
-    pangolin::{TargetNames, convert_check, convert_paths, target_entry},
-    record::HealthCheck,
+    edit::pangolin::{TargetNames, convert_check, convert_paths, target_entry},
+    model::{Key, Settings as _, TargetSpec, record::HealthCheck, routing::PathRule},
 };
 use serde_json::Value;
 

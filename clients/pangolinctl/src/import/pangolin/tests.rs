@@ -39,7 +39,7 @@ fn convert(resource: &Value, tables: &Value) -> Import {
     };
     let import = Import::of(&serde_json::from_value(dump).expect("a dump"), &args).expect("converted");
     for manifest in import.manifests.values() {
-        pangolin_core::manifest::Manifest::read(manifest).map(drop).expect("a valid manifest");
+        pangolin_core::edit::manifest::Manifest::read(manifest).map(drop).expect("a valid manifest");
     }
     import
 }

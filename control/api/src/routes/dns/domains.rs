@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     DomainId, HostName,
-    cluster::delegation::{DelegationState, Delegations},
-    model::{Key, ZoneSpec},
-    plan::served_below,
-    record::Domain,
+    decide::delegation::{DelegationState, Delegations},
+    model::{Key, ZoneSpec, record::Domain},
+    state::zones::served_below,
 };
 use pangolin_wire::{
     DomainStatus, DomainStatusList, RecordSetList, Secondary, ZoneDelegation,

@@ -1,13 +1,11 @@
 //! Import of a zone file.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use pangolin_core::{
-    Body, ClusterState, DnsName, HostName, RequestId, feature, legacy,
-    model::{Batch, Key, Spec},
-    record::RecordSet,
+    ClusterState, DnsName, HostName,
+    model::{Batch, Key, Spec, record::RecordSet},
 };
-use pangolin_raft::ProposeError;
 use pangolin_wire::{ImportRecords, ImportedRecords, endpoints::PostZoneImport};
 
 use super::with_records;
@@ -45,12 +43,7 @@ pub(super) async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport
     if !replace {
         sets.iter_mut().for_each(|(name, set)| keep_known_forms(&call.state, name, set));
     }
-    let state = call.latest().await;
-    let changed = if state.feature_level() < feature::THIRD {
-        import_in_parts(&call, state, legacy::import_commands(&zone, replace, sets)).await?
-    } else {
-        import_at_once(&call, state, (&zone, replace), sets).await?
-    };
+    let changed = propose(&call, &zone, replace, sets).await?;
     let skipped = [skipped, invalid].concat();
     let message = match record_sets {
         1 => format!("1 record set imported into {zone}"),
@@ -71,60 +64,32 @@ fn keep_known_forms(state: &ClusterState, name: &DnsName, set: &mut RecordSet) {
 }
 
 /// Proposes one batch. After a concurrent change of these records, it is created again.
-async fn import_at_once(
+async fn propose(
     call: &Call,
-    mut state: Arc<ClusterState>,
-    (zone, replace): (&HostName, bool),
+    zone: &HostName,
+    replace: bool,
     sets: Vec<(DnsName, RecordSet)>,
 ) -> Result<AppliedChange, ApiFailure> {
     let mut request = call.request_id();
     loop {
         let (zone, sets) = (zone.clone(), sets.clone());
+        let state = call.latest().await;
         let base = state.clone();
-        let batch = without_blocking(move || batch(&base, (&zone, replace), sets)).await?;
+        let batch = without_blocking(move || batch(&base, &zone, replace, sets)).await?;
         match call.propose_batch_as(request, state, batch).await {
             Err(failure) if failure.reason == Some(CHANGED) && request.serial < ATTEMPTS_MAX => {
                 request.serial += 1
             }
             done => return done,
         }
-        state = call.latest().await;
     }
-}
-
-/// Proposes the commands of version 0.2, if the cluster will accept all of them.
-async fn import_in_parts(
-    call: &Call,
-    state: Arc<ClusterState>,
-    bodies: Vec<Body>,
-) -> Result<AppliedChange, ApiFailure> {
-    let actor = call.actor();
-    let check = move || {
-        let mut state = ClusterState::clone(&state);
-        for body in &bodies {
-            let (what, needed, committed) = (body.name(), body.feature_level(), state.feature_level());
-            if needed > committed {
-                return Err(ProposeError::Level { what, needed, committed }.into());
-            }
-            state = state.after(body.clone(), actor.clone())?;
-        }
-        Ok(bodies)
-    };
-    let mut bodies = without_blocking(check).await?;
-    let last = bodies.pop().ok_or_else(|| ApiFailure::internal("there is nothing to import"))?;
-    // Each part has its own request id, so that a repeated request makes none of them twice.
-    for (body, serial) in bodies.into_iter().zip(2..) {
-        let proposed = call.propose_as(RequestId { serial, ..call.request_id() }, body).await;
-        proposed
-            .map_err(|failure| failure.hint("Some records might have been imported. Repeat the import."))?;
-    }
-    call.propose(last).await
 }
 
 /// Returns the batch that adds the imported values to the existing ones, or replaces them.
 fn batch(
     state: &ClusterState,
-    (zone, replace): (&HostName, bool),
+    zone: &HostName,
+    replace: bool,
     sets: Vec<(DnsName, RecordSet)>,
 ) -> Result<Batch, ApiFailure> {
     let mut wanted = BTreeMap::new();

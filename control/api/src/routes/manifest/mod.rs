@@ -5,14 +5,15 @@ pub(crate) mod planning;
 use std::sync::Arc;
 
 use pangolin_core::{
-    ClusterState, Slug,
-    lists::shortened,
-    manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
-    model::{Batch, Kind},
-    openings::{Opening, OpeningKind, judge},
-    record::Digest,
-    restriction::site_warnings,
-    why::{Actors, decision::Decision},
+    ClusterState, Decision, Slug,
+    edit::{
+        manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
+        openings::{Opening, OpeningKind, judge},
+        restriction::site_warnings,
+    },
+    explain::why::Actors,
+    model::{Batch, Kind, record::Digest},
+    values::shortened,
 };
 use pangolin_wire::{
     AppliedManifest, Code, ManifestAction, ManifestChange, ManifestDocument, ManifestField, ObjectExport,

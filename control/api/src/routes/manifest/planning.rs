@@ -4,8 +4,8 @@ use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
 use pangolin_core::{
     ClusterState, HostName,
-    manifest::{self, Manifest, ManifestPlan, PlanOptions, SecretKind, Services},
-    record::{RecordData, RecordKind},
+    edit::manifest::{self, Manifest, ManifestPlan, PlanOptions, SecretKind, Services},
+    model::record::{RecordData, RecordKind},
 };
 use pangolin_identity::password::{self, Caller, HashError};
 use pangolin_wire::{check_secret, random_id};

@@ -1,6 +1,6 @@
 //! Separates Pangolin's fields of a request body from those that the route declares.
 
-use pangolin_core::pangolin::Row;
+use pangolin_core::edit::pangolin::Row;
 use pangolin_wire::endpoints::Endpoint;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

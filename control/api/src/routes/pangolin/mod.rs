@@ -23,7 +23,7 @@ use pangolin_wire::{BASE_PATH, PAGE_MAX, PANGOLIN_BASE_PATH, endpoints::Paramete
 pub(crate) use self::responses::added_fields;
 pub(super) use self::{
     deletion::delete,
-    resource::{ResourceChange, new_resource, pass_on_names},
+    resource::{ResourceChange, new_resource},
     role::{new_role, role_change},
     rules::applies_rules,
     sent::ObjectChange,

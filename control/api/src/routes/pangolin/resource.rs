@@ -1,16 +1,18 @@
 //! Pangolin's requests that create and change a resource.
 
 use pangolin_core::{
-    ClusterState, DomainId, ResourceId, SiteId, Slug, TargetId, feature,
+    ClusterState, DomainId, ResourceId, SiteId, Slug, TargetId,
+    edit::pangolin::{
+        Converted, Difference, Row, TargetNames, convert_resource, is_sticky, refuse_hidden_user,
+    },
     model::{
         Batch, Key, PortName, ProxyVersion, ResourceSpec, SentValues, Settings as _, TargetSpec,
+        record::Method,
         routing::HeaderField,
         traffic::{Balancing, PortKind},
     },
-    pangolin::{Converted, Difference, Row, TargetNames, convert_resource, is_sticky},
-    record::Method,
+    values::feature,
 };
-use pangolin_raft::ProposeError;
 use serde_json::{Value, json};
 
 use super::{
@@ -18,8 +20,15 @@ use super::{
     methods, rules,
     sent::{ObjectChange, PangolinObject},
 };
-use crate::{call::Call, failure::ApiFailure, routes::resource::domain_and_host, settings::assign};
+use crate::{
+    call::Call,
+    failure::ApiFailure,
+    routes::resource::domain_and_host,
+    settings::{assign, require_level},
+};
 
+/// A sent value that is null while a port has the host name that the cluster has given it. In Pangolin, it has none.
+pub(super) const CHOSEN_NAME: &str = "chosen name";
 const MAINTENANCE_TEXTS: [&str; 3] = ["maintenanceTitle", "maintenanceMessage", "maintenanceEstimatedTime"];
 
 /// The settings that only Pangolin's fields change.
@@ -83,6 +92,7 @@ pub(crate) fn new_resource(
                 let first = state.domains().values().find(|domain| domain.org == *org);
                 let missing =
                     || ApiFailure::invalid(format!("org {org} has no domain: add one, also for a port"));
+                change.common.row.set(CHOSEN_NAME, fields.get("subdomain").is_none().then_some(Value::Null));
                 fields.set("domainId", first.ok_or_else(missing)?.id.0);
                 fields.rest.entry("subdomain").or_insert_with(|| format!("{mode}-{number}").into());
             }
@@ -173,9 +183,8 @@ impl ResourceChange {
         }
         self.apply_port(spec)?;
         // Targets that are added later need the stored names.
-        let (needed, committed) = (feature::FIFTH, call.state.feature_level());
-        if committed < needed && TargetNames::of(&self.common.row) != TargetNames::default() {
-            return Err(ProposeError::Level { what: "a name for all targets", needed, committed }.into());
+        if TargetNames::of(&self.common.row) != TargetNames::default() {
+            require_level(&call.state, feature::FIFTH, "a name for all targets")?;
         }
         self.common.apply(call, key, spec)
     }
@@ -201,24 +210,29 @@ impl ResourceChange {
         spec.ports.insert(PortName(kind), port);
         Ok(())
     }
-}
 
-/// Adds the targets to a batch that changes `setHostHeader` or `tlsServerName` of their resource.
-pub(crate) fn pass_on_names(
-    state: &ClusterState,
-    id: ResourceId,
-    [old, new]: [&ResourceSpec; 2],
-    batch: &mut Batch,
-) -> Result<(), ApiFailure> {
-    let [old, new] = [old, new].map(|spec| TargetNames::of(&spec.shown()));
-    for target in state.targets_of(id).filter(|_| old != new) {
-        let (key, Some(before)) = (Key::Target(target.id), state.target_spec(target.id)) else { continue };
-        let mut spec = before.clone();
-        new.apply(&old, &mut spec);
-        spec.prepare(&key, Some(before))?;
-        batch.put(state, key, &spec.into());
+    /// Adds the targets to a batch that changes `setHostHeader` or `tlsServerName` of their resource.
+    pub(crate) fn pass_on_names(
+        &self,
+        state: &ClusterState,
+        id: ResourceId,
+        after: &ResourceSpec,
+        batch: &mut Batch,
+    ) -> Result<(), ApiFailure> {
+        let old = state.resource_spec(id).map(|spec| TargetNames::of(&spec.shown())).unwrap_or_default();
+        let (new, has_names) =
+            (TargetNames::of(&after.shown()), TargetNames::of(&self.common.row) != TargetNames::default());
+        for target in state.targets_of(id).filter(|_| has_names || old != new) {
+            let (key, Some(before)) = (Key::Target(target.id), state.target_spec(target.id)) else {
+                continue;
+            };
+            let mut spec = before.clone();
+            new.apply(&old, &mut spec);
+            spec.prepare(&key, Some(before))?;
+            batch.put(state, key, &spec.into());
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 impl PangolinObject for ResourceSpec {
@@ -231,7 +245,7 @@ impl PangolinObject for ResourceSpec {
         };
         json!({
             "ssl": null, "matchBaseDomain": false, "forwardIdentityHeaders": true, "postAuthPath": null,
-            "setHostHeader": null, "tlsServerName": null,
+            (CHOSEN_NAME): self.full_domain, "setHostHeader": null, "tlsServerName": null,
             "requestHeaders": self.request_headers, "responseHeaders": self.response_headers,
             "stickySession": is_sticky(self), "loadBalancingStrategy": strategy,
             "skipToIdpId": self.sign_in_provider.as_ref().and_then(|name| name.as_str().parse::<u64>().ok()),
@@ -249,6 +263,11 @@ impl PangolinObject for ResourceSpec {
 
     fn convert(&mut self, request: &mut Row) -> Converted {
         let mut earlier = self.shown();
+        // A client that sends back what it has read must not cancel a schedule.
+        let switches = ["maintenanceModeEnabled", "maintenanceModeType"];
+        if switches.iter().all(|name| request.0.get(*name) == earlier.0.get(*name)) {
+            request.0.retain(|name, _| !switches.contains(&name.as_str()));
+        }
         let has_text = MAINTENANCE_TEXTS.iter().any(|name| request.has(name));
         let kind = request.has("maintenanceModeEnabled").then_some("maintenanceModeType");
         for name in MAINTENANCE_TEXTS.into_iter().filter(|_| has_text).chain(kind) {
@@ -265,6 +284,6 @@ impl PangolinObject for ResourceSpec {
             field: if error.field == "hostHeader" { "setHostHeader" } else { "tlsServerName" },
             text: error.reason,
         })?;
-        convert_resource(request, self)
+        convert_resource(request, self).and_then(refuse_hidden_user)
     }
 }

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     ClusterState, Object, ResourceId, RoleId, SiteId, TargetId,
-    model::{Key, OrgSpec, RoleSpec, SiteSpec, TargetSpec},
-    pangolin::PRIORITY,
-    record::Target,
-    traffic::Counts,
+    edit::pangolin::PRIORITY,
+    model::{Key, OrgSpec, RoleSpec, SiteSpec, TargetSpec, record::Target, request_log::Counts},
 };
 use pangolin_wire::TargetCondition;
 use serde_json::{Value, json};
 
-use super::{resource::raw_port, rules::applies_rules, sent::PangolinObject};
+use super::{
+    resource::{CHOSEN_NAME, raw_port},
+    rules::applies_rules,
+    sent::PangolinObject,
+};
 use crate::{
     call::Call,
     routes::{site_status, usage},
@@ -104,6 +106,22 @@ fn resource(call: &Call, id: ResourceId) -> Option<Value> {
     let state = &call.state;
     let (spec, raw) = (state.resource_spec(id)?, raw_port(state, id));
     let mut sent = spec.shown();
+    if sent.0.remove(CHOSEN_NAME) == Some(Value::Null) {
+        sent.0.extend(["subdomain", "domainId"].map(|name| (name.to_owned(), Value::Null)));
+    }
+    // A client must notice that someone has changed a target.
+    for target in state.targets_of(id).filter_map(|target| state.target_spec(target.id)) {
+        for (name, own) in
+            [("setHostHeader", &target.host_header), ("tlsServerName", &target.tls_server_name)]
+        {
+            if sent
+                .text(name)
+                .is_some_and(|sent| !sent.eq_ignore_ascii_case(own.as_deref().unwrap_or_default()))
+            {
+                sent.set(name, Some(own.clone()));
+            }
+        }
+    }
     // Viewers don't get the values of header fields. Earlier versions have always returned a list.
     let can_change = call.view().can_change(&Object::Resource(id));
     sent.set("headers", sent.0.get("requestHeaders").cloned().filter(|_| can_change));

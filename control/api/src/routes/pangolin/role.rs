@@ -1,8 +1,8 @@
 //! Pangolin's requests that create and change a role.
 
 use pangolin_core::{
+    edit::pangolin::{Converted, Row},
     model::{RoleSpec, SentValues},
-    pangolin::{Converted, Row},
 };
 use serde_json::{Value, json};
 

@@ -1,13 +1,12 @@
 //! The rules of a resource as scripts see them. Priorities can repeat, but the stored rules have distinct numbers.
 
 use pangolin_core::{
-    ResourceId,
-    access::print_rule,
-    feature::{self, FeatureLevel},
-    model::ResourceSpec,
+    FeatureLevel, ResourceId,
+    model::{ResourceSpec, SPARE_ID_FIRST, SentValues, rules::print_rule},
+    values::feature,
 };
 use pangolin_wire::{Code, ResourceRule, RuleAction, RuleMatch, SetResourceRule};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     fields::unsupported,
@@ -17,8 +16,10 @@ use super::{
 };
 use crate::{failure::ApiFailure, routes::access_rules};
 
-/// The start of the names in [`Sent`]. The number of the rule follows.
-const SENT: &str = "rule ";
+const SENT: &str = SentValues::RULE;
+
+/// The name of the last ID that a rule got instead of its priority. A repeated deletion must not find another rule.
+const LAST_ID: &str = "rule IDs";
 
 type SentRule = (u32, Option<RuleAction>, Option<RuleMatch>, String);
 
@@ -29,7 +30,6 @@ pub(super) struct ListedRule {
     rest: String,
     /// The same in its normal form.
     text: String,
-    is_new: bool,
 }
 
 impl ListedRule {
@@ -48,7 +48,7 @@ impl ListedRule {
             enabled: action.is_some(),
         };
         let rest = stored.trim_start().split_once(char::is_whitespace)?.1.to_owned();
-        Some(Self { number, shown, rest, text, is_new: false })
+        Some(Self { number, shown, rest, text })
     }
 
     /// Among equal priorities, the stricter action comes first.
@@ -66,6 +66,7 @@ impl ListedRule {
 pub(super) struct RuleList {
     resource: ResourceId,
     pub(super) rules: Vec<ListedRule>,
+    last_id: Option<u32>,
 }
 
 impl RuleList {
@@ -76,17 +77,21 @@ impl RuleList {
         let (ids, sent, mut highest) = (spec.ids_of_rules(), Sent::read(&spec.sent_values), 0);
         for ListedRule { number, shown, text, .. } in &mut rules {
             shown.rule_id = ids.get(number).copied().unwrap_or(*number);
-            let known = sent.get(&format!("{SENT}{number}"), &json!(text));
-            if let Some(known) =
-                known.and_then(|known| serde_json::from_value::<SentRule>(known.clone()).ok())
+            if let Some((known, basis)) = sent.0.get(&format!("{SENT}{number}"))
+                && let Ok((priority, action, kind, value)) = serde_json::from_value::<SentRule>(known.clone())
             {
-                (shown.priority, shown.action, shown.kind, shown.value) = known;
+                // The priority also stays if another client has changed the text.
+                shown.priority = priority;
+                if *basis == *text {
+                    (shown.action, shown.kind, shown.value) = (shown.action.or(action), kind, value);
+                }
             }
             // Another client might have put a rule between those of one priority.
             highest = shown.priority.max(highest);
             shown.priority = highest;
         }
-        Self { resource, rules }
+        let last_id = sent.get(LAST_ID, &Value::Null).and_then(|id| id.as_u64()?.try_into().ok());
+        Self { resource, rules, last_id }
     }
 
     pub(super) fn position(&self, id: u64) -> Result<usize, ApiFailure> {
@@ -94,36 +99,39 @@ impl RuleList {
         found.ok_or_else(|| ApiFailure::new(Code::NotFound, format!("the resource has no rule {id}")))
     }
 
-    /// Creates a rule, or replaces the rule `id`. The others keep their order.
+    /// Creates a rule, or replaces the rule `id`. The others keep their order. Returns the ID.
     pub(super) fn put(
         &mut self,
         id: Option<u64>,
         wanted: &SetResourceRule,
         level: FeatureLevel,
-    ) -> Result<(), ApiFailure> {
+    ) -> Result<u32, ApiFailure> {
         let former = id.map(|id| self.position(id)).transpose()?;
         let before = former.map(|position| self.rules.remove(position));
-        let rule = self.changed(before.as_ref(), wanted, level)?;
+        let mut rule = self.changed(before.as_ref(), wanted, level)?;
         let (priority, is_strict) = (rule.shown.priority, level < feature::FIFTH);
         if is_strict && priority == 0 && rule.number != 0 {
             return Err(unsupported("priority", "use 1 or more, or run `pangolinctl upgrade finish`"));
         }
-        // A script that runs again must not add its rules twice.
-        let collides = |other: &ListedRule| {
-            other.shown.priority == priority && (is_strict || (rule.is_new && other.text == rule.text))
-        };
-        if self.rules.iter().any(collides) {
-            let message = match is_strict {
-                true => format!(
-                    "another rule has the priority {priority}: use one for each rule, or run `pangolinctl upgrade finish`"
-                ),
-                false => format!("the same rule exists with the priority {priority}"),
-            };
+        if is_strict && self.rules.iter().any(|other| other.shown.priority == priority) {
+            let message = format!(
+                "another rule has the priority {priority}: use one for each rule, or run `pangolinctl upgrade finish`"
+            );
             return Err(ApiFailure {
                 reason: Some("exists"),
                 ..ApiFailure::new(Code::Conflict, message).field("priority")
             });
         }
+        let is_taken =
+            |other: &ListedRule| other.shown.priority == priority || other.shown.rule_id == priority;
+        if level < feature::FOURTH {
+            rule.shown.rule_id = priority;
+        } else if before.is_none() && (priority == 0 || self.rules.iter().any(is_taken)) {
+            let mut spare = self.last_id.map_or(SPARE_ID_FIRST, |last| last.saturating_add(1))..u32::MAX;
+            self.last_id = spare.find(|id| self.position((*id).into()).is_err());
+            rule.shown.rule_id = self.last_id.unwrap_or_default();
+        }
+        let id = rule.shown.rule_id;
         let kept = former.filter(|_| before.is_some_and(|before| before.order() == rule.order()));
         let position = kept.or_else(|| self.rules.iter().position(|other| other.order() > rule.order()));
         self.rules.insert(position.unwrap_or(self.rules.len()), rule);
@@ -135,7 +143,7 @@ impl RuleList {
                 free.ok_or_else(|| unsupported("priority", "use a lower one"))?.max(rule.shown.priority);
             last = Some(rule.number);
         }
-        Ok(())
+        Ok(id)
     }
 
     /// Returns a rule after a request, without its final number.
@@ -161,7 +169,6 @@ impl RuleList {
             }
         };
         let mut rule = ListedRule::of(self.resource, &stored).ok_or_else(|| missing("value"))?;
-        rule.is_new = old.is_none();
         rule.shown = ResourceRule {
             rule_id: old.map_or(number, |old| old.rule_id),
             kind: wanted.kind.or_else(|| old.filter(|_| wanted.value.is_none())?.kind).or(rule.shown.kind),
@@ -177,6 +184,7 @@ impl RuleList {
     pub(super) fn write(&self, spec: &mut ResourceSpec, level: FeatureLevel) -> Result<(), ApiFailure> {
         let mut sent = Sent::read(&spec.sent_values);
         sent.0.retain(|name, _| !name.starts_with(SENT));
+        sent.0.extend(self.last_id.map(|id| (LAST_ID.to_owned(), (id.into(), Value::Null))));
         spec.access.rules.retain(|rule| is_skip_rule(rule) || print_rule(rule).is_none());
         for rule in &self.rules {
             let stored = format!("{} {}", rule.number, rule.rest);
@@ -187,8 +195,7 @@ impl RuleList {
         }
         access_rules::check_count(spec.access.rules.len())?;
         if level >= feature::FOURTH {
-            let known = self.rules.iter().filter(|rule| !rule.is_new);
-            spec.rule_ids = known.map(|rule| (rule.number, rule.shown.rule_id)).collect();
+            spec.rule_ids = self.rules.iter().map(|rule| (rule.number, rule.shown.rule_id)).collect();
         }
         if level >= feature::FIFTH {
             spec.sent_values = sent.write()?;

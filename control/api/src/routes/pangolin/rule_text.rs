@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use pangolin_core::pangolin::{PRIVATE_NETWORKS, convert_match};
+use pangolin_core::edit::pangolin::{PRIVATE_NETWORKS, convert_match};
 use pangolin_wire::{RuleAction, RuleMatch, SetResourceRule};
 
 use crate::failure::ApiFailure;
@@ -90,7 +90,7 @@ pub(super) fn match_of(conditions: &str) -> Option<(RuleMatch, String)> {
 
 #[cfg(test)]
 mod tests {
-    use pangolin_core::access::print_rule;
+    use pangolin_core::model::rules::print_rule;
 
     use super::*;
 

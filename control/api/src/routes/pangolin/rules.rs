@@ -1,9 +1,10 @@
 //! Pangolin's routes for access rules.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
 use pangolin_core::{
     ClusterState, Object, ResourceId,
-    access::print_rule,
-    model::{AccessSpec, ResourceSpec},
+    model::{AccessSpec, ResourceSpec, rules::print_rule},
 };
 use pangolin_wire::{
     ResourceRule, ResourceRuleList, RuleMatch, SetAccess, SetResourceRule,
@@ -118,22 +119,17 @@ async fn store(
     id: Option<u64>,
     wanted: &SetResourceRule,
 ) -> Result<ApiResponse<ResourceRule>, ApiFailure> {
-    let level = call.state.feature_level();
+    let (level, written) = (call.state.feature_level(), AtomicU64::new(id.unwrap_or(u64::MAX)));
     let edit = |spec: &mut ResourceSpec| {
         let mut list = RuleList::of(resource, spec);
-        list.put(id, wanted, level)?;
+        written.store(list.put(id, wanted, level)?.into(), Relaxed);
         list.write(spec, level)
     };
     let changed = methods::update(call, resource, edit).await?;
-    // A new rule has no known ID, and below feature level 4 the ID follows the priority.
+    // A repeated request changes nothing, so it finds its rule by the values.
     let similarity = |rule: &ResourceRule| {
-        let same = [
-            Some(&rule.value) == wanted.value.as_ref(),
-            rule.kind == wanted.kind,
-            rule.action == wanted.action,
-            rule.enabled == wanted.enabled.unwrap_or(true),
-        ];
-        (Some(u64::from(rule.rule_id)) == id, Some(rule.priority) == wanted.priority, same)
+        let is_written = u64::from(rule.rule_id) == written.load(Relaxed);
+        (is_written, Some(rule.priority) == wanted.priority, Some(&rule.value) == wanted.value.as_ref())
     };
     let rule = rules_in(&changed.state, resource).into_iter().map(|rule| rule.shown).max_by_key(similarity);
     let rule = rule.ok_or_else(|| ApiFailure::not_found(&Object::Resource(resource)))?;

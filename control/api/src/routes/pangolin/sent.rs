@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use pangolin_core::{
-    feature,
+    edit::pangolin::{Converted, Row},
     model::{Key, OfKind, SentValues},
-    pangolin::{Converted, Row},
+    values::feature,
 };
 use serde_json::{Value, json};
 

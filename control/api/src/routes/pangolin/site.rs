@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 
 use pangolin_core::{
     Slug,
+    edit::pangolin::{Converted, Difference, Row},
     model::{OrgSpec, SentValues, SiteSpec},
-    pangolin::{Converted, Difference, Row},
 };
 use pangolin_wire::{SiteDefaults, endpoints::GetSiteDefaults, random_id, random_secret};
 use serde_json::{Value, json};

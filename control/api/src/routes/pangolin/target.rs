@@ -2,11 +2,11 @@
 
 use pangolin_core::{
     ClusterState, ResourceId,
+    edit::pangolin::{Converted, PRIORITY, Row, TargetNames, convert_check, convert_paths},
     model::{
         Key, OfKind as _, SentValues, Spec, TargetSpec,
         routing::{HeaderField, PathMatch},
     },
-    pangolin::{Converted, PRIORITY, Row, TargetNames, convert_check, convert_paths},
 };
 use serde_json::{Value, json};
 

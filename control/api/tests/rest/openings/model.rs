@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 use pangolin_core::{
     ClusterState, HostName, NodeId, ResourceId, Timestamp,
     access::{
-        Access, AccessPolicy, Basic, Location, Pass, RequestFacts, RequestKind, Session, account::roles_in,
-        check_access,
+        Access, AccessPolicy, Basic, Location, Pass, RequestFacts, RequestKind, Session, check_access,
+        sign_in::roles_in,
     },
     model::traffic::PortKind,
     plan::{EdgePlan, Route},

@@ -4,10 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     Actor, Body, Cause, HostName, SiteId,
-    blueprint::{self, Container, Input, Request},
-    manifest::{SecretKind, Services},
-    model::BlueprintSource,
-    record::{RecordData, RecordKind},
+    edit::{
+        blueprint::{self, Container, Input, Request},
+        manifest::{SecretKind, Services},
+    },
+    model::{
+        BlueprintSource,
+        record::{RecordData, RecordKind},
+    },
 };
 use pangolin_raft::Proposal;
 use serde_json::json;

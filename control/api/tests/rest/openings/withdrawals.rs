@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use pangolin_core::{
     SiteId,
-    blueprint::{self, Input, Request},
+    edit::blueprint::{self, Input, Request},
     model::BlueprintSource,
 };
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! The requests of public clients: Terraform providers, Kubernetes controllers, allow lists and widgets.
 
-use pangolin_core::feature;
+use pangolin_core::values::feature;
 
 use super::*;
 
@@ -95,7 +95,9 @@ async fn sent_values_outlast_apply_but_hide_no_change_and_show_viewers_no_secret
     document["manifest"] = "all".into();
     server.ok("PUT /org/lab/manifest/all?adopt=true", document).await;
     assert_has(&script.get(&resource).await, &sent);
-    server.ok(&format!("POST {resource}/settings"), json!({ "requestHeaders": [] })).await;
+    server.ok(&format!("POST {resource}/settings"), json!({ "requestHeaders": [], "sentValues": "" })).await;
+    assert_eq!(script.get(&resource).await["ssl"], false, "requests can't write the sent values");
+    assert!(!script.get(&format!("{resource}/settings")).await.to_string().contains("s3cr3t"));
     assert_eq!(script.get(&resource).await["headers"], json!([]));
 }
 
@@ -121,6 +123,7 @@ async fn rules_can_share_a_priority_and_drop_comes_first() {
             assert_eq!(script.decision(&resource, path).await, expected, "{path}");
         }
     }
+    script.send(200, &format!("POST {resource}/access"), json!({ "rules": { "1": "deny path /a/z" } })).await;
     script.send(200, &format!("DELETE {resource}/rule/{}", ids[1]), Value::Null).await;
     let listed = script.get(&format!("{resource}/rules")).await;
     let found = listed["rules"]
@@ -207,4 +210,20 @@ async fn nothing_that_earlier_nodes_lack_is_stored_during_an_upgrade() {
             response.body
         );
     }
+}
+
+#[tokio::test]
+async fn a_restore_keeps_the_rules_that_a_later_one_has_moved() {
+    let script = Script::start("/v1").await;
+    let (resource, server) = (script.resource().await, &script.server);
+    for body in [
+        json!({ "action": "ACCEPT", "match": "IP", "value": "203.0.113.7", "priority": 0 }),
+        rule("/admin/", 0),
+    ] {
+        script.send(201, &format!("PUT {resource}/rule"), body).await;
+        server.backups.record();
+    }
+    let before = script.get(&format!("{resource}/rules")).await;
+    server.ok("POST /cluster/restore", json!({ "at": server.backups.revisions()[0].to_string() })).await;
+    assert_eq!(script.get(&format!("{resource}/rules")).await, before);
 }

@@ -191,7 +191,9 @@ async fn rules_count_only_while_they_are_applied() {
     let created = script.send(201, &format!("PUT {resource}/rule"), rule.clone()).await;
     assert_has(&created["data"], &rule);
     assert!(created["warnings"].to_string().contains("have no effect"), "{created}");
-    script.send(409, &format!("PUT {resource}/rule"), rule).await;
+    // A controller creates all rules again before it deletes any.
+    assert_eq!(script.data(201, &format!("PUT {resource}/rule"), rule).await["ruleId"], 1_000_001);
+    script.send(200, &format!("DELETE {resource}/rule/1000001"), Value::Null).await;
     assert_eq!(script.decision(&resource, "/open/a").await, "login");
     for (status, method, route, body, expected) in [
         (200, "POST", "", json!({ "applyRules": true }), "allow"),
@@ -286,7 +288,7 @@ async fn a_rule_keeps_its_id() {
 
 #[tokio::test]
 async fn the_id_of_a_rule_follows_its_priority_during_an_upgrade() {
-    let script = Script::at(Server::at_level(pangolin_core::feature::THIRD).await, "/v1").await;
+    let script = Script::at(Server::at_level(pangolin_core::values::feature::THIRD).await, "/v1").await;
     let resource = script.resource().await;
     script.send(201, &format!("PUT {resource}/rule"), rule("/a", 7)).await;
     let moved = script.send(200, &format!("POST {resource}/rule/7"), json!({ "priority": 8 })).await;
@@ -316,6 +318,8 @@ async fn fields_are_converted_or_refused() {
         (&target, "priority", json!(200)),
         (&target, "hcPort", json!(81_000)),
         (&target, "rewritePathType", json!("regex")),
+        (&resource, "forwardIdentityHeaders", json!(false)),
+        (&resource, "requestHeaders", json!([{ "name": "Remote-User", "value": "guest" }])),
         (&resource, "blockAccess", json!(true)),
         (&resource, "mtlsEnabled", json!(true)),
         (&resource, "resourcePolicyId", json!(1)),
@@ -337,7 +341,10 @@ async fn fields_are_converted_or_refused() {
 
     let body = json!({ "name": "Game", "http": false, "protocol": "udp", "proxyPort": 25565 });
     let raw = script.data(201, "PUT /org/lab/resource", body).await;
-    assert_has(&raw, &json!({ "http": false, "proxyPort": 25565, "ports": ["25565/udp"] }));
+    assert_has(
+        &raw,
+        &json!({ "http": false, "proxyPort": 25565, "ports": ["25565/udp"], "subdomain": null }),
+    );
     let body = json!({ "siteId": script.site, "ip": "10.0.0.8", "port": 25565, "method": null });
     let target = script.data(201, &format!("PUT /resource/{}/target", raw["resourceId"]), body).await;
     assert_eq!(target["method"], "udp");

@@ -287,7 +287,7 @@ impl Field {
             (_, Input::Number) => self.read_number(text)?.into(),
             (_, Input::Secret) => typed.as_str().into(),
             (_, Input::File) => {
-                pangolin_core::text::decode_text(bytes).map_err(|error| error.to_string())?.into()
+                pangolin_core::values::decode_text(bytes).map_err(|error| error.to_string())?.into()
             }
             (_, Input::Lines) => text.lines().map(str::trim).filter(|line| !line.is_empty()).collect(),
             (_, Input::Select(choices) | Input::Radios(choices)) => chosen(choices, &typed)?,

@@ -16,7 +16,7 @@
 
 use std::{collections::BTreeSet, fmt::Display};
 
-use pangolin_core::{Slug, manifest::Manifest, model::Kind};
+use pangolin_core::{Slug, edit::manifest::Manifest, model::Kind};
 use pangolin_wire::{
     Code, Failure, ObjectExport,
     endpoints::{GetObjectExport, ObjectExportQuery},

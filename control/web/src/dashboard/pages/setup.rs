@@ -1,7 +1,7 @@
 //! The first run: from a new account to a published application. It stores no progress, but looks at what exists.
 
 use maud::{Markup, html};
-use pangolin_core::{HostName, typed::short_name};
+use pangolin_core::{HostName, values::typed::short_name};
 use pangolin_wire::{
     AccessMode, DomainStatus, Failure,
     endpoints::{

@@ -6,7 +6,7 @@ mod peers;
 
 use std::{net::SocketAddr, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use pangolin_core::record::Method;
+use pangolin_core::model::record::Method;
 use pangolin_edge::Via;
 use rand::{SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use tokio::{

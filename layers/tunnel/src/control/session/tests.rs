@@ -7,8 +7,8 @@ use std::{net::Ipv4Addr, time::Duration};
 
 use pangolin_core::{
     SiteId,
+    model::record::{HealthCheck, Method},
     plan::TunnelTarget,
-    record::{HealthCheck, Method},
 };
 
 use super::*;

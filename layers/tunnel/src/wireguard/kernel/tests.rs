@@ -7,7 +7,7 @@ use std::{
 };
 
 use defguard_wireguard_rs::{Userspace, dns::DnsConfig, host::Host};
-use pangolin_core::id::NodeId;
+use pangolin_core::NodeId;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},

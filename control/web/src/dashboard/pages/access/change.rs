@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use pangolin_core::{
-    RoleId,
-    access::{ParsedRule, blocking_rule},
-};
+use pangolin_core::{RoleId, access::blocking_rule, model::rules::ParsedRule};
 use pangolin_wire::{AccessMode, SetAccess, SetSignIn, endpoints::PostAccess};
 use serde_json::{Value, json};
 

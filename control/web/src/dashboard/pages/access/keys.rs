@@ -1,7 +1,7 @@
 //! Share links and access tokens.
 
 use maud::{Markup, html};
-use pangolin_core::access::AccessKeyKind;
+use pangolin_core::model::access::AccessKeyKind;
 use pangolin_wire::{
     AccessKey, CreatedAccessKey,
     endpoints::{DeleteAccessKey, GetAccessKey, PutAccessKey},

@@ -1,7 +1,7 @@
 //! The public certificate authorities (ACME) that the cluster uses.
 
 use maud::{Markup, html};
-use pangolin_core::{Slug, typed};
+use pangolin_core::{Slug, values::typed};
 use pangolin_wire::{
     CertificateIssuer, Failure, IssuerRates, LETS_ENCRYPT, LETS_ENCRYPT_STAGING,
     endpoints::{DeleteIssuer, Endpoint, GetIssuers, PostIssuerAccountKey, PutIssuer},

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use pangolin_core::{
-    CertificateId, HostName,
-    certificates::{CertificateStatus, Phase},
+    CertificateId, HostName, decide::certificates::CertificateStatus, model::certificates::Phase,
 };
 use pangolin_wire::{
     Certificate, OrderStatus, Problem,

@@ -1,6 +1,6 @@
 //! Forms that add and remove domains.
 
-use pangolin_core::{Slug, typed};
+use pangolin_core::{Slug, values::typed};
 use pangolin_wire::{
     CreateOrg, Domain, Failure,
     endpoints::{DeleteDomain, GetDomain, GetRecordSearch, PutDomain, PutOrg},

@@ -1,7 +1,7 @@
 //! The rules that assign networks of clients to regions.
 
 use maud::html;
-use pangolin_core::typed;
+use pangolin_core::values::typed;
 use pangolin_wire::{
     Failure, RegionRule,
     endpoints::{GetRegions, OffsetQuery, PostRegion},

@@ -1,7 +1,7 @@
 //! DNSSEC: the DS records of a zone, and the forms that start and stop signing or replace the key.
 
 use maud::{Markup, html};
-use pangolin_core::{cluster::rollover::KeptKey, typed};
+use pangolin_core::{model::cluster::rollover::KeptKey, values::typed};
 use pangolin_wire::{
     DomainStatus,
     endpoints::{DeleteSigning, PostRollover, PutRollover, PutSigning, StopSigningQuery},

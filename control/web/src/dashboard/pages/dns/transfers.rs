@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use maud::{Markup, html};
-use pangolin_core::{HostName, typed};
+use pangolin_core::{HostName, values::typed};
 use pangolin_wire::{
     DomainStatus, NewTransferKey,
     endpoints::{DeleteTransferKey, GetTransferKeys, PostSecondary, PutTransferKey},

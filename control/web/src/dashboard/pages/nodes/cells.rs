@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use pangolin_core::{
     NodeId,
-    record::{AdminState, NodeHealth, NodeRole},
+    model::record::{AdminState, NodeHealth, NodeRole},
 };
 use pangolin_wire::{NodeCondition, NodeConditionList, NodeLoad, RaftPart};
 

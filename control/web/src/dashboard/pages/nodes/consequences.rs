@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use pangolin_core::record::{AdminState, NodeRole};
+use pangolin_core::model::record::{AdminState, NodeRole};
 use pangolin_wire::{
     NodeCondition, NodeConditionList, Outage, QuorumStatus, RaftPart, WhatIf,
     endpoints::{GetWhatIf, WhatIfQuery},

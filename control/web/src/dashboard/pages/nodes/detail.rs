@@ -1,7 +1,7 @@
 //! The page of a node, and its journal.
 
 use maud::{Markup, html};
-use pangolin_core::record::{AdminState, NodeHealth, NodeRole};
+use pangolin_core::model::record::{AdminState, NodeHealth, NodeRole};
 use pangolin_wire::{
     HomeSite, JournalLine, NodeCondition, NodeConditionList, NodeLoad, RaftPart, bytes_text,
     endpoints::{GetNodeJournal, GetNodeLoads},

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use pangolin_core::{TokenId, record::NodeRole};
+use pangolin_core::{TokenId, model::record::NodeRole};
 use pangolin_wire::{
     CheckedPort, Failure, JoinCheck, NodeCondition, NodeConditionList, Token,
     endpoints::{GetJoinCheck, GetNodeConditions, GetTokens},

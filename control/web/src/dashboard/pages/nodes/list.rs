@@ -1,7 +1,7 @@
 //! The list of nodes, with a running upgrade and the join tokens.
 
 use maud::{Markup, html};
-use pangolin_core::record::UpgradeStep;
+use pangolin_core::model::record::UpgradeStep;
 use pangolin_wire::{
     NodeCondition, NodeConditionList, NodeLoad, QuorumStatus, UpgradeProgress, bytes_text,
     endpoints::{GetNodeConditions, GetNodeLoads, GetTokens},

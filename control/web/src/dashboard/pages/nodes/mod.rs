@@ -9,7 +9,7 @@ mod operations;
 mod tokens;
 
 use maud::{Markup, html};
-use pangolin_core::record::NodeRole;
+use pangolin_core::model::record::NodeRole;
 use pangolin_wire::{
     Failure, Node, NodeCondition, NodeConditionList, Problem, Zone,
     endpoints::{GetNodeConditions, GetSettings, GetZones},

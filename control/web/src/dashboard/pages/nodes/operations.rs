@@ -1,7 +1,7 @@
 //! Forms that change a node.
 
 use maud::html;
-use pangolin_core::record::AdminState;
+use pangolin_core::model::record::AdminState;
 use pangolin_wire::{
     Node, RaftPart,
     endpoints::{DeleteNode, Endpoint, PostLeaderTransfer, PostNode, PostNodeCapacity, PostNodePromote},

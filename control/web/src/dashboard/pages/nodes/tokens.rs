@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use maud::{Markup, html};
-use pangolin_core::{TokenId, record::NodeRole};
+use pangolin_core::{TokenId, model::record::NodeRole};
 use pangolin_wire::{
     Code, CreatedToken, Failure, NodeConditionList, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token,
     endpoints::{DeleteToken, GetNodeConditions, PutNodeReplacement, PutToken},

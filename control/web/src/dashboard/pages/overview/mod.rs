@@ -7,7 +7,7 @@ mod system;
 use std::time::Duration;
 
 use maud::{Markup, html};
-use pangolin_core::problems::summary::NodeSummary;
+use pangolin_core::explain::problems::summary::NodeSummary;
 use pangolin_wire::{
     Failure, ProblemList,
     endpoints::{GetResourceSummaries, ResourcesQuery, UsageQuery},

@@ -1,7 +1,7 @@
 //! Problems, each with its cause and its remedy.
 
 use maud::{Markup, html};
-use pangolin_core::{HostName, problems::Severity};
+use pangolin_core::{HostName, model::problems::Severity};
 use pangolin_wire::{
     Problem, ProblemList,
     endpoints::{GetProblems, ProblemsQuery},

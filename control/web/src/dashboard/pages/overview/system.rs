@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use pangolin_core::problems::Severity;
+use pangolin_core::model::problems::Severity;
 use pangolin_wire::{
     BackupKind, Problem,
     endpoints::{CertificatesQuery, GetBackups, GetCertificates, GetNodes},

@@ -1,7 +1,7 @@
 //! Ends the sessions of a person, removes credentials, and creates personal tokens.
 
 use maud::html;
-use pangolin_core::{ResourceId, typed::visited_host};
+use pangolin_core::{ResourceId, values::typed::visited_host};
 use pangolin_wire::{
     CreatedPersonalToken, Failure, UserCredential,
     endpoints::{

@@ -1,7 +1,7 @@
 //! API keys.
 
 use maud::html;
-use pangolin_core::record::KeyScope;
+use pangolin_core::model::record::KeyScope;
 use pangolin_wire::{
     ApiKey, CreatedApiKey, Failure,
     endpoints::{DeleteApiKey, GetApiKey, GetApiKeys, PageQuery, PutApiKey},

@@ -1,7 +1,7 @@
 //! The mail server of the cluster.
 
 use maud::{Markup, html};
-use pangolin_core::access::identity::MailEncryption;
+use pangolin_core::model::access::MailEncryption;
 use pangolin_wire::{
     Failure, MailServerInfo,
     endpoints::{DeleteMailServer, GetMailServer, PostMailTest, PutMailServer},

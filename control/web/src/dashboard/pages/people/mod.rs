@@ -14,7 +14,7 @@ mod providers;
 mod roles;
 
 use maud::{Markup, Render, html};
-use pangolin_core::{HostName, certificates::pem};
+use pangolin_core::{HostName, values::pem};
 use pangolin_wire::{Issuer, Moment, NameList};
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ mod usage;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use pangolin_core::{ResourceId, id::EdgeRequestId};
+use pangolin_core::{ResourceId, values::EdgeRequestId};
 use pangolin_wire::{
     Code, Failure, RequestPage, VisitorRequest, bytes_text,
     endpoints::{GetRequests, GetUsage, RequestsQuery, UsageQuery},

@@ -1,6 +1,6 @@
 //! The fields in which users choose an organisation or a site, and enter a host name.
 
-use pangolin_core::{HostName, Slug, typed::host_name};
+use pangolin_core::{HostName, Slug, values::typed::host_name};
 use pangolin_wire::{
     Failure, Site,
     endpoints::{GetDomains, GetSite, GetSiteByName, GetSites, PageQuery},

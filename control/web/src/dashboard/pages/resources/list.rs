@@ -1,7 +1,7 @@
 //! The list of resources.
 
 use maud::{Markup, html};
-use pangolin_core::{Slug, certificates::CertificateStatus};
+use pangolin_core::{Slug, decide::certificates::CertificateStatus};
 use pangolin_wire::{
     AccessMode, Failure, ResourceCounts, ResourceSummary, ServedCertificate, Usage,
     endpoints::{GetResourceSummaries, GetSite, GetUsage, ResourcesQuery, UsageQuery},

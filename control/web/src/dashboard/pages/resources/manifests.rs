@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use maud::{Markup, html};
-use pangolin_core::{Slug, manifest::Manifest};
+use pangolin_core::{Slug, edit::manifest::Manifest};
 use pangolin_wire::{
     AppliedManifest, Code, Failure, ManifestAction, ManifestChange, ManifestDocument,
     endpoints::{ApplyQuery, DeleteManifest, DeleteManifestQuery, GetExport, PutManifest},

@@ -1,6 +1,6 @@
 //! The forms that rename a resource, and move a target to another site.
 
-use pangolin_core::typed::host_name;
+use pangolin_core::values::typed::host_name;
 use pangolin_wire::{
     Address, Failure,
     endpoints::{GetSite, GetTarget, PostResourceRename, PostTargetSettings},

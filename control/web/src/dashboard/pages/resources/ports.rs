@@ -2,9 +2,8 @@
 
 use maud::{Markup, html};
 use pangolin_core::{
-    model::{PortName, PortSpec, ResourceSpec, traffic::PortKind},
-    record::Method,
-    typed::network,
+    model::{PortName, PortSpec, ResourceSpec, record::Method, traffic::PortKind},
+    values::typed::network,
 };
 use pangolin_wire::{
     OpenPort, Resource,

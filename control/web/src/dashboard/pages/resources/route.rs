@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use maud::{Markup, html};
-use pangolin_core::{model::routing::PathRule, record::Method};
+use pangolin_core::model::{record::Method, routing::PathRule};
 use pangolin_wire::{
     AccessMode, Address, Failure, Resource, ResourceAccess, ResourceSummary, Target, TargetCondition,
     endpoints::{DnsQuery, GetAccess, GetCertificate, GetDnsAnswer, GetTargets},

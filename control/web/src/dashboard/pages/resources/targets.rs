@@ -2,9 +2,12 @@
 
 use pangolin_core::{
     TargetId,
-    certificates::pem,
-    model::{Der, HealthRequest, TargetSpec, routing::PathMatch},
-    record::{HealthCheck, Method},
+    model::{
+        Der, HealthRequest, TargetSpec,
+        record::{HealthCheck, Method},
+        routing::PathMatch,
+    },
+    values::pem,
 };
 use pangolin_wire::{
     Address, Failure, Issuer, Target, TargetCondition,

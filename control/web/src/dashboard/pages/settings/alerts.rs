@@ -1,7 +1,11 @@
 //! Alert channels.
 
 use maud::html;
-use pangolin_core::{Slug, model::AlertFormat, problems::Severity, typed::short_name};
+use pangolin_core::{
+    Slug,
+    model::{AlertFormat, problems::Severity},
+    values::typed::short_name,
+};
 use pangolin_wire::{
     AlertChannel,
     endpoints::{DeleteAlertChannel, Endpoint, GetAlertChannels, PostAlertTest, PutAlertChannel},

@@ -5,7 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 use pangolin_core::{
     model::routing::ClientSource,
-    typed::{host_name, network},
+    values::typed::{host_name, network},
 };
 use pangolin_wire::{
     KeyStatus, KeyUse, KeyringStatus, Proxy,

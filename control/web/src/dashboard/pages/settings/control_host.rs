@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use maud::{Markup, html};
-use pangolin_core::typed::host_name;
+use pangolin_core::values::typed::host_name;
 use pangolin_wire::{
     ControlHostEffects, Failure,
     endpoints::{GetControlHost, PostControlHost, PostControlHostRemove},

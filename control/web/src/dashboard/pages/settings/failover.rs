@@ -1,7 +1,7 @@
 //! The primary and the standbys of a supervised database.
 
 use maud::{Markup, html};
-use pangolin_core::database::Kind;
+use pangolin_core::model::database::Kind;
 use pangolin_wire::{
     DatabaseMember, DatabaseRole, DatabaseStatus,
     endpoints::{GetDatabase, PostDatabaseSwitchover},

@@ -1,7 +1,7 @@
 //! Organisations, with their limits.
 
 use maud::{Markup, html};
-use pangolin_core::{Slug, typed::short_name};
+use pangolin_core::{Slug, values::typed::short_name};
 use pangolin_wire::{
     Org, OrgLimits,
     endpoints::{DeleteOrg, Endpoint, GetOrg, GetOrgLimits, PostOrg, PostOrgLimits, PutOrg},

@@ -1,9 +1,9 @@
 //! The connections to Postgres and Valkey.
 
 use maud::{Markup, html};
-use pangolin_core::{
+use pangolin_core::model::{
+    ServiceKind::{self, Postgres, Valkey},
     database::Kind,
-    model::ServiceKind::{self, Postgres, Valkey},
 };
 use pangolin_wire::{
     Failure, ServiceAtNode, ServiceConnection,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use maud::{Markup, html};
-use pangolin_core::{Slug, problems::list_in_words};
+use pangolin_core::{Slug, values::list_in_words};
 use pangolin_wire::{
     CreateInvitation, CreatedInvitation, CreatedSite, Failure, Site, SiteSummary, SiteSummaryList,
     endpoints::{GetSiteByName, PostSiteSecret, PutInvitation, PutSite},

@@ -129,7 +129,7 @@ fn resource_names(status: &SiteSummary) -> String {
     let mut names: Vec<_> = status.resources.iter().map(|host| label(host.as_str())).collect();
     let more = status.resource_count.saturating_sub(names.len());
     names.extend((more > 0).then(|| format!("{} more", text::number(more))));
-    pangolin_core::problems::list_in_words(&names)
+    pangolin_core::values::list_in_words(&names)
 }
 
 /// Places a form below the page of its site.

@@ -1,7 +1,7 @@
 //! The page of a site.
 
 use maud::{Markup, html};
-use pangolin_core::problems::list_in_words;
+use pangolin_core::values::list_in_words;
 use pangolin_wire::{
     Problem, SitePathList, SiteSummary, SiteTarget, TargetCondition, TunnelNode,
     endpoints::{GetSite, GetSitePaths, GetSiteTargets, PageQuery, UsageQuery},

@@ -3,7 +3,7 @@
 mod what_if;
 
 use maud::{Markup, html};
-use pangolin_core::{typed::visited_host, why::EARLIER};
+use pangolin_core::{explain::why::EARLIER, values::typed::visited_host};
 use pangolin_wire::{
     Code, Explanation, Failure, Step,
     endpoints::{GetWhy, WhyQuery},

@@ -1,0 +1,157 @@
+//! Selects one page of events.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use pangolin_core::{
+    Decision, Revision, edit::revert::is_undoable, explain::why::Actors, model::decision::Change,
+};
+use pangolin_storage::postgres::{EventFilter, EventSelection};
+use pangolin_wire::{Event, EventPage, EventSubject, endpoints::EventsQuery};
+
+use super::History;
+use crate::failure::ApiFailure;
+
+/// Longest text in a filter, in bytes. It is enough for every name.
+const FILTER_MAX: usize = 1024;
+
+/// The events that a client wants.
+#[derive(Clone, Debug)]
+pub(crate) struct EventRequest {
+    filter: EventFilter,
+    /// Whether the page starts with the oldest event that passes the filter. Otherwise, it ends with the newest one.
+    is_forward: bool,
+    limit: usize,
+}
+
+impl EventRequest {
+    /// Checks the filters of a query.
+    pub(crate) fn new(
+        query: &EventsQuery,
+        (since, before): (Option<Revision>, Option<Revision>),
+        limit: usize,
+    ) -> Result<Self, ApiFailure> {
+        let EventsQuery { kind, object, author, from, until, node, .. } = query.clone();
+        if let Some(kind) = kind.as_deref().filter(|kind| !EventSubject::KINDS.contains(kind)) {
+            let message = format!("invalid kind {kind:?}: use {}", EventSubject::KINDS.join(", "));
+            return Err(ApiFailure::invalid(message).field("kind"));
+        }
+        for (field, text) in [("object", &object), ("author", &author)] {
+            let is_valid =
+                |text: &String| (1..=FILTER_MAX).contains(&text.len()) && !text.contains(char::is_control);
+            if !text.iter().all(is_valid) {
+                let message =
+                    format!("invalid {field}: use 1 to {FILTER_MAX} bytes without control characters");
+                return Err(ApiFailure::invalid(message).field(field));
+            }
+        }
+        if from.zip(until).is_some_and(|(from, until)| from >= until) {
+            return Err(ApiFailure::invalid("invalid until: use a time after that of from").field("until"));
+        }
+        let has_filter = kind.is_some()
+            || object.is_some()
+            || author.is_some()
+            || from.or(until).is_some()
+            || before.is_some();
+        if has_filter && node.is_some() {
+            return Err(
+                ApiFailure::invalid("observations of nodes have no filters: remove node").field("node")
+            );
+        }
+        let (from, until) = (from.map(|at| at.0), until.map(|at| at.0));
+        let filter = EventFilter {
+            kind,
+            object,
+            author,
+            org: None,
+            from,
+            until,
+            since: since.unwrap_or_default(),
+            before,
+        };
+        Ok(Self { filter, is_forward: since.is_some() || from.is_some(), limit })
+    }
+
+    /// Continues after a page without events.
+    pub(crate) fn skip_to(&mut self, revision: Revision) {
+        self.filter.since = revision;
+    }
+
+    fn is_by_object(&self) -> bool {
+        self.filter.kind.is_some() || self.filter.object.is_some()
+    }
+
+    /// Returns a decision with the changes that pass the filter, apart from the author. This matches the search in Postgres.
+    fn matching(&self, decision: Arc<Decision>) -> Option<Arc<Decision>> {
+        let filter = &self.filter;
+        let passes = filter.from.is_none_or(|from| decision.at >= from)
+            && filter.until.is_none_or(|until| decision.at < until)
+            && filter.before.is_none_or(|before| decision.revision < before);
+        if !passes || !self.is_by_object() {
+            return passes.then_some(decision);
+        }
+        let is_wanted = |change: &&Change| {
+            let (kind, id) = EventSubject::kind_and_id(&change.subject.object);
+            let names = [id.as_deref().unwrap_or(kind), &change.subject.name];
+            filter.kind.as_ref().is_none_or(|wanted| wanted == kind)
+                && filter.object.as_ref().is_none_or(|wanted| names.contains(&wanted.as_str()))
+        };
+        let changes: Vec<Change> = decision.changes.iter().filter(is_wanted).cloned().collect();
+        (!changes.is_empty()).then(|| Arc::new(Decision { changes, more: 0, ..Decision::clone(&decision) }))
+    }
+}
+
+impl History<'_> {
+    /// Returns a page of the events to which the caller has access. Reads Postgres only if the state might lack some of them.
+    pub(crate) async fn page(mut self, request: &EventRequest) -> EventPage {
+        let EventRequest { ref filter, is_forward, limit } = *request;
+        let mut decisions = self.state.decisions().since(filter.since);
+        let is_shortened = request.is_by_object() && decisions.iter().any(|decision| decision.more > 0);
+        let actors = Actors::of(self.state);
+        let (mut found, mut authors) = (BTreeMap::new(), BTreeMap::new());
+        if !is_forward {
+            decisions.reverse();
+        }
+        let seen = decisions.into_iter().filter_map(|decision| decision.seen_by(self.principal));
+        for decision in seen.filter_map(|decision| request.matching(decision)) {
+            // Finding the name of a deleted author reads all decisions.
+            let author: &String = authors
+                .entry(decision.cause.actor.to_string())
+                .or_insert_with(|| actors.text(&decision.cause));
+            if filter.author.as_ref().is_none_or(|part| author.contains(part)) {
+                found.insert(decision.revision, (decision, author.clone()));
+            }
+            // The state has decisions for every object, so there can be many thousands.
+            if found.len() > limit {
+                break;
+            }
+        }
+        let is_complete = self.missing_up_to <= filter.since
+            || (!is_forward && found.range(self.missing_up_to..).count() >= limit);
+        if !is_complete || is_shortened {
+            let selection =
+                if is_forward { EventSelection::Oldest(limit + 1) } else { EventSelection::Newest(limit) };
+            for (decision, author) in self.search(filter, selection).await.decisions {
+                let seen = Arc::new(decision).seen_by(self.principal);
+                found.extend(seen.map(|decision| (decision.revision, (decision, author))));
+            }
+        }
+        let more = is_forward && found.len() > limit;
+        let skipped = if is_forward { 0 } else { found.len().saturating_sub(limit) };
+        let page = found.into_values().skip(skipped).take(limit);
+        let events: Vec<Event> = page
+            .map(|(decision, author)| Event {
+                undoable: is_undoable(self.state, &decision),
+                ..Event::new(&decision, author)
+            })
+            .collect();
+        // All events in this state were checked, including those to which the caller has no access.
+        let last = events.last().and_then(|last| last.revision).filter(|_| more);
+        let next = last.unwrap_or_else(|| filter.since.max(self.state.revision()));
+        let is_after_gap =
+            filter.from.zip(self.range.complete_since).is_some_and(|(from, since)| from > since.0);
+        let missing_up_to =
+            (is_forward && !is_after_gap && self.missing_up_to > filter.since).then_some(self.missing_up_to);
+        let (after, unavailable, history) = (None, BTreeMap::new(), Some(self.range));
+        EventPage { events, more, next, missing_up_to, after, unavailable, history }
+    }
+}

@@ -1,0 +1,86 @@
+//! The access settings of a resource, as the edge checks them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use super::AccessPolicy;
+use crate::{
+    access::sign_in::PlannedSignIn,
+    model::{
+        access::{AccessKey, AccessSettings, PlannedDevices},
+        rules::ParsedRule,
+    },
+};
+
+impl AccessSettings {
+    /// Returns the policy that [`check_access`](super::check_access) uses.
+    ///
+    /// # Errors
+    /// A rule is invalid.
+    pub fn policy(&self, sign_in: Option<&PlannedSignIn>) -> Result<AccessPolicy, String> {
+        Ok(AccessPolicy {
+            users: sign_in.map(|sign_in| sign_in.users.clone()).unwrap_or_default(),
+            second_factor: sign_in.is_some_and(|sign_in| sign_in.second_factor),
+            rules: self
+                .rules
+                .iter()
+                .map(|rule| {
+                    ParsedRule::stored(rule).map(|parsed| parsed.rule).map_err(|error| error.to_string())
+                })
+                .collect::<Result<_, _>>()?,
+            public: self.public,
+            pin: self.pin.as_ref().map(|pin| pin.generation),
+            password: self.password.as_ref().map(|password| password.generation),
+            basic: !self.basic.is_empty(),
+            isolated_grace: self.isolated_grace.map(Duration::from_secs),
+            origins: self.origins.clone(),
+            ..AccessPolicy::default()
+        })
+    }
+}
+
+/// Data for the access check at the edge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedAccess {
+    /// The settings.
+    pub settings: Arc<AccessSettings>,
+    /// The share links and access tokens of the resource, by the public half of their text.
+    pub keys: Arc<BTreeMap<String, AccessKey>>,
+    /// Users with access. `None`: accounts give no access.
+    pub sign_in: Option<Arc<PlannedSignIn>>,
+    /// People with access through a code sent by mail: an address, or `*@DOMAIN`.
+    pub guests: Arc<BTreeSet<String>>,
+    /// Maximum number of requests per minute of one client at all nodes together. `None`: unlimited.
+    pub cluster_requests_per_minute: Option<u32>,
+    /// Lists of rules that can only make the result stricter.
+    pub rule_limits: Vec<Vec<String>>,
+    /// Whether a known device is required, and the authorities of devices.
+    pub devices: PlannedDevices,
+}
+
+impl PlannedAccess {
+    /// Returns the policy that [`check_access`](super::check_access) uses.
+    ///
+    /// # Errors
+    /// A rule is invalid.
+    pub fn policy(&self) -> Result<AccessPolicy, String> {
+        let policy = self.settings.policy(self.sign_in.as_deref())?;
+        Ok(AccessPolicy {
+            mail: self.guests.iter().cloned().collect(),
+            rule_limits: crate::model::AccessSpec::parse_rule_limits(&self.rule_limits)
+                .map_err(|error| error.to_string())?,
+            device: self.devices.required,
+            ..policy
+        })
+    }
+
+    /// Returns whether people can sign in on a page.
+    #[must_use]
+    pub fn has_page(&self) -> bool {
+        let Self { settings, sign_in, guests, .. } = self;
+        settings.pin.is_some() || settings.password.is_some() || sign_in.is_some() || !guests.is_empty()
+    }
+}

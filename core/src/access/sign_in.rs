@@ -1,0 +1,84 @@
+//! Which users can sign in to which resources.
+
+use crate::{
+    access::{Member, is_listed},
+    model::{
+        UsersSpec,
+        access::{ADMINISTRATORS, MEMBERS},
+        record::{Resource, User},
+    },
+    state::ClusterState,
+    values::{ResourceId, Slug},
+};
+
+/// Who can access a resource with an account, for the access check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedSignIn {
+    /// Users and roles.
+    pub users: Vec<Member>,
+    /// A second factor is required.
+    pub second_factor: bool,
+}
+
+impl PlannedSignIn {
+    /// Returns who can access a resource. `None`: accounts give no access.
+    #[must_use]
+    pub fn of(state: &ClusterState, resource: &Resource) -> Option<Self> {
+        let UsersSpec { members, users, roles, .. } = state.access_of(resource.id).sign_in.as_ref()?;
+        let fixed = [Some(ADMINISTRATORS), members.then_some(MEMBERS)].into_iter().flatten();
+        let roles = fixed.map(str::to_owned).chain(roles.iter().map(ToString::to_string)).map(Member::Role);
+        let users = users.iter().filter_map(|id| state.users().get(id));
+        let users = roles.chain(users.map(|user| Member::User(user.email.clone()))).collect();
+        Some(Self { users, second_factor: needs_second_factor(state, resource) })
+    }
+
+    /// Returns whether a user with these roles has access. `email` is the user's name.
+    #[must_use]
+    pub fn allows(&self, email: &str, roles: &[String]) -> bool {
+        is_listed(&self.users, email, roles)
+    }
+}
+
+/// Returns whether a resource is protected, and it or its organisation requires a second factor. Then a PIN, a shared
+/// password, Basic credentials and codes of guests give no access. Share links and access tokens still do.
+#[must_use]
+pub fn needs_second_factor(state: &ClusterState, resource: &Resource) -> bool {
+    let access = state.access_of(resource.id);
+    let is_required = access.sign_in.as_ref().is_some_and(|users| users.second_factor)
+        || state.org_spec(&resource.org).is_some_and(|org| org.second_factor);
+    is_required && !access.public
+}
+
+/// Returns the roles of a user in an organisation, as access policies name them.
+#[must_use]
+pub fn roles_in(state: &ClusterState, user: &User, org: &Slug) -> Vec<String> {
+    let own = user.memberships.get(org);
+    let is_administrator = |id| state.roles().get(id).is_some_and(|role| role.administrators);
+    let administers = user.administrator || own.is_some_and(|roles| roles.iter().any(is_administrator));
+    let fixed = [administers.then_some(ADMINISTRATORS), own.map(|_| MEMBERS)].into_iter().flatten();
+    fixed.map(str::to_owned).chain(own.into_iter().flatten().map(ToString::to_string)).collect()
+}
+
+/// Returns the enabled resources that a user can open after signing in. Rules and requirements can still refuse a request.
+pub fn applications_of<'a>(state: &'a ClusterState, user: &'a User) -> impl Iterator<Item = &'a Resource> {
+    let is_active = !state.is_suspended(user.id);
+    state.resources().values().filter(move |resource| {
+        let allows =
+            |sign_in: PlannedSignIn| sign_in.allows(&user.email, &roles_in(state, user, &resource.org));
+        is_active && resource.enabled && PlannedSignIn::of(state, resource).is_some_and(allows)
+    })
+}
+
+impl ClusterState {
+    /// Returns the provider to which the visitors of a resource go directly.
+    #[must_use]
+    pub fn direct_provider(&self, resource: ResourceId) -> Option<&Slug> {
+        self.provider_called(self.resource_spec(resource)?.sign_in_provider.as_ref()?.as_str())
+    }
+
+    /// A number means the only provider.
+    pub(crate) fn provider_called(&self, name: &str) -> Option<&Slug> {
+        let all = &self.identity().providers;
+        all.keys().find(|id| id.as_str() == name || (all.len() == 1 && name.parse::<u64>().is_ok()))
+    }
+}

@@ -1,0 +1,219 @@
+//! Zones that stay at a DNS provider, and lead to the nodes with address records.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use super::{
+    Comparison, DelegationState, Delegations, Validation, compare::differences, records::address_record,
+};
+use crate::{
+    decide::certificates::{CoveredNames, ends_soon, published_names, uses_certificate},
+    model::{
+        certificates::Source,
+        delegation::ParentAnswer,
+        record::{Node, NodeHealth, Resource},
+    },
+    state::{is_direct, zones::CHALLENGE_LABEL},
+    values::{HostName, Timestamp},
+};
+
+/// Most names of a zone that are watched while they wait for a certificate. The others follow when these have one.
+pub(crate) const WAITING_MAX: usize = 100;
+/// Direct names of a zone that are also watched with a certificate, to detect that its records were removed.
+const SAMPLES: usize = 2;
+
+impl<'a> Delegations<'a> {
+    /// Returns whether the provider's records for a name lead to a node, and when they have changed or such a node has
+    /// returned.
+    #[must_use]
+    pub fn leads_to_nodes(&self, name: &HostName) -> Option<Timestamp> {
+        let seen = self.answers.get(name)?;
+        let is_listed =
+            |node: &&Node| node.spec.public_addresses.iter().any(|it| seen.addresses().contains(it));
+        let up = self.state.nodes().values().filter(is_listed).filter(|node| node.verdict == NodeHealth::Up);
+        let since = up.map(|node| node.verdict_at).fold(seen.at, Timestamp::max);
+        (!seen.addresses().is_disjoint(&self.addresses)).then_some(since)
+    }
+
+    /// Like [`Self::leads_to_nodes`], but a proxy that has forwarded the test token also counts.
+    pub(crate) fn reaches_cluster(&self, name: &HostName) -> Option<Timestamp> {
+        let proxied = self.answers.get(name).filter(|seen| seen.is_proxied());
+        self.leads_to_nodes(name).or(proxied.map(|seen| seen.at))
+    }
+
+    /// Returns whether a name leads to another host. For a name that is not watched, the others in its zone decide.
+    pub(crate) fn might_be_proxied(&self, name: &HostName) -> bool {
+        match self.answers.get(name) {
+            Some(seen) => seen.token.is_some(),
+            None => self
+                .answers
+                .iter()
+                .any(|(other, seen)| seen.is_proxied() && self.zone_of(other) == self.zone_of(name)),
+        }
+    }
+
+    /// Returns why the leader did not get the test token through a name.
+    pub(crate) fn token_error(&self, name: &HostName) -> Option<&'a String> {
+        self.answers.get(name)?.token.as_ref()?.as_ref().err()
+    }
+
+    /// Returns why the leader can't query the records of a name's zone.
+    pub(crate) fn query_error(&self, name: &HostName) -> Option<&'a String> {
+        match self.answer(self.zone_of(name)?)? {
+            ParentAnswer::Unknown(reason) => Some(reason),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the provider was asked for a name, and its records lead neither to a node nor to a proxy of the cluster.
+    pub(crate) fn leads_elsewhere(&self, name: &HostName) -> bool {
+        self.answer(name).is_some_and(|found| !matches!(found, ParentAnswer::Unknown(_)))
+            && self.reaches_cluster(name).is_none()
+    }
+
+    /// Returns whether it is certain that authorities can't find the TXT records for a name.
+    pub(crate) fn lacks_challenge(&self, name: &HostName) -> bool {
+        let alias = name.child(CHALLENGE_LABEL).ok().and_then(|challenge| self.answer(&challenge));
+        alias.is_some_and(|found| !matches!(found, ParentAnswer::Unknown(_)))
+            && matches!(self.dns_validation(std::slice::from_ref(name)), Validation::Impossible(..))
+    }
+
+    /// Returns whether an authority can validate a certificate that the cluster orders, by any method.
+    #[must_use]
+    pub fn validation(&self, names: &[HostName]) -> Validation<'a> {
+        match (self.dns_validation(names), names) {
+            (Validation::Impossible(..), [name])
+                if is_direct(self.state, names) && !self.leads_elsewhere(name) =>
+            {
+                self.reaches_cluster(name).map_or(Validation::Unknown, Validation::Possible)
+            }
+            (validation, _) => validation,
+        }
+    }
+
+    /// Returns the published names that need a certificate, and some that have one, for each zone that is not delegated: the control host first,
+    /// then the newest resources.
+    pub(crate) fn waiting_names(&self) -> BTreeMap<&'a HostName, Vec<&'a HostName>> {
+        let (state, mut waiting) = (self.state, BTreeMap::<_, Vec<_>>::new());
+        let issuance = state.issuance();
+        let undelegated: BTreeSet<&HostName> = self.zones().filter(|zone| !self.is_delegated(zone)).collect();
+        if issuance.issuers.is_empty() || undelegated.is_empty() {
+            return waiting;
+        }
+        let supplied = CoveredNames::of(state, |certificate, source| match source {
+            Source::Imported => !ends_soon(certificate, state.time()),
+            Source::Issuer(_) => {
+                issuance.renewals.get(&certificate.id).is_none_or(|renewal| renewal.failures == 0)
+                    && (is_direct(state, &certificate.names)
+                        || !matches!(self.dns_validation(&certificate.names), Validation::Impossible(..)))
+            }
+        });
+        for (name, resource) in published_names(state).filter(|(name, _)| !name.is_wildcard()) {
+            let Some(zone) = self.zone_of(name).filter(|zone| undelegated.contains(zone)) else { continue };
+            let count = waiting.get(zone).map_or(0, Vec::len);
+            let is_sample = count < SAMPLES && state.direct_names().contains(name);
+            if (is_sample || (count < WAITING_MAX && !supplied.covers(name)))
+                && resource.is_none_or(|resource| uses_certificate(state, resource))
+            {
+                waiting.entry(zone).or_default().push(name);
+            }
+        }
+        waiting
+    }
+
+    /// Returns the newest published names that rely on a wildcard which the cluster keeps at a DNS provider.
+    pub(crate) fn names_at_providers(&self) -> Vec<(&'a HostName, Option<&'a Resource>)> {
+        let zones: Vec<&HostName> =
+            self.state.dns_providers().filter(|one| one.has_failover()).map(|one| one.zone).collect();
+        let names =
+            published_names(self.state).take_while(|_| !zones.is_empty()).filter(|(name, resource)| {
+                !name.is_wildcard()
+                    && resource.is_none_or(|it| it.enabled)
+                    && zones.iter().any(|zone| name != zone && name.is_within(zone))
+            });
+        names.take(WAITING_MAX).collect()
+    }
+
+    /// Returns the name of a zone and its wildcard, if they lead to nodes, each with its addresses. An alias is replaced by
+    /// its target, which has the records. The cluster's own DNS chooses the addresses of targets in a delegated zone.
+    pub(crate) fn direct_records(&self, zone: &HostName) -> BTreeMap<HostName, &'a BTreeSet<IpAddr>> {
+        let names = std::iter::once(zone.clone()).chain(zone.wildcard());
+        let found = names.filter(|_| !self.is_delegated(zone)).filter_map(|name| {
+            let seen = self.answers.get(&name).filter(|_| self.leads_to_nodes(&name).is_some())?;
+            match &seen.found {
+                ParentAnswer::Alias(target)
+                    if self.zone_of(target).is_some_and(|at| self.is_delegated(at)) =>
+                {
+                    None
+                }
+                ParentAnswer::Alias(target) => Some((target.clone(), seen.addresses())),
+                _ => Some((name, seen.addresses())),
+            }
+        });
+        found.collect()
+    }
+
+    /// Returns whether the provider has addresses of nodes for a zone or its wildcard, instead of a delegation.
+    #[must_use]
+    pub fn uses_addresses(&self, zone: &HostName) -> bool {
+        !self.direct_records(zone).is_empty()
+    }
+
+    /// Returns whether any known name of a zone leads to a node.
+    pub(super) fn has_direct_name(&self, zone: &HostName) -> bool {
+        let is_inside = |name: &&HostName| name.is_within(zone) && self.zone_of(name) == Some(zone);
+        let mut names =
+            self.answers.keys().filter(is_inside).filter(|name| !name.as_str().starts_with(CHALLENGE_LABEL));
+        names.any(|name| self.reaches_cluster(name).is_some())
+    }
+
+    /// Returns the records that lead a name to all nodes.
+    #[must_use]
+    pub fn records_for(&self, name: &HostName) -> Vec<String> {
+        self.name_servers().values().flatten().map(|address| address_record(name, *address)).collect()
+    }
+
+    /// Returns the records that lead a zone and the names below it to all nodes, without a delegation.
+    #[must_use]
+    pub fn address_records(&self, zone: &HostName) -> Vec<String> {
+        std::iter::once(zone.clone())
+            .chain(zone.wildcard())
+            .flat_map(|name| self.records_for(&name))
+            .collect()
+    }
+
+    /// Compares the address records of a zone with the nodes.
+    pub(super) fn compare_addresses(&self, zone: &HostName) -> Comparison {
+        let (mut add, mut remove) = (Vec::new(), Vec::new());
+        let (mut lacking, mut foreign) = (BTreeSet::new(), BTreeSet::new());
+        let records = self.direct_records(zone);
+        // Operators remove the records of nodes that are down or drained.
+        let listed = self.state.provider_above(zone).filter(|one| one.works()).map(|one| &one.progress.nodes);
+        let resting = self
+            .state
+            .nodes()
+            .values()
+            .filter(|node| !node.in_service() || listed.is_some_and(|all| !all.contains(&node.id)));
+        let resting: BTreeSet<&IpAddr> = resting.flat_map(|node| &node.spec.public_addresses).collect();
+        for (name, found) in &records {
+            let absent = self.name_servers().values().filter(|node| node.is_disjoint(found)).flatten();
+            for address in absent.filter(|address| !resting.contains(address)) {
+                lacking.insert(address);
+                add.push(address_record(name, *address));
+            }
+            for address in found.difference(&self.addresses) {
+                foreign.insert(address);
+                remove.push(address_record(name, *address));
+            }
+        }
+        let cause = match zone.wildcard().is_ok_and(|wildcard| self.leads_to_nodes(&wildcard).is_some()) {
+            true => format!("*.{zone} has the addresses of the nodes"),
+            false => "the parent zone has the addresses of the nodes; other names are not checked".to_owned(),
+        };
+        let direct = Comparison::new(DelegationState::Direct, cause);
+        let found = differences(&Vec::from_iter(lacking), &Vec::from_iter(foreign));
+        found.map_or(direct, |found| Comparison { add, remove, ..found })
+    }
+}

@@ -1,0 +1,45 @@
+//! Hands the resources of operators and manifests to a site, for example after an import.
+
+use super::{Result, permission};
+use crate::{
+    model::{Batch, Key, Origin, ResourceSpec, RestrictionSpec},
+    state::ClusterState,
+    values::{ResourceId, SiteId, feature},
+};
+
+/// Adds the changes to a batch with which a resource belongs to a site. It is served as before until the site declares it, in a file or
+/// in labels. Its protection becomes a limit.
+///
+/// # Errors
+/// The site could not publish the resource.
+pub fn hand_over(state: &ClusterState, site: SiteId, id: ResourceId, batch: &mut Batch) -> Result<()> {
+    let (name, org) =
+        (state.name_of(&Key::Site(site)).unwrap_or_default(), state.site_spec(site).map(|site| &site.org_id));
+    let spec = state.resource_spec(id).filter(|spec| Some(&spec.org_id) == org);
+    let spec = spec.ok_or_else(|| format!("the organisation of site {name} has no resource {id}"))?;
+    let host = &spec.full_domain;
+    if state.origin_of(spec).is_some_and(|origin| origin.site == site.0) {
+        batch.keep(state, Key::Resource(id));
+        return Ok(());
+    }
+    if !permission(state, site)
+        .is_some_and(|allowed| allowed.domains.iter().any(|domain| host.is_within(domain)))
+    {
+        return Err(format!("site {name} can't publish {host}: see `pangolinctl site blueprints --allow`"));
+    }
+    if state.targets_of(id).any(|target| target.site != site) {
+        return Err(format!(
+            "{host} has a target in another site, which site {name} would delete: remove it first"
+        ));
+    }
+    let spec = ResourceSpec { origin: Some(Origin::undeclared(site.0)), manifest: None, ..spec.clone() };
+    if state.feature_level() >= feature::FIFTH {
+        batch.set(
+            state,
+            spec.restriction_key(),
+            RestrictionSpec::handed_over(state, &spec).into_stored().as_ref(),
+        );
+    }
+    batch.put(state, Key::Resource(id), &spec.into());
+    Ok(())
+}

@@ -1,0 +1,159 @@
+//! Blueprints: resources in Pangolin's format, from a file or from the labels of containers.
+//!
+//! [`convert`] and [`convert_labels`] return entries of a [manifest](crate::edit::manifest). [`plan`] returns the batch that
+//! publishes them for a site, and [`withdrawn`] the batch that deletes what a site can no longer publish. A resource with a
+//! field that has no equivalent is refused, because the field might protect it.
+
+mod access;
+mod fields;
+mod hand_over;
+mod labels;
+mod names;
+mod owners;
+mod permission;
+mod plan;
+mod refusals;
+mod resource;
+mod restrict;
+mod target;
+
+use std::collections::BTreeMap;
+
+pub use hand_over::hand_over;
+pub use labels::{Container, ContainerPort, convert_labels, own_labels};
+pub use names::imported_name;
+pub use permission::{NO_PERMISSION, permission, sent_without_permission, source_removed, withdrawn};
+pub use plan::{Input, Outcome, Request, plan};
+pub use refusals::{refusals, warnings};
+use serde_json::Value;
+
+use self::{fields::Fields, names::short_name};
+use crate::values::{
+    HostName, Slug, cut,
+    feature::{self, FeatureLevel},
+};
+
+/// Maximum length of a site's blueprint as JSON, in bytes.
+pub const BLUEPRINT_MAX: usize = 256 << 10;
+/// The sections with resources. The second name is the older one.
+const SECTIONS: [&str; 2] = ["public-resources", "proxy-resources"];
+/// The sections without an equivalent. They protect nothing that is published here.
+const SKIPPED: [&str; 4] = ["private-resources", "client-resources", "public-policies", "sites"];
+
+/// The end of each warning about a part that is skipped.
+const NO_EFFECT: &str = "not supported, so it has no effect";
+
+/// The start of the warning about a file or socket.
+const UNREADABLE: &str = "the connector can't read";
+
+/// The text of an error begins with the path of the field. It contains no secrets.
+type Result<T> = std::result::Result<T, String>;
+
+/// A converted blueprint. It contains secrets, as `{"value": …}`.
+#[derive(Default)]
+pub struct Blueprint {
+    /// For each short name, the entry of a manifest, or why the resource is refused.
+    pub resources: BTreeMap<Slug, Result<Value>>,
+    /// The mistakes that belong to no resource.
+    pub mistakes: Vec<String>,
+    /// The parts that have no effect.
+    pub warnings: Vec<String>,
+}
+
+/// Values for what a blueprint can omit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Defaults<'a> {
+    /// The site of targets that name none.
+    pub site: Option<&'a Slug>,
+    /// The domain below which TCP and UDP resources get their host names.
+    pub domain: Option<&'a HostName>,
+}
+
+/// Converts a blueprint.
+///
+/// # Errors
+/// The document is empty, or has an unknown section. Mistakes in a resource only refuse that resource.
+pub fn convert(document: &Value, defaults: Defaults<'_>) -> Result<Blueprint> {
+    if !document.is_object() {
+        return Err("the blueprint is empty or has no fields: begin it with `public-resources:`".to_owned());
+    }
+    let (mut top, mut blueprint) = (Fields::of(document.clone(), String::new())?, Blueprint::default());
+    for section in SECTIONS {
+        let Some(resources) = top.take(section).filter(|value| !value.is_null()) else { continue };
+        for (key, resource) in Fields::of(resources, section.to_owned())?.into_entries() {
+            blueprint.add(&key, Ok(resource), defaults);
+        }
+    }
+    top.remove_extensions();
+    top.skip(&SKIPPED, &mut blueprint.warnings);
+    top.finish().map(|()| blueprint)
+}
+
+impl Blueprint {
+    /// Leaves out the settings that nodes of earlier versions don't know. They protect nothing.
+    fn at_level(mut self, level: FeatureLevel) -> Self {
+        let remove = |entry: &mut Value, field| {
+            entry.as_object_mut().and_then(|fields| fields.remove(field)).is_some()
+        };
+        for (name, entry) in self.resources.iter_mut().filter(|_| level < feature::FIFTH) {
+            let Ok(entry) = entry else { continue };
+            let mut warn = |field| {
+                self.warnings
+                    .push(format!("{name}: until `pangolinctl upgrade finish`, {field} is {NO_EFFECT}"))
+            };
+            if remove(entry, "sign_in_provider") {
+                warn("auto-login-idp");
+            }
+            for target in entry["targets"].as_array_mut().into_iter().flatten() {
+                if remove(target, "health_request") {
+                    remove(&mut target["health_check"], "path");
+                    warn("the request of its health check");
+                }
+            }
+        }
+        self
+    }
+
+    fn add(&mut self, key: &str, resource: Result<Value>, defaults: Defaults<'_>) {
+        let Some(name) = short_name(key) else {
+            return self
+                .mistakes
+                .push(format!("skipped {:?}: use a key with letters or digits", cut(key, 64)));
+        };
+        let entry = match self.resources.contains_key(&name) {
+            true => Err(format!("{name}: two resources get this short name: change the key of one")),
+            false => resource
+                .and_then(|resource| Fields::of(resource, name.to_string()))
+                .and_then(|fields| resource::convert(fields, &name, defaults, &mut self.warnings)),
+        };
+        self.resources.insert(name, entry);
+    }
+}
+
+/// Replaces each `{{env.NAME}}` in the text of a blueprint, except in lines that are comments.
+///
+/// # Errors
+/// A variable is not set. It might have been a password.
+pub fn insert_variables(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<String> {
+    let mut result = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        let (mut rest, is_comment) = (line, line.trim_start().starts_with('#'));
+        while let Some((before, after)) = rest.split_once("}}").filter(|_| !is_comment) {
+            let parts = before.rsplit_once("{{");
+            match parts.and_then(|(start, inner)| Some((start, inner.trim().strip_prefix("env.")?))) {
+                Some((start, name)) => {
+                    let missing = || format!("the environment variable {:?} is not set", cut(name, 64));
+                    result.push_str(start);
+                    result.push_str(&variable(name).ok_or_else(missing)?);
+                }
+                None => result.extend([before, "}}"]),
+            }
+            rest = after;
+        }
+        result.push_str(rest);
+    }
+    Ok(result)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,8 @@
+//! Turns what people ask for into batches: manifests, blueprints, undo and restore. The judge finds what these open.
+
+pub mod blueprint;
+pub mod manifest;
+pub mod openings;
+pub mod pangolin;
+pub mod restriction;
+pub mod revert;

@@ -1,0 +1,74 @@
+//! Names that are new, or that another resource serves now.
+
+use std::collections::BTreeSet;
+
+use super::{Judge, Opening, OpeningKind};
+use crate::{
+    model::{
+        Key, Spec,
+        record::{Method, Resource},
+        traffic::PortKind,
+    },
+    plan::{refuses_some, serving_resource},
+    state::ClusterState,
+    values::HostName,
+};
+
+impl Judge<'_> {
+    /// Judges the former and the new name of each changed resource. The other names of a wildcard share its result.
+    pub(super) fn compare_names(&mut self) {
+        let specs = self.before.spec_changes(self.after).flat_map(|change| [change.before, change.after]);
+        let hosts = specs.filter_map(|spec| match spec {
+            Some(Spec::Resource(resource)) => Some(&resource.full_domain),
+            _ => None,
+        });
+        hosts.collect::<BTreeSet<_>>().into_iter().for_each(|host| self.compare_name(host));
+    }
+
+    fn compare_name(&mut self, host: &HostName) {
+        let (before, after) = (self.before, self.after);
+        // A disabled resource keeps its name, unless it has no protection and a wildcard serves it.
+        let former = serving_resource(before, host).or_else(|| before.resource_for(host));
+        let Some(now) = serving_resource(after, host) else { return };
+        if former.is_some_and(|former| former.id == now.id && (former.enabled || former.host == now.host)) {
+            return;
+        }
+        self.found.read.extend(former.into_iter().chain([now]).map(|resource| Key::Resource(resource.id)));
+
+        let (first, is_own) = (self.found.openings.len(), now.host == *host);
+        let is_public = after.access_of(now.id).public;
+        // A resource that leads nowhere keeps visitors away from the wildcard, too.
+        let is_closed =
+            |former: &Resource| refuses_some(before, former.id) || (!is_own && !answers(before, former));
+        match former.filter(|former| former.id != now.id && is_closed(former)) {
+            Some(former) if former.host == now.host => self.compare_resource(former, now),
+            Some(former) if !refuses_some(before, former.id) => {
+                self.push(&Key::Resource(now.id), Some(host), OpeningKind::Answered(now.host.clone()));
+            }
+            Some(former) if is_public || !is_own => {
+                let (from, by) = (former.host.clone(), now.host.clone());
+                self.push(&Key::Resource(now.id), Some(host), OpeningKind::Taken { from, by, is_public });
+            }
+            _ => {}
+        }
+        if is_own {
+            self.push(&Key::Resource(now.id), Some(host), OpeningKind::Published { is_public });
+        }
+        for Opening { former: other, .. } in &mut self.found.openings[first..] {
+            *other = former.map(|former| former.id).filter(|id| *id != now.id);
+        }
+    }
+}
+
+/// Returns whether visitors who open the name of a resource reach a target.
+pub(super) fn answers(state: &ClusterState, resource: &Resource) -> bool {
+    let is_forwarded = state.port_spec(resource.id, PortKind::Tls).is_some();
+    let targets = state.targets_of(resource.id).filter(|target| match target.method {
+        Method::Tcp => is_forwarded,
+        Method::Udp => false,
+        _ => !is_forwarded,
+    });
+    targets
+        .filter(|target| target.enabled)
+        .any(|target| state.sites().get(&target.site).is_some_and(|site| site.enabled))
+}

@@ -1,0 +1,190 @@
+//! One thing that a change opens, and its text for people. The texts contain no secrets.
+
+use std::fmt;
+
+use ipnet::IpNet;
+
+use crate::{
+    model::{Key, decision::Edit, rules::Rule, traffic::PortKind},
+    values::{HostName, ResourceId, Slug, join},
+};
+
+/// Access that exists after a change, and might not have existed before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Opening {
+    /// The object that gives the access.
+    pub key: Key,
+    /// The name that visitors reach, if it is only one.
+    pub host: Option<HostName>,
+    /// The other resource that had this name before, also a wildcard or a disabled one.
+    pub former: Option<ResourceId>,
+    /// The cause.
+    pub kind: OpeningKind,
+}
+
+/// The cause of an [`Opening`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OpeningKind {
+    /// A resource is served under a name that it did not have.
+    Published {
+        /// Whether visitors need no credentials.
+        is_public: bool,
+    },
+    /// The name leads to this new address.
+    Target(String),
+    /// This account, credential or source of accounts is new.
+    Created(String),
+    /// These fields of this object can give more access.
+    Settings(String, Vec<Edit>),
+    /// A name of a protected resource now belongs to a wildcard, or has left one for a public resource.
+    Taken {
+        /// The host name of the former resource.
+        from: HostName,
+        /// The host name of the resource that serves the name now.
+        by: HostName,
+        /// Whether visitors need no credentials.
+        is_public: bool,
+    },
+    /// The name of a public resource that led nowhere now belongs to this wildcard.
+    Answered(HostName),
+    /// The name was protected.
+    Public,
+    /// These stored methods work again, because no second factor is required.
+    Methods(Vec<String>),
+    /// The resource no longer requires a second factor.
+    SecondFactor,
+    /// This rule has kept visitors out, and is gone.
+    Rule(Rule),
+    /// These rules have limited the others, and are gone.
+    RuleLimit(Vec<String>),
+    /// The resource no longer needs a known device.
+    Device,
+    /// This limit of requests per minute at one node was raised.
+    Rate(u32),
+    /// This limit of requests per minute in the cluster was raised.
+    ClusterRate(u32),
+    /// Isolated nodes accept credentials for more than these seconds.
+    Grace(u64),
+    /// These new ports avoid the access settings of their resource.
+    Unprotected(Vec<PortKind>),
+    /// This port no longer denies these networks.
+    Denied(PortKind, Vec<IpNet>),
+    /// This port is no longer limited to these networks.
+    Allowed(PortKind, Vec<IpNet>),
+    /// The port `tls` has kept clients away from the HTTP targets, and was closed.
+    TlsClosed {
+        /// Whether visitors need no credentials.
+        is_public: bool,
+    },
+    /// The rules of these names now see the address of a proxy.
+    Proxy(Vec<HostName>),
+    /// This provider can sign in to the accounts of these administrators.
+    Administrators(Slug, Vec<String>),
+    /// Every account at this issuer can become a member of this organisation.
+    Membership(String, Slug),
+    /// This address no longer belongs to a suspended user.
+    Address(String),
+}
+
+impl OpeningKind {
+    /// Returns whether the opening is the new value itself. The others are lost restrictions and side effects, which a request
+    /// can cause without containing them.
+    #[must_use]
+    pub fn is_direct(&self) -> bool {
+        matches!(self, Self::Published { .. } | Self::Target(_) | Self::Created(_) | Self::Settings(..))
+    }
+}
+
+impl fmt::Display for Opening {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use OpeningKind as K;
+        let host = self.host.as_ref().map_or("", HostName::as_str);
+        match &self.kind {
+            K::Published { is_public: true } => write!(f, "{host} is now published, without a sign-in"),
+            K::Published { is_public: false } => write!(f, "{host} is now published, with a sign-in"),
+            K::Target(address) => write!(f, "{host} now leads to {address}"),
+            K::Created(object) => write!(f, "{object} can now give access"),
+            K::Settings(object, edits) if edits.iter().all(|edit| edit.field == "connectorSecret") => {
+                write!(f, "{object} has a new secret, with which a connector can sign in")
+            }
+            K::Settings(object, edits) => write!(f, "{object} can give more access: {}", join(edits)),
+            K::Taken { from, by, .. } if by.as_str() == host => {
+                write!(f, "{host} is now public: the restrictions of {from} do not apply to it")
+            }
+            K::Taken { by, is_public: true, .. } => write!(
+                f,
+                "{host} is now public: {by} serves it. To keep a name closed, keep its resource protected and disable it"
+            ),
+            K::Taken { by, is_public: false, .. } => write!(
+                f,
+                "{by} now serves {host}, with its own access settings. To keep a name closed, disable its resource \
+                 instead of deleting it"
+            ),
+            K::Answered(by) => write!(f, "{host} had no working target, and {by} now serves it"),
+            K::Public => write!(f, "{host} was protected, and is now public"),
+            K::Methods(methods) => write!(
+                f,
+                "these give access to {host} again: {}. To remove them, use `pangolinctl access set` or `pangolinctl \
+                 access key delete`",
+                join(methods)
+            ),
+            K::SecondFactor => {
+                write!(f, "{host} no longer requires a second factor, also not of users whom you add later")
+            }
+            K::Rule(rule) => write!(f, "{host} no longer has the rule \"{rule}\""),
+            K::RuleLimit(rules) => write!(f, "{host} no longer has the rule limit \"{}\"", join(rules)),
+            K::Device => write!(f, "{host} no longer needs a known device"),
+            K::Rate(rate) => write!(f, "{host} no longer limits clients to {rate} requests per minute"),
+            K::ClusterRate(rate) => {
+                write!(f, "{host} no longer limits clients to {rate} requests per minute in the cluster")
+            }
+            K::Grace(seconds) => {
+                write!(f, "isolated nodes now accept credentials for {host} for more than {seconds} s")
+            }
+            K::Unprotected(ports) if ports == &[PortKind::Tls] => write!(
+                f,
+                "https://{host} is not protected: the port tls forwards its connections without checking access \
+                 settings and rules. To close it: pangolinctl port close tls --resource {host}"
+            ),
+            K::Unprotected(ports) => {
+                write!(
+                    f,
+                    "access settings and rules of {host} do not apply to the open ports {}",
+                    join(ports)
+                )
+            }
+            K::Denied(port, networks) => {
+                write!(f, "port {port} of {host} no longer denies {}", join(networks))
+            }
+            K::Allowed(port, networks) => {
+                write!(f, "port {port} of {host} is no longer limited to {}", join(networks))
+            }
+            K::TlsClosed { is_public } => {
+                let access = if *is_public { "is public" } else { "needs only a sign-in" };
+                write!(f, "https://{host} {access}: the port tls and its networks no longer apply")
+            }
+            K::Proxy(hosts) => write!(
+                f,
+                "clients behind these proxies now have the proxy's address, which might pass the access rules of {}",
+                join(hosts)
+            ),
+            K::Administrators(provider, emails) => {
+                write!(
+                    f,
+                    "{provider} can now sign in to the accounts of these administrators: {}",
+                    join(emails)
+                )
+            }
+            K::Membership(issuer, org) => write!(
+                f,
+                "anyone with an account at {issuer} can now become a member of org {org}, and use the applications for \
+                 its members"
+            ),
+            K::Address(email) => write!(
+                f,
+                "the suspension no longer covers {email}: anyone who reads its mail can be a guest of applications that \
+                 accept it"
+            ),
+        }
+    }
+}

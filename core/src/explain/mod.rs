@@ -1,0 +1,6 @@
+//! Explains a state to people: `why`, problems, `what-if` and alerts.
+
+pub mod alerts;
+pub mod control_host;
+pub mod problems;
+pub mod why;

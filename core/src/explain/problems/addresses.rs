@@ -1,0 +1,61 @@
+//! Nodes whose public address has changed.
+
+use super::Situation;
+use crate::{
+    decide::new_address::{Evidence, NewAddress},
+    model::{
+        problems::{ClusterProblem, ProblemKind},
+        record::Node,
+    },
+    state::changes::Record as _,
+};
+
+/// Returns the command that stores all new addresses of a node.
+fn command(node: &Node, found: &[NewAddress]) -> String {
+    let addresses = node.spec.public_addresses.iter().map(|address| {
+        let moved = found.iter().find(|moved| (moved.node, moved.old) == (node.id, *address));
+        moved.map_or(*address, |moved| moved.new).to_string()
+    });
+    format!("`sudo pangolinctl node set-address {}`", addresses.collect::<Vec<_>>().join(" "))
+}
+
+/// Adds a problem for each new address. If it is uncertain, the advice to use the old one gets a condition instead.
+pub(super) fn add_new_addresses(
+    situation: &Situation,
+    found: &[NewAddress],
+    problems: &mut Vec<ClusterProblem>,
+) {
+    for NewAddress { node, old, new, evidence } in found {
+        let Some(node) = situation.state.nodes().get(node) else { continue };
+        let (name, command) = (&node.spec.name, command(node, found));
+        let (cause, otherwise) = match evidence {
+            Evidence::Interface => (
+                format!("its host has this address instead of {old}"),
+                format!("If another host forwards {old} to it, set `peer.listen` instead."),
+            ),
+            Evidence::Reached => (
+                format!("DNS leads to this address instead of {old}, and the node is reached there"),
+                format!("If {new} is a load balancer, see `pangolinctl proxy trust --help` instead."),
+            ),
+            Evidence::OnlyDns => {
+                for problem in
+                    problems.iter_mut().filter(|problem| problem.remedy.contains(&format!("A {old}`")))
+                {
+                    problem.remedy = format!(
+                        "Check the public address of {name} at its router. If it has changed to {new}, run {command} on \
+                         {name}. Only if it is still {old}: {}",
+                        problem.remedy
+                    );
+                }
+                continue;
+            }
+        };
+        let texts = (
+            format!("the address of {name} seems to have changed to {new}"),
+            cause,
+            format!("On {name}, run {command}. {otherwise}"),
+        );
+        let (key, subject) = (format!("{}:{old}", node.id), node.subject(&situation.state));
+        problems.push(ClusterProblem::warning(ProblemKind::NodeConnection, key, subject, texts));
+    }
+}

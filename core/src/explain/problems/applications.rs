@@ -1,0 +1,315 @@
+//! Offline sites, and applications whose targets fail.
+//!
+//! An offline site is one problem, with all applications that depend on it. A resource in maintenance has no problems.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Situation;
+use crate::{
+    model::{
+        TargetSpec,
+        observation::{TargetFailure, TargetHealth},
+        problems::{ClusterProblem, ProblemKind},
+        record::{Method, NodeRole, Resource, Site, Target},
+        routing::PathRule,
+    },
+    state::{ClusterState, TargetsByResource, changes::Record as _, url},
+    values::{NodeId, ResourceId, SiteId, TargetId, Timestamp},
+};
+
+/// Most targets that the cause of a problem describes.
+const TARGETS_SHOWN: usize = 3;
+
+/// The requests that a target receives: the protocol and the number of a port, or a path. Targets can replace each other within a group.
+type Group = (Option<(Method, Option<u16>)>, Option<PathRule>);
+
+/// Why a target fails.
+struct Failure {
+    reason: String,
+    since: Option<Timestamp>,
+}
+
+pub(super) fn sites_and_applications(situation: &Situation) -> Vec<ClusterProblem> {
+    let state = &situation.state;
+    let mut sites = offline_sites(situation);
+    let failures = failing_targets(situation);
+    let mut problems = Vec::new();
+    let paused: BTreeSet<ResourceId> = state.in_maintenance(situation.clock).collect();
+    // Sites with targets of resources in maintenance.
+    let mut excused = BTreeSet::new();
+    let enabled: Vec<SiteId> =
+        state.sites().values().filter(|site| site.enabled).map(|site| site.id).collect();
+    let is_used = |target: &&Target| target.enabled && enabled.binary_search(&target.site).is_ok();
+    let (all_targets, mut targets) = (TargetsByResource::new(state), Vec::<&Target>::new());
+    for resource in state.resources().values().filter(|resource| resource.enabled) {
+        targets.clear();
+        targets.extend(all_targets.of(resource.id).filter(is_used));
+        if paused.contains(&resource.id) {
+            excused.extend(targets.iter().map(|target| target.site));
+            continue;
+        }
+        if targets.is_empty() {
+            problems.extend(without_target(state, resource));
+            continue;
+        }
+        let is_lost = |target: &Target| sites.contains_key(&target.site) || failures.contains_key(&target.id);
+        if !targets.iter().any(|target| is_lost(target)) {
+            continue;
+        }
+        let served: BTreeSet<Group> =
+            targets.iter().filter(|target| !is_lost(target)).map(|target| group(state, target)).collect();
+        let is_needed = |target: &Target| served.is_empty() || !served.contains(&group(state, target));
+        let mut failing: Vec<(&Target, &Failure)> = Vec::new();
+        for &target in &targets {
+            let Some(problem) = sites.get_mut(&target.site) else {
+                failing.extend(failures.get(&target.id).map(|failure| (target, failure)));
+                continue;
+            };
+            let list = if is_needed(target) { &mut problem.fails } else { &mut problem.degrades };
+            if list.last() != Some(&resource.id) {
+                list.push(resource.id);
+            }
+        }
+        if failing.is_empty() {
+            continue;
+        }
+        let needed = failing.iter().find(|(target, _)| is_needed(target));
+        let effect = match needed.map(|(target, _)| group(state, target)) {
+            None => format!("has lost {} of {} targets", failing.len(), targets.len()),
+            Some(_) if served.is_empty() => "fails".to_owned(),
+            Some((_, Some(rule))) => format!("fails for {rule}"),
+            Some((Some((Method::Udp, Some(port))), _)) => format!("fails on port {port}/udp"),
+            Some((Some((_, Some(port))), _)) => format!("fails on port {port}/tcp"),
+            Some((Some((Method::Udp, None)), _)) => "fails on its UDP ports".to_owned(),
+            Some((Some(_), _)) => "fails on its TCP ports".to_owned(),
+            Some((None, None)) => "fails for web requests without a target for their path".to_owned(),
+        };
+        problems.extend(application(state, resource, &effect, &failing, needed.is_some()));
+    }
+    // A site is not a problem if it is new or in maintenance, and nothing else depends on it.
+    let is_in_use = |(id, problem): &(SiteId, ClusterProblem)| {
+        (state.connectors().contains_key(id) && !excused.contains(id))
+            || !problem.fails.is_empty()
+            || !problem.degrades.is_empty()
+    };
+    problems.extend(sites.into_iter().filter(is_in_use).map(|(_, problem)| {
+        let has_effect = !problem.fails.is_empty();
+        problem.critical_if(has_effect)
+    }));
+    problems
+}
+
+fn group(state: &ClusterState, target: &Target) -> Group {
+    match target.method {
+        Method::Tcp | Method::Udp => {
+            (Some((target.method, state.target_spec(target.id).and_then(|spec| spec.public_port))), None)
+        }
+        _ => (None, state.target_spec(target.id).and_then(TargetSpec::rule)),
+    }
+}
+
+fn application(
+    state: &ClusterState,
+    resource: &Resource,
+    effect: &str,
+    failing: &[(&Target, &Failure)],
+    fails: bool,
+) -> Option<ClusterProblem> {
+    let (first, failure) = failing.first()?;
+    let site = state.sites().get(&first.site)?;
+    let mut reasons: Vec<String> = failing
+        .iter()
+        .take(TARGETS_SHOWN)
+        .map(|(target, failure)| with_address(target, &failure.reason))
+        .collect();
+    if failing.len() > TARGETS_SHOWN {
+        reasons.push(format!("{} more targets fail", failing.len() - TARGETS_SHOWN));
+    }
+    let remedy = remedy(first, site, &failure.reason);
+    let texts = (format!("{} {effect}", resource.host), reasons.join("; "), remedy);
+    let mut problem =
+        ClusterProblem::warning(ProblemKind::Application, resource.id, resource.subject(state), texts);
+    problem.since = failing.iter().filter_map(|(_, failure)| failure.since).min();
+    if fails { &mut problem.fails } else { &mut problem.degrades }.push(resource.id);
+    Some(problem.critical_if(fails))
+}
+
+/// Reasons are texts, because they also come from connectors.
+fn remedy(target: &Target, site: &Site, reason: &str) -> String {
+    let place = format!("{} in site {}/{}", url(target), site.org, site.nice_id);
+    let update = |options: &str| format!("`pangolinctl target update {} {options}`", target.id);
+    let mentions = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
+    if mentions(&["the method https"]) {
+        format!("Run {}.", update("--method https"))
+    } else if mentions(&["the method http"]) {
+        format!("Run {}.", update("--method http"))
+    } else if mentions(&["the method h2c"]) {
+        format!("Run {}.", update("--method h2c"))
+    } else if mentions(&["--tls-server-name", "UnrecognisedName"]) {
+        format!("Set the name that {place} expects, with {}.", update("--tls-server-name NAME"))
+    } else if mentions(&["certificate of the target"]) {
+        format!(
+            "Renew the certificate at {place}, or correct {}.",
+            update("--tls-roots FILE --tls-server-name NAME")
+        )
+    } else if mentions(&["health check"]) {
+        format!(
+            "Check the application at {place}. If it works, correct the check with {}, or with the other --health options.",
+            update("--health-path PATH")
+        )
+    } else if mentions(&["closed without a response"]) {
+        format!(
+            "Start the application at {place}. If it runs, but serves only some paths, name one with {}.",
+            update("--health-path PATH")
+        )
+    } else if mentions(&["lookup", "resolve"]) {
+        format!("Check the name of {place}, and DNS there. To change it, use {}.", update("--ip ADDRESS"))
+    } else if mentions(&["no response within", "answered 50"]) {
+        format!("Check or restart the application at {place}. It accepts connections, but does not work.")
+    } else {
+        format!(
+            "Start the application at {place}. If the address is wrong, use {}.",
+            update("--ip ADDRESS --port PORT")
+        )
+    }
+}
+
+fn with_address(target: &Target, reason: &str) -> String {
+    if reason.contains(&target.host) { reason.to_owned() } else { format!("{reason} ({})", url(target)) }
+}
+
+fn without_target(state: &ClusterState, resource: &Resource) -> Option<ClusterProblem> {
+    if state.resource_spec(resource.id).is_some_and(|spec| !spec.redirects.is_empty()) {
+        return None;
+    }
+    let (host, org) = (&resource.host, &resource.org);
+    let target = state.targets_of(resource.id).max_by_key(|target| target.enabled);
+    let (cause, command) = match target.map(|target| (target, state.sites().get(&target.site))) {
+        None => (
+            "none was added".to_owned(),
+            format!("target create --org {org} --resource {host} --site SITE --ip ADDRESS --port PORT"),
+        ),
+        Some((target, Some(site))) if target.enabled => (
+            format!("the site {}/{} is disabled", site.org, site.nice_id),
+            format!("site update {} --org {} --enabled true", site.nice_id, site.org),
+        ),
+        Some((target, _)) => {
+            ("all of them are disabled".to_owned(), format!("target update {} --enabled true", target.id))
+        }
+    };
+    let texts = (
+        format!("{host} has no target"),
+        cause,
+        format!("Run `pangolinctl {command}`, or disable the resource."),
+    );
+    let problem =
+        ClusterProblem::warning(ProblemKind::MissingTarget, resource.id, resource.subject(state), texts);
+    Some(ClusterProblem { fails: vec![resource.id], ..problem })
+}
+
+/// Returns the open ports without a target.
+pub(super) fn unused_ports(situation: &Situation) -> Vec<ClusterProblem> {
+    let state = &situation.state;
+    let ports = state.open_ports().filter_map(|(resource, kind, _)| {
+        let resource = state.resources().get(&resource).filter(|resource| resource.enabled)?;
+        let method = kind.target_method();
+        if !crate::plan::port_targets(state, resource.id, kind).is_empty() {
+            return None;
+        }
+        let texts = (
+            format!("{kind} of {} has no target", resource.host),
+            format!(
+                "the resource needs one with the method {}",
+                if method == Method::Udp { "udp" } else { "tcp" }
+            ),
+            format!("Add one, or close the port: see `pangolinctl port list --org {}`.", resource.org),
+        );
+        let key = format!("{}:{kind}", resource.id);
+        let problem =
+            ClusterProblem::warning(ProblemKind::MissingTarget, key, resource.subject(state), texts);
+        Some(ClusterProblem { degrades: vec![resource.id], ..problem })
+    });
+    ports.collect()
+}
+
+/// Returns the targets whose health checks fail, or that fail for the requests and the probes of a node.
+fn failing_targets(situation: &Situation) -> BTreeMap<TargetId, Failure> {
+    let mut failures = BTreeMap::new();
+    let mut health: BTreeMap<TargetId, TargetHealth> = BTreeMap::new();
+    for (_, report) in situation.reports() {
+        for (id, TargetFailure { since, reason }) in &report.failing_targets {
+            let known = failures
+                .entry(*id)
+                .or_insert_with(|| Failure { reason: reason.clone(), since: Some(*since) });
+            known.since = known.since.min(Some(*since));
+        }
+        for (id, found) in &report.targets {
+            health.entry(*id).and_modify(|best| *best = (*best).min(*found)).or_insert(*found);
+        }
+    }
+    let unhealthy = health.into_iter().filter(|(_, health)| *health == TargetHealth::Unhealthy);
+    for target in unhealthy.filter_map(|(id, _)| situation.state.targets().get(&id)) {
+        let Some(check) = &target.health_check else { continue };
+        let own = situation
+            .state
+            .target_spec(target.id)
+            .map(|spec| &spec.health_request)
+            .filter(|own| own.is_elsewhere());
+        let place = own.map(|own| {
+            format!(" at {}:{}", own.host.as_ref().unwrap_or(&target.host), own.port.unwrap_or(target.port))
+        });
+        let path = check.path.as_deref().unwrap_or_default();
+        let reason = format!("the health check of {}{}{path} fails", url(target), place.unwrap_or_default());
+        failures.entry(target.id).or_insert(Failure { reason, since: None });
+    }
+    failures
+}
+
+fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
+    let state = &situation.state;
+    let tunnels = situation.reports().flat_map(|(_, report)| &report.tunnels);
+    let reached: BTreeSet<SiteId> = tunnels.filter(|(_, seen)| seen.alive).map(|(site, _)| *site).collect();
+    let sockets: BTreeSet<SiteId> =
+        situation.reports().flat_map(|(_, report)| &report.sockets).copied().collect();
+    let data_nodes = state.nodes().values().filter(|node| node.spec.role == NodeRole::Data);
+    let running: BTreeSet<NodeId> =
+        data_nodes.map(|node| node.id).filter(|id| situation.responds(*id)).collect();
+    // A node without a report might have the tunnel. A node that is cut off can't use it.
+    let is_certain = situation.is_unreached()
+        || running.iter().all(|id| situation.reports().any(|(reporter, _)| reporter == *id));
+    let problem = |site: &Site| {
+        let name = format!("{}/{}", site.org, site.nice_id);
+        let (cause, remedy) = match state.local_nodes(site.id) {
+            Some(nodes) if nodes.is_empty() || !nodes.is_disjoint(&running) => return None,
+            Some(nodes) => {
+                let names = situation.names_of(nodes.iter().copied());
+                (format!("only {names} can reach its targets, and none of these nodes responds"), format!("Start {names}."))
+            }
+            None if reached.contains(&site.id) => return None,
+            None if sockets.contains(&site.id) => (
+                "its connector reaches the cluster, but no tunnel works".to_owned(),
+                "Run `pangolin-connector doctor` in the site. A firewall might block UDP to the nodes.".to_owned(),
+            ),
+            None if state.connectors().contains_key(&site.id) => (
+                "its connector is not connected to any node".to_owned(),
+                "Check the host of the connector and its network. `pangolin-connector doctor` tests the connection there."
+                    .to_owned(),
+            ),
+            None if state.site_spec(site.id).is_some_and(|spec| spec.imported_secret.is_some()) => (
+                "its imported Newt has not signed in yet".to_owned(),
+                "Point the name of the old server to the nodes, and stop the old server. `pangolinctl control-alias list` must show that name, unless it is the control host."
+                    .to_owned(),
+            ),
+            None => (
+                "no connector has connected yet with its current secret".to_owned(),
+                format!("Install the connector: `pangolinctl site invite {} --org {}` prints the command.", site.nice_id, site.org),
+            ),
+        };
+        let texts = (format!("site {name} is offline"), cause, remedy);
+        let problem = ClusterProblem::warning(ProblemKind::Site, site.id, site.subject(state), texts);
+        let is_known =
+            !state.connectors().contains_key(&site.id) || state.problems().open.contains_key(&problem.id);
+        (is_certain || is_known).then_some((site.id, problem))
+    };
+    state.sites().values().filter(|site| site.enabled).filter_map(problem).collect()
+}

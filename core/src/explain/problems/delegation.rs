@@ -1,0 +1,197 @@
+//! Zones that are not delegated, and parent zones that differ from the nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Situation, dns_providers::explains_records};
+use crate::{
+    decide::delegation::{Comparison, DelegationState, Delegations, address_record},
+    model::{
+        decision::Subject,
+        delegation::ParentAnswer,
+        problems::{ClusterProblem, ProblemKind, Severity},
+    },
+    state::changes::Record as _,
+    values::{HostName, list_in_words},
+};
+
+/// Most zones that one remark names.
+const ZONES_NAMED: usize = 5;
+
+pub(super) fn zones(situation: &Situation) -> Vec<ClusterProblem> {
+    let (state, answers) = (&situation.state, situation.seen.delegations(situation.now));
+    if answers.is_empty() {
+        return Vec::new();
+    }
+    let delegations = Delegations::new(state, &answers);
+    let mut problems: BTreeMap<&HostName, ClusterProblem> = delegations
+        .zones()
+        .filter_map(|zone| Some((zone, problem(situation, &delegations, zone)?)))
+        .collect();
+    if problems.is_empty() {
+        return Vec::new();
+    }
+    for domain in state.domains().values() {
+        if let Some(problem) = problems.get_mut(&domain.name) {
+            problem.subject = domain.subject(state);
+        }
+    }
+    for resource in state.resources().values().filter(|resource| resource.enabled) {
+        let zone =
+            delegations.zones_needed(&resource.host).into_iter().find(|zone| problems.contains_key(zone));
+        match zone.and_then(|zone| problems.get_mut(zone)) {
+            Some(problem) if problem.severity == Severity::Critical => problem.fails.push(resource.id),
+            Some(problem) => problem.degrades.push(resource.id),
+            None => {}
+        }
+    }
+    problems.into_values().collect()
+}
+
+fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName) -> Option<ClusterProblem> {
+    let Comparison { state, cause, add, remove } = delegations.compare(zone);
+    if state != DelegationState::Missing
+        && !delegations.is_delegated(zone)
+        && explains_records(situation, zone)
+    {
+        return None;
+    }
+    let wrong = std::iter::once(zone.clone()).chain(zone.wildcard()).any(|name| {
+        situation.seen.delegation(&name, situation.now).is_some_and(|seen| !seen.addresses().is_empty())
+    });
+    // The status of certificates finds a missing delegation by the name of the zone.
+    let (key, summary) = match state {
+        DelegationState::Missing if wrong => (zone.to_string(), format!("{zone} points to other hosts")),
+        DelegationState::Missing => (zone.to_string(), format!("{zone} has no DNS records for the nodes")),
+        DelegationState::Differs => {
+            (format!("{zone}:records"), format!("the parent zone of {zone} differs from the nodes"))
+        }
+        DelegationState::Direct => return lost_addresses(situation, delegations, zone),
+        DelegationState::Unknown | DelegationState::Correct => return None,
+    };
+    if let Some(lost) =
+        lost_addresses(situation, delegations, zone).filter(|lost| lost.severity == Severity::Critical)
+    {
+        return Some(lost);
+    }
+    let changes = [("add", add), ("remove", remove)].into_iter().filter(|(_, records)| !records.is_empty());
+    let changes: Vec<String> =
+        changes.map(|(verb, records)| format!("{verb} {}", quoted(&records))).collect();
+    let mut remedy = format!("In the parent zone, {}.", changes.join(", and "));
+    let is_missing = state == DelegationState::Missing;
+    if is_missing {
+        remedy = format!(
+            "At your DNS provider, {} {}. Or delegate the zone. {remedy}",
+            if wrong { "replace the records that lead to another host with" } else { "add" },
+            quoted(&delegations.address_records(zone))
+        );
+    }
+    if is_missing && let Some(aliases) = delegations.alias_records(zone) {
+        remedy = format!("{remedy} Or instead, only for the name itself, add {}.", quoted(&aliases));
+    }
+    if is_missing {
+        remedy.push_str(
+            " If the records exist, the nodes might query an internal copy of the parent zone: set `dns.resolvers` to public \
+             resolvers.",
+        );
+    } else if delegations.uses_addresses(zone) {
+        remedy = format!("{remedy} Do the same for other names below {zone} that have their own records.");
+    }
+    let lost = only_lost_servers(situation, zone).filter(|_| !is_missing);
+    let texts = match &lost {
+        Some(names) => (
+            format!("resolvers don't find {zone}"),
+            format!("its parent zone leads only to nodes that don't respond: {names}"),
+            format!("Start {names}. {remedy}"),
+        ),
+        None => (summary, cause, remedy),
+    };
+    let problem = ClusterProblem::warning(ProblemKind::Delegation, key, Subject::cluster(), texts);
+    Some(problem.critical_if(is_missing || lost.is_some()))
+}
+
+/// Returns the problem of a zone whose address records lead to nodes that are down.
+fn lost_addresses(
+    situation: &Situation,
+    delegations: &Delegations<'_>,
+    zone: &HostName,
+) -> Option<ClusterProblem> {
+    let down = situation.state.nodes().values().filter(|node| !situation.responds(node.id));
+    let owners: BTreeMap<_, _> =
+        down.flat_map(|node| node.spec.public_addresses.iter().map(|address| (address, node.id))).collect();
+    let (mut lost, mut remove, mut is_unreachable) = (BTreeSet::new(), Vec::new(), false);
+    for (name, addresses) in delegations.direct_records(zone) {
+        is_unreachable |= addresses.iter().all(|address| owners.contains_key(address));
+        for (address, node) in addresses.iter().filter_map(|address| owners.get_key_value(address)) {
+            lost.insert(*node);
+            remove.push(address_record(&name, **address));
+        }
+    }
+    let names = (!lost.is_empty()).then(|| situation.names_of(lost))?;
+    let add = if is_unreachable { ", and add the addresses of the other nodes" } else { "" };
+    let texts = (
+        format!("DNS still sends visitors of {zone} to {names}"),
+        match situation.state.provider_above(zone) {
+            Some(_) => {
+                "the cluster has not removed nodes that don't respond: see `pangolinctl dns provider list`"
+                    .to_owned()
+            }
+            None => format!(
+                "{zone} is not delegated, so the cluster can't remove nodes that don't respond from its records"
+            ),
+        },
+        format!("Start {names}. Or, at your DNS provider, remove {}{add}.", quoted(&remove)),
+    );
+    let problem =
+        ClusterProblem::warning(ProblemKind::Delegation, format!("{zone}:lost"), Subject::cluster(), texts);
+    Some(problem.critical_if(is_unreachable))
+}
+
+/// Returns what failover loses in the zones that use address records. One node has no failover.
+#[must_use]
+pub fn failover_note(situation: &Situation) -> Option<String> {
+    let answers = situation.seen.delegations(situation.now);
+    let delegations = Delegations::new(&situation.state, &answers);
+    let direct = delegations.zones().filter(|zone| {
+        delegations.uses_addresses(zone)
+            && !situation.state.provider_above(zone).is_some_and(|one| one.has_failover())
+    });
+    let zones: Vec<String> = direct.take(ZONES_NAMED).map(ToString::to_string).collect();
+    (delegations.name_servers().len() > 1 && !zones.is_empty()).then(|| {
+        format!(
+            "failover needs a person: without a delegation of {}, the address of a failed or drained node stays in DNS until \
+             you remove it. Some visitors then wait for minutes, and certificate orders can fail. Run `pangolinctl dns provider \
+             connect`, or delegate the zone with the records of `pangolinctl dns check`",
+            list_in_words(&zones)
+        )
+    })
+}
+
+/// Returns whether resolvers don't query the nodes, because all zones lead to them with other records.
+pub(super) fn needs_no_name_server(situation: &Situation) -> bool {
+    let answers = situation.seen.delegations(situation.now);
+    let delegations = Delegations::new(&situation.state, &answers);
+    let is_elsewhere = |zone| delegations.lacks_challenge(zone) && !delegations.is_delegated(zone);
+    !answers.is_empty() && delegations.zones().all(is_elsewhere)
+}
+
+/// Returns the names of the nodes to which the parent delegates a zone, if it has no other servers and none of them responds.
+fn only_lost_servers(situation: &Situation, zone: &HostName) -> Option<String> {
+    let ParentAnswer::Servers(servers) = &situation.seen.delegation(zone, situation.now)?.found else {
+        return None;
+    };
+    let lost_node = |address| {
+        let mut nodes = situation.state.nodes().values();
+        nodes
+            .find(|node| node.spec.public_addresses.contains(address))
+            .map(|node| node.id)
+            .filter(|id| !situation.responds(*id))
+    };
+    let lost: BTreeSet<_> = servers.values().flatten().map(lost_node).collect::<Option<_>>()?;
+    (!lost.is_empty() && servers.values().all(|addresses| !addresses.is_empty()))
+        .then(|| situation.names_of(lost))
+}
+
+/// Returns records as a part of a sentence.
+pub(super) fn quoted(records: &[String]) -> String {
+    list_in_words(&records.iter().map(|record| format!("`{record}`")).collect::<Vec<_>>())
+}

@@ -1,0 +1,129 @@
+//! Zones whose records the leader can't keep at their DNS provider.
+
+use std::time::Duration;
+
+use super::Situation;
+use crate::{
+    model::{
+        decision::Subject,
+        dns_provider::FailureKind,
+        problems::{ClusterProblem, ProblemKind, Texts},
+        record::{NodeHealth, NodeRole},
+    },
+    state::Connection,
+    values::HostName,
+};
+
+/// Time after a write in which the name servers of a provider can still return earlier records.
+const PUBLICATION_MAX: Duration = Duration::from_secs(600);
+
+pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
+    let problems = situation.state.dns_providers().filter_map(|connection| {
+        let (key, texts, is_critical) = describe(situation, connection)?;
+        let key = format!("{}:{key}", connection.zone);
+        Some(
+            ClusterProblem::warning(ProblemKind::DnsProvider, key, Subject::cluster(), texts)
+                .critical_if(is_critical),
+        )
+    });
+    problems.collect()
+}
+
+fn describe(situation: &Situation, connection: Connection<'_>) -> Option<(&'static str, Texts, bool)> {
+    let Connection { zone, spec, progress, state } = connection;
+    let resume = format!(
+        "If this cluster is to serve {zone}, run `pangolinctl dns provider resume {zone}`. Otherwise disconnect it."
+    );
+    let connect = format!("`pangolinctl dns provider connect {zone} {}`", spec.provider);
+    if connection.is_paused() {
+        let cause =
+            "it comes from a restore, a recovery or an undo, so another cluster might use it".to_owned();
+        return Some((
+            "paused",
+            (format!("the connection to the DNS provider of {zone} is paused"), cause, resume),
+            false,
+        ));
+    }
+    let down = state
+        .nodes()
+        .values()
+        .filter(|node| node.spec.role == NodeRole::Data && node.verdict != NodeHealth::Up);
+    let lost = situation.names_of(
+        down.map(|node| node.id)
+            .filter(|id| progress.confirmed_nodes.contains(id) && !progress.nodes.contains(id)),
+    );
+    if let Some(failure) = &progress.failure {
+        let remedy = match failure.kind {
+            FailureKind::Claimed => resume,
+            FailureKind::Refused => {
+                format!(
+                    "Check the permissions of the token, or run {connect} with a new one and all earlier options."
+                )
+            }
+            FailureKind::Short if lost.is_empty() => return None,
+            FailureKind::Short | FailureKind::Lasting => {
+                "Check the provider, and the network of the leader. It tries again.".to_owned()
+            }
+        };
+        let what = if lost.is_empty() { "change".to_owned() } else { format!("remove {lost} from") };
+        let texts =
+            (format!("the cluster can't {what} the records of {zone}"), failure.reason.clone(), remedy);
+        return Some(("failure", texts, failure.kind == FailureKind::Claimed || !lost.is_empty()));
+    }
+    if progress.has_second_writer {
+        let cause =
+            "the cluster has repaired them three times in 10 minutes, and now does so every 5 minutes"
+                .to_owned();
+        let remedy = "Stop the other program, for example a client for dynamic DNS.".to_owned();
+        return Some((
+            "writer",
+            (format!("another program changes the records of {zone}"), cause, remedy),
+            false,
+        ));
+    }
+    if !progress.foreign.is_empty() {
+        let remedy =
+            format!("Remove them at the provider, or run {connect} with `--replace NAME` or `--keep NAME`.");
+        let texts = (
+            format!("{zone} has records that the cluster has not written"),
+            progress.foreign.join(", "),
+            remedy,
+        );
+        return Some(("foreign", texts, progress.is_confirmed && !lost.is_empty()));
+    }
+    let (name, (_, cause)) = progress.unproved.first_key_value()?;
+    let remedy = format!(
+        "Its names get their own certificates. The leader tries again after a day, or after `pangolinctl dns provider resume {zone}`."
+    );
+    Some((
+        "unproved",
+        (format!("the DNS provider does not publish the proofs for *.{name}"), cause.clone(), remedy),
+        false,
+    ))
+}
+
+/// Returns whether a difference between the public records of a zone and the nodes needs no problem of its own. One that lasts
+/// does: the provider might not be the one that serves the zone.
+pub(super) fn explains_records(situation: &Situation, zone: &HostName) -> bool {
+    situation.state.provider_above(zone).filter(Connection::has_failover).is_some_and(
+        |Connection { progress, .. }| {
+            !progress.is_confirmed
+                || !progress.foreign.is_empty()
+                || progress.written_at.is_some_and(|at| situation.clock.since(at) < PUBLICATION_MAX)
+                || progress.nodes.iter().any(|node| !situation.responds(*node))
+        },
+    ) && situation.has_majority()
+}
+
+/// Returns the failover time of each zone with a provider. One node has no failover.
+#[must_use]
+pub fn provider_notes(situation: &Situation) -> Vec<String> {
+    let has_majority = situation.voters.len() > 2;
+    let working =
+        situation.state.dns_providers().filter(|one| one.has_failover() && one.progress.nodes.len() > 1);
+    let notes = working.map(|one| match (one.zone, one.spec.provider, one.failover_time().as_secs()) {
+        (zone, api, seconds) if has_majority => format!("failover of {zone} takes up to {seconds} s, with records at {api}"),
+        (zone, ..) => format!("failover of {zone} needs a person, because only a majority changes records: add a node or a witness"),
+    });
+    notes.collect()
+}

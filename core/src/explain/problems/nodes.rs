@@ -1,0 +1,273 @@
+//! Problems of nodes and their hosts.
+
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+
+use super::Situation;
+use crate::{
+    model::{
+        cluster::tunnels::probe_rule,
+        decision::Subject,
+        observation::{DiskWarning, Report},
+        problems::{ClusterProblem, ProblemKind},
+        record::{AdminState, Node, UpgradeStep},
+    },
+    state::changes::Record as _,
+    values::NodeId,
+};
+
+/// Nodes that can't reach a running node for this long have a problem. A restart takes less.
+const CUT_OFF: Duration = Duration::from_secs(5);
+
+/// Returns whether the author of a report has not reached a node for longer than a restart.
+pub(super) fn is_cut_off(report: &Report, node: NodeId) -> bool {
+    report.peers.get(&node).is_some_and(|seen| !seen.alive && report.at.since(seen.since) >= CUT_OFF)
+}
+
+impl Situation {
+    /// Returns whether this node reaches others, but none of them reaches it. They send their reports only to nodes that respond.
+    pub(super) fn is_unreached(&self) -> bool {
+        let reaches_others =
+            |own: &Report| own.peers.values().any(|seen| seen.alive && own.at.since(seen.since) >= CUT_OFF);
+        let reports: Vec<_> = self.seen.fresh(self.now).collect();
+        !self.has_leader && matches!(reports[..], [(id, own)] if id == self.node && reaches_others(own))
+    }
+}
+
+/// The remedy for a node that reaches the others, but not the reverse.
+fn unreached_remedy(node: &Node) -> String {
+    format!(
+        "If its address has changed, run `sudo pangolinctl node set-address ADDRESS` on {}. Otherwise, open TCP port {} in its \
+         firewalls.",
+        node.spec.name,
+        node.spec.peer_address.port()
+    )
+}
+
+pub(super) fn quorum(situation: &Situation) -> Vec<ClusterProblem> {
+    if let Some(node) = situation.state.nodes().get(&situation.node).filter(|_| situation.is_unreached()) {
+        let texts = (
+            format!("{} is cut off from the cluster, and receives no changes", node.spec.name),
+            format!("it reaches other nodes, but they don't reach it at {} (TCP)", node.spec.peer_address),
+            unreached_remedy(node),
+        );
+        return vec![
+            ClusterProblem::warning(ProblemKind::Quorum, "cluster", Subject::cluster(), texts)
+                .critical_if(true),
+        ];
+    }
+    if situation.has_leader {
+        return Vec::new();
+    }
+    let missing: Vec<NodeId> =
+        situation.voters.iter().copied().filter(|id| !situation.can_vote(*id)).collect();
+    let (voters, up) = (situation.voters.len(), situation.voters.len() - missing.len());
+    let outdated: Vec<NodeId> = missing.iter().copied().filter(|id| situation.responds(*id)).collect();
+    let (cause, remedy) = match up > voters / 2 {
+        true => (
+            format!("{} is not in contact with a leader, although {up} of {voters} voters respond", situation.name_of(situation.node)),
+            "An election takes seconds. If this lasts, check the connections between the nodes and their disks. If \
+             disks were rolled back, start all nodes, or see `pangolinctl recover --help`.".to_owned(),
+        ),
+        false if !outdated.is_empty() => (
+            format!(
+                "only {up} of {voters} voters can vote: the log of {} is incomplete, or has another history",
+                situation.names_of(outdated)
+            ),
+            "Start the nodes that are down. If that is not enough, stop the node with the newest state, and run \
+             `pangolinctl recover --force-new-cluster` there."
+                .to_owned(),
+        ),
+        false => (
+            format!("only {up} of {voters} voters respond, and {} are necessary", voters / 2 + 1),
+            format!(
+                "Start or reconnect {}. Services stay available in the meantime. If the hosts are lost, see `pangolinctl \
+                 recover --help`.",
+                situation.names_of(missing)
+            ),
+        ),
+    };
+    let texts = ("the cluster has no leader, and accepts no changes".to_owned(), cause, remedy);
+    vec![ClusterProblem::warning(ProblemKind::Quorum, "cluster", Subject::cluster(), texts).critical_if(true)]
+}
+
+fn of_node(
+    situation: &Situation,
+    kind: ProblemKind,
+    node: &Node,
+    texts: crate::model::problems::Texts,
+) -> ClusterProblem {
+    ClusterProblem::warning(kind, node.id, node.subject(&situation.state), texts)
+}
+
+/// Returns the nodes that don't respond, or not to all others.
+pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
+    let is_upgraded = |node: &Node| {
+        let step = situation.state.upgrade().and_then(|upgrade| upgrade.nodes.get(&node.id));
+        step.is_some_and(|step| step.step == UpgradeStep::UnderWay)
+    };
+    let nodes = situation
+        .state
+        .nodes()
+        .values()
+        .filter(|node| node.admin != AdminState::Leaving && !situation.is_forked(node.id));
+    let problem = |node: &Node| {
+        let (name, address) = (&node.spec.name, node.spec.peer_address);
+        if !situation.responds(node.id) {
+            let has_been_lost = situation.reports().any(|(_, report)| is_cut_off(report, node.id));
+            let runs =
+                |(id, report): (NodeId, &Report)| id == node.id && report.at.since(report.started) >= CUT_OFF;
+            let (detail, remedy) = if has_been_lost && situation.seen.fresh(situation.now).any(runs) {
+                (", although it runs and reaches them", unreached_remedy(node))
+            } else {
+                let remedy = format!(
+                    "Check the host, its network, its clock and `systemctl status pangolin` there. If it is lost, use `pangolinctl \
+                     node replace {name}`."
+                );
+                ("", remedy)
+            };
+            let texts = (
+                format!("node {name} does not respond"),
+                format!("no node reaches it at {address} (TCP){detail}"),
+                remedy,
+            );
+            return (!is_upgraded(node)).then(|| of_node(situation, ProblemKind::Node, node, texts));
+        }
+        let misses = |(_, report): &(NodeId, &Report)| is_cut_off(report, node.id);
+        let others = situation.names_of(situation.reports().filter(misses).map(|(id, _)| id));
+        let effect =
+            if situation.lacks_leader(node.id) { ", so it receives no changes from the leader" } else { "" };
+        let texts = (
+            format!("{others} cannot reach {name} at {address} (TCP)"),
+            format!("{name} runs, but their connections to it fail{effect}"),
+            "Check the firewalls and the address.".to_owned(),
+        );
+        (!others.is_empty()).then(|| of_node(situation, ProblemKind::NodeConnection, node, texts))
+    };
+    nodes.filter_map(problem).collect()
+}
+
+/// Returns the public ports that no other node reaches. One node that fails alone might have a problem of its own.
+pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
+    let mut problems = Vec::new();
+    for (id, own) in
+        situation.reports().filter(|(_, report)| report.serving == Some(true) && !report.stopping)
+    {
+        let Some(node) = situation.state.nodes().get(&id) else { continue };
+        problems
+            .extend(own.http3_ports.iter().filter_map(|address| blocked_http3(situation, node, *address)));
+        let mut results: BTreeMap<SocketAddr, Vec<(NodeId, Option<&String>)>> = BTreeMap::new();
+        for (prober, report) in situation.reports() {
+            for (address, error) in report.port_checks.get(&id).into_iter().flatten() {
+                results.entry(*address).or_default().push((prober, error.as_ref()));
+            }
+        }
+        for (address, results) in results {
+            let errors: Option<Vec<&String>> = results.iter().map(|(_, error)| *error).collect();
+            let (Some(purpose), Some([error, ..])) = (own.public_ports.get(&address), errors.as_deref())
+            else {
+                continue;
+            };
+            let has_fixed_records = super::delegation::needs_no_name_server(situation);
+            if purpose == "dns" && has_fixed_records {
+                continue;
+            }
+            let (name, port) = (&node.spec.name, address.port());
+            let texts = (
+                format!("port {port}/tcp ({purpose}) of {name} is blocked"),
+                format!(
+                    "{} cannot connect to {address}: {error}",
+                    situation.names_of(results.iter().map(|(id, _)| *id))
+                ),
+                format!(
+                    "Open the port in the firewalls of the host, its router and its provider.{}",
+                    match node.admin {
+                        _ if has_fixed_records && purpose == "https" => {
+                            format!(
+                                " Until then, remove the records with {} at your DNS provider.",
+                                address.ip()
+                            )
+                        }
+                        AdminState::Active if !has_fixed_records => format!(
+                            " Until then, `pangolinctl node drain {name}` removes the node from DNS answers."
+                        ),
+                        _ => String::new(),
+                    }
+                ),
+            );
+            let (key, subject) = (format!("{id}:{address}"), node.subject(&situation.state));
+            let gets_visitors = purpose == "https" && node.admin == AdminState::Active;
+            problems.push(
+                ClusterProblem::warning(ProblemKind::BlockedPort, key, subject, texts)
+                    .critical_if(gets_visitors),
+            );
+        }
+    }
+    problems
+}
+
+fn blocked_http3(situation: &Situation, node: &Node, address: SocketAddr) -> Option<ClusterProblem> {
+    let is_open = situation.reports().filter_map(|(_, report)| report.http3_checks.get(&address)).max()?;
+    let texts = (
+        format!("port {}/udp (HTTP/3) of {} is blocked", address.port(), node.spec.name),
+        format!("no other node gets a response from {address}, so visitors probably use TCP"),
+        "Open the port in the firewalls of the host, its router and its provider, or remove `edge.http3`."
+            .to_owned(),
+    );
+    let key = format!("{}:{address}/udp", node.id);
+    (!is_open).then(|| {
+        ClusterProblem::warning(ProblemKind::BlockedPort, key, node.subject(&situation.state), texts)
+    })
+}
+
+/// Returns the problems that nodes report about their own hosts.
+pub(super) fn hosts(situation: &Situation) -> Vec<ClusterProblem> {
+    let (state, mut problems) = (&situation.state, Vec::new());
+    for (id, report) in situation.reports() {
+        let Some(node) = state.nodes().get(&id) else { continue };
+        let name = &node.spec.name;
+        if let Some(warning) = report.disk {
+            let (summary, cause) = match warning {
+                DiskWarning::Low(left) => (
+                    format!("{name} has only {left} MiB left on the disk with its state"),
+                    "when the disk is full, the node accepts no changes",
+                ),
+                DiskWarning::Full => (format!("{name} accepts no changes"), "no space left on device"),
+            };
+            let texts = (summary, cause.to_owned(), "Free some space for its state directory.".to_owned());
+            problems.push(
+                of_node(situation, ProblemKind::Disk, node, texts).critical_if(warning == DiskWarning::Full),
+            );
+        }
+        if let Some(interface) = &report.dropped_probes {
+            let texts = (
+                format!("the firewall of {name} drops the probes of sites"),
+                "their tunnels to it don't work".to_owned(),
+                format!("You must {}.", probe_rule(interface)),
+            );
+            problems.push(of_node(situation, ProblemKind::TunnelFirewall, node, texts));
+        }
+        for (kind, reason) in &report.closed_ports {
+            let resource = state.open_ports().find(|(_, known, _)| known == kind);
+            let resource = resource.and_then(|(resource, ..)| state.resources().get(&resource));
+            let host = resource.map(|resource| format!(" of {}", resource.host)).unwrap_or_default();
+            let texts = (
+                format!("{name} does not open {kind}{host}"),
+                reason.clone(),
+                "Remove the cause, or publish another port: see `pangolinctl port --help`.".to_owned(),
+            );
+            let problem = ClusterProblem::warning(
+                ProblemKind::ClosedPort,
+                format!("{id}:{kind}"),
+                node.subject(state),
+                texts,
+            );
+            let mut problem = problem.critical_if(true);
+            let mut serving = situation.reports().filter(|(_, report)| report.serving.is_some());
+            let is_everywhere = serving.all(|(_, report)| report.closed_ports.contains_key(kind));
+            if is_everywhere { &mut problem.fails } else { &mut problem.degrades }
+                .extend(resource.map(|resource| resource.id));
+            problems.push(problem);
+        }
+    }
+    problems
+}

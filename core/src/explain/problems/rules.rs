@@ -1,0 +1,61 @@
+//! Resources that refuse visitors, because no node has the location database for one of their rules.
+
+use super::Situation;
+use crate::{
+    access::blocking_rule,
+    model::{
+        AccessSpec,
+        observation::LocationDatabases,
+        problems::{ClusterProblem, ProblemKind},
+        record::NodeRole,
+        rules::ParsedRule,
+        traffic::PortKind,
+    },
+    state::changes::Record as _,
+};
+
+impl Situation {
+    /// Returns the conditions of rules, `country` and `asn`, for which no running data node has a database.
+    #[must_use]
+    pub fn unknown_conditions(&self) -> Vec<String> {
+        let is_data = |id| self.state.nodes().get(&id).is_some_and(|node| node.spec.role == NodeRole::Data);
+        let nodes = || self.reports().filter(|(id, _)| is_data(*id)).map(|(_, report)| &report.locations);
+        // Earlier versions don't report their databases.
+        let is_missing = |has: fn(&LocationDatabases) -> bool| {
+            nodes().next().is_some() && nodes().all(|known| known.as_ref().is_some_and(|known| !has(known)))
+        };
+        let all = [
+            ("country", is_missing(|known| known.has_countries)),
+            ("asn", is_missing(|known| known.has_asns)),
+        ];
+        all.into_iter().filter(|(_, is_missing)| *is_missing).map(|(name, _)| name.to_owned()).collect()
+    }
+}
+
+pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
+    let (state, unknown) = (&situation.state, situation.unknown_conditions());
+    // Few rules use locations, so the others are not parsed.
+    let might_use = |rule: &String| {
+        let is_unknown = |word: &str| unknown.iter().any(|name| word.eq_ignore_ascii_case(name));
+        rule.split_whitespace().any(is_unknown)
+    };
+    let resources = state.resource_specs().filter(|(id, spec)| {
+        spec.enabled
+            && spec.access.rules.iter().chain(spec.access.rule_limits.iter().flatten()).any(might_use)
+            && state.port_spec(*id, PortKind::Tls).is_none()
+    });
+    let problems = resources.filter_map(|(id, spec)| {
+        let rules = spec.access.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
+        let limits = AccessSpec::parse_rule_limits(&spec.access.rule_limits).unwrap_or_default();
+        let texts = (
+            format!("{} refuses visitors from the internet", spec.full_domain),
+            [rules.collect()].into_iter().chain(limits).find_map(|list| blocking_rule(list, &unknown))?,
+            "Add a location database to `dns.regions` in the configuration of each node, or remove the rule."
+                .to_owned(),
+        );
+        let subject = state.resources().get(&id)?.subject(state);
+        let problem = ClusterProblem::warning(ProblemKind::Rule, id, subject, texts);
+        Some(ClusterProblem { fails: vec![id], ..problem }.critical_if(true))
+    });
+    problems.collect()
+}

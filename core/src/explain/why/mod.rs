@@ -1,0 +1,130 @@
+//! Explains the state: facts, each with the decisions that led to it.
+//!
+//! The result depends only on the state, so every node with the same log returns the same text. Observations of a
+//! single node, such as live tunnels and health checks, are in the status and the journal of that node.
+
+mod about;
+mod certificate;
+mod database;
+mod history;
+mod host;
+mod node;
+mod site;
+mod text;
+
+use std::sync::Arc;
+
+pub use about::{About, FindError, Kind};
+pub use database::database;
+use history::History;
+
+use crate::{
+    access::principal::Principal,
+    model::{Cause, decision::Decision},
+    state::ClusterState,
+    values::{Revision, Slug, Timestamp},
+};
+
+/// The text of the fact that only lists further decisions.
+pub const EARLIER: &str = "earlier, newest first";
+
+/// The answer to a `why` question.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Explanation {
+    /// The object, as a text.
+    pub about: String,
+    /// Organisation of the object. `None`: it belongs to the cluster.
+    pub owner: Option<Slug>,
+    /// Current facts, the most important first.
+    pub facts: Vec<Fact>,
+}
+
+/// A current fact.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fact {
+    /// The fact as a text.
+    pub text: String,
+    /// The decisions that led to it, each followed by its own causes.
+    pub steps: Vec<Step>,
+}
+
+/// A decision that led to a fact.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// 0: led directly to the fact. Otherwise, it led to the closest previous step with a depth that is one lower.
+    pub depth: usize,
+    /// Position in the log, if it is known.
+    pub revision: Option<Revision>,
+    /// Available information about the decision.
+    pub info: DecisionInfo,
+}
+
+/// Available information about a decision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DecisionInfo {
+    /// The decision is in the log.
+    Decision {
+        /// The decision.
+        decision: Arc<Decision>,
+        /// User, node or program that caused it, with its current or former name.
+        actor: String,
+    },
+    /// The decision is no longer in the log, but the changed record contains its cause.
+    Recorded {
+        /// Time of the decision.
+        at: Timestamp,
+        /// User and reason.
+        cause: Cause,
+        /// User, node or program that caused it, with its current or former name.
+        actor: String,
+    },
+    /// The decision is no longer in the log.
+    Forgotten,
+    /// The user is not allowed to read it.
+    Hidden,
+}
+
+/// Explains an object. `None` if it neither exists nor is in the decision log.
+#[must_use]
+pub fn why(state: &ClusterState, about: &About) -> Option<Explanation> {
+    let history = History::of(state);
+    match about {
+        About::Node(id) => node::why(&history, *id),
+        About::Site(id) => site::why(&history, *id),
+        About::Host(name) => Some(host::why(&history, name)),
+        About::Certificate(name) => certificate::why(&history, name),
+    }
+}
+
+/// Names of the users, nodes and programs that caused decisions.
+pub struct Actors<'a>(History<'a>);
+
+impl<'a> Actors<'a> {
+    /// Uses the names in this state and its decision log.
+    #[must_use]
+    pub fn of(state: &'a ClusterState) -> Self {
+        Self(History::of(state))
+    }
+
+    /// Returns the user, node or program that caused a decision, as a text.
+    #[must_use]
+    pub fn text(&self, cause: &Cause) -> String {
+        self.0.actor(&cause.actor)
+    }
+}
+
+impl Explanation {
+    /// Hides the decisions that `principal` can't read. It remains visible that they exist.
+    #[must_use]
+    pub fn seen_by(mut self, principal: &Principal) -> Self {
+        for step in self.facts.iter_mut().flat_map(|fact| &mut fact.steps) {
+            if let DecisionInfo::Decision { decision, .. } = &mut step.info {
+                match decision.seen_by(principal) {
+                    Some(seen) => *decision = seen,
+                    None => step.info = DecisionInfo::Hidden,
+                }
+            }
+        }
+        self
+    }
+}

@@ -1,0 +1,11 @@
+//! Stored accounts, credentials and access methods, and the commands that change them.
+
+mod account;
+mod device;
+mod identity;
+mod imported;
+mod limits;
+mod people;
+mod stored;
+
+pub use self::{account::*, device::*, identity::*, imported::*, limits::*, people::*, stored::*};

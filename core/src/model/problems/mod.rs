@@ -1,0 +1,184 @@
+//! A problem, with its kind and severity.
+
+mod recorded;
+
+pub use self::recorded::*;
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    model::decision::Subject,
+    values::{
+        ResourceId, Timestamp,
+        feature::{self, FeatureLevel},
+    },
+};
+
+/// How urgent a problem is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Something is about to fail, or a reserve is lost.
+    Warning,
+    /// Something fails now, for visitors or for operators.
+    Critical,
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        })
+    }
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident = $name:literal,)*) => {
+        /// Kinds of problems. They are stored, so new variants are only appended. Causes come before their effects.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum ProblemKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl ProblemKind {
+            /// All kinds.
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+            /// Returns the name in the API, in metrics and in alerts.
+            #[must_use]
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $name,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    /// The cluster has no leader.
+    Quorum = "quorum",
+    /// A node does not respond.
+    Node = "node",
+    /// Some nodes can't reach a node that runs.
+    NodeConnection = "node_connection",
+    /// A public port of a node can't be reached.
+    BlockedPort = "blocked_port",
+    /// A node can't open the port of a resource.
+    ClosedPort = "closed_port",
+    /// The firewall of a node drops packets inside the tunnels.
+    TunnelFirewall = "tunnel_firewall",
+    /// The clock of a node is wrong.
+    Clock = "clock",
+    /// The disk of a node is full, or almost full.
+    Disk = "disk",
+    /// The parent zone lacks nodes, or names hosts that are not nodes.
+    Delegation = "delegation",
+    /// No node has a tunnel to a site.
+    Site = "site",
+    /// Targets of a resource fail.
+    Application = "application",
+    /// A resource or one of its ports has no target.
+    MissingTarget = "missing_target",
+    /// A certificate is missing, or is not renewed.
+    Certificate = "certificate",
+    /// A node can't create or copy its backups.
+    Backup = "backup",
+    /// Nodes can't use Postgres.
+    Postgres = "postgres",
+    /// Nodes can't use Valkey.
+    Valkey = "valkey",
+    /// The mail server fails.
+    Mail = "mail",
+    /// An identity provider fails.
+    Provider = "provider",
+    /// Alerts can't be delivered.
+    Alert = "alert",
+    /// A node can't use Traefik, or a resource can't be served through it.
+    Traefik = "traefik",
+    /// A supervised database has no primary, or its standbys could not replace it.
+    Database = "database",
+    /// A site declares something that is refused, or that is in conflict with a restriction.
+    Blueprint = "blueprint",
+    /// The state of the cluster is full, or almost full.
+    State = "state",
+    /// A resource refuses visitors, because no node can evaluate one of its rules.
+    Rule = "rule",
+    /// The leader can't keep the records of a zone at its DNS provider.
+    DnsProvider = "dns_provider",
+}
+
+impl ProblemKind {
+    /// Returns the most similar kind that all nodes know. They read kinds from the log, and from the leader.
+    pub(crate) fn at_level(self, level: FeatureLevel) -> Self {
+        match self {
+            Self::State if level < feature::FOURTH => Self::Disk,
+            Self::Rule if level < feature::FOURTH => Self::Application,
+            kind => kind,
+        }
+    }
+}
+
+/// Something that is broken, or about to break.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterProblem {
+    /// Identifies the problem while it lasts, and when it returns: the kind, a colon, and what has the problem.
+    pub id: String,
+    /// The kind.
+    pub kind: ProblemKind,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// The object that has the problem. Members of its organisation can read the problem.
+    pub subject: Subject,
+    /// What is wrong, without a full stop: `site acme/home is offline`.
+    pub summary: String,
+    /// Why, without a full stop.
+    pub cause: String,
+    /// What to do, as whole sentences.
+    pub remedy: String,
+    /// Wall-clock time of the start, if it is known.
+    pub since: Option<Timestamp>,
+    /// Resources that visitors can't use because of it, completely or for some paths or ports.
+    pub fails: Vec<ResourceId>,
+    /// Resources that still work, but are at risk or have lost a reserve.
+    pub degrades: Vec<ResourceId>,
+}
+
+/// The texts of a problem: what is wrong, why, and what to do.
+pub type Texts = (String, String, String);
+
+impl ClusterProblem {
+    /// Returns a warning that affects no resource. `key` distinguishes it from other problems of this kind.
+    #[must_use]
+    pub fn warning(kind: ProblemKind, key: impl fmt::Display, subject: Subject, texts: Texts) -> Self {
+        let (summary, cause, remedy) = texts;
+        Self {
+            id: format!("{}:{key}", kind.as_str()),
+            kind,
+            severity: Severity::Warning,
+            subject,
+            summary,
+            cause,
+            remedy,
+            since: None,
+            fails: Vec::new(),
+            degrades: Vec::new(),
+        }
+    }
+
+    /// Makes the problem critical if the condition is true.
+    #[must_use]
+    pub fn critical_if(self, condition: bool) -> Self {
+        Self { severity: if condition { Severity::Critical } else { self.severity }, ..self }
+    }
+}
+
+impl fmt::Display for ClusterProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}. {}", self.summary, self.cause.trim_end_matches('.'), self.remedy)
+    }
+}

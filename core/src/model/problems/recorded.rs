@@ -1,0 +1,93 @@
+//! Problems in the replicated state. The leader records their start and end, so these are events, survive a change of the
+//! leader, and can cause alerts.
+
+use std::time::Duration;
+
+use imbl::{OrdMap, Vector};
+use serde::{Deserialize, Serialize};
+
+use super::ClusterProblem;
+use crate::values::{Revision, Timestamp, cut};
+
+/// Most problems that are recorded at the same time. The list of current problems has no limit.
+pub const OPEN_MAX: usize = 1000;
+/// Most ended problems that are kept.
+pub const ENDED_MAX: usize = 1000;
+/// How long ended problems are kept: a long weekend.
+pub const ENDED_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Maximum length of each stored text, in bytes. Causes can contain text from other servers.
+const TEXT_MAX: usize = 512;
+/// Most resources that a stored problem lists.
+const RESOURCES_MAX: usize = 32;
+
+/// The recorded problems.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedProblems {
+    /// Problems that have not ended, by ID.
+    pub open: OrdMap<String, ProblemRecord>,
+    /// Problems that have ended, in the order of their ends.
+    pub ended: Vector<ProblemRecord>,
+}
+
+/// One occurrence of a problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProblemRecord {
+    /// The problem when it was recorded. `since` is always set, and the lists of resources can be incomplete.
+    pub problem: ClusterProblem,
+    /// The revision that recorded its start, or a higher severity.
+    pub started: Revision,
+    /// The revision that recorded its end, and the time of the end.
+    pub ended: Option<(Revision, Timestamp)>,
+}
+
+/// See [`Body::Problems`](crate::Body::Problems).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProblemsChange {
+    /// Problems that have started, or have become more severe.
+    pub started: Vec<ClusterProblem>,
+    /// IDs of problems that have ended, each with the time.
+    pub ended: Vec<(String, Timestamp)>,
+}
+
+impl ClusterProblem {
+    /// Returns the problem with the limits for the log.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        let first = |resources: &[_]| resources.iter().take(RESOURCES_MAX).copied().collect();
+        Self {
+            id: self.id.clone(),
+            subject: self.subject.clone(),
+            summary: cut(&self.summary, TEXT_MAX),
+            cause: cut(&self.cause, TEXT_MAX),
+            remedy: cut(&self.remedy, TEXT_MAX),
+            fails: first(&self.fails),
+            degrades: first(&self.degrades),
+            ..*self
+        }
+    }
+}
+
+impl RecordedProblems {
+    /// Applies a change. Repeating it has no effect.
+    pub(crate) fn apply(&mut self, change: &ProblemsChange, revision: Revision, now: Timestamp) {
+        for (id, at) in &change.ended {
+            if let Some(record) = self.open.remove(id) {
+                self.ended.push_back(ProblemRecord { ended: Some((revision, *at)), ..record });
+            }
+        }
+        for problem in &change.started {
+            let known = self.open.get(&problem.id).map(|record| &record.problem);
+            if known.map_or(self.open.len() < OPEN_MAX, |known| known.severity < problem.severity) {
+                let since = problem.since.or(Some(now));
+                let problem = ClusterProblem { since, ..problem.shortened() };
+                self.open
+                    .insert(problem.id.clone(), ProblemRecord { problem, started: revision, ended: None });
+            }
+        }
+        let is_old =
+            |record: &ProblemRecord| record.ended.is_some_and(|(_, at)| now.since(at) > ENDED_LIFETIME);
+        while self.ended.len() > ENDED_MAX || self.ended.front().is_some_and(is_old) {
+            self.ended.pop_front();
+        }
+    }
+}

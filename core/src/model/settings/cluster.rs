@@ -1,0 +1,148 @@
+//! Settings of the whole cluster, and of its nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::IpNet;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    InvalidSetting, Key, Logo, Settings,
+    dns::REGION_RULES_MAX,
+    invalid::{Checked, at_most, in_range, refused, title},
+    port::check_network,
+    routing::{ClientSource, PROXIES_MAX, check_proxy},
+};
+use crate::{
+    model::{cluster::tunnels::WEIGHT_MAX, record::Autopilot},
+    values::{HostName, Slug},
+};
+
+/// Maximum number of nodes. Their tunnel addresses are in the first block of the tunnel network.
+pub(crate) const NODES_MAX: u32 = 250;
+/// Maximum time for which a learner is observed before it votes, in ms: ten minutes.
+pub(crate) const STABLE_MAX_MS: u32 = 600_000;
+/// Minimum time for the removal or replacement of a node that is down, in seconds. It might only be restarting.
+pub(crate) const DOWN_TIME_MIN_S: u32 = 5;
+
+/// Longest retention of requests, in days: ten years.
+const REQUEST_DAYS_MAX: u32 = 3650;
+/// Most additional control hosts.
+const CONTROL_ALIASES_MAX: usize = 16;
+
+/// Settings of the cluster that can change after `init`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct ClusterSpec {
+    /// Automatic management of voters.
+    #[schemars(extend("x-restore" = "earlier"))]
+    pub autopilot: Autopilot,
+    /// Networks of trusted proxies, and how they report the address of the client.
+    #[schemars(with = "BTreeMap<String, ClientSource>", extend("x-restore" = "current"))]
+    pub proxies: BTreeMap<IpNet, ClientSource>,
+    /// Regions of client networks. The longest prefix is used.
+    #[schemars(with = "BTreeMap<String, Slug>", extend("x-restore" = "earlier"))]
+    pub regions: BTreeMap<IpNet, Slug>,
+    /// Whether DNS answers with the nodes nearest to the client, for resources with the answer policy `home-first` or
+    /// `nearest`.
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    pub nearest_node: bool,
+    /// Days for which Postgres keeps requests.
+    #[schemars(range(min = 1, max = REQUEST_DAYS_MAX), extend("x-level" = 3, "x-restore" = "earlier"))]
+    pub request_log_days: u32,
+    /// Number of requests above which Postgres deletes the oldest ones, so that a flood does not fill its disk.
+    #[schemars(range(min = 1), extend("x-level" = 3, "x-restore" = "earlier"))]
+    pub request_log_rows: u32,
+    /// Name of the operator, on the pages for visitors and accounts.
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    pub operator_name: Option<String>,
+    /// Logo on these pages, as a `data:` URL: PNG, JPEG, WebP or SVG, at most 32 KiB.
+    // It is marked as confidential only to keep it out of the history.
+    #[schemars(extend("x-level" = 3, "x-confidential" = true, "x-restore" = "earlier"))]
+    pub logo: Option<String>,
+    /// Additional names of the control host, for connectors and API keys.
+    #[schemars(length(max = CONTROL_ALIASES_MAX), extend("x-level" = 3, "x-restore" = "earlier"))]
+    pub control_aliases: BTreeSet<HostName>,
+}
+
+impl Default for ClusterSpec {
+    fn default() -> Self {
+        Self {
+            autopilot: Autopilot::default(),
+            proxies: BTreeMap::new(),
+            regions: BTreeMap::new(),
+            nearest_node: false,
+            request_log_days: 7,
+            request_log_rows: 10_000_000,
+            operator_name: None,
+            logo: None,
+            control_aliases: BTreeSet::new(),
+        }
+    }
+}
+
+impl Settings for ClusterSpec {
+    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
+        let Autopilot { stable_ms, exchange_after_s, remove_after_s } = self.autopilot;
+        in_range("autopilot.stableMs", "delay in milliseconds", stable_ms, 0..=STABLE_MAX_MS)?;
+        for (field, delay) in
+            [("autopilot.exchangeAfterS", exchange_after_s), ("autopilot.removeAfterS", remove_after_s)]
+        {
+            if let Some(delay) = delay.filter(|delay| *delay < DOWN_TIME_MIN_S) {
+                let reason = format!(
+                    "invalid delay {delay} s: use at least {DOWN_TIME_MIN_S} s, because a node might be restarting"
+                );
+                return Err(InvalidSetting::new(field, reason));
+            }
+        }
+        in_range("requestLogDays", "number of days", self.request_log_days, 1..=REQUEST_DAYS_MAX)?;
+        in_range("requestLogRows", "number of requests", self.request_log_rows, 1..=u32::MAX)?;
+        if let Some(name) = &mut self.operator_name {
+            title(name, None).map_err(|error| InvalidSetting::new("operatorName", error))?;
+        }
+        if let Some(logo) = &mut self.logo {
+            *logo = Logo::decode(logo)?.data_url();
+        }
+        at_most(
+            "controlAliases",
+            "aliases of the control host",
+            self.control_aliases.len(),
+            CONTROL_ALIASES_MAX,
+        )?;
+        if let Some(name) = self.control_aliases.iter().find(|name| name.is_wildcard()) {
+            return Err(InvalidSetting::new(
+                "controlAliases",
+                format!("invalid alias {name}: use a name without *"),
+            ));
+        }
+        at_most("proxies", "networks of proxies", self.proxies.len(), PROXIES_MAX)?;
+        self.proxies.keys().try_for_each(check_proxy).map_err(refused("proxies"))?;
+        at_most("regions", "rules about regions", self.regions.len(), REGION_RULES_MAX)?;
+        self.regions.keys().try_for_each(|network| check_network("regions", network))
+    }
+}
+
+/// The capacity of a node for sites.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct CapacitySpec {
+    /// Share of the sites, relative to the weights of the other nodes.
+    #[schemars(range(min = 1, max = WEIGHT_MAX), extend("x-restore" = "earlier"))]
+    pub weight: u16,
+    /// Maximum number of sites while other nodes have free capacity. Null: unlimited.
+    #[schemars(range(min = 1), extend("x-restore" = "earlier"))]
+    pub sites: Option<u32>,
+}
+
+impl Default for CapacitySpec {
+    fn default() -> Self {
+        Self { weight: 1, sites: None }
+    }
+}
+
+impl Settings for CapacitySpec {
+    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
+        in_range("weight", "weight", self.weight, 1..=WEIGHT_MAX)?;
+        in_range("sites", "number of sites", self.sites.unwrap_or(1), 1..=u32::MAX)
+    }
+}

@@ -1,0 +1,254 @@
+//! DNS settings other than record sets: answer policies, regions of clients, keys of signed zones, and secondaries.
+
+use std::{fmt, net::SocketAddr, str::FromStr};
+
+use imbl::OrdMap;
+use ipnet::IpNet;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    model::{
+        cluster::rollover::{KeptKey, ParentRecords},
+        record::{RecordData, RecordKind, RecordSet, Sealed},
+    },
+    values::{
+        DnsName, HostName, ResourceId, Slug, Timestamp,
+        feature::{self, FeatureLevel},
+    },
+};
+
+/// Default TTL of a new record set, in seconds.
+pub const DEFAULT_TTL: u32 = 300;
+/// Maximum number of rules for the regions of clients.
+pub const REGION_RULES_MAX: usize = 4096;
+/// Maximum number of keys for zone transfers.
+pub const TRANSFER_KEYS_MAX: usize = 64;
+/// Maximum number of secondaries of all zones.
+pub const SECONDARIES_MAX: usize = 64;
+/// Maximum length of a zone file for import, in bytes, including generated records. This is enough for about 80,000
+/// records.
+pub const ZONE_FILE_MAX: usize = 4 * 1024 * 1024;
+/// Length of a zone key's public half, in bytes: the point of P-256 without its leading 4 (RFC 6605 §4).
+pub const ZONE_KEY_BYTES: usize = 64;
+/// TTL of a zone's keys, in seconds, and recommended TTL for the DS records in the parent zone.
+pub const KEY_TTL: u32 = 3600;
+
+/// Selects the nodes in the answer to a resource's name. Nodes that are out of service are omitted, unless too few are
+/// left.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum AnswerPolicy {
+    /// Only the home node of the resource's site. If it is out of service, the others.
+    Home,
+    /// The home node first, then the standbys, then the others.
+    #[default]
+    HomeFirst,
+    /// All nodes, starting with a different one for each resource.
+    All,
+    /// The nodes in the client's region, home first. All nodes if the region is unknown or has no node in service.
+    Nearest,
+}
+
+impl AnswerPolicy {
+    /// Returns the name for users.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Home => "home",
+            Self::HomeFirst => "home-first",
+            Self::All => "all",
+            Self::Nearest => "nearest",
+        }
+    }
+}
+
+impl fmt::Display for AnswerPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl FromStr for AnswerPolicy {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let all = [Self::Home, Self::HomeFirst, Self::All, Self::Nearest];
+        let found = all.into_iter().find(|policy| policy.as_str() == text);
+        found.ok_or_else(|| format!("{text:?} is none of home, home-first, all, nearest"))
+    }
+}
+
+/// The key that signs a zone and its own key set (CSK), with the algorithm ECDSAP256SHA256 (RFC 6605).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ZoneKey {
+    /// Public half, as in the DNSKEY record: [`ZONE_KEY_BYTES`] bytes.
+    pub public: Vec<u8>,
+    /// Private half, PKCS #8, encrypted.
+    pub private: Sealed,
+    /// Time since which the key signs the zone.
+    pub made_at: Timestamp,
+}
+
+/// DNS settings other than record sets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dns {
+    /// Policies of resources, if they are not the default.
+    pub(crate) policies: OrdMap<ResourceId, AnswerPolicy>,
+    /// Regions of client networks. The longest prefix is used.
+    pub(crate) regions: OrdMap<IpNet, Slug>,
+    /// Keys of signed zones, by zone.
+    pub zone_keys: OrdMap<HostName, ZoneKey>,
+    /// Shared secrets for zone transfers (TSIG, HMAC-SHA256), by name.
+    pub transfer_keys: OrdMap<HostName, Sealed>,
+    /// Secondaries by zone and address, with the name of their TSIG key.
+    pub(crate) secondaries: OrdMap<(HostName, SocketAddr), HostName>,
+}
+
+impl Dns {
+    /// Returns the answer policy of a resource.
+    pub(crate) fn policy(&self, resource: ResourceId) -> AnswerPolicy {
+        self.policies.get(&resource).copied().unwrap_or_default()
+    }
+
+    /// Returns the secondaries of a zone, with the names of their keys.
+    pub(crate) fn secondaries_of(&self, zone: &HostName) -> impl Iterator<Item = (SocketAddr, &HostName)> {
+        let of_zone = self.secondaries.iter().filter(move |((owner, _), _)| owner == zone);
+        of_zone.map(|((_, address), key)| (*address, key))
+    }
+}
+
+/// A change of DNS records or settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DnsChange {
+    /// A value was added to a record set of an operator. The record set is created if necessary.
+    RecordAdded {
+        /// Owner name.
+        name: DnsName,
+        /// New TTL of the record set. `None`: the previous one, or [`DEFAULT_TTL`].
+        ttl: Option<u32>,
+        /// The value.
+        data: RecordData,
+    },
+    /// A value or a complete record set of an operator was removed.
+    RecordRemoved {
+        /// Owner name.
+        name: DnsName,
+        /// Record type.
+        kind: RecordKind,
+        /// The value. `None`: all values.
+        data: Option<RecordData>,
+    },
+    /// Record sets were imported from a zone file. Their values are added to the existing ones.
+    RecordsImported {
+        /// The zone.
+        zone: HostName,
+        /// Whether the operators' existing records of the zone are removed first.
+        replace: bool,
+        /// Owner names and values. The values of a record set can be in several entries.
+        sets: Vec<(DnsName, RecordSet)>,
+    },
+    /// The answer policy of a resource was changed.
+    PolicySet {
+        /// The resource.
+        resource: ResourceId,
+        /// The policy.
+        policy: AnswerPolicy,
+    },
+    /// The region of a client network was changed.
+    RegionSet {
+        /// The network.
+        network: IpNet,
+        /// Region name, as set for nodes. `None`: the rule was removed.
+        region: Option<Slug>,
+    },
+    /// A zone is signed from now on.
+    SigningStarted {
+        /// The zone.
+        zone: HostName,
+        /// Public half of the key.
+        public: Vec<u8>,
+        /// Private half, encrypted.
+        private: Sealed,
+    },
+    /// A zone is no longer signed. An operator has confirmed that no DS record for it exists or is cached.
+    SigningStopped(HostName),
+    /// A key for zone transfers was set or removed.
+    TransferKeySet {
+        /// Name of the key, the same on both servers.
+        name: HostName,
+        /// Encrypted secret. `None`: the key was removed.
+        secret: Option<Sealed>,
+    },
+    /// A secondary of a zone was set or removed. It gets notifications, and can transfer the zone with the key.
+    SecondarySet {
+        /// The zone.
+        zone: HostName,
+        /// Address for notifications.
+        address: SocketAddr,
+        /// Name of the key. `None`: the secondary was removed.
+        key: Option<HostName>,
+    },
+    /// A rollover has started: the next key of a zone was created, and signs the zone in addition to the current one.
+    RolloverStarted {
+        /// The zone.
+        zone: HostName,
+        /// Public half of the next key.
+        public: Vec<u8>,
+        /// Private half, encrypted.
+        private: Sealed,
+    },
+    /// The DS records in the parent zone were queried, because a key is to be removed. The key is removed now if it is
+    /// no longer necessary.
+    ParentAsked {
+        /// The zone.
+        zone: HostName,
+        /// DS records in the parent zone.
+        found: ParentRecords,
+        /// The key that remains. `None`: the zone will not be signed.
+        kept: Option<KeptKey>,
+    },
+    /// One of the two keys of a zone was removed. An operator has confirmed that the DS records in the parent zone and
+    /// in caches allow this.
+    RolloverEnded {
+        /// The zone.
+        zone: HostName,
+        /// The key that remains.
+        kept: KeptKey,
+    },
+}
+
+impl DnsChange {
+    /// Returns the feature level that the cluster must have before this command can be proposed.
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        let is_new = |name: &DnsName, data: &[RecordData]| {
+            name.host().is_none() || data.iter().any(|data| matches!(data, RecordData::Strings(_)))
+        };
+        let second = match self {
+            Self::RecordAdded { name, data, .. } => is_new(name, std::slice::from_ref(data)),
+            Self::RecordRemoved { name, data, .. } => is_new(name, data.as_slice()),
+            Self::RecordsImported { sets, .. } => sets.iter().any(|(name, set)| is_new(name, &set.data)),
+            _ => false,
+        };
+        if second { feature::SECOND } else { feature::FIRST }
+    }
+
+    /// The variant's name, for logs.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::RecordAdded { .. } => "RecordAdded",
+            Self::RecordRemoved { .. } => "RecordRemoved",
+            Self::RecordsImported { .. } => "RecordsImported",
+            Self::PolicySet { .. } => "PolicySet",
+            Self::RegionSet { .. } => "RegionSet",
+            Self::SigningStarted { .. } => "SigningStarted",
+            Self::SigningStopped(_) => "SigningStopped",
+            Self::TransferKeySet { .. } => "TransferKeySet",
+            Self::SecondarySet { .. } => "SecondarySet",
+            Self::RolloverStarted { .. } => "RolloverStarted",
+            Self::ParentAsked { .. } => "ParentAsked",
+            Self::RolloverEnded { .. } => "RolloverEnded",
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Settings of an organisation.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Der, InvalidSetting, Key, SentValues, Settings,
+    invalid::{Checked, at_most, title},
+};
+use crate::model::access::{AUTHORITIES_MAX, AUTHORITY_SIZE_MAX};
+
+/// An organisation. It owns sites, domains and resources.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct OrgSpec {
+    /// Display name.
+    #[schemars(extend("x-restore" = "earlier"))]
+    pub name: String,
+    /// Limits. Only administrators of the cluster can change them.
+    #[serde(default)]
+    #[schemars(extend("x-restore" = "earlier"))]
+    pub limits: Limits,
+    /// Whether all protected resources require a second factor.
+    #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "on"))]
+    pub second_factor: bool,
+    /// Seconds after which users must sign in again. Null: when the session expires.
+    #[serde(default)]
+    #[schemars(extend("x-restore" = "stricter", "x-stricter" = "lower"))]
+    pub session_limit_seconds: Option<u32>,
+    /// Authorities whose client certificates count as known devices at the resources of the organisation.
+    #[serde(default)]
+    #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "common"))]
+    pub device_authorities: Vec<Der>,
+    /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    pub sent_values: SentValues,
+}
+
+impl Settings for OrgSpec {
+    fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
+        title(&mut self.name, before.map(|before| &before.name))?;
+        at_most(
+            "deviceAuthorities",
+            "authorities of devices",
+            self.device_authorities.len(),
+            AUTHORITIES_MAX,
+        )?;
+        if self.device_authorities.iter().any(|der| der.0.len() > AUTHORITY_SIZE_MAX) {
+            let reason = format!(
+                "the certificate of an authority has more than {AUTHORITY_SIZE_MAX} bytes, the limit"
+            );
+            return Err(InvalidSetting::new("deviceAuthorities", reason));
+        }
+        let Limits { first_port, last_port, .. } = self.limits;
+        if (1..=last_port).contains(&first_port) {
+            return Ok(());
+        }
+        let reason = format!(
+            "{first_port} to {last_port} is no range of ports: start at 1 or more, and with the lower port"
+        );
+        Err(InvalidSetting::new("limits.firstPort", reason))
+    }
+}
+
+/// Limits of an organisation. Existing objects remain if a limit is reduced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Limits {
+    /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields, redirects,
+    /// access rules, Basic users, guests, origins, share links, access tokens and accounts at identity providers
+    /// together. Long objects and imported certificates count once for each 512 bytes.
+    pub objects: u32,
+    /// Maximum number of open ports.
+    pub ports: u32,
+    /// Maximum number of provisioning keys.
+    pub provisioning_keys: u32,
+    /// Maximum number of certificates that the cluster orders for it.
+    pub certificates: u32,
+    /// First port that it can open.
+    pub first_port: u16,
+    /// Last port that it can open.
+    pub last_port: u16,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            objects: 10_000,
+            ports: 64,
+            provisioning_keys: 100,
+            certificates: 100,
+            first_port: 1024,
+            last_port: u16::MAX,
+        }
+    }
+}
+
+impl Limits {
+    /// Checks the limits.
+    ///
+    /// # Errors
+    /// The port range is empty.
+    pub fn check(&self) -> Result<(), String> {
+        if (1..=self.last_port).contains(&self.first_port) {
+            return Ok(());
+        }
+        Err(format!("{} to {} is no range of ports", self.first_port, self.last_port))
+    }
+}

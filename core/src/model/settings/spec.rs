@@ -1,0 +1,249 @@
+//! The settings of an object of any kind, and their forms as JSON.
+
+use std::sync::{Arc, LazyLock};
+
+use schemars::JsonSchema;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use super::{
+    AlertChannelSpec, ApiKeySpec, CapacitySpec, ClusterSpec, DnsProviderSpec, DomainSpec, FieldChange,
+    InvalidSetting, IssuerSpec, Key, Kind, MailSpec, OrgSpec, PostgresSpec, ProviderSpec, RecordSetSpec,
+    ResourceSpec, RestrictionSpec, RoleSpec, Shape, SiteSpec, TargetSpec, UserSpec, ValkeySpec, ZoneSpec,
+};
+use crate::{
+    model::record::Digest,
+    values::{Slug, feature::FeatureLevel},
+};
+
+/// The settings of one kind of object.
+pub trait Settings: Clone + PartialEq + Serialize + DeserializeOwned + JsonSchema {
+    /// Brings values into their normal form, and checks them. A value that is the same in `before` is accepted, even if an
+    /// earlier version had other rules.
+    ///
+    /// The node that proposes a change calls this. `apply` does not, so rules and texts can change in any version.
+    ///
+    /// # Errors
+    /// A value is invalid.
+    fn prepare(&mut self, key: &Key, before: Option<&Self>) -> Result<(), InvalidSetting>;
+}
+
+/// Connects a type of settings with its variant of [`Spec`].
+pub trait OfKind: Settings + Into<Spec> {
+    /// The kind of object.
+    const KIND: Kind;
+
+    /// Returns the settings if they have this kind.
+    fn of(spec: &Spec) -> Option<&Self>;
+}
+
+macro_rules! specs {
+    ($($kind:ident($type:ty),)*) => {
+        /// The settings of an object of any kind. A clone is cheap.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[expect(missing_docs, reason = "as in Kind")]
+        pub enum Spec {
+            $($kind(Arc<$type>),)*
+        }
+
+        $(
+            impl From<$type> for Spec {
+                fn from(settings: $type) -> Self {
+                    Self::$kind(Arc::new(settings))
+                }
+            }
+
+            impl OfKind for $type {
+                const KIND: Kind = Kind::$kind;
+
+                fn of(spec: &Spec) -> Option<&Self> {
+                    match spec {
+                        Spec::$kind(settings) => Some(settings),
+                        _ => None,
+                    }
+                }
+            }
+        )*
+
+        impl Kind {
+            /// Returns the JSON Schema of the settings, without references to other schemas.
+            #[must_use]
+            pub fn schema(self) -> Value {
+                let settings = schemars::generate::SchemaSettings::draft2020_12();
+                let generator = settings.with(|settings| settings.inline_subschemas = true).into_generator();
+                match self {
+                    $(Self::$kind => generator.into_root_schema_for::<$type>().to_value(),)*
+                }
+            }
+
+            /// Returns the structure of the settings.
+            #[must_use]
+            pub fn shape(self) -> &'static Shape {
+                match self {
+                    $(Self::$kind => {
+                        static SHAPE: LazyLock<Shape> = LazyLock::new(|| Shape::of(&Kind::$kind.schema()));
+                        &SHAPE
+                    })*
+                }
+            }
+        }
+
+        impl Spec {
+            /// Returns the kind of object.
+            #[must_use]
+            pub fn kind(&self) -> Kind {
+                match self {
+                    $(Self::$kind(_) => Kind::$kind,)*
+                }
+            }
+
+            /// Returns all fields, including secrets.
+            #[must_use]
+            pub fn to_json(&self) -> Value {
+                // All keys of maps are texts, so this can't fail.
+                match self {
+                    $(Self::$kind(settings) => serde_json::to_value(settings).unwrap_or_default(),)*
+                }
+            }
+
+            /// Reads settings. Missing fields get their defaults.
+            ///
+            /// # Errors
+            /// A field is unknown, has another type, or is required and missing.
+            pub fn from_json(kind: Kind, json: &Value) -> Result<Self, InvalidSetting> {
+                match kind {
+                    $(Kind::$kind => read::<$type>(json).map(Self::from),)*
+                }
+            }
+
+            /// See [`Settings::prepare`].
+            ///
+            /// # Errors
+            /// A value is invalid.
+            pub fn prepare(&mut self, key: &Key, before: Option<&Self>) -> Result<(), InvalidSetting> {
+                match self {
+                    $(Self::$kind(settings) => Arc::make_mut(settings).prepare(key, before.and_then(<$type as OfKind>::of)),)*
+                }
+            }
+        }
+    };
+}
+
+specs! {
+    Cluster(ClusterSpec),
+    Node(CapacitySpec),
+    Org(OrgSpec),
+    Role(RoleSpec),
+    User(UserSpec),
+    ApiKey(ApiKeySpec),
+    Site(SiteSpec),
+    Domain(DomainSpec),
+    Zone(ZoneSpec),
+    RecordSet(RecordSetSpec),
+    Resource(ResourceSpec),
+    Target(TargetSpec),
+    Issuer(IssuerSpec),
+    Provider(ProviderSpec),
+    Mail(MailSpec),
+    Postgres(PostgresSpec),
+    Valkey(ValkeySpec),
+    AlertChannel(AlertChannelSpec),
+    Restriction(RestrictionSpec),
+    DnsProvider(DnsProviderSpec),
+}
+
+fn read<T: DeserializeOwned>(json: &Value) -> Result<T, InvalidSetting> {
+    serde_path_to_error::deserialize(json).map_err(|error| {
+        let field = error.path().to_string();
+        InvalidSetting::new(field.trim_start_matches('.'), error.inner())
+    })
+}
+
+impl Spec {
+    /// Returns the fields that differ from their defaults.
+    #[must_use]
+    pub fn without_defaults(&self) -> Value {
+        let mut json = self.to_json();
+        self.kind().shape().remove_defaults(&mut json);
+        json.sort_all_objects();
+        json
+    }
+
+    /// Returns all fields for clients. Secrets are replaced with [`STORED`](super::STORED).
+    #[must_use]
+    pub fn without_secrets(&self) -> Value {
+        let mut json = self.to_json();
+        self.kind().shape().hide_secrets(&mut json);
+        json
+    }
+
+    /// Returns a value that changes with each setting. It is the same in every version, because it ignores defaults.
+    #[must_use]
+    pub fn tag(&self) -> Digest {
+        Digest(Sha256::digest(self.without_defaults().to_string()).into())
+    }
+
+    /// Returns the feature level that the fields in use need.
+    #[must_use]
+    pub fn level(&self) -> FeatureLevel {
+        self.level_of(&self.without_defaults())
+    }
+
+    /// Like [`Self::level`], for a caller who already has the settings without defaults.
+    pub(crate) fn level_of(&self, settings: &Value) -> FeatureLevel {
+        let level = self.kind().shape().level_of(settings);
+        if let Self::AlertChannel(channel) = self { level.max(channel.format.feature_level()) } else { level }
+    }
+
+    /// Returns the settings with the changes of a client. See [`Shape::merge`].
+    ///
+    /// # Errors
+    /// A field is unknown or secret, or has another type.
+    pub fn merged(&self, changes: &Value) -> Result<Self, InvalidSetting> {
+        let mut json = self.to_json();
+        self.kind().shape().merge(&mut json, changes)?;
+        let mut merged = Self::from_json(self.kind(), &json)?;
+        merged.keep_sent_values(Some(self));
+        Ok(merged)
+    }
+
+    /// Returns the fields that differ in `after`, which has the same kind.
+    #[must_use]
+    pub fn changes_to(&self, after: &Self) -> Vec<FieldChange<'static>> {
+        self.kind().shape().changes(&self.to_json(), &after.to_json())
+    }
+
+    /// Returns the objects to which fields refer by ID, with these fields.
+    #[must_use]
+    pub fn references(&self) -> Vec<(String, Key)> {
+        let mut found = Vec::new();
+        self.kind().shape().visit_references(&mut self.to_json(), &mut |field, key, _| {
+            found.push((field.to_owned(), key));
+            true
+        });
+        found
+    }
+
+    /// Returns the settings without the entries of lists that refer to other objects than those to keep. `None` if another
+    /// field refers to such an object.
+    pub fn with_references_to(&self, keep: impl Fn(&Key) -> bool) -> Option<Self> {
+        let mut json = self.to_json();
+        let is_complete = self.kind().shape().visit_references(&mut json, &mut |_, key, _| keep(&key));
+        Self::from_json(self.kind(), &json).ok().filter(|_| is_complete)
+    }
+
+    /// Returns the organisation that the settings name as the owner. For other kinds, see
+    /// [`ClusterState::owner`](crate::ClusterState::owner).
+    #[must_use]
+    pub fn org(&self) -> Option<&Slug> {
+        match self {
+            Self::Role(role) => Some(&role.org_id),
+            Self::ApiKey(key) => key.org_id.as_ref(),
+            Self::Site(site) => Some(&site.org_id),
+            Self::Domain(domain) => Some(&domain.org_id),
+            Self::Resource(resource) => Some(&resource.org_id),
+            _ => None,
+        }
+    }
+}

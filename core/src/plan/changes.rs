@@ -1,0 +1,244 @@
+//! Finds the parts of a plan whose input differs between two states.
+//!
+//! A part that is missing here stays in the plan, even if it is withdrawn access. If in doubt, mark everything.
+
+use std::collections::BTreeSet;
+
+use imbl::{OrdMap, ordmap::DiffItem};
+
+use crate::{
+    model::{
+        Key,
+        access::Accesses,
+        record::{Resource, Site},
+    },
+    plan::{Keys, Outdated, tunnel_target},
+    state::ClusterState,
+    values::{ResourceId, SiteId, TargetId, UserId},
+};
+
+impl ClusterState {
+    /// Returns the parts of this state's plans that might differ in the plans of `after`.
+    pub(crate) fn outdated_by(&self, after: &Self) -> Outdated {
+        // Without `..`, so that each new field needs a decision.
+        let Self {
+            // These are compared below.
+            settings,
+            second_name,
+            removed_control_hosts,
+            feature_level,
+            former_targets,
+            domains,
+            nodes,
+            users,
+            sites,
+            resources,
+            targets,
+            record_sets,
+            placements,
+            connectors,
+            issuance,
+            direct_names,
+            accesses: Accesses { settings: access_settings, keys: access_keys },
+            specs,
+            // Only the parts of a plan that are always derived again read these.
+            revision: _,
+            cluster: _,
+            certificates: _,
+            dns: _,
+            rollovers: _,
+            // Plans read these only through `specs`.
+            orgs: _,
+            traffic: _,
+            tunnels: _,
+            tenancy: _,
+            routing: _,
+            proxies: _,
+            accounts: _,
+            identity: _,
+            named_fields: _,
+            // These follow from the records and `specs`.
+            index: _,
+            unusual: _,
+            long_objects: _,
+            // Plans do not read these.
+            time: _,
+            sequence: _,
+            leadership: _,
+            tokens: _,
+            roles: _,
+            api_keys: _,
+            requests: _,
+            upgrade: _,
+            recovery: _,
+            epoch_floor: _,
+            staged: _,
+            autopilot: _,
+            decisions: _,
+            keys: _,
+            set_aside: _,
+            invitations: _,
+            authority_replacement: _,
+            people: _,
+            devices: _,
+            problems: _,
+            alerts: _,
+            dns_providers: _,
+            databases: _,
+            restrictions: _,
+            replaced_secrets: _,
+            recovery_proofs: _,
+        } = self;
+        if *settings != after.settings
+            || *second_name != after.second_name
+            || *removed_control_hosts != after.removed_control_hosts
+            || *feature_level != after.feature_level
+            || *former_targets != after.former_targets
+            || *domains != after.domains
+        {
+            return Outdated::everything();
+        }
+        let mut found = Comparison { before: self, after, outdated: Outdated::default() };
+        if *nodes != after.nodes {
+            (found.outdated.names, found.outdated.sites) = (Keys::All, Keys::All);
+        }
+        if *issuance != after.issuance || *direct_names != after.direct_names {
+            found.outdated.add_issuance_names(self);
+            found.outdated.add_issuance_names(after);
+        }
+        let mut changed_users: BTreeSet<UserId> = changed(users, &after.users).copied().collect();
+        for key in changed(specs, &after.specs) {
+            match key {
+                Key::Cluster | Key::Domain(_) => return Outdated::everything(),
+                Key::Org(org) => found.add_resources_if(|resource| resource.org == *org),
+                Key::User(id) => changed_users.extend([*id]),
+                Key::Site(id) => found.add_site_and_resources(*id),
+                Key::Zone(_) => found.outdated.names = Keys::All,
+                Key::RecordSet(name, _) => found.outdated.names.add([(**name).clone()]),
+                Key::Resource(id) => found.add_resource(*id),
+                Key::Target(id) => found.add_target(*id),
+                // Plans read issuers from `issuance`, and do not read the others.
+                Key::Issuer(_)
+                | Key::Node(_)
+                | Key::Role(_)
+                | Key::ApiKey(_)
+                | Key::Provider(_)
+                | Key::DnsProvider(_)
+                | Key::Mail
+                | Key::Postgres
+                | Key::Valkey
+                | Key::AlertChannel(_)
+                | Key::Restriction(..) => {}
+            }
+        }
+        found.add_users(&changed_users);
+        changed(sites, &after.sites).for_each(|id| found.add_site(*id));
+        changed(targets, &after.targets).for_each(|id| found.add_target(*id));
+        changed(placements, &after.placements).for_each(|id| found.add_placement(*id));
+        changed(access_settings, &after.accesses.settings).for_each(|id| found.add_resource(*id));
+        found.outdated.sites.add(changed(connectors, &after.connectors).copied());
+        found.outdated.names.add(changed(record_sets, &after.record_sets).map(|(name, _)| (**name).clone()));
+        for id in changed(access_keys, &after.accesses.keys) {
+            let keys = access_keys.get(id).into_iter().chain(after.accesses.keys.get(id));
+            keys.for_each(|key| found.add_resource(key.resource));
+        }
+        let mut has_wildcard = false;
+        for id in changed(resources, &after.resources) {
+            found.add_resource(*id);
+            let mut both = resources.get(id).into_iter().chain(after.resources.get(id));
+            has_wildcard |= both.any(|resource| resource.host.is_wildcard());
+        }
+        // A disabled resource has an empty route only while a wildcard could serve its name.
+        if has_wildcard {
+            found.add_resources_if(|resource| !resource.enabled);
+        }
+        found.outdated
+    }
+}
+
+/// Returns the keys whose values differ.
+fn changed<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = &'a K> {
+    before.diff(after).map(|item| {
+        let (DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { new: (key, _), .. }) =
+            item;
+        key
+    })
+}
+
+/// Two states, and what was found so far. Objects that only `before` has, or that have moved, are found by their own
+/// change. So relations need to be followed only in `after`.
+struct Comparison<'a> {
+    before: &'a ClusterState,
+    after: &'a ClusterState,
+    outdated: Outdated,
+}
+
+impl Comparison<'_> {
+    fn add_resource(&mut self, id: ResourceId) {
+        self.outdated.resources.add([id]);
+        for resource in [self.before, self.after].into_iter().filter_map(|state| state.resources.get(&id)) {
+            self.outdated.hosts.add([resource.host.clone()]);
+            self.outdated.names.add([resource.host.clone()]);
+        }
+    }
+
+    fn add_resources_if(&mut self, is_affected: impl Fn(&Resource) -> bool) {
+        for resource in self.after.resources.values().filter(|resource| is_affected(resource)) {
+            self.add_resource(resource.id);
+        }
+    }
+
+    /// Adds the resources that list one of these users.
+    fn add_users(&mut self, users: &BTreeSet<UserId>) {
+        if users.is_empty() {
+            return;
+        }
+        for (id, spec) in self.after.resource_specs() {
+            if spec.access.sign_in.iter().flat_map(|sign_in| &sign_in.users).any(|user| users.contains(user))
+            {
+                self.add_resource(id);
+            }
+        }
+    }
+
+    fn add_target(&mut self, id: TargetId) {
+        let both = [self.before, self.after].map(|state| {
+            let target = state.targets.get(&id)?;
+            Some((target, tunnel_target(state, target)))
+        });
+        // A site can have thousands of targets, and most of their settings are only for the edge.
+        let affects_site = both[0] != both[1];
+        for (target, _) in both.iter().flatten() {
+            self.add_resource(target.resource);
+            self.outdated.sites.add(affects_site.then_some(target.site));
+        }
+    }
+
+    fn add_site(&mut self, id: SiteId) {
+        // The version changes with each target of the site, and routes do not contain it.
+        let [before, after] = [self.before, self.after]
+            .map(|state| state.sites.get(&id).map(|site| Site { config_version: 0, ..site.clone() }));
+        if before == after {
+            self.outdated.sites.add([id]);
+        } else {
+            self.add_site_and_resources(id);
+        }
+    }
+
+    fn add_site_and_resources(&mut self, id: SiteId) {
+        self.outdated.sites.add([id]);
+        for target in self.after.targets_at(id) {
+            self.add_resource(target.resource);
+        }
+    }
+
+    fn add_placement(&mut self, id: SiteId) {
+        self.outdated.sites.add([id]);
+        let state = self.after;
+        let resources = state.targets_at(id).filter_map(|target| state.resources.get(&target.resource));
+        self.outdated.names.add(resources.map(|resource| resource.host.clone()));
+    }
+}

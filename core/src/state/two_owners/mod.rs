@@ -1,0 +1,254 @@
+//! A site's resource has two authors. A [`RestrictionSpec`] stores what each has stated, and [`RestrictionSpec::serve`] derives the
+//! settings: a visitor gets in if the declaration or an addition admits them, and no limit refuses them.
+//!
+//! The node that proposes a change calls these functions, and puts both the restriction and the resource into its batch.
+
+mod methods;
+mod rule_edits;
+mod rules;
+
+use crate::{
+    model::{
+        AccessSpec, Declaration, InvalidSetting, MaintenanceSpec, PortName, PortSpec, ResourceSpec,
+        RestrictionSpec, Settings as _, rules::ListedRule, traffic::PortKind, without_numbers,
+    },
+    state::ClusterState,
+    values::{HostName, RoleId, Slug, UserId},
+};
+
+/// The members of the organisation that owns a resource.
+#[derive(Clone, Copy)]
+pub(crate) struct Members<'a>(pub(crate) &'a ClusterState, pub(crate) &'a Slug);
+
+impl Members<'_> {
+    /// Returns whether a user is a member, with this role if there is one.
+    pub(crate) fn contains(self, id: UserId, role: Option<&RoleId>) -> bool {
+        let roles = self.0.users().get(&id).and_then(|user| user.memberships.get(self.1));
+        roles.is_some_and(|roles| role.is_none_or(|role| roles.contains(role)))
+    }
+}
+
+impl ResourceSpec {
+    /// Returns these settings with those of `other` that no site can declare, and that need no restriction to stay.
+    pub(crate) fn with_operator_fields(self, other: &Self) -> Self {
+        let Self { answers, redirects, request_log, compression, middlewares, sent_values, .. } =
+            other.clone();
+        Self { answers, redirects, request_log, compression, middlewares, sent_values, ..self }
+    }
+}
+
+impl RestrictionSpec {
+    /// Returns what both sides have stated about a name, also if operators have changed nothing.
+    pub(crate) fn at(state: &ClusterState, org: &Slug, host: &HostName) -> Self {
+        let declared =
+            || state.site_resource(org, host).map(|(_, spec)| Declaration::of(spec)).unwrap_or_default();
+        state.restriction(org, host).map_or_else(|| Self::only(declared()), |found| found.into_owned())
+    }
+
+    /// Returns the settings to serve. `base` has those that restrictions don't affect, and the numbers that rules should keep.
+    pub(crate) fn serve(&self, state: &ClusterState, base: &ResourceSpec) -> ResourceSpec {
+        let (Self { declared, added, limits }, mut served) = (self, base.clone());
+        served.enabled &= !limits.disabled;
+        served.access = AccessSpec {
+            public: self.is_public(),
+            device: limits.device,
+            origins: added.origins.clone(),
+            isolated_grace_seconds: limits.isolated_grace_seconds,
+            requests_per_minute: limits.requests_per_minute,
+            cluster_requests_per_minute: limits.cluster_requests_per_minute,
+            ..AccessSpec::with_grants(self.served_grants(Members(state, &base.org_id)))
+        };
+        if limits.second_factor {
+            served.access.sign_in.get_or_insert_default().second_factor = true;
+        }
+        (served.access.rules, served.access.rule_limits) = self.served_rules(&base.access.rules);
+        // Without the port tls, the edge would serve the name to the networks that the port excludes.
+        let tls = PortName(PortKind::Tls);
+        let has_tls =
+            limits.ports.get(&tls).is_some_and(|port| !(port.allow.is_empty() && port.deny.is_empty()));
+        let ports = has_tls.then_some((tls, None)).into_iter().chain(declared.ports.clone());
+        let ports =
+            ports.filter(|(name, _)| !limits.closed_ports.contains(name)).map(|(name, proxy_protocol)| {
+                (name, PortSpec { proxy_protocol, ..limits.ports.get(&name).cloned().unwrap_or_default() })
+            });
+        served.ports = ports.collect();
+        if !limits.middlewares.is_empty() {
+            served.middlewares.clone_from(&limits.middlewares);
+        }
+        // The site's own maintenance is the stricter one while it is switched on.
+        let is_own = limits.maintenance.is_set() && !declared.maintenance.enabled;
+        served.maintenance = if is_own { &limits.maintenance } else { &declared.maintenance }.clone();
+        served
+    }
+
+    /// Like [`Self::serve`], with checked values in their stored form.
+    ///
+    /// # Errors
+    /// The settings of both sides together exceed a limit, or contradict each other.
+    pub(crate) fn serve_checked(
+        &self,
+        state: &ClusterState,
+        base: &ResourceSpec,
+    ) -> Result<ResourceSpec, InvalidSetting> {
+        let mut served = self.serve(state, base);
+        served.follow_moved_rules(base);
+        served.prepare(&base.restriction_key(), Some(base)).map(|()| served)
+    }
+
+    /// Replaces the site's declaration.
+    pub(crate) fn declare(&mut self, state: &ClusterState, spec: &ResourceSpec) {
+        let members = Members(state, &spec.org_id);
+        let (mut working, mut new) = (self.working_grants_of_site(members), Declaration::of(spec));
+        // Within a method that the site still declares, the missing people are withdrawn.
+        working.retain(|old, _| {
+            old.needs_secret() || new.grants.keys().all(|grant| grant.method() != old.method())
+        });
+        if new.public || !new.grants.is_empty() {
+            new.fallback = working;
+        }
+        self.added.public &= new.grants == self.declared.grants && !self.declared.provisional;
+        self.declared = new;
+        self.declared.fallback = self.needed_fallback(members);
+    }
+
+    /// Stores what an operator's request adds and removes, compared with the served settings `old`.
+    pub(crate) fn record(&mut self, state: &ClusterState, old: &ResourceSpec, new: &ResourceSpec) {
+        // Without `..`, a new setting does not compile until it is either recorded, or left to the site.
+        let ResourceSpec {
+            enabled,
+            access,
+            ports,
+            middlewares,
+            maintenance,
+            org_id,
+            nice_id: _,
+            name: _,
+            domain_id: _,
+            full_domain: _,
+            answers: _,
+            balancing: _,
+            request_headers: _,
+            response_headers: _,
+            redirects: _,
+            request_log: _,
+            compression: _,
+            origin: _,
+            manifest: _,
+            rule_ids: _,
+            sign_in_provider: _,
+            sent_values: _,
+        } = new;
+        let had_exemptions = self.limits_exemptions();
+        self.record_rules(&old.access, access);
+        self.copy_own_settings(new);
+        self.record_methods(Members(state, org_id), &old.access, access);
+        self.update_exemptions(had_exemptions);
+
+        let limits = &mut self.limits;
+        if *enabled {
+            (limits.disabled, limits.disabled_ports) = Default::default();
+        } else if old.enabled || (old.is_disabled_by_site() && !new.is_disabled_by_site()) {
+            limits.disabled = true;
+            limits.disabled_ports.extend(ports.keys());
+        }
+        for name in old.ports.keys().filter(|name| !ports.contains_key(name)) {
+            limits.ports.remove(name);
+            limits.closed_ports.extend(self.declared.ports.contains_key(name).then_some(*name));
+        }
+        limits.closed_ports.retain(|name| !ports.contains_key(name));
+        if *middlewares != old.middlewares {
+            limits.middlewares.clone_from(middlewares);
+        }
+        if *maintenance != old.maintenance {
+            limits.maintenance =
+                Some(maintenance.clone()).filter(MaintenanceSpec::is_set).unwrap_or_default();
+        }
+    }
+
+    /// Copies the settings of access and ports that only operators can set.
+    pub(crate) fn copy_own_settings(&mut self, spec: &ResourceSpec) {
+        // Without `..`, as in `record`.
+        let AccessSpec {
+            sign_in,
+            device,
+            origins,
+            isolated_grace_seconds,
+            requests_per_minute,
+            cluster_requests_per_minute,
+            public: _,
+            pin: _,
+            password: _,
+            basic: _,
+            guests: _,
+            rules: _,
+            rule_limits: _,
+        } = &spec.access;
+        self.added.origins.clone_from(origins);
+        let limits = &mut self.limits;
+        limits.second_factor = sign_in.as_ref().is_some_and(|users| users.second_factor);
+        limits.device = *device;
+        limits.isolated_grace_seconds = *isolated_grace_seconds;
+        limits.requests_per_minute = *requests_per_minute;
+        limits.cluster_requests_per_minute = *cluster_requests_per_minute;
+        let ports =
+            spec.ports.iter().map(|(name, port)| (*name, PortSpec { proxy_protocol: None, ..port.clone() }));
+        limits.ports.extend(ports);
+        limits.ports.retain(|_, port| *port != PortSpec::default());
+    }
+
+    /// Returns the restriction with which a site can't give more access to the name of an operator's resource.
+    pub(crate) fn mirroring(state: &ClusterState, spec: &ResourceSpec) -> Self {
+        let mut open = spec.unrestricted();
+        // A resource for a port has no methods, but that is no decision about its name.
+        if !spec.ports.is_empty() && spec.access == AccessSpec::default() {
+            open.access = AccessSpec::default();
+        }
+        let mut new = Self::only(Declaration::of(&open));
+        let known = Self::at(state, &spec.org_id, &spec.full_domain);
+        new.limits.closed_ports.clone_from(&known.limits.closed_ports);
+        new.record(state, &open, spec);
+        new.limits.rule_lists.clone_from(&spec.access.rule_limits);
+        new.end_declaration();
+        if let Some(old) = state.resource_at(&spec.full_domain).map(|old| state.access_of(old.id)) {
+            new.keep_authors(&known, old, &spec.access);
+        }
+        new
+    }
+
+    /// Removes the additions that came from a site: those that the resource had before, but not as additions.
+    fn keep_authors(&mut self, known: &Self, old: &AccessSpec, new: &AccessSpec) {
+        let served = old.grants();
+        self.added
+            .grants
+            .retain(|grant, hash| served.get(grant) != Some(hash) || known.added.grants.contains_key(grant));
+        let (own, served) = (known.own_rules(), ListedRule::parse_all(&without_numbers(&old.rules)));
+        if self.own_rules().iter().any(|rule| rule.admits() && served.contains(rule) && !own.contains(rule)) {
+            self.added.rules.clear();
+            self.keep_as_limit(without_numbers(&new.rules));
+            if self.limits_exemptions() {
+                self.limits.exemptions = without_numbers(&new.rules);
+            }
+        }
+    }
+
+    /// Returns the restriction of a resource that an operator hands to a site. Its protection becomes a limit, and its grants
+    /// become the site's.
+    pub(crate) fn handed_over(state: &ClusterState, spec: &ResourceSpec) -> Self {
+        let mut new = Self { declared: Declaration::of(spec), ..Self::mirroring(state, spec) };
+        new.added.grants.clear();
+        new.added.rules.clear();
+        // An imported maintenance page can come from the site, which must be able to end it.
+        new.limits.maintenance = MaintenanceSpec::default();
+        new.keep_as_limit(without_numbers(&spec.access.rules));
+        new.update_exemptions(false);
+        new
+    }
+
+    /// Returns whether it closes or limits a port.
+    pub(crate) fn has_port(&self, name: PortName) -> bool {
+        let limits = &self.limits;
+        limits.closed_ports.contains(&name)
+            || limits.disabled_ports.contains(&name)
+            || limits.ports.contains_key(&name)
+    }
+}

@@ -1,0 +1,16 @@
+//! Names, IDs, times, texts, encoding and feature levels. They depend on nothing else in this crate.
+
+pub mod codec;
+pub mod error_text;
+pub mod feature;
+mod id;
+mod lists;
+mod moment;
+mod name;
+pub mod pem;
+mod text;
+mod time;
+pub mod toml_error;
+pub mod typed;
+
+pub use self::{id::*, lists::*, moment::*, name::*, text::*, time::*};

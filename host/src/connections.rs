@@ -1,0 +1,126 @@
+//! Limits of client connections.
+
+use std::{
+    collections::HashMap,
+    net::{IpAddr, Ipv6Addr},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+
+/// Limits the number of client connections, in total and for each address.
+#[derive(Debug)]
+pub struct ConnectionLimiter {
+    total: usize,
+    per_address: usize,
+    open: Mutex<OpenConnections>,
+}
+
+#[derive(Debug, Default)]
+struct OpenConnections {
+    total: usize,
+    by_address: HashMap<IpAddr, usize>,
+}
+
+/// One accepted connection. It is counted until this is dropped.
+#[derive(Debug)]
+pub struct Permit {
+    limiter: Arc<ConnectionLimiter>,
+    network: IpAddr,
+}
+
+/// Returns the address for which connections are counted: an IPv4 address, or the /64 of an IPv6 address, because one
+/// customer usually gets a /64.
+#[must_use]
+pub fn client_network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(v6) => {
+            let [a, b, c, d, ..] = v6.segments();
+            Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).into()
+        }
+        v4 @ IpAddr::V4(_) => v4,
+    }
+}
+
+impl Permit {
+    /// Returns the client address for limits: an IPv4 address or an IPv6 /64.
+    pub fn source(&self) -> IpAddr {
+        self.network
+    }
+}
+
+impl ConnectionLimiter {
+    /// Returns a limiter without connections.
+    #[must_use]
+    pub fn new(total: usize, per_address: usize) -> Arc<Self> {
+        Arc::new(Self { total, per_address, open: Mutex::default() })
+    }
+
+    /// Counts a connection, unless that exceeds a limit.
+    pub fn admit(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
+        self.admit_within(address, self.total, self.per_address)
+    }
+
+    /// The same for a proxy, which can use the whole limit because it has the connections of many clients.
+    pub fn admit_proxy(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
+        self.admit_within(address, self.total, self.total)
+    }
+
+    /// The same with other limits.
+    pub fn admit_within(
+        self: &Arc<Self>,
+        address: IpAddr,
+        total: usize,
+        per_address: usize,
+    ) -> Option<Permit> {
+        let network = client_network(address);
+        let mut open = self.open.lock();
+        if open.total >= total || open.by_address.get(&network).is_some_and(|n| *n >= per_address) {
+            return None;
+        }
+        open.total += 1;
+        *open.by_address.entry(network).or_default() += 1;
+        Some(Permit { limiter: Arc::clone(self), network })
+    }
+
+    /// Returns the number of connections.
+    pub fn open(&self) -> usize {
+        self.open.lock().total
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut open = self.limiter.open.lock();
+        open.total -= 1;
+        if let Some(n) = open.by_address.get_mut(&self.network) {
+            *n -= 1;
+            if *n == 0 {
+                open.by_address.remove(&self.network);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_are_limited_in_total_and_per_address() {
+        let limiter = ConnectionLimiter::new(3, 2);
+        let ip = |s: &str| s.parse::<IpAddr>().expect("an address");
+        let first = limiter.admit(ip("2001:db8::1"));
+        let second = limiter.admit(ip("2001:db8::2"));
+        assert!(first.is_some() && second.is_some());
+        assert!(limiter.admit(ip("2001:db8::3")).is_none(), "the same /64");
+        let third = limiter.admit(ip("192.0.2.1"));
+        assert!(third.is_some());
+        assert!(limiter.admit(ip("192.0.2.2")).is_none(), "the total");
+        drop(first);
+        assert!(limiter.admit(ip("2001:db8::3")).is_some());
+        drop((second, third));
+        assert_eq!(limiter.open(), 0);
+        assert!(limiter.open.lock().by_address.is_empty());
+    }
+}

@@ -1,0 +1,50 @@
+//! Tests of alert channels, and their errors.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use pangolin_api::ApiFailure;
+use pangolin_core::{
+    Slug,
+    explain::{
+        alerts::{Alert, AlertEvent},
+        problems::alerts::delivery_error,
+    },
+    model::AlertChannelSpec,
+};
+use pangolin_wire::Code;
+
+use super::{backend::ApiBackend, keyring::require_keys};
+use crate::{node::clock, watching::alerts::send::Sender};
+
+/// How long a channel can take to respond: less than a client of the API waits.
+const TEST_TIMEOUT: Duration = Duration::from_secs(8);
+
+impl ApiBackend {
+    /// Sends a test alert. Returns the name of this node.
+    pub(super) async fn test_channel(
+        &self,
+        name: Slug,
+        spec: AlertChannelSpec,
+    ) -> Result<String, ApiFailure> {
+        let keys = require_keys(self.keyring.as_ref())?;
+        let node = self.ctx.cluster.state().node_name(self.ctx.node).to_string();
+        let id = format!("{}.{}-test", clock::now().0, self.ctx.node);
+        let alert = Alert { id, event: AlertEvent::Test, problems: Vec::new() };
+        let sender = Sender { ctx: &self.ctx, keys, name: &name, spec: &spec, limit: TEST_TIMEOUT };
+        sender.send(&alert, &mut BTreeSet::new()).await.map_err(|failure| {
+            let message = format!("the test alert from node {node} failed: {}", failure.reason);
+            ApiFailure::new(Code::Conflict, message).hint(failure.remedy)
+        })?;
+        Ok(node)
+    }
+
+    /// Returns the error of each channel that fails.
+    pub(super) fn channel_errors(&self) -> BTreeMap<Slug, String> {
+        let situation = self.ctx.situation();
+        let error = |name: &Slug| Some((name.clone(), delivery_error(&situation, name)?.clone()));
+        situation.state.alerts().keys().filter_map(error).collect()
+    }
+}

@@ -1,0 +1,460 @@
+//! Connects the REST API to this node. The other files of this folder contain its longer operations.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use pangolin_api::{
+    ApiFailure, BackupPort, CertificatePort, DnsPort, IdentityPort, KeyringPort, NewToken, NodePort,
+    PortFindings, TrafficQuery, TrafficReply, blocked_methods,
+};
+use pangolin_core::{
+    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
+    access::rules_to_review,
+    decide::{
+        certificates::untrusted,
+        database::{Reports, operation::Operation},
+        dns_provider::{ProviderError, ProviderRecords},
+        remarks,
+    },
+    explain::problems::{self, summary::Overview},
+    model::{
+        AlertChannelSpec, Connection,
+        database::Kind,
+        observation::ConnectorSeen,
+        problems::{ClusterProblem, ProblemKind},
+        record::{Resource, Target},
+        traffic::PortKind,
+    },
+    values::SessionId,
+};
+use pangolin_edge::Edge;
+use pangolin_peer::Service;
+use pangolin_storage::postgres::Postgres;
+use pangolin_wire::{
+    ApiWrite, ClusterStatus, Code, CreatedToken, JournalEvent, JournalPage, SessionUse, TargetCondition,
+    TargetState,
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    requests::{AdminRequest, AdminResponse, RETRY},
+    status::cluster_status,
+    zones::Zones,
+};
+use crate::{
+    cluster::{bus::Bus, leader::LeaderTasks, membership::check::Probe},
+    data::{backup::Backups, connections::Connections, durable::DurableData},
+    node::{NodeContext, clock, keys::Keys},
+    serving::relay::{
+        dropped,
+        local_targets::{LocalTargets, former_targets},
+        published_services::PublishedServices,
+    },
+    watching::{
+        health::targets::TargetStates,
+        journal::{Journal, remote},
+        problems::{ProblemWatch, SharedProblems, targets::TargetProbes},
+        reports::{
+            locations::{location_remarks, rule_warnings},
+            nearest::nearest_remarks,
+        },
+        traffic::Traffic,
+    },
+};
+
+/// How long the leader can take to return the status.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(1000);
+/// The same for the problems.
+const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The parts of this node that the API uses.
+#[derive(Clone)]
+pub struct ApiBackend {
+    /// This node and its connections to the cluster.
+    pub ctx: NodeContext,
+    /// Encrypts secrets. None on a witness.
+    pub keyring: Option<Keys>,
+    /// Tasks of the leader.
+    pub leader_tasks: Arc<LeaderTasks>,
+    /// Journal of this node.
+    pub journal: Journal,
+    /// Backups of the cluster.
+    pub backups: Backups,
+    /// The data of the cluster in Postgres.
+    pub durable: DurableData,
+    /// Connections to Postgres and Valkey.
+    pub connections: Connections,
+    /// Failover of Postgres and Valkey.
+    pub databases: crate::data::failover::Databases,
+    /// The live state. Set when the layers start.
+    pub bus: Arc<OnceLock<Arc<Bus>>>,
+    /// The edge. Set when the layers start.
+    pub edge: Arc<OnceLock<Edge>>,
+    /// The request log and the usage of this node.
+    pub traffic: Traffic,
+    /// Zones and their DNS server.
+    pub zones: Zones,
+    /// The problems, as this node knows them.
+    pub problems: ProblemWatch,
+    /// The latest request for the problems that the leader knows.
+    pub shared_problems: SharedProblems,
+    /// Probes of targets. Set when the layers start.
+    pub probes: Arc<OnceLock<Arc<TargetProbes>>>,
+    /// State of each target.
+    pub targets: TargetStates,
+    /// The addresses that this node can use for local sites.
+    pub local_targets: Arc<LocalTargets>,
+    /// The published services of this host.
+    pub services: PublishedServices,
+    /// Open ports of this node that joining hosts try to reach.
+    pub(crate) open: Arc<[Probe]>,
+    /// True when this node has left the cluster.
+    pub left: watch::Sender<bool>,
+    /// When an operator confirmed that only this node stays in the cluster.
+    pub disbanded: Arc<Mutex<Option<Instant>>>,
+    /// Cancelled when this node is about to stop.
+    pub stopping: CancellationToken,
+}
+
+impl ApiBackend {
+    /// The status of the cluster from the state and the reports on this node.
+    pub(super) fn own_status(&self) -> Option<ClusterStatus> {
+        let (state, raft) = (self.ctx.cluster.state(), self.ctx.cluster.status());
+        let mut notes = if raft.leader == Some(self.ctx.node) {
+            let voting = self.leader_tasks.voting();
+            let mut remarks = remarks(&state, &voting);
+            remarks.extend(self.leader_tasks.timing_advice(&state, &voting));
+            remarks
+        } else {
+            Vec::new()
+        };
+        let situation = self.ctx.situation();
+        let (seen, now) = (&situation.seen, situation.now);
+        notes.extend(rules_to_review(&state));
+        notes.extend(blocked_methods(&state));
+        notes.extend(state.recovery_key_note());
+        if situation.reports().any(|(_, report)| report.traefik.is_some()) {
+            notes.extend(crate::serving::traefik::withheld_certificates(&state));
+        }
+        notes.extend(crate::serving::connectors::waiting::waiting_connectors(&situation));
+        notes.extend(dropped::warnings(&state, seen, now).into_values());
+        notes.extend(location_remarks(&state, seen, now));
+        // Without a delegation, a database of places would have no effect.
+        notes.extend(problems::provider_notes(&situation));
+        match problems::failover_note(&situation) {
+            Some(note) => notes.push(note),
+            None => notes.extend(nearest_remarks(&state, seen, now)),
+        }
+        notes.extend(former_targets(&state, &self.local_targets));
+        let mut status = cluster_status(&state, &raft, &situation, notes)?;
+        status.remarks.extend(problems::remarks(&situation));
+        status.remarks.extend(untrusted(&state, state.time()));
+        status.services = self.service_connections(&state, seen, now);
+        status.databases = self.ctx.databases(&state);
+        if let Some(bus) = self.bus.get() {
+            bus.add_sites(&mut status.sites);
+        }
+        Some(status)
+    }
+
+    /// Returns the leader, unless this node only was one.
+    fn leader(&self) -> Result<NodeId, &'static str> {
+        let leader = self.ctx.cluster.leader().ok_or("no leader is known")?;
+        if leader == self.ctx.node && !self.ctx.cluster.status().has_leader_contact() {
+            return Err("this node was the leader, but a majority of the voters no longer responds to it");
+        }
+        Ok(leader)
+    }
+
+    async fn problems_from_leader(&self) -> Result<Overview, String> {
+        let leader = self.leader()?;
+        let failed =
+            |reason: &str| format!("the leader, {}, {reason}", self.ctx.cluster.state().node_name(leader));
+        match timeout(PROBLEMS_TIMEOUT, self.send_to_leader(&AdminRequest::Problems)).await {
+            Ok(Ok(AdminResponse::Problems(overview))) => Ok(overview),
+            Ok(Ok(_)) => Err("the leader is changing".to_owned()),
+            Ok(Err(error)) => Err(failed(&format!("did not send its problems: {error}"))),
+            Err(_) => Err(failed("did not respond")),
+        }
+    }
+
+    async fn status_from_leader(&self) -> Result<ClusterStatus, String> {
+        let leader = self.leader()?;
+        if leader == self.ctx.node {
+            return self.own_status().ok_or_else(|| "the cluster has not been initialised".to_owned());
+        }
+        let answer = self
+            .ctx
+            .peers
+            .request(leader, Service::Status, Bytes::new(), STATUS_TIMEOUT)
+            .await
+            .map_err(|error| format!("the leader, node {leader}, did not respond: {error}"))?;
+        serde_json::from_slice(&answer).map_err(|error| format!("invalid response from the leader: {error}"))
+    }
+}
+
+impl NodePort for ApiBackend {
+    fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, ApiFailure>> {
+        Box::pin(async move {
+            match self.status_from_leader().await {
+                Ok(status) => Ok(status),
+                Err(reason) => self
+                    .own_status()
+                    .map(|status| ClusterStatus { partial: Some(reason.clone()), ..status })
+                    .ok_or_else(|| {
+                        ApiFailure::new(Code::Behind, format!("this node has no state yet: {reason}"))
+                    }),
+            }
+        })
+    }
+
+    fn problems(&self) -> BoxFuture<'_, (Arc<Overview>, Option<String>)> {
+        let this = self.clone();
+        let request = Box::pin(async move {
+            match this.problems_from_leader().await {
+                Ok(overview) => (Arc::new(overview), None),
+                Err(reason) => (Arc::new(this.problems.overview().await.unwrap_or_default()), Some(reason)),
+            }
+        });
+        Box::pin(self.shared_problems.get(&self.ctx, request))
+    }
+
+    fn try_targets(&self, resource: ResourceId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(probes) = self.probes.get() else { return true };
+            let (have_ended, fails) = probes.try_targets(resource).await;
+            // The answer must not say "works" because the report of this node is late.
+            let arrival = async {
+                let affects = |problem: &ClusterProblem| {
+                    matches!(problem.kind, ProblemKind::Application | ProblemKind::Site)
+                        && (problem.fails.contains(&resource) || problem.degrades.contains(&resource))
+                };
+                while fails && !self.problems().await.0.problems.iter().any(affects) {
+                    tokio::time::sleep(RETRY).await;
+                }
+            };
+            timeout(PROBLEMS_TIMEOUT, arrival).await.is_ok() && have_ended
+        })
+    }
+
+    fn has_reached(&self, target: &Target) -> bool {
+        self.probes.get().is_none_or(|probes| probes.has_reached(target))
+    }
+
+    fn connectors(&self, site: SiteId) -> Vec<ConnectorSeen> {
+        self.ctx.reports.connectors(site, |node| self.ctx.peers.is_suspect(node))
+    }
+
+    fn dropped_datagrams(&self) -> BTreeMap<ResourceId, String> {
+        dropped::warnings(&self.ctx.cluster.state(), &self.ctx.reports.snapshot(), clock::steady())
+    }
+
+    fn location_warnings(&self, state: &ClusterState, resource: &Resource) -> Vec<String> {
+        rule_warnings(state, &self.ctx.reports.snapshot(), clock::steady(), [resource])
+    }
+
+    fn situation(&self) -> pangolin_core::explain::problems::Situation {
+        self.ctx.situation()
+    }
+
+    fn database_reports(&self, kind: Kind) -> BoxFuture<'_, Result<Reports, String>> {
+        Box::pin(self.databases.reports(kind))
+    }
+
+    fn operate_database(
+        &self,
+        kind: Kind,
+        operation: Operation,
+        cause: Cause,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(async move {
+            let outcome = self.databases.operate(kind, operation, cause).await?;
+            outcome.map_err(|reason| ApiFailure::new(Code::Conflict, reason))
+        })
+    }
+
+    fn scram_verifier(&self, password: &str) -> Result<String, ApiFailure> {
+        Ok(super::scram::verifier(password, &pangolin_wire::random_bytes::<16>()))
+    }
+
+    fn accepts_changes(&self) -> bool {
+        self.keyring.is_some()
+    }
+
+    fn create_token(
+        &self,
+        wanted: NewToken,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<CreatedToken, ApiFailure>> {
+        Box::pin(self.create_join_token(wanted, cause, request))
+    }
+
+    fn leave(
+        &self,
+        node: Option<NodeId>,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(self.remove_node(node.unwrap_or(self.ctx.node), cause, request))
+    }
+
+    fn promote(
+        &self,
+        node: NodeId,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(self.promote_learner(node, cause, request))
+    }
+
+    fn disband(
+        &self,
+        cluster: Slug,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(self.disband_to_this(cluster, cause, request))
+    }
+
+    fn transfer_leader(
+        &self,
+        to: Option<NodeId>,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<NodeId, ApiFailure>> {
+        Box::pin(self.request_leader_transfer(to, cause, request))
+    }
+
+    fn finish_upgrade(&self, cause: Cause) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(self.request_upgrade_end(cause))
+    }
+
+    fn backups(&self) -> &dyn BackupPort {
+        &self.backups
+    }
+
+    fn dns(&self) -> &dyn DnsPort {
+        &self.zones
+    }
+
+    fn keyring(&self) -> &dyn KeyringPort {
+        self
+    }
+
+    fn certificates(&self) -> &dyn CertificatePort {
+        self
+    }
+
+    fn identity(&self) -> &dyn IdentityPort {
+        self
+    }
+
+    fn test_connection(&self, connection: Connection) -> BoxFuture<'_, Result<Vec<String>, ApiFailure>> {
+        Box::pin(self.test_everywhere(connection))
+    }
+
+    fn check_ports(&self, ports: Vec<PortKind>, is_dry_run: bool) -> BoxFuture<'_, PortFindings> {
+        Box::pin(self.check_ports_everywhere(ports, is_dry_run))
+    }
+
+    fn read_dns_provider<'a>(
+        &'a self,
+        connection: pangolin_core::state::Connection<'a>,
+    ) -> BoxFuture<'a, Result<(ProviderRecords, Vec<String>), ApiFailure>> {
+        Box::pin(self.read_everywhere(connection))
+    }
+
+    fn leave_dns_provider<'a>(
+        &'a self,
+        connection: pangolin_core::state::Connection<'a>,
+    ) -> BoxFuture<'a, Result<(), ProviderError>> {
+        Box::pin(self.write_without_marker(connection))
+    }
+
+    fn send_test_alert(
+        &self,
+        name: Slug,
+        channel: AlertChannelSpec,
+    ) -> BoxFuture<'_, Result<String, ApiFailure>> {
+        Box::pin(self.test_channel(name, channel))
+    }
+
+    fn alert_errors(&self) -> BTreeMap<Slug, String> {
+        self.channel_errors()
+    }
+
+    fn session_use(&self, user: UserId, session: SessionId) -> Option<SessionUse> {
+        self.bus.get()?.session_use(user, session)
+    }
+
+    fn target_state(&self, state: &ClusterState, target: &Target) -> Option<TargetState> {
+        let own = self.targets.state(state, target)?;
+        // Another node might have got the visitor.
+        let is_unaware = matches!(own.standing, TargetCondition::Unknown | TargetCondition::Healthy);
+        Some(match self.ctx.reports.failure_of(target.id).filter(|_| is_unaware) {
+            Some(reason) => TargetState { standing: TargetCondition::Unhealthy, reason },
+            None => own,
+        })
+    }
+
+    fn publish_service(
+        &self,
+        site: SiteId,
+        address: SocketAddr,
+    ) -> BoxFuture<'_, Result<NodeId, ApiFailure>> {
+        Box::pin(async move {
+            let (services, state) = (self.services.clone(), self.ctx.cluster.state());
+            let allowed = tokio::task::spawn_blocking(move || services.allow(&state, site, address)).await;
+            allowed.map_err(|error| ApiFailure::internal(error.to_string()))??;
+            Ok(self.ctx.node)
+        })
+    }
+
+    fn traffic(&self, node: NodeId, query: TrafficQuery) -> BoxFuture<'_, Result<TrafficReply, String>> {
+        Box::pin(self.traffic.ask(node, query))
+    }
+
+    fn postgres(&self) -> Option<Postgres> {
+        self.durable.postgres()
+    }
+
+    fn stored_in_postgres(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.wait_for_postgres())
+    }
+
+    fn stopping(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.stopping.cancelled())
+    }
+
+    fn audit(&self, write: ApiWrite) {
+        self.journal.note(JournalEvent::ApiWrite(write));
+    }
+
+    fn location(&self, address: IpAddr, wanted: (bool, bool)) -> Option<(Option<String>, Option<u32>)> {
+        self.zones.location(address, wanted)
+    }
+
+    fn journal(
+        &self,
+        node: Option<NodeId>,
+        after: Option<u64>,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<JournalPage, ApiFailure>> {
+        match node.filter(|node| *node != self.ctx.node) {
+            None => self.journal.read(after, limit),
+            Some(node) => Box::pin(remote::read(&self.ctx.peers, node, after, limit)),
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Secrets and connections for identity providers and the mail server.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use pangolin_api::{ApiFailure, IdentityPort, ProviderTest};
+use pangolin_core::{
+    Slug,
+    model::{ProviderSpec, cluster::keyring::SealedPlace, observation::SignInService, record::Sealed},
+};
+use pangolin_identity::{mail::Mail, oidc::OidcError};
+use pangolin_web::{mail, providers::Providers};
+use pangolin_wire::Code;
+use tokio::time::timeout;
+
+use super::{backend::ApiBackend, keyring::require_keys};
+use crate::node::seal;
+
+/// How long a service can take to respond: less than a client of the API waits.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Returns the response for a provider whose configuration can't be read.
+fn unusable(id: &Slug, reason: &str) -> ApiFailure {
+    let hint = match reason.contains("invalid peer certificate") {
+        true => {
+            "Check the host name. To trust a private authority or a self-signed certificate, add --roots FILE."
+        }
+        false if reason.contains("signing key") => "Change the settings of the client at the provider.",
+        false => "Check the issuer. Its configuration must be at ISSUER/.well-known/openid-configuration.",
+    };
+    ApiFailure::new(Code::Conflict, format!("the identity provider {id} can't be used: {reason}")).hint(hint)
+}
+
+impl IdentityPort for ApiBackend {
+    fn encrypt(&self, place: &SealedPlace, secret: &str) -> Result<Sealed, ApiFailure> {
+        self.encrypt_bytes(place, secret.as_bytes())
+    }
+
+    fn encrypt_bytes(&self, place: &SealedPlace, secret: &[u8]) -> Result<Sealed, ApiFailure> {
+        let keyring = require_keys(self.keyring.as_ref())?.now();
+        let internal = |reason: String| ApiFailure::internal(reason);
+        let aad =
+            seal::place(&self.ctx.cluster.state(), place).ok_or_else(|| internal("unknown place".into()))?;
+        keyring.seal(secret, &aad).map_err(|error| internal(error.to_string()))
+    }
+
+    fn check_provider<'a>(
+        &'a self,
+        id: &'a Slug,
+        provider: &'a ProviderSpec,
+    ) -> BoxFuture<'a, Result<ProviderTest, ApiFailure>> {
+        Box::pin(async move {
+            let (keyring, state) = (require_keys(self.keyring.as_ref())?.now(), self.ctx.cluster.state());
+            let client = Providers::default().client(&state, &keyring, (id, provider));
+            let client = client.map_err(|reason| unusable(id, &reason))?;
+            let tests = async { Ok::<_, OidcError>((client.check().await?, client.check_secret().await)) };
+            let timed_out = |_| unusable(id, &format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()));
+            let tested = timeout(RESPONSE_TIMEOUT, Box::pin(tests)).await.map_err(timed_out)?;
+            let (can_end_sessions, secret) = tested.map_err(|error| unusable(id, &error.to_string()))?;
+            // A failure might concern only the new settings, which are then not stored.
+            if secret.is_ok() {
+                self.ctx.sign_in_health.record(SignInService::Discovery(id.clone()), &secret);
+                self.ctx.sign_in_health.record(SignInService::Tokens(id.clone()), &secret);
+            }
+            Ok(ProviderTest { can_end_sessions, client_error: secret.err().map(|error| error.to_string()) })
+        })
+    }
+
+    fn send_mail<'a>(
+        &'a self,
+        to: &'a str,
+        subject: &'a str,
+        text: String,
+    ) -> BoxFuture<'a, Result<(), ApiFailure>> {
+        Box::pin(async move {
+            let keyring = require_keys(self.keyring.as_ref())?.now();
+            let state = self.ctx.cluster.state();
+            let mail = Mail { to, subject, text };
+            let sent =
+                mail::send_once(&state, &keyring, &self.ctx.sign_in_health, &mail, RESPONSE_TIMEOUT).await;
+            sent.map_err(|reason| {
+                ApiFailure::new(Code::Conflict, format!("the mail was not sent: {reason}"))
+                    .hint("Check the settings with `pangolinctl mail show`, and try `pangolinctl mail test ADDRESS`.")
+            })
+        })
+    }
+}

@@ -1,0 +1,43 @@
+//! The internal certificate issuer, which is used if there is no public one.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use pangolin_core::{ClusterState, HostName, Timestamp, model::CertificateIssued};
+use pangolin_peer::keys::{AuthorityKey, Keyring};
+
+use crate::node::seal;
+
+/// How long an internal certificate is valid.
+pub(crate) const LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// Decrypts the key of the issuer.
+pub(crate) fn open_issuer(state: &ClusterState, keyring: &Keyring) -> Result<AuthorityKey, String> {
+    let issuer = &state.cluster().ok_or("there is no cluster yet")?.issuer;
+    let key = keyring.open(&issuer.key, seal::ISSUER).map_err(|error| error.to_string())?;
+    AuthorityKey::from_parts(issuer.certificate.clone(), &key).map_err(|error| error.to_string())
+}
+
+/// Issues a certificate for `names` that is valid from `now` on. Its key is encrypted.
+pub(super) async fn issue(
+    state: &ClusterState,
+    keyring: std::sync::Arc<Keyring>,
+    names: Vec<HostName>,
+    now: Timestamp,
+) -> Result<CertificateIssued, String> {
+    let issuer = open_issuer(state, &keyring)?;
+    let make = move || {
+        let now = UNIX_EPOCH + Duration::from_millis(now.0);
+        let issued = issuer.issue(&names, now, LIFETIME).map_err(|error| error.to_string())?;
+        let key =
+            keyring.seal(&issued.key_pkcs8, &seal::certificate(&names)).map_err(|error| error.to_string())?;
+        Ok(CertificateIssued {
+            names,
+            chain: issued.chain,
+            key,
+            not_before: issued.not_before,
+            not_after: issued.not_after,
+        })
+    };
+    // Creating a key takes too much CPU time for a worker of the runtime.
+    tokio::task::spawn_blocking(make).await.map_err(|error| error.to_string())?
+}

@@ -1,0 +1,389 @@
+//! Tasks of the leader. They start with its term and are dropped at its end.
+
+mod blueprints;
+pub(crate) mod certificates;
+pub mod delegation;
+mod distance;
+mod dns_providers;
+mod issuance;
+mod keyring;
+mod members;
+pub(crate) mod sessions;
+pub(crate) mod unreached;
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use pangolin_core::{
+    Actor, Body, Cause, ClusterState, Fence, NodeId, Refusal, Revision,
+    decide::{
+        Step, Voting, better_leader,
+        certificates::{certificate_cause, certificates_due, certificates_unneeded},
+        decide, elected, next_step,
+    },
+    model::record::{AdminState, NodeRole},
+};
+use pangolin_raft::{Leader, Proposal, Timing};
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use self::delegation::DelegationWatch;
+use crate::{
+    node::{NodeContext, clock, keys::Keys, pace::rest_after},
+    watching::reports::challenge_records::OwnProofs,
+};
+
+/// How often the leader decides without a new report.
+const TICK: Duration = Duration::from_millis(200);
+/// How often the leader checks the Raft members.
+const MEMBERS_INTERVAL: Duration = Duration::from_millis(400);
+/// Pause after a failure.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Runs the tasks of the leader while this node leads.
+pub struct LeaderTasks {
+    /// This node and its connections to the cluster.
+    pub ctx: NodeContext,
+    /// Encrypts the keys of new certificates. None on a witness.
+    pub keyring: Option<Keys>,
+    /// The proofs that this node serves.
+    pub own_proofs: OwnProofs,
+    /// What the parents of the zones answer.
+    delegation: DelegationWatch,
+    /// Timing of elections.
+    timing: Timing,
+    members: Mutex<members::Members>,
+    distance: Mutex<distance::Distance>,
+}
+
+impl LeaderTasks {
+    /// Tasks that start with [`LeaderTasks::run`].
+    #[must_use]
+    pub fn new(
+        ctx: NodeContext,
+        keyring: Option<Keys>,
+        own_proofs: OwnProofs,
+        delegation: DelegationWatch,
+        timing: Timing,
+    ) -> Self {
+        let (members, distance) = (Mutex::default(), Mutex::default());
+        Self { ctx, keyring, own_proofs, delegation, timing, members, distance }
+    }
+
+    /// Runs until shutdown.
+    ///
+    /// # Errors
+    /// None. Failures are tried again, also by the next leader.
+    pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), std::convert::Infallible> {
+        let serving = while_leading(self.ctx.cluster.leadership(), |term| self.begin(term), || self.serve());
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = serving => {}
+            () = self.handover_loop() => {}
+        }
+        Ok(())
+    }
+
+    /// Starts a term.
+    async fn begin(&self, term: u64) {
+        while let Err(reason) = self.announce(term).await {
+            debug!(term, reason, "failed to announce the leadership, trying again");
+            sleep(RETRY).await;
+        }
+        info!(term, "this node is the leader");
+        *self.members.lock() = members::Members::default();
+        *self.distance.lock() = distance::Distance::default();
+    }
+
+    /// Runs all tasks until it is dropped.
+    async fn serve(&self) {
+        match &self.keyring {
+            Some(keyring) => {
+                tokio::join!(
+                    self.decide_loop(),
+                    self.members_loop(),
+                    self.certificates_loop(keyring),
+                    // Before the orders, which depend on the answers that it takes over from the previous leader.
+                    self.delegation_loop(),
+                    self.issuance_loop(keyring),
+                    self.keyring_loop(keyring),
+                    Box::pin(self.blueprints_loop()),
+                    Box::pin(self.dns_providers_loop(keyring)),
+                );
+            }
+            // A witness is the leader only until a data node can replace it.
+            None => self.transfer_loop().await,
+        }
+    }
+
+    /// Records the term in the state, which then rejects decisions of earlier terms.
+    async fn announce(&self, term: u64) -> Result<(), String> {
+        let cause =
+            elected(&self.ctx.cluster.state(), &self.ctx.reports.snapshot(), self.ctx.node, clock::steady());
+        self.commit(cause, Fence::None, Body::LeaderStarted { term, node: self.ctx.node }).await.map(drop)
+    }
+
+    /// Commits a decision of this leader. Returns its revision.
+    pub(crate) async fn commit(&self, cause: Cause, fence: Fence, body: Body) -> Result<Revision, String> {
+        let leader = self.ctx.cluster.lead().ok_or("this node is no longer the leader")?;
+        let committed = leader
+            .propose(Proposal { request: None, cause, fence, body })
+            .await
+            .map_err(|error| error.to_string())?;
+        match committed.outcome.into_result() {
+            Ok(_) => Ok(committed.revision),
+            // The state has changed in the meantime. The next decision uses the new state.
+            Err(
+                refusal @ (Refusal::StaleTerm { .. }
+                | Refusal::StaleEpoch { .. }
+                | Refusal::StaleRevision { .. }),
+            ) => {
+                debug!(%refusal, "a decision was outdated");
+                Ok(committed.revision)
+            }
+            Err(refusal) => Err(refusal.to_string()),
+        }
+    }
+
+    async fn decide_loop(&self) {
+        let mut changes = self.ctx.reports.changes();
+        loop {
+            let state = self.ctx.cluster.state();
+            let began = Instant::now();
+            let decided = if state.cluster().is_some() {
+                decide(&state, &self.ctx.reports.snapshot(), self.ctx.node, clock::steady())
+            } else {
+                Vec::new()
+            };
+            let rest = rest_after(began.elapsed()).max(TICK / 4);
+            for command in decided {
+                let what = command.to_string();
+                info!(decision = what, "deciding");
+                if let Err(reason) = self.commit(command.cause, command.fence, command.body).await {
+                    warn!(decision = what, reason, "failed to commit a decision, trying again");
+                    break;
+                }
+            }
+            tokio::select! {
+                () = self.ctx.peers.beat(TICK) => {}
+                _ = changes.changed() => sleep(rest).await,
+            }
+        }
+    }
+
+    /// The members of the Raft group, and which of them this node reaches.
+    #[must_use]
+    pub fn voting(&self) -> Voting {
+        let seen = self.ctx.peers.seen();
+        let others = seen.borrow();
+        let alive: BTreeSet<NodeId> = others
+            .iter()
+            .filter(|(_, seen)| seen.alive)
+            .map(|(node, _)| *node)
+            .chain([self.ctx.node])
+            .collect();
+        self.members.lock().update(&self.ctx.cluster.status(), alive, Instant::now())
+    }
+
+    /// A remark if the voters are too far from each other for the current timing.
+    #[must_use]
+    pub fn timing_advice(&self, state: &ClusterState, voting: &Voting) -> Option<String> {
+        let measured = voting.voters.iter().filter_map(|node| Some((*node, self.ctx.peers.rtt(*node)?)));
+        let far = self.distance.lock().update(self.timing, measured, Instant::now());
+        distance::advice(state, self.timing, &far)
+    }
+
+    async fn transfer_loop(&self) {
+        loop {
+            self.transfer_leadership(&self.ctx.cluster.state(), &self.voting()).await;
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn members_loop(&self) {
+        let mut is_logged = false;
+        loop {
+            let (state, voting) = (self.ctx.cluster.state(), self.voting());
+            let advice = self.timing_advice(&state, &voting);
+            if is_logged != advice.is_some() {
+                if let Some(advice) = &advice {
+                    warn!("{advice}");
+                }
+                is_logged = advice.is_some();
+            }
+            let mut more = false;
+            if !self.transfer_leadership(&state, &voting).await
+                && let Some(leader) = self.ctx.cluster.lead()
+            {
+                match self.change_members(&leader, &state, &voting).await {
+                    // Another step often follows immediately.
+                    Ok(taken) => more = taken,
+                    Err(reason) => warn!(reason, "failed to update the voters, trying again"),
+                }
+            }
+            if more {
+                sleep(TICK / 4).await;
+            } else {
+                self.ctx.peers.beat(MEMBERS_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Transfers the leadership to a node with a higher priority, if there is one. Returns whether there is one.
+    async fn transfer_leadership(&self, state: &ClusterState, voting: &Voting) -> bool {
+        let Some(to) = better_leader(state, voting, self.ctx.node) else { return false };
+        let witness =
+            state.nodes().get(&self.ctx.node).is_some_and(|node| node.spec.role == NodeRole::Witness);
+        let reason = if witness { "this node is a witness" } else { "this node is draining" };
+        info!(%to, reason, "transferring the leadership");
+        if let Err(error) = self.ctx.cluster.transfer_leadership(Some(to)).await {
+            debug!(%error, "failed to transfer the leadership, trying again");
+        }
+        true
+    }
+
+    /// Does the next step towards the planned voters. Returns whether there was one.
+    async fn change_members(
+        &self,
+        leader: &Leader<'_>,
+        state: &ClusterState,
+        voting: &Voting,
+    ) -> Result<bool, String> {
+        leader.finish_change().await.map_err(|error| error.to_string())?;
+        let Some(step) = next_step(state, voting, self.ctx.node, clock::now()) else { return Ok(false) };
+        info!(?step, "changing the membership");
+        match &step {
+            Step::AddLearner(node) => leader.add_learner(*node).await.map_err(|error| error.to_string()),
+            Step::Promote(node) => leader.promote(*node).await.map_err(|error| error.to_string()),
+            Step::Exchange { out, into } => {
+                leader.exchange(*out, *into).await.map_err(|error| error.to_string())
+            }
+            Step::Retire { node, reason } => {
+                let cause = Cause::new(Actor::Leader(self.ctx.node), reason);
+                let body = Body::NodeAdmin { node: *node, admin: AdminState::Leaving };
+                self.commit(cause, Fence::Term(leader.term()), body).await.map(drop)
+            }
+            Step::Remove(node) => self.remove(leader, state, *node).await,
+        }
+        .map(|()| true)
+        .map_err(|error| format!("{step:?}: {error}"))
+    }
+
+    /// Removes a node permanently: first from Raft, while it can still vote about this, then from the state. After that,
+    /// every node refuses its connections. The cause is that of the request to remove it.
+    async fn remove(&self, leader: &Leader<'_>, state: &ClusterState, node: NodeId) -> Result<(), String> {
+        leader.remove(node).await.map_err(|error| error.to_string())?;
+        let Some(known) = state.nodes().get(&node) else { return Ok(()) };
+        self.commit(known.admin_cause.clone(), Fence::Term(leader.term()), Body::NodeRemoved(node))
+            .await
+            .map(drop)
+    }
+
+    async fn certificates_loop(&self, keyring: &Keys) {
+        let mut states = self.ctx.cluster.watch();
+        loop {
+            let state = states.borrow_and_update().clone();
+            let fence = Fence::Term(state.leadership().map_or(0, |leadership| leadership.term));
+            let now = self.ctx.cluster.time_of_most();
+            for names in certificates_due(&state, now) {
+                match certificates::issue(&state, keyring.now(), names.clone(), now).await {
+                    Ok(issued) => {
+                        let cause = certificate_cause(&state, &names, self.ctx.node);
+                        let body = Body::CertificateIssued(Box::new(issued));
+                        match self.commit(cause, fence, body).await {
+                            Ok(_) => info!(?names, "issued a certificate"),
+                            Err(reason) => {
+                                warn!(?names, reason, "failed to commit a certificate, trying again")
+                            }
+                        }
+                    }
+                    Err(reason) => warn!(?names, reason, "failed to issue a certificate, trying again"),
+                }
+            }
+            for id in certificates_unneeded(&state, now) {
+                let cause = Cause::new(Actor::Leader(self.ctx.node), "its names are no longer needed");
+                if let Err(reason) = self.commit(cause, fence, Body::CertificateRemoved(id)).await {
+                    warn!(certificate = %id, reason, "failed to delete an unneeded certificate, trying again");
+                }
+            }
+            tokio::select! {
+                _ = states.changed() => sleep(TICK).await,
+                () = sleep(Duration::from_secs(60)) => {}
+            }
+        }
+    }
+}
+
+/// Runs `serve` while `leadership` has a term, and `begin` once before it in each term. On a busy host, a leader often misses
+/// the responses of a majority for a moment. It then continues the same term instead of starting it again.
+/// Returns when the sender of `leadership` is gone.
+async fn while_leading<B: Future<Output = ()>, S: Future<Output = ()>>(
+    mut leadership: watch::Receiver<Option<u64>>,
+    begin: impl Fn(u64) -> B,
+    serve: impl Fn() -> S,
+) {
+    let mut begun = None;
+    loop {
+        let term = *leadership.borrow_and_update();
+        let tasks = async {
+            let Some(term) = term else { return std::future::pending().await };
+            if begun != Some(term) {
+                begin(term).await;
+                begun = Some(term);
+            }
+            serve().await;
+        };
+        tokio::select! {
+            changed = leadership.changed() => if changed.is_err() { return },
+            () = tasks => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_leader_that_misses_its_majority_for_a_moment_continues_its_term() {
+        let (leadership, terms) = watch::channel(None);
+        let (events, mut seen) = mpsc::unbounded_channel();
+        let note = |event: String| events.send(event).expect("it is read");
+        let begin = |term| {
+            note(format!("begins {term}"));
+            ready(())
+        };
+        let serve = || {
+            note("serves".to_owned());
+            pending()
+        };
+        let story = async {
+            for (term, expected) in [
+                (Some(3), &["begins 3", "serves"][..]),
+                (None, &[]),
+                (Some(3), &["serves"]),
+                (None, &[]),
+                (Some(5), &["begins 5", "serves"]),
+                (Some(6), &["begins 6", "serves"]),
+            ] {
+                leadership.send_replace(term);
+                for event in expected {
+                    assert_eq!(seen.recv().await.as_deref(), Some(*event), "{term:?}");
+                }
+                tokio::task::yield_now().await;
+                assert!(seen.is_empty(), "{term:?}");
+            }
+            drop(leadership);
+        };
+        tokio::join!(while_leading(terms, begin, serve), story);
+    }
+}

@@ -1,0 +1,233 @@
+//! Renews this node's certificate, which is valid for a year, and follows a replacement of the authority that issues it. Data
+//! nodes issue it themselves, because the state contains the encrypted key of the authority. A witness can't decrypt this key,
+//! and requests its certificate from a data node.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use pangolin_core::{
+    Actor, Body, Cause, ClusterState, Fence, NodeId,
+    model::cluster::node_authority::{AuthorityChange, AuthorityStep},
+};
+use pangolin_peer::keys::{
+    AuthorityKey, Keyring, NODE_CERTIFICATE_LIFETIME, is_issued_by, spki_digest_of_certificate,
+    validity_of_certificate,
+};
+use pangolin_raft::Proposal;
+use tokio::{sync::watch, time::sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::{
+    cluster::admin::backend::ApiBackend,
+    node::{clock, seal, state_dir::StateDir},
+};
+
+/// How often the certificate is checked. Also the pause after a failed renewal.
+const INTERVAL: Duration = Duration::from_secs(3600);
+/// How often the certificate is compared with the time. After a wrong date is corrected, the other nodes refuse it.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
+/// Pause after a failure while the authority is being replaced, because the other nodes wait.
+const RETRY: Duration = Duration::from_secs(2);
+/// A certificate is renewed when a third of its lifetime is left.
+const RENEW_BEFORE: Duration = Duration::from_secs(NODE_CERTIFICATE_LIFETIME.as_secs() / 3);
+
+/// Renews this node's certificate in time.
+pub struct Renewal {
+    /// Contains the certificate.
+    pub state_dir: StateDir,
+    /// This node, and its requests to data nodes.
+    pub backend: ApiBackend,
+}
+
+impl Renewal {
+    /// Runs until shutdown.
+    ///
+    /// # Errors
+    /// None. Failures are tried again, with a warning.
+    pub async fn run(self, shutdown: CancellationToken) -> Result<(), std::convert::Infallible> {
+        let mut states = self.backend.ctx.cluster.watch();
+        loop {
+            let state = states.borrow_and_update().clone();
+            let mut pause = INTERVAL;
+            let now = clock::for_renewals(&self.backend.ctx.cluster);
+            let updated = self.update(&state, now).await;
+            if let Err(reason) = &updated {
+                warn!(reason, "failed to update this node's certificate, trying again");
+                if state.authority_replacement().step().is_some() {
+                    pause = RETRY;
+                }
+            }
+            tokio::select! {
+                () = shutdown.cancelled() => return Ok(()),
+                () = authority_changed(&mut states, &state) => {}
+                () = self.wait_until_due(updated.ok().flatten(), now) => {}
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Waits until a certificate is due. Never returns if there is none, or if it was already due at the last attempt.
+    async fn wait_until_due(&self, certificate: Option<Vec<u8>>, attempt: SystemTime) {
+        let Some(certificate) = certificate.filter(|certificate| is_due(certificate, attempt) == Ok(false))
+        else {
+            return std::future::pending().await;
+        };
+        while is_due(&certificate, clock::for_renewals(&self.backend.ctx.cluster)) == Ok(false) {
+            sleep(CLOCK_INTERVAL).await;
+        }
+    }
+
+    /// Renews the certificate if it is due, or if the authority is new. Trusts the authorities in the state. Returns the
+    /// current certificate, or `None` while the state is empty.
+    async fn update(&self, state: &ClusterState, now: SystemTime) -> Result<Option<Vec<u8>>, String> {
+        let Some(cluster) = state.cluster() else { return Ok(None) };
+        let current = &cluster.authority.certificate;
+        let mut identity = self.state_dir.load().map_err(|error| error.to_string())?.identity;
+        let ctx = &self.backend.ctx;
+        let renews = identity.authority != *current || is_due(&identity.certificate, now)?;
+        if renews {
+            let csr = identity.key.csr_der().map_err(|error| error.to_string())?;
+            identity.certificate = match &self.backend.keyring {
+                Some(keyring) => certify(state, &keyring.now(), identity.node, &csr, now)?,
+                None => self.backend.request_certificate(&csr).await?,
+            };
+            if !is_issued_by(&identity.certificate, current) {
+                return Err(
+                    "the node that issued the certificate does not use the new authority yet".to_owned()
+                );
+            }
+            identity.authority.clone_from(current);
+        }
+        let replacement = state.authority_replacement();
+        let others: Vec<Vec<u8>> = replacement.also_trusted().map(<[u8]>::to_vec).collect();
+        if renews || identity.other_authorities != others {
+            identity.other_authorities = others;
+            // On disk first, so that a restart does not use the old one again.
+            self.state_dir.replace_certificate(&identity).map_err(|error| error.to_string())?;
+            ctx.peers.renew(&identity).map_err(|error| error.to_string())?;
+            info!(renewed = renews, "updated this node's certificate and the authorities that it trusts");
+        }
+        if let Some(step) = replacement.step().filter(|_| !replacement.ready.contains(&ctx.node)) {
+            self.report_ready(step).await?;
+        }
+        Ok(Some(identity.certificate.clone()))
+    }
+
+    /// Records that this node has completed a step of the replacement.
+    async fn report_ready(&self, step: AuthorityStep) -> Result<(), String> {
+        let node = self.backend.ctx.node;
+        let done = match step {
+            AuthorityStep::Trust => "it trusts the new authority",
+            AuthorityStep::Certify => "it has a certificate of the new authority",
+        };
+        let cause = Cause::new(Actor::Node(node), done);
+        let body = Body::NodeAuthority(Box::new(AuthorityChange::Ready { node, step }));
+        let proposal = Proposal { request: None, cause, fence: Fence::None, body };
+        let committed =
+            self.backend.ctx.cluster.propose(proposal).await.map_err(|error| error.to_string())?;
+        committed.outcome.into_result().map(drop).map_err(|refusal| refusal.to_string())
+    }
+}
+
+/// Waits until the authority, or its replacement, is different from that in `before`.
+async fn authority_changed(states: &mut watch::Receiver<Arc<ClusterState>>, before: &ClusterState) {
+    let is_different = |state: &Arc<ClusterState>| {
+        state.authority_replacement() != before.authority_replacement()
+            || state.cluster().map(|cluster| &cluster.authority.certificate)
+                != before.cluster().map(|cluster| &cluster.authority.certificate)
+    };
+    if states.wait_for(is_different).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Returns whether a certificate expires soon, or is not valid yet because it was issued under a wrong date.
+fn is_due(certificate: &[u8], now: SystemTime) -> Result<bool, String> {
+    let validity = validity_of_certificate(certificate).map_err(|error| error.to_string())?;
+    Ok(now < validity.start || validity.end.duration_since(now).map_or(true, |left| left < RENEW_BEFORE))
+}
+
+/// Issues a new certificate for the key with which a node was admitted.
+///
+/// # Errors
+/// The node is not a member, the signing request is for another key, or the key of the authority can't be decrypted.
+pub fn certify(
+    state: &ClusterState,
+    keyring: &Keyring,
+    id: NodeId,
+    csr: &[u8],
+    now: SystemTime,
+) -> Result<Vec<u8>, String> {
+    let cluster = state.cluster().ok_or("the cluster's authority is not known here yet")?;
+    let node = state.nodes().get(&id).ok_or_else(|| format!("node {id} is not in the state"))?;
+    let key = keyring.open(&cluster.authority.key, seal::AUTHORITY).map_err(|error| error.to_string())?;
+    let authority = AuthorityKey::from_parts(cluster.authority.certificate.clone(), &key)
+        .map_err(|error| error.to_string())?;
+    let certificate = authority.sign_node(csr, cluster.id, id, now).map_err(|error| error.to_string())?;
+    let spki = spki_digest_of_certificate(&certificate).map_err(|error| error.to_string())?;
+    if spki != node.spec.spki {
+        return Err(format!("the key is not the one that node {id} was admitted with"));
+    }
+    Ok(certificate)
+}
+
+#[cfg(test)]
+mod tests {
+    use pangolin_core::{
+        Actor, Body, Cause, ClusterId, Command, Fence, Timestamp,
+        model::{
+            ClusterCreated,
+            record::{Authority, NodeSpec},
+        },
+        samples,
+    };
+    use pangolin_peer::keys::NodeKey;
+
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    #[test]
+    fn a_certificate_is_renewed_when_a_third_of_its_lifetime_is_left() {
+        let keyring = Keyring::create().expect("a keyring");
+        let authority = AuthorityKey::create("nodes").expect("an authority");
+        let (key, cluster, node) = (NodeKey::generate().expect("a key"), ClusterId([1; 16]), NodeId(1));
+        let now = SystemTime::now();
+        let certificate =
+            authority.sign_node(&key.csr_der().expect("a request"), cluster, node, now).expect("signed");
+        assert_eq!(is_due(&certificate, now), Ok(false));
+        assert_eq!(is_due(&certificate, now + 200 * DAY), Ok(false));
+        assert_eq!(is_due(&certificate, now + 250 * DAY), Ok(true));
+        assert_eq!(is_due(&certificate, now + 400 * DAY), Ok(true), "also when it is late");
+        assert_eq!(is_due(&certificate, now - DAY), Ok(true), "it is not valid yet");
+
+        let sealed = Authority {
+            certificate: authority.certificate().to_vec(),
+            key: keyring.seal(authority.key_pkcs8(), seal::AUTHORITY).expect("sealed"),
+        };
+        let spec = NodeSpec { spki: key.spki_digest(), ..samples::node_spec(1) };
+        let created = ClusterCreated {
+            id: cluster,
+            authority: sealed.clone(),
+            issuer: sealed,
+            node,
+            spec,
+            ..samples::cluster_created("lab.example")
+        };
+        let mut state = ClusterState::default();
+        let cause = Cause::new(Actor::Node(node), "init");
+        let body = Body::ClusterCreated(Box::new(created));
+        state.apply(2, &Command { request: None, at: Timestamp(1), cause, fence: Fence::None, body });
+
+        let later = now + 250 * DAY;
+        let csr = key.csr_der().expect("a request");
+        let new = certify(&state, &keyring, node, &csr, later).expect("renewed");
+        assert_eq!(is_due(&new, later), Ok(false));
+        let other = NodeKey::generate().expect("a key").csr_der().expect("a request");
+        certify(&state, &keyring, node, &other, later).expect_err("the key of another host");
+        certify(&state, &keyring, NodeId(9), &csr, later).expect_err("an unknown node");
+    }
+}

@@ -1,0 +1,7 @@
+//! What the nodes do together: membership, the tasks of the leader, operations of operators, and the live state.
+
+pub mod admin;
+pub mod bus;
+mod dns_provider;
+pub mod leader;
+pub mod membership;

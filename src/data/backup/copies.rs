@@ -1,0 +1,168 @@
+//! Copies the backups of this node to other places. This is a separate task, so that a place that does not respond
+//! delays neither the archive nor the next backup.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use pangolin_core::model::observation::BackupStep;
+use pangolin_storage::{
+    StorageError,
+    backup::{BackupFolder, BucketConfig, BucketPlace, Copies, Header, Listed},
+    postgres::PostgresCopies,
+};
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::{AFTER_FAILURE, BackupError, Backups, Inner, blocking};
+use crate::{data::connections::label, watching::reports::findings::Findings};
+
+/// How long the last copies can take on shutdown.
+const AT_THE_END: Duration = Duration::from_secs(2);
+
+/// Files to copy.
+#[derive(Debug, Default)]
+struct Due {
+    /// These files.
+    files: BTreeSet<String>,
+    /// All missing files. Deletes old ones.
+    all: bool,
+}
+
+/// Sends requests to the task.
+#[derive(Default)]
+pub(super) struct Copier {
+    due: Mutex<Due>,
+    more: Notify,
+    /// The bucket, after its first use.
+    bucket: Mutex<Option<Arc<BucketPlace>>>,
+}
+
+impl Copier {
+    /// Copies a new file.
+    pub(super) fn file(&self, name: String) {
+        self.due.lock().files.insert(name);
+        self.more.notify_one();
+    }
+
+    /// Copies all missing files, and deletes old ones.
+    pub(super) fn all(&self) {
+        self.due.lock().all = true;
+        self.more.notify_one();
+    }
+}
+
+impl Backups {
+    /// Copies files until shutdown.
+    pub(super) async fn copy(&self, findings: &Findings, shutdown: &CancellationToken) {
+        // A new place needs the existing backup, because the next segments are useless without it.
+        self.inner.copier.all();
+        let copies = async {
+            let mut failing = false;
+            loop {
+                let more = self.inner.copier.more.notified();
+                match failing {
+                    true => drop(timeout(AFTER_FAILURE, more).await),
+                    false => more.await,
+                }
+                let copied = self.copy_due().await;
+                match &copied {
+                    Err(error) if !failing => {
+                        warn!(%error, "failed to copy this node's backups, trying again");
+                    }
+                    Ok(()) if failing => info!("the copies of this node's backups are complete again"),
+                    _ => {}
+                }
+                failing = copied.is_err();
+                findings.note_backup(BackupStep::Copy, copied.err().map(|error| error.to_string()));
+            }
+        };
+        shutdown.run_until_cancelled(copies).await;
+    }
+
+    /// Copies files that were written during the shutdown, if there is time.
+    pub(super) async fn copy_at_the_end(&self) {
+        // The next start copies the remaining files.
+        let _ = timeout(AT_THE_END, self.copy_due()).await;
+    }
+
+    async fn copy_due(&self) -> Result<(), BackupError> {
+        let (inner, due) = (self.inner.clone(), std::mem::take(&mut *self.inner.copier.due.lock()));
+        let copied = blocking(move || inner.copy(&due)).await;
+        if copied.is_err() {
+            // The next run finds the missing files.
+            self.inner.copier.due.lock().all = true;
+        }
+        copied
+    }
+}
+
+impl Inner {
+    /// Copies to each place, also if others fail.
+    fn copy(&self, due: &Due) -> Result<(), BackupError> {
+        let here = self.place.list()?;
+        let Some(newest) = here.iter().filter_map(|file| file.header.as_ref().ok()).next_back() else {
+            return Ok(());
+        };
+        let copied = self.copies(newest).into_iter().map(|copies| {
+            let copies = copies?;
+            match due.all {
+                true => self.mirror(&here, &*copies),
+                false => self.copy_files(&due.files, &here, &*copies),
+            }
+        });
+        let failed: Vec<StorageError> = copied.filter_map(Result::err).collect();
+        failed.into_iter().next().map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// The places for copies, each with a directory for this cluster and node.
+    fn copies(&self, header: &Header) -> Vec<Result<Arc<dyn Copies>, StorageError>> {
+        let part = format!("{}/node-{}", label(&header.name, header.cluster), self.node);
+        let dir = self.config.second_dir.as_ref();
+        let dir = dir.map(|dir| Ok(Arc::new(BackupFolder::new(dir.join(&part))) as Arc<dyn Copies>));
+        let bucket = self.config.bucket.as_ref();
+        let bucket = bucket.map(|config| Ok(self.bucket(config, &part)? as Arc<dyn Copies>));
+        let postgres = self.postgres.as_ref();
+        let postgres = postgres.map(|postgres| {
+            Ok(Arc::new(PostgresCopies::new(postgres.clone(), part.clone())) as Arc<dyn Copies>)
+        });
+        dir.into_iter().chain(bucket).chain(postgres).collect()
+    }
+
+    fn bucket(&self, config: &BucketConfig, part: &str) -> Result<Arc<BucketPlace>, StorageError> {
+        let mut known = self.copier.bucket.lock();
+        if let Some(known) = &*known {
+            return Ok(known.clone());
+        }
+        Ok(known.insert(Arc::new(BucketPlace::new(config, part)?)).clone())
+    }
+
+    fn copy_files(
+        &self,
+        names: &BTreeSet<String>,
+        here: &[Listed],
+        copies: &dyn Copies,
+    ) -> Result<(), StorageError> {
+        // A deleted file has been replaced by a newer one.
+        for file in here.iter().filter(|file| names.contains(&file.name)) {
+            copies.write(&file.name, &self.place.read(&file.name)?)?;
+        }
+        Ok(())
+    }
+
+    fn mirror(&self, here: &[Listed], copies: &dyn Copies) -> Result<(), StorageError> {
+        let there = copies.list(here)?;
+        let mut unreadable = there.iter().filter_map(|file| Some((&file.name, file.header.as_ref().err()?)));
+        if let Some((file, reason)) = unreadable.next() {
+            warn!(file, reason, others = unreadable.count(), "can't read copies of backups");
+        }
+        for file in here.iter().filter(|file| file.header.is_ok()) {
+            if !there.iter().any(|other| other.name == file.name && other.header == file.header) {
+                copies.write(&file.name, &self.place.read(&file.name)?)?;
+            }
+        }
+        // Depends on the age of the copies, not on local files, because copies must remain after a loss of the local
+        // files.
+        self.prune(copies, here)
+    }
+}

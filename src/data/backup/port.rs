@@ -1,0 +1,323 @@
+//! Backups for the API.
+
+use std::time::Duration;
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use futures_util::future::BoxFuture;
+use pangolin_api::{ApiFailure, BackupPort, PreparedReversal};
+use pangolin_core::{
+    Actor, Body, Cause, Fence, Refusal, RequestId, model::record::RecoveryPublic, values::feature,
+};
+use pangolin_peer::keys::{RecoveryKey, fingerprint};
+use pangolin_raft::Proposal;
+use pangolin_storage::backup::{Header, Kind};
+use pangolin_wire::{
+    ActiveRecoveryKey, Backup, BackupKind, BackupList, BackupSummary, Code, Moment, NewRecoveryKey,
+    Pagination, RestoredCatalog, VerifiedBackups,
+};
+use tokio::{sync::oneshot, time::timeout};
+use tracing::{info, warn};
+
+use super::{BackupError, Backups, blocking, to_its_end, verify::verify};
+
+/// How long the response with a new recovery key waits for the first backup that uses it. Before the response arrives,
+/// the key can be lost.
+const BACKUP_AWAITED: Duration = Duration::from_secs(5);
+
+impl From<BackupError> for ApiFailure {
+    fn from(error: BackupError) -> Self {
+        let text = error.to_string();
+        match error {
+            BackupError::Point(_) | BackupError::Revision(_) => Self::invalid(text),
+            BackupError::NotUndone(..) => Self::new(Code::Conflict, text)
+                .hint("Nothing was changed. Undo the later changes first, or change the settings yourself."),
+            BackupError::NoSuchPoint(_) => Self::new(Code::NotFound, text),
+            BackupError::Refused(_) | BackupError::Witness => Self::new(Code::Conflict, text),
+            BackupError::NoCluster => Refusal::NoCluster.into(),
+            BackupError::NotReplaced(_) => Self::not_appended(text),
+            BackupError::Storage(_) | BackupError::Raft(_) | BackupError::Ended(_) => Self::internal(text),
+        }
+    }
+}
+
+fn render(name: String, size: u64, header: &Header) -> Backup {
+    let (kind, first) = match header.kind {
+        Kind::State { .. } => (BackupKind::State, None),
+        Kind::Log { first } => (BackupKind::Log, Some(first)),
+    };
+    Backup {
+        name,
+        kind,
+        size,
+        first,
+        revision: header.revision,
+        time: Moment(header.time),
+        made_at: Moment(header.made_at),
+        made_by: header.made_by,
+        version: header.version.clone(),
+    }
+}
+
+impl Backups {
+    async fn list_all(&self) -> Result<BackupList, ApiFailure> {
+        let inner = self.inner.clone();
+        let files = blocking(move || Ok(inner.place.list()?)).await?;
+        let (mut backups, mut problems) = (Vec::new(), Vec::new());
+        for file in files {
+            match file.header {
+                Ok(header) => backups.push(render(file.name, file.size, &header)),
+                Err(found) => problems.push(format!("{}: {found}", file.name)),
+            }
+        }
+        backups.sort_by_key(|backup| (backup.kind == BackupKind::Log, backup.revision));
+        let recovery_key = self.inner.cluster.state().recovery_key().as_ref().map(fingerprint);
+        let pagination = Pagination::default();
+        Ok(BackupList { backups, problems, recovery_key, pagination })
+    }
+
+    /// Sums up the files. The node that requests the summary adds the name.
+    pub(crate) async fn summary(&self) -> Result<BackupSummary, String> {
+        let BackupList { backups, problems, .. } =
+            self.list_all().await.map_err(|failure| failure.message)?;
+        let states = || backups.iter().filter(|backup| backup.kind == BackupKind::State);
+        let config = &self.inner.config;
+        let copies = [
+            config.second_dir.as_ref().map(|dir| format!("directory {}", dir.display())),
+            config.bucket.as_ref().map(|config| format!("bucket {}", config.bucket)),
+            self.inner.postgres.as_ref().map(|_| "Postgres".to_owned()),
+        ];
+        Ok(BackupSummary {
+            name: String::new(),
+            enabled: config.enabled,
+            states: states().count() as u64,
+            newest: states().map(|backup| backup.made_at).max(),
+            oldest: states().map(|backup| backup.time).min(),
+            archived_until: backups.iter().map(|backup| backup.time).max(),
+            size: backups.iter().map(|backup| backup.size).sum(),
+            unreadable: problems.len() as u64,
+            copies: copies.into_iter().flatten().collect(),
+        })
+    }
+
+    async fn make(&self) -> Result<Backup, ApiFailure> {
+        let header = self.create().await?;
+        let name = header.file_name();
+        let size = std::fs::metadata(self.place().path().join(&name)).map_or(0, |file| file.len());
+        Ok(render(name, size, &header))
+    }
+
+    async fn verify_all(&self) -> Result<VerifiedBackups, ApiFailure> {
+        let inner = self.inner.clone();
+        let report = blocking(move || verify(&inner.place, &*inner.keyring()?)).await?;
+        let super::verify::Report { states, segments, joined, problems } = report;
+        Ok(VerifiedBackups { states, segments, joined, problems })
+    }
+
+    async fn restore_catalog(
+        &self,
+        at: Option<String>,
+        cause: Cause,
+        request: RequestId,
+    ) -> Result<RestoredCatalog, ApiFailure> {
+        if self.inner.cluster.state().outcome_of(request).is_some() {
+            let resources = self.inner.cluster.state().resources().len();
+            return Ok(RestoredCatalog {
+                from: None,
+                time: None,
+                resources,
+                sites_without_credentials: Vec::new(),
+                users_with_fewer_rights: Vec::new(),
+                undo: None,
+                changes: Vec::new(),
+                withheld: Vec::new(),
+            });
+        }
+        Ok(Box::pin(self.restore(at.as_deref(), cause, request)).await?)
+    }
+
+    /// Creates a recovery key, and stores its proof if all nodes can.
+    async fn create_key(&self, cause: Cause) -> Result<RecoveryKey, ApiFailure> {
+        let mut key = RecoveryKey::generate().map_err(|error| ApiFailure::internal(error.to_string()))?;
+        if self.inner.cluster.state().feature_level() >= feature::FIFTH {
+            key = key.with_proof();
+        }
+        if let Some(proof) = key.proof() {
+            // Without the ID of the request, because each attempt creates another key.
+            let body = Body::RecoveryKeyCreated { key: key.public(), proof };
+            let proposal = Proposal { request: None, cause, fence: Fence::None, body };
+            let committed = self.inner.cluster.propose(proposal).await?;
+            committed.outcome.into_result()?;
+            let shown = self.inner.cluster.wait_applied(committed.revision, Duration::from_secs(2)).await;
+            shown.map_err(|error| ApiFailure::new(Code::NotVisibleYet, error.to_string()))?;
+        }
+        Ok(key)
+    }
+
+    async fn change_key(&self, cause: Cause, request: RequestId) -> Result<NewRecoveryKey, ApiFailure> {
+        let key = self.create_key(cause.clone()).await?;
+        let ActiveRecoveryKey { fingerprint, warning } = self.activate(key.public(), cause, request).await?;
+        let recovery_key = key.to_text().to_string();
+        Ok(NewRecoveryKey { recovery_key, fingerprint, public_key: None, warning })
+    }
+
+    async fn activate(
+        &self,
+        key: RecoveryPublic,
+        cause: Cause,
+        request: RequestId,
+    ) -> Result<ActiveRecoveryKey, ApiFailure> {
+        let body = Body::RecoveryKeyChanged(key);
+        let proposal = Proposal { request: Some(request), cause, fence: Fence::None, body };
+        let committed = self.inner.cluster.propose(proposal).await?;
+        committed.outcome.into_result()?;
+        let shown = self.inner.cluster.wait_applied(committed.revision, Duration::from_secs(2)).await;
+        shown.map_err(|error| ApiFailure::new(Code::NotVisibleYet, error.to_string()))?;
+        if self.inner.cluster.state().recovery_key() != Some(key) {
+            return Err(ApiFailure::new(
+                Code::Conflict,
+                "the new recovery key was replaced by another one, or the response with it was lost",
+            )
+            .hint("Create another one with `pangolinctl backup new-key`: new backups are encrypted only with the \
+                   latest key."));
+        }
+        // The new key does not decrypt earlier backups. But it is already in use, so it must be returned, also if the
+        // backup fails.
+        let backups = self.clone();
+        let made = timeout(BACKUP_AWAITED, to_its_end(async move { backups.create().await })).await;
+        let warning = match made {
+            Ok(Ok(_)) => None,
+            Ok(Err(error)) => {
+                Some(format!("this node has no backup yet that can be opened with it: {error}"))
+            }
+            Err(_) => Some("the first backup that can be opened with it is not finished yet".to_owned()),
+        };
+        Ok(ActiveRecoveryKey { fingerprint: fingerprint(&key), warning })
+    }
+
+    /// Restores the previous recovery key if the new one was not delivered.
+    async fn take_back(&self, untold: &NewRecoveryKey, former: Option<RecoveryPublic>) {
+        let now = self.inner.cluster.state().recovery_key();
+        let (Some(former), true) =
+            (former, now.as_ref().map(fingerprint).as_ref() == Some(&untold.fingerprint))
+        else {
+            return;
+        };
+        let cause = Cause::new(
+            Actor::Node(self.inner.node),
+            "the client that requested a new recovery key \
+                                                              disconnected",
+        );
+        let body = Body::RecoveryKeyChanged(former);
+        let proposal = Proposal { request: None, cause, fence: Fence::None, body };
+        match self.inner.cluster.propose(proposal).await {
+            Ok(_) => {
+                info!("new recovery key was not delivered; the previous key is valid again")
+            }
+            Err(error) => warn!(
+                %error,
+                "new recovery key was not delivered, but backups are encrypted with it: create another one with \
+                 `pangolinctl backup new-key`"
+            ),
+        }
+    }
+}
+
+impl BackupPort for Backups {
+    fn list(&self) -> BoxFuture<'_, Result<BackupList, ApiFailure>> {
+        Box::pin(self.list_all())
+    }
+
+    fn create(&self) -> BoxFuture<'_, Result<Backup, ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move { backups.make().await }))
+    }
+
+    fn verify(&self) -> BoxFuture<'_, Result<VerifiedBackups, ApiFailure>> {
+        Box::pin(self.verify_all())
+    }
+
+    fn restore(
+        &self,
+        at: Option<String>,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<RestoredCatalog, ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move { backups.restore_catalog(at, cause, request).await }))
+    }
+
+    fn prepare_restore(&self, at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move { Ok(backups.preview_restore(at.as_deref()).await?) }))
+    }
+
+    fn prepare_undo(&self, revision: String) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move { Ok(backups.preview_undo(&revision).await?) }))
+    }
+
+    fn undo(
+        &self,
+        bodies: Vec<Body>,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move { Ok(backups.propose_all(bodies, &cause, request).await.map(drop)?) }))
+    }
+
+    fn inactive_recovery_key(&self, cause: Cause) -> BoxFuture<'_, Result<NewRecoveryKey, ApiFailure>> {
+        Box::pin(async move {
+            let key = self.create_key(cause).await?;
+            Ok(NewRecoveryKey {
+                recovery_key: key.to_text().to_string(),
+                fingerprint: fingerprint(&key.public()),
+                public_key: Some(URL_SAFE_NO_PAD.encode(key.public().0)),
+                warning: None,
+            })
+        })
+    }
+
+    fn activate_recovery_key(
+        &self,
+        public_key: String,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<ActiveRecoveryKey, ApiFailure>> {
+        let backups = self.clone();
+        Box::pin(to_its_end(async move {
+            let bytes = URL_SAFE_NO_PAD.decode(&public_key).ok().and_then(|bytes| bytes.try_into().ok());
+            let key = bytes.map(RecoveryPublic).ok_or_else(|| {
+                ApiFailure::invalid("invalid value of activate: it must be the public part of a recovery key")
+                    .hint("Send the publicKey that the node returned together with the recovery key.")
+            })?;
+            // The key might need a proof, and would then refuse all backups.
+            let state = backups.inner.cluster.state();
+            let is_known = state.recovery_proof(key).is_some() || state.recovery_key() == Some(key);
+            if !is_known && state.feature_level() >= feature::FIFTH {
+                let failure =
+                    ApiFailure::new(Code::Conflict, "this cluster has not created this recovery key");
+                return Err(failure.hint("Create another one, and activate it at the same node."));
+            }
+            backups.activate(key, cause, request).await
+        }))
+    }
+
+    fn new_recovery_key(
+        &self,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<NewRecoveryKey, ApiFailure>> {
+        let backups = self.clone();
+        let former = self.inner.cluster.state().recovery_key();
+        let (answer, answered) = oneshot::channel();
+        tokio::spawn(async move {
+            let made = backups.change_key(cause, request).await;
+            if let Err(Ok(untold)) = answer.send(made) {
+                backups.take_back(&untold, former).await;
+            }
+        });
+        let ended = |error: oneshot::error::RecvError| BackupError::Ended(error.to_string());
+        Box::pin(async move { answered.await.map_err(ended)? })
+    }
+}

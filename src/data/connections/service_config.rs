@@ -1,0 +1,119 @@
+//! Converts the stored settings of a connection to those of a client, and tests them.
+
+use std::time::Duration;
+
+use pangolin_core::model::{Connection, Der, PostgresSpec, ServiceKind, ValkeySpec};
+use pangolin_peer::keys::Keyring;
+use pangolin_storage::{
+    TestFailure,
+    postgres::{Head, Postgres, PostgresConfig},
+    valkey::{Valkey, ValkeyConfig},
+};
+use tokio::{runtime::Handle, time::timeout};
+
+use crate::node::seal;
+
+/// The settings of a client for Postgres or Valkey.
+#[derive(Clone, Debug)]
+pub enum ServiceConfig {
+    /// For Postgres.
+    Postgres(Box<PostgresConfig>),
+    /// For Valkey.
+    Valkey(ValkeyConfig),
+}
+
+impl ServiceConfig {
+    /// How long a test can take: less than a client of the API waits.
+    pub const TEST_TIMEOUT: Duration = Duration::from_secs(6);
+
+    /// Checks a URL.
+    ///
+    /// # Errors
+    /// The URL can't be used. The message does not repeat it, because it might contain a password.
+    pub fn new(kind: ServiceKind, url: &str, password: Option<&str>, roots: &[Der]) -> Result<Self, String> {
+        let (url, roots) = (url.to_owned(), roots.to_vec());
+        let config = match kind {
+            _ if url.contains(char::is_control) => Err("it contains a control character".to_owned()),
+            ServiceKind::Postgres => {
+                let config = PostgresConfig::from_spec(
+                    &PostgresSpec { url, roots, ..PostgresSpec::default() },
+                    password,
+                );
+                config.map(|config| Self::Postgres(Box::new(config)))
+            }
+            ServiceKind::Valkey => {
+                ValkeyConfig::from_spec(&ValkeySpec { url, roots, password: None }, password)
+                    .map(Self::Valkey)
+            }
+        };
+        config.map_err(|reason| format!("invalid URL of {kind}: {reason}"))
+    }
+
+    /// Like [`Self::new`], with an encrypted password.
+    ///
+    /// # Errors
+    /// The password can't be decrypted, or the URL can't be used.
+    pub fn open(connection: &Connection, keyring: &Keyring) -> Result<Self, String> {
+        let Connection { kind, url, password, roots } = connection;
+        let password = password.as_ref().map(|sealed| keyring.open(sealed, &seal::password(&kind.key())));
+        let password =
+            password.transpose().map_err(|error| format!("can't decrypt the password: {error}"))?;
+        let password = password.as_ref().map(|bytes| String::from_utf8_lossy(bytes));
+        Self::new(*kind, url, password.as_deref(), roots)
+    }
+
+    /// Tests a connection of the cluster from this host.
+    ///
+    /// # Errors
+    /// The service can't be used.
+    pub async fn test(self) -> Result<(), TestFailure> {
+        Self::within(async {
+            match self {
+                Self::Postgres(config) => Postgres::new(*config, Handle::current()).test(true).await,
+                Self::Valkey(config) => Valkey::new(config).test().await,
+            }
+        })
+        .await
+    }
+
+    /// Checks that a database contains no data of another cluster. `own` is None for a new cluster.
+    ///
+    /// # Errors
+    /// It does, or can't be read.
+    pub async fn check_content(self, own: Option<Head>) -> Result<(), TestFailure> {
+        let Self::Postgres(config) = self else { return Ok(()) };
+        Self::within(async {
+            let stored = Postgres::new(*config, Handle::current()).head().await.map_err(TestFailure::new)?;
+            stored.map_or(Ok(()), |(stored, _)| {
+                Head::check_origin(own.as_ref(), &stored).map_err(TestFailure::new)
+            })
+        })
+        .await
+    }
+
+    /// Tests a connection in the configuration file, which needs fewer permissions.
+    ///
+    /// # Errors
+    /// The service can't be used.
+    pub async fn test_section(self) -> Result<(), TestFailure> {
+        Self::within(async {
+            match self {
+                Self::Postgres(config) => Postgres::new(*config, Handle::current()).test(false).await,
+                Self::Valkey(config) => Valkey::new(config)
+                    .set("pangolin:test", "{}", Duration::from_secs(1))
+                    .await
+                    .map_err(TestFailure::new),
+            }
+        })
+        .await
+    }
+
+    async fn within(test: impl Future<Output = Result<(), TestFailure>>) -> Result<(), TestFailure> {
+        timeout(Self::TEST_TIMEOUT, Box::pin(test)).await.unwrap_or_else(|_| {
+            let seconds = Self::TEST_TIMEOUT.as_secs();
+            Err(TestFailure::new(format!(
+                "no response within {seconds} s: check the address and the firewalls"
+            )))
+        })
+    }
+}

@@ -1,0 +1,90 @@
+//! Data that most tasks of a node need.
+
+use std::collections::BTreeMap;
+
+use pangolin_core::{
+    ClusterState, NodeId,
+    decide::database::{self, overview::DatabaseStatus},
+    explain::problems::Situation,
+    model::{database::Kind, record::NodeRole},
+};
+use pangolin_peer::Peers;
+use pangolin_raft::Cluster;
+use pangolin_web::health::SignInHealth;
+
+use crate::{
+    cluster::membership::JoinChecks,
+    data::failover::Trackers,
+    node::clock,
+    serving::relay::dropped::DropCounts,
+    watching::reports::{Reports, findings::Findings},
+};
+
+/// This node and its connections to the cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct NodeContext {
+    /// ID of this node.
+    pub node: NodeId,
+    /// The replicated state and its log.
+    pub cluster: Cluster,
+    /// Connections to the other nodes.
+    pub peers: Peers,
+    /// The latest reports of all nodes.
+    pub reports: Reports,
+    /// Datagrams that this node has dropped because they were too long.
+    pub dropped: DropCounts,
+    /// Its last requests to the mail server and to identity providers.
+    pub sign_in_health: SignInHealth,
+    /// Results of its checks, for its next report.
+    pub findings: Findings,
+    /// The checks of joining hosts that it has handled.
+    pub join_checks: JoinChecks,
+    /// What it knows about the agents of databases, as the leader.
+    pub trackers: Trackers,
+}
+
+impl NodeContext {
+    /// Returns what this node knows now, for problems and `what-if`.
+    #[must_use]
+    pub fn situation(&self) -> Situation {
+        let (state, raft) = (self.cluster.state(), self.cluster.status());
+        Situation {
+            clocks: state.nodes().keys().filter_map(|id| Some((*id, self.reports.clock_of(*id)?))).collect(),
+            agents: self.agent_reports(&state),
+            state: (*state).clone(),
+            seen: self.reports.snapshot(),
+            now: clock::steady(),
+            clock: clock::now(),
+            node: self.node,
+            has_leader: raft.has_leader_contact(),
+            voters: raft.voters,
+            state_size: self.cluster.state_size(),
+        }
+    }
+
+    /// Returns the reports about the supervised databases, if this node is the leader.
+    fn agent_reports(&self, state: &ClusterState) -> BTreeMap<Kind, database::Reports> {
+        let of = |kind: &Kind| Some((*kind, self.trackers.reports(self.cluster.lead()?.term(), *kind)?));
+        state.databases().keys().filter_map(of).collect()
+    }
+
+    /// Returns what this node knows about the supervised databases, without a request to another node.
+    #[must_use]
+    pub fn databases(&self, state: &ClusterState) -> Vec<DatabaseStatus> {
+        if state.databases().is_empty() {
+            return Vec::new();
+        }
+        let situation = self.situation();
+        let status = |(kind, record): (&Kind, &pangolin_core::model::database::Database)| {
+            let reports = situation.agents.get(kind).ok_or("only an established leader has them");
+            DatabaseStatus::seen_in(&situation, *kind, record, reports)
+        };
+        state.databases().iter().map(status).collect()
+    }
+
+    /// Whether a node is a witness, which only votes.
+    #[must_use]
+    pub fn is_witness(&self, node: NodeId) -> bool {
+        self.cluster.state().nodes().get(&node).is_some_and(|node| node.spec.role == NodeRole::Witness)
+    }
+}

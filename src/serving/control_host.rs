@@ -1,0 +1,135 @@
+//! Serves the control host: the control channel of connectors, the dashboard, the account pages and the API.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use http::{
+    HeaderValue, Request, Response, StatusCode, header,
+    uri::{Authority, PathAndQuery},
+};
+use http_body_util::{BodyExt as _, Full};
+use pangolin_api::{Api, Caller, Credentials};
+use pangolin_core::HostName;
+use pangolin_edge::{EdgeBody, LocalService, RequestBody};
+use pangolin_raft::Cluster;
+use pangolin_tunnel::control::{ControlService, RemoteAddress};
+use pangolin_web::{
+    accounts::AccountPages,
+    dashboard::{CallApi, Dashboard},
+    gate::NodeGate,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::node::NodeContext;
+
+/// Browsers then use only HTTPS for the control host, for a year. Names below it are not affected.
+const HTTPS_ONLY: HeaderValue = HeaderValue::from_static("max-age=31536000");
+
+/// Passes each request to the part that serves its path.
+#[derive(Clone)]
+pub(crate) struct ControlHost {
+    control: Arc<ControlService>,
+    accounts: Arc<AccountPages>,
+    dashboard: Arc<Dashboard>,
+    api: Api,
+    cluster: Cluster,
+}
+
+impl ControlHost {
+    pub(crate) fn new(
+        control: Arc<ControlService>,
+        gate: &NodeGate,
+        api: Api,
+        ctx: &NodeContext,
+        shutdown: CancellationToken,
+    ) -> Self {
+        let dashboard = Arc::new(Dashboard::new(
+            ctx.cluster.clone(),
+            ctx.peers.clone(),
+            for_pages(api.clone()),
+            shutdown,
+        ));
+        Self {
+            control,
+            accounts: Arc::new(AccountPages::new(gate)),
+            dashboard,
+            api,
+            cluster: ctx.cluster.clone(),
+        }
+    }
+
+    /// Returns the name in a request, if it is an additional name of the control host, and the same page at the control host.
+    fn alias_of(&self, request: &Request<RequestBody>) -> Option<(HostName, HeaderValue)> {
+        let field = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
+        let (authority, state) = (request.uri().authority().cloned().or_else(field)?, self.cluster.state());
+        let host = authority.host().trim_end_matches('.');
+        let alias = state.control_aliases().find(|alias| alias.as_str().eq_ignore_ascii_case(host))?;
+        let port = authority.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
+        // The paths of other aliases are those of another program.
+        let path = request.uri().path_and_query().filter(|_| state.former_control_host() == Some(alias));
+        let path = path.map(PathAndQuery::as_str).filter(|path| path.starts_with('/')).unwrap_or("/");
+        Some((alias.clone(), format!("https://{}{port}{path}", state.settings()?.control_host).parse().ok()?))
+    }
+
+    async fn respond(&self, request: Request<RequestBody>, peer: SocketAddr) -> Response<EdgeBody> {
+        let has_key = request.headers().contains_key(header::AUTHORIZATION);
+        // Cookies and passkeys belong to one name, so browsers must use the control host itself.
+        if !has_key && let Some((alias, location)) = self.alias_of(&request) {
+            let is_former = self.cluster.state().former_control_host() == Some(&alias);
+            if is_former && AccountPages::serves_at_former_name(request.uri().path()) {
+                return self.accounts.handle(request, peer).await;
+            }
+            // An open page can't follow a redirect of its updates. Without a session, it asks the user to reload.
+            if is_former && Dashboard::is_live(request.uri().path()) {
+                return self.dashboard.handle(request, None, peer).await;
+            }
+            let mut response = Response::new(EdgeBody::new(Full::<bytes::Bytes>::default()));
+            *response.status_mut() = StatusCode::FOUND;
+            response.headers_mut().insert(header::LOCATION, location);
+            return response;
+        }
+        let session = match has_key && request.uri().path().starts_with(pangolin_wire::BASE_PATH) {
+            true => None,
+            false => self.accounts.session_of(request.headers(), peer).await,
+        };
+        if self.dashboard.serves(&request, session) {
+            return self.dashboard.handle(request, session, peer).await;
+        }
+        if AccountPages::serves(request.uri().path()) {
+            return self.accounts.handle(request, peer).await;
+        }
+        let credentials = session.map_or(Credentials::Bearer, |(user, id)| Credentials::Cookie(user, id));
+        self.api.call(request, Caller { credentials, remote: Some(peer) }).await.map(EdgeBody::new)
+    }
+}
+
+/// Returns the function with which pages call the API as their user.
+fn for_pages(api: Api) -> CallApi {
+    Box::new(move |request, (user, id), peer| {
+        let (api, caller) =
+            (api.clone(), Caller { credentials: Credentials::Session(user, id), remote: Some(peer) });
+        Box::pin(async move {
+            let (head, body) = api.call(request.map(Full::new), caller).await.into_parts();
+            Response::from_parts(head, body.collect().await.map(|body| body.to_bytes()).unwrap_or_default())
+        })
+    })
+}
+
+impl LocalService for ControlHost {
+    fn call(
+        &self,
+        mut request: Request<RequestBody>,
+        peer: SocketAddr,
+    ) -> BoxFuture<'static, Response<EdgeBody>> {
+        let host = self.clone();
+        Box::pin(async move {
+            if ControlService::serves(request.uri().path()) {
+                request.extensions_mut().insert(RemoteAddress(peer));
+                return host.control.handle(request).await.map(EdgeBody::new);
+            }
+            let mut response = host.respond(request, peer).await;
+            response.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, HTTPS_ONLY);
+            response
+        })
+    }
+}

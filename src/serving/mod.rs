@@ -1,0 +1,9 @@
+//! Connects the plan with DNS, tunnels, the edge and Traefik.
+
+pub mod connectors;
+mod control_host;
+pub mod reconcile;
+pub mod relay;
+pub mod traefik;
+
+pub(crate) use control_host::ControlHost;

@@ -1,0 +1,277 @@
+//! Connects the edge to a target: directly if this node can, otherwise through another node.
+//!
+//! There is never more than one relay: the other node uses its own tunnel or refuses.
+
+use std::{sync::Arc, time::Duration};
+
+use arc_swap::ArcSwap;
+use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use pangolin_core::{
+    NodeId, SiteId,
+    plan::{EdgePlan, RouteTarget},
+};
+use pangolin_edge::{BoxedDatagrams, DialError, Dialed, Dialer, Via};
+use pangolin_peer::{PeerStream, Service};
+use pangolin_tunnel::reason::{self, REASON_PORT};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    datagrams::RelayedDatagrams,
+    direct::DirectDialer,
+    protocol::{RELAY_TIMEOUT, RelayHeader, RelayResponse, read_response, write_header},
+    session::{Path, Session},
+};
+use crate::node::NodeContext;
+
+/// A working path responds within a few round trips. If it does not, the next one is tried at the same time.
+const NEXT_ATTEMPT_AFTER: Duration = Duration::from_millis(300);
+/// How long a request waits until a connector with only one tunnel has opened the next one, after its node has failed.
+const MOVE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How often it checks for this tunnel.
+const MOVE_CHECK: Duration = Duration::from_millis(50);
+
+/// Connects to targets for the edge.
+pub struct NodeDialer {
+    /// This node and its connections to the cluster.
+    pub ctx: NodeContext,
+    /// Connects without another node.
+    pub direct: DirectDialer,
+    /// Home and standbys of each site.
+    pub plan: Arc<ArcSwap<EdgePlan>>,
+}
+
+impl Dialer for NodeDialer {
+    fn dial(&self, target: &RouteTarget, exclude: &[NodeId]) -> BoxFuture<'_, Result<Dialed, DialError>> {
+        let (site, port, exclude) = (target.site, target.port, exclude.to_vec());
+        Box::pin(async move {
+            let dial = |node| async move {
+                if node == self.ctx.node {
+                    self.direct.connect(site, port).await.map(|io| Dialed { io, via: Via::Local })
+                } else {
+                    let stream = self.open(node, Service::Relay, &RelayHeader { site, port }).await;
+                    stream.map(|stream| Dialed { io: Box::new(stream), via: Via::Relay(node) })
+                }
+            };
+            let (excluded, mut used) = (exclude.len(), exclude);
+            let next = || match self.dial_order(site, &used).first() {
+                Some(node) => {
+                    used.push(*node);
+                    Next::Attempt(dial(*node))
+                }
+                None if self.is_moving(site, &used[excluded..]) => Next::Later,
+                None => Next::None,
+            };
+            connect_first(next).await.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))
+        })
+    }
+
+    fn dial_datagrams(
+        &self,
+        target: &RouteTarget,
+        exclude: &[NodeId],
+    ) -> BoxFuture<'_, Result<(BoxedDatagrams, Via), DialError>> {
+        let (id, site, port, exclude) = (target.id, target.site, target.port, exclude.to_vec());
+        Box::pin(async move {
+            let mut failure = None;
+            for node in self.dial_order(site, &exclude) {
+                let opened = if node == self.ctx.node {
+                    self.direct.datagrams(site, port).await.map(|path| (path, Via::Local))
+                } else {
+                    let stream = self.open(node, Service::Datagrams, &RelayHeader { site, port }).await;
+                    stream.map(|stream| (Path::Relay(RelayedDatagrams::on(stream)), Via::Relay(node)))
+                };
+                match opened {
+                    Ok((path, via)) => {
+                        let session = Session::new(&self.ctx, &self.direct, path, (site, id), node);
+                        return Ok((Box::new(session) as BoxedDatagrams, via));
+                    }
+                    Err(error) => failure = Some(error),
+                }
+            }
+            Err(failure.unwrap_or_else(|| no_tunnel(site)))
+        })
+    }
+
+    fn reason(&self, target: &RouteTarget, via: Via) -> BoxFuture<'_, Option<String>> {
+        let (site, port) = (target.site, target.port);
+        Box::pin(async move {
+            match via {
+                // Without a connector, the error of the connection already contains the reason.
+                Via::Local if self.direct.local_sites.is_here(site) => None,
+                Via::Local => {
+                    let mut stream = self.direct.connect(site, REASON_PORT).await.ok()?;
+                    reason::ask(&mut stream, port).await
+                }
+                Via::Relay(node) => {
+                    let header = RelayHeader { site, port: REASON_PORT };
+                    let mut stream = self.open(node, Service::Relay, &header).await.ok()?;
+                    reason::ask(&mut stream, port).await
+                }
+            }
+        })
+    }
+
+    fn own_node(&self) -> Option<NodeId> {
+        Some(self.ctx.node)
+    }
+}
+
+impl NodeDialer {
+    fn dial_order(&self, site: SiteId, exclude: &[NodeId]) -> Vec<NodeId> {
+        let (local, remote) = self.direct.nodes(self.ctx.node, site, self.ctx.reports.tunnels_to(site));
+        let plan = self.plan.load();
+        let placement = plan.placements.get(&site).map_or(&[][..], Vec::as_slice);
+        let usable = |node: NodeId| !exclude.contains(&node) && !self.ctx.peers.is_suspect(node);
+        dial_order(self.ctx.node, local, &remote, placement, usable)
+    }
+
+    /// Whether all tunnels to a site end at nodes that have `failed` or are suspect. Its connector then opens another one.
+    fn is_moving(&self, site: SiteId, failed: &[NodeId]) -> bool {
+        let tunnels = self.ctx.reports.tunnels_to(site);
+        let is_lost = |node: &NodeId| failed.contains(node) || self.ctx.peers.is_suspect(*node);
+        !tunnels.is_empty() && tunnels.iter().all(is_lost)
+    }
+
+    /// Opens a stream that `node` relays to the target.
+    async fn open(
+        &self,
+        node: NodeId,
+        service: Service,
+        header: &RelayHeader,
+    ) -> Result<PeerStream, DialError> {
+        let via = Via::Relay(node);
+        let open = async {
+            let mut stream = self.ctx.peers.open(node, service).await.map_err(|error| error.to_string())?;
+            write_header(&mut stream, header).await?;
+            Ok::<_, String>((read_response(&mut stream).await?, stream))
+        };
+        match timeout(RELAY_TIMEOUT, open).await {
+            Err(_) => Err(DialError::at(via, "no answer from the relaying node")),
+            Ok(Err(reason)) => Err(DialError::at(via, reason)),
+            Ok(Ok((RelayResponse::Refused(reason), _))) => Err(DialError::at(via, reason)),
+            Ok(Ok((RelayResponse::TargetRefused(reason), _))) => Err(DialError::refused(via, reason)),
+            Ok(Ok((RelayResponse::Accepted, stream))) => Ok(stream),
+        }
+    }
+}
+
+/// The next path to a target.
+enum Next<F> {
+    /// Try this connection.
+    Attempt(F),
+    /// There is none now, but there might be one in a moment.
+    Later,
+    /// There is none.
+    None,
+}
+
+/// Tries one path after the other. The next one starts when the previous one has failed, or has not responded within
+/// [`NEXT_ATTEMPT_AFTER`]. Returns the first connection or the most useful error, none if there is no path.
+async fn connect_first<T, F: Future<Output = Result<T, DialError>>>(
+    mut next: impl FnMut() -> Next<F>,
+) -> Result<T, Option<DialError>> {
+    let (mut attempts, mut failure) = (FuturesUnordered::new(), None::<DialError>);
+    let deadline = Instant::now() + MOVE_TIMEOUT;
+    loop {
+        let is_refused = failure.as_ref().is_some_and(DialError::by_target);
+        let pause = match next() {
+            Next::Attempt(attempt) => {
+                attempts.push(attempt);
+                NEXT_ATTEMPT_AFTER
+            }
+            Next::Later if !is_refused && Instant::now() < deadline => MOVE_CHECK,
+            _ if attempts.is_empty() => return Err(failure),
+            _ => NEXT_ATTEMPT_AFTER,
+        };
+        let result = tokio::select! {
+            Some(result) = attempts.next() => result,
+            () = sleep(pause) => continue,
+        };
+        match result {
+            Ok(dialed) => return Ok(dialed),
+            // A refusal by the target is more useful than a timeout on the way to it.
+            Err(error) => failure = failure.filter(DialError::by_target).or(Some(error)),
+        }
+    }
+}
+
+fn no_tunnel(site: SiteId) -> DialError {
+    DialError::no_path(format!("no node has a live tunnel to site {site}"))
+}
+
+/// The nodes through which a target can be reached, in order: this one if possible, then the home, the standbys, and others
+/// with a live tunnel.
+fn dial_order(
+    me: NodeId,
+    local: bool,
+    remote: &[NodeId],
+    placement: &[NodeId],
+    usable: impl Fn(NodeId) -> bool,
+) -> Vec<NodeId> {
+    let rank = |node: &NodeId| placement.iter().position(|other| other == node).unwrap_or(usize::MAX);
+    let mut others: Vec<NodeId> =
+        remote.iter().copied().filter(|node| *node != me && usable(*node)).collect();
+    others.sort_by_key(|node| (rank(node), *node));
+    let own = (local && usable(me)).then_some(me);
+    own.into_iter().chain(others).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    #[test]
+    fn the_order_is_own_tunnel_home_standbys_others() {
+        let order = dial_order(NodeId(1), true, &nodes(&[1, 2, 3, 4]), &nodes(&[4, 3]), |_| true);
+        assert_eq!(order, nodes(&[1, 4, 3, 2]));
+    }
+
+    #[tokio::test]
+    async fn the_next_path_is_tried_if_one_does_not_respond() {
+        let (now, never) = (Duration::ZERO, Duration::from_secs(3600));
+        /// Response of each path, and the time until then. None: a path appears later.
+        type Paths = Vec<Option<(Duration, Result<u8, bool>)>>;
+        let cases: [(&str, Paths, Result<u8, Option<bool>>); 8] = [
+            ("the first path works", vec![Some((now, Ok(1))), Some((now, Ok(2)))], Ok(1)),
+            ("the first path does not respond", vec![Some((never, Ok(1))), Some((now, Ok(2)))], Ok(2)),
+            ("the first path fails", vec![Some((now, Err(false))), Some((now, Ok(2)))], Ok(2)),
+            ("the target refuses", vec![Some((now, Err(true))), Some((now, Err(false)))], Err(Some(true))),
+            ("there is no path", vec![], Err(None)),
+            ("a path appears later", vec![None, None, Some((now, Ok(2)))], Ok(2)),
+            (
+                "a path appears after a failure",
+                vec![Some((now, Err(false))), None, Some((now, Ok(2)))],
+                Ok(2),
+            ),
+            ("no path appears", vec![None; 1000], Err(None)),
+        ];
+        for (what, paths, expected) in cases {
+            let mut paths = paths.into_iter();
+            let next = || match paths.next() {
+                None => Next::None,
+                Some(None) => Next::Later,
+                Some(Some((after, answer))) => Next::Attempt(async move {
+                    sleep(after).await;
+                    answer.map_err(|by_target| match by_target {
+                        true => DialError::refused(Via::Local, "refused"),
+                        false => DialError::at(Via::Local, "no answer"),
+                    })
+                }),
+            };
+            let answer = timeout(Duration::from_secs(60), connect_first(next)).await.expect("an answer");
+            assert_eq!(answer.map_err(|error| error.map(|error| error.by_target())), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn suspect_and_excluded_nodes_are_skipped() {
+        let order = dial_order(NodeId(1), true, &nodes(&[2, 3]), &nodes(&[2]), |node| node == NodeId(3));
+        assert_eq!(order, nodes(&[3]));
+        let order = dial_order(NodeId(1), false, &nodes(&[1, 2]), &[], |_| true);
+        assert_eq!(order, nodes(&[2]));
+    }
+}

@@ -1,0 +1,116 @@
+//! Relays connections and datagrams of other nodes to targets that this node reaches itself.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use pangolin_core::{NodeId, TargetId, plan::is_routed};
+use pangolin_edge::{DialError, Via};
+use pangolin_peer::{Handler, PeerStream};
+use pangolin_raft::Cluster;
+use pangolin_tunnel::{carry, reason::REASON_PORT};
+use tracing::debug;
+
+use super::{
+    datagrams,
+    direct::DirectDialer,
+    protocol::{RelayHeader, accept, read_header, refuse},
+    session::Session,
+};
+use crate::node::NodeContext;
+
+/// Relays connections.
+#[derive(Clone)]
+pub struct RelayHandler {
+    /// Connects to the targets.
+    pub direct: DirectDialer,
+    /// Contains the published targets.
+    pub cluster: Cluster,
+}
+
+impl Handler for RelayHandler {
+    fn request(&self, _from: NodeId, _body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async { Err("a relay is a stream, not a request".to_owned()) })
+    }
+
+    fn stream(&self, from: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(reason) = self.carry(stream).await {
+                debug!(%from, reason, "a relay ended");
+            }
+        })
+    }
+}
+
+impl RelayHandler {
+    async fn carry(&self, mut stream: PeerStream) -> Result<(), String> {
+        let header = read_header(&mut stream).await?;
+        let connect = async {
+            // The connector itself responds there, with the reason for a failed connection.
+            if header.port != REASON_PORT {
+                check_target(&self.cluster, &header, false).await?;
+            }
+            self.direct.connect(header.site, header.port).await
+        };
+        let mut target = match connect.await {
+            Ok(target) => target,
+            Err(error) => return refuse(&mut stream, &error).await,
+        };
+        accept(&mut stream).await?;
+        carry(&mut stream, &mut target).await.map_err(|error| error.to_string())
+    }
+}
+
+/// Relays datagrams.
+#[derive(Clone)]
+pub struct DatagramRelayHandler {
+    /// Connects to the targets.
+    pub direct: DirectDialer,
+    /// This node and its connections to the cluster.
+    pub ctx: NodeContext,
+}
+
+impl Handler for DatagramRelayHandler {
+    fn request(&self, _from: NodeId, _body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async { Err("datagrams come on a stream, not as a request".to_owned()) })
+    }
+
+    fn stream(&self, from: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(reason) = self.carry(from, stream).await {
+                debug!(%from, reason, "a relay of datagrams ended");
+            }
+        })
+    }
+}
+
+impl DatagramRelayHandler {
+    async fn carry(&self, from: NodeId, mut stream: PeerStream) -> Result<(), String> {
+        let header = read_header(&mut stream).await?;
+        let connect = async {
+            let id = check_target(&self.ctx.cluster, &header, true).await?;
+            let path = self.direct.datagrams(header.site, header.port).await?;
+            Ok(Session::new(&self.ctx, &self.direct, path, (header.site, id), from))
+        };
+        let target = match connect.await {
+            Ok(target) => target,
+            Err(error) => return refuse(&mut stream, &error).await,
+        };
+        accept(&mut stream).await?;
+        datagrams::carry(stream, &target).await.map_err(|error| error.to_string())
+    }
+}
+
+/// Returns the target if nodes send visitors to it. Without this check, another node could reach everything inside the tunnel.
+async fn check_target(
+    cluster: &Cluster,
+    header: &RelayHeader,
+    datagrams: bool,
+) -> Result<TargetId, DialError> {
+    let RelayHeader { site, port } = *header;
+    let found = cluster.find(|state| {
+        let target = state.target_at(site, port)?;
+        is_routed(state, site, port, datagrams).then_some(target.id)
+    });
+    found.await.ok_or_else(|| {
+        DialError::at(Via::Local, format!("port {port} of site {site} does not lead to a published target"))
+    })
+}

@@ -1,0 +1,116 @@
+//! Delivers alerts. Each channel has its own task, so that a failing channel delays no other.
+
+mod channel;
+pub(crate) mod message;
+pub(crate) mod send;
+
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+
+use channel::{ChannelTask, OwnAlerts};
+use pangolin_core::{
+    Slug,
+    explain::{
+        alerts::{Alert, AlertEvent, OutageWatch},
+        problems::{problems, tracker::Now},
+    },
+    model::{AlertChannelSpec, problems::ProblemKind},
+};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::node::{NodeContext, clock, keys::Keys};
+
+/// How often a node looks for alerts. A channel gets at most one in this time, which is the rate that Slack permits.
+const TICK: Duration = Duration::from_secs(1);
+/// Most alerts about a missing leader that wait for a channel: the starts and ends of ten outages.
+const OWN_ALERTS_MAX: usize = 20;
+
+/// Sends the alerts of the cluster while this node leads, and its own alerts while there is no leader.
+pub struct Alerts {
+    /// This node and its connections to the cluster.
+    pub ctx: NodeContext,
+    /// Decrypts the secrets of channels.
+    pub keys: Keys,
+}
+
+/// What this node keeps about a channel, also when its settings change.
+#[derive(Default)]
+struct Channel {
+    /// The settings with which its task runs. Dropping the guard ends the task.
+    task: Option<(AlertChannelSpec, DropGuard)>,
+    own_alerts: OwnAlerts,
+    /// Whether it has got the start of the current outage.
+    knows_outage: bool,
+}
+
+impl Channel {
+    fn add_own_alert(&mut self, alert: &Alert) {
+        let is_start = alert.event == AlertEvent::Started;
+        if std::mem::replace(&mut self.knows_outage, is_start) || is_start {
+            let mut waiting = self.own_alerts.lock();
+            if is_start && waiting.len() >= OWN_ALERTS_MAX {
+                // The oldest start and its end.
+                waiting.drain(..2);
+            }
+            waiting.push_back(alert.clone());
+        }
+    }
+}
+
+impl Alerts {
+    /// Runs until shutdown.
+    ///
+    /// # Errors
+    /// None. Failed deliveries are repeated, and reported as problems.
+    pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let (mut channels, mut outages) = (BTreeMap::new(), OutageWatch::default());
+        loop {
+            self.update_tasks(&mut channels);
+            if let Some(alert) = self.outage_alert(&mut outages).await {
+                channels.values_mut().for_each(|channel| channel.add_own_alert(&alert));
+            }
+            tokio::select! {
+                () = shutdown.cancelled() => return Ok(()),
+                () = self.ctx.peers.beat(TICK) => {}
+            }
+        }
+    }
+
+    /// Starts a task for each new or changed channel, and ends those of earlier settings.
+    fn update_tasks(&self, channels: &mut BTreeMap<Slug, Channel>) {
+        let state = self.ctx.cluster.state();
+        channels.retain(|name, _| state.alert_channel(name).is_some());
+        self.ctx
+            .findings
+            .alert_errors
+            .send_modify(|errors| errors.retain(|name, _| channels.contains_key(name)));
+        for (name, spec) in state.alert_channels() {
+            let channel = channels.entry(name.clone()).or_default();
+            if channel.task.as_ref().is_none_or(|(known, _)| known != spec) {
+                let stop = CancellationToken::new();
+                channel.task = Some((spec.clone(), stop.clone().drop_guard()));
+                let task = ChannelTask {
+                    ctx: self.ctx.clone(),
+                    keys: self.keys.clone(),
+                    name: name.clone(),
+                    spec: spec.clone(),
+                    own_alerts: channel.own_alerts.clone(),
+                };
+                tokio::spawn(stop.run_until_cancelled_owned(task.run()));
+            }
+        }
+    }
+
+    async fn outage_alert(&self, outages: &mut OutageWatch) -> Option<Alert> {
+        let found = match self.ctx.cluster.status().has_leader_contact() {
+            true => Vec::new(),
+            false => {
+                // This takes long in a large cluster, and must not delay traffic.
+                let ctx = self.ctx.clone();
+                spawn_blocking(move || problems(&ctx.situation())).await.ok()?
+            }
+        };
+        let problem = found.into_iter().find(|problem| problem.kind == ProblemKind::Quorum);
+        outages.observe(self.ctx.node, problem, Now { steady: clock::steady(), clock: clock::now() })
+    }
+}

@@ -1,0 +1,242 @@
+//! Makes one attempt to send an alert, and explains its failure.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::{Response, StatusCode, header};
+use pangolin_api::Webhook;
+use pangolin_core::{
+    ClusterState, Slug,
+    explain::alerts::{Alert, AlertEvent},
+    model::{
+        AlertChannelSpec, Key,
+        record::{NodeRole, Sealed},
+    },
+};
+use pangolin_http::{HttpsClient, HttpsError, send_plain};
+use pangolin_identity::mail::{Mail, MailError};
+use pangolin_web::{mail, seal};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+
+use super::{
+    TICK,
+    message::{Message, USER_AGENT, one_line},
+};
+use crate::node::{NodeContext, keys::Keys};
+
+/// Most bytes of a response that an error repeats.
+const EXCERPT_MAX: usize = 160;
+/// Most bytes of the reason for a failure. Reports and problems contain it.
+const REASON_MAX: usize = 400;
+/// Longest pause that a webhook can ask for.
+/// Discord can send milliseconds instead of seconds, and critical alerts must not wait that long.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(120);
+/// Shorter parts of a URL, such as `v1`, are not secret.
+const SECRET_MIN: usize = 3;
+
+/// Why an alert was not delivered, or not to all recipients. It contains no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SendFailure {
+    pub(crate) reason: String,
+    pub(crate) remedy: &'static str,
+    /// Whether some recipients have the alert, and the others are refused permanently. Then it is not repeated, so that one
+    /// deleted mailbox does not stop the channel.
+    pub(crate) is_final: bool,
+    /// Whether a webhook has refused the content, so that it might accept a shorter alert.
+    is_about_content: bool,
+    /// The pause that a webhook has asked for.
+    pub(crate) retry_after: Duration,
+}
+
+impl SendFailure {
+    fn new(reason: &str, remedy: &'static str) -> Self {
+        Self {
+            reason: one_line(reason, REASON_MAX),
+            remedy,
+            is_final: false,
+            is_about_content: false,
+            retry_after: Duration::ZERO,
+        }
+    }
+}
+
+/// Sends alerts from this node to a channel.
+pub(crate) struct Sender<'a> {
+    pub(crate) ctx: &'a NodeContext,
+    pub(crate) keys: &'a Keys,
+    pub(crate) name: &'a Slug,
+    pub(crate) spec: &'a AlertChannelSpec,
+    /// Timeout for the attempt.
+    pub(crate) limit: Duration,
+}
+
+impl Sender<'_> {
+    /// Makes one attempt. `reached` contains the mail recipients who have the alert, before and after it.
+    pub(crate) async fn send(
+        &self,
+        alert: &Alert,
+        reached: &mut BTreeSet<String>,
+    ) -> Result<(), SendFailure> {
+        let state = self.ctx.cluster.state();
+        let cluster = state.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
+        let node = state.node_name(self.ctx.node).to_string();
+        let host = state.settings().map_or("", |settings| settings.control_host.as_str());
+        let link = match state
+            .nodes()
+            .values()
+            .find(|node| node.spec.role == NodeRole::Data)
+            .map(|node| node.spec.https_port)
+        {
+            None | Some(443) => format!("https://{host}/"),
+            Some(port) => format!("https://{host}:{port}/"),
+        };
+        let message = Message { cluster, node, link, alert, is_short: false };
+        let Some(webhook) = &self.spec.webhook else {
+            return Box::pin(self.mail(&state, &message, reached)).await;
+        };
+        match Box::pin(self.post(&webhook.0, &message)).await {
+            // Otherwise this alert would block all later ones.
+            Err(failure) if failure.is_about_content && alert.event != AlertEvent::Test => {
+                sleep(TICK).await;
+                Box::pin(self.post(&webhook.0, &Message { is_short: true, ..message })).await
+            }
+            result => result,
+        }
+    }
+
+    async fn post(&self, sealed: &Sealed, message: &Message<'_>) -> Result<(), SendFailure> {
+        let unusable = |reason: String| SendFailure::new(&reason, "Add the channel again.");
+        let purpose = seal::password(&Key::AlertChannel(self.name.clone()));
+        let text = seal::open_text(&self.keys.now(), sealed, &purpose).map_err(unusable)?;
+        let webhook: Webhook =
+            serde_json::from_str(&text).map_err(|_| unusable("the stored webhook is invalid".to_owned()))?;
+        let request =
+            message.request(self.spec.format, &webhook).map_err(|error| unusable(error.to_string()))?;
+        let exchange = async {
+            if request.uri().scheme_str() == Some("http") {
+                return send_plain(request).await;
+            }
+            let roots: Vec<Vec<u8>> = self.spec.roots.iter().map(|root| root.0.clone()).collect();
+            // This reads and parses the certificates of the system.
+            let client = spawn_blocking(move || HttpsClient::new(&roots, USER_AGENT.to_owned())).await;
+            client.map_err(|error| HttpsError::Setup(error.to_string()))??.send(request).await
+        };
+        let server = self.spec.server.as_deref().unwrap_or_default();
+        let reason = match timeout(self.limit, exchange).await {
+            Ok(Ok(response)) if response.status().is_success() => return Ok(()),
+            Ok(Ok(response)) => return Err(refusal(server, &response, &webhook)),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("{server} did not respond within {} s", self.limit.as_secs()),
+        };
+        let remedy = match reason.contains("invalid peer certificate") {
+            true => {
+                "Check the host name. To trust a private authority, add the channel again with --roots FILE."
+            }
+            false => "Check the URL, and that the server runs and every node can reach it.",
+        };
+        Err(SendFailure::new(&reason, remedy))
+    }
+
+    async fn mail(
+        &self,
+        state: &ClusterState,
+        message: &Message<'_>,
+        reached: &mut BTreeSet<String>,
+    ) -> Result<(), SendFailure> {
+        if state.spec(&Key::Mail).is_none() {
+            return Err(SendFailure::new(
+                "the cluster has no mail server",
+                "Add one with `pangolinctl mail set`.",
+            ));
+        }
+        let (keyring, subject, text) = (self.keys.now(), message.title(), message.text());
+        let waiting: Vec<String> = self.spec.recipients.difference(reached).cloned().collect();
+        let mut attempts = Vec::new();
+        for to in &waiting {
+            let outgoing =
+                mail::prepare(state, &keyring, &Mail { to, subject: &subject, text: text.clone() });
+            let limit = self.limit;
+            attempts.push(async move { outgoing.map_err(MailError::permanent)?.send(limit).await });
+        }
+        let mut errors = Vec::new();
+        for (to, result) in waiting.into_iter().zip(join_all(attempts).await) {
+            match result {
+                Ok(()) => drop(reached.insert(to)),
+                Err(error) => errors.push((to, error)),
+            }
+        }
+        let Some((_, first)) = errors.first() else { return Ok(()) };
+        let missed: Vec<&str> = errors.iter().map(|(to, _)| to.as_str()).collect();
+        let failure = SendFailure::new(
+            &format!("no mail was sent to {}: {first}", missed.join(", ")),
+            "Check the addresses, and the mail server with `pangolinctl mail show`.",
+        );
+        let is_final = !reached.is_empty() && errors.iter().all(|(_, error)| !error.is_temporary);
+        Err(SendFailure { is_final, ..failure })
+    }
+}
+
+/// Describes a response that is not a success.
+fn refusal(server: &str, response: &Response<Bytes>, webhook: &Webhook) -> SendFailure {
+    let status = response.status();
+    let remedy = match status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+            "Check the token and its rights, then add the channel again with --token-file FILE."
+        }
+        StatusCode::NOT_FOUND | StatusCode::GONE => "Check the URL. The webhook might have been deleted.",
+        StatusCode::TOO_MANY_REQUESTS => "The server limits the number of messages. Try again later.",
+        _ if status.is_redirection() => {
+            "Nodes follow no redirects. Add the channel again with the final URL."
+        }
+        _ if status.is_client_error() => {
+            "Check the URL, and that the server accepts the format of the channel."
+        }
+        _ => "Check the log of the server.",
+    };
+    let body = without_secrets(&String::from_utf8_lossy(response.body()), webhook);
+    let reason = match one_line(&body, EXCERPT_MAX) {
+        excerpt if excerpt.is_empty() => format!("{server} responded with {status}"),
+        excerpt => format!("{server} responded with {status}: {excerpt}"),
+    };
+    let seconds =
+        response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    SendFailure {
+        retry_after: Duration::from_secs(seconds.unwrap_or(0)).min(RETRY_AFTER_MAX),
+        is_about_content: matches!(status.as_u16(), 400 | 413 | 422),
+        ..SendFailure::new(&reason, remedy)
+    }
+}
+
+/// Removes the token, the path and the query from a response, because error pages often repeat the request.
+fn without_secrets(text: &str, webhook: &Webhook) -> String {
+    // The first three parts are the scheme, an empty one, and the host.
+    let parts = webhook.url.split(['/', '?', '&', '=']).skip(3).filter(|part| part.len() >= SECRET_MIN);
+    let mut secrets: Vec<&str> = parts.chain(webhook.token.as_deref()).collect();
+    // A short secret can be a part of a longer one.
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    secrets.into_iter().fold(text.to_owned(), |text, secret| text.replace(secret, "…"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn an_error_repeats_only_a_short_line_without_secrets(noise in prop::collection::vec(any::<u8>(), 0..200)) {
+            let url = "https://hooks.test/hook/s3cr3t-path?auth=s3cr3t-query".to_owned();
+            let body = [&noise[..], url.as_bytes(), b" Bearer s3cr3t-token"].concat();
+            let response = Response::builder().status(404).body(Bytes::from(body)).expect("a response");
+            let webhook = Webhook { url, token: Some("s3cr3t-token".to_owned()) };
+            let reason = refusal("https://hooks.test", &response, &webhook).reason;
+            prop_assert!(reason.starts_with("https://hooks.test responded with 404 Not Found: "));
+            prop_assert!(reason.len() <= REASON_MAX && !reason.contains("s3cr") && !reason.contains(char::is_control));
+        }
+    }
+}

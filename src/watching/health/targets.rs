@@ -1,0 +1,231 @@
+//! The state of each target for the API, with its reason.
+
+use std::sync::{Arc, OnceLock};
+
+use pangolin_core::{
+    ClusterState,
+    model::{
+        observation::TargetHealth,
+        record::{Site, Target},
+    },
+};
+use pangolin_edge::{Edge, TargetCondition, TargetProblem, TargetState as EdgeState};
+use pangolin_tunnel::checks::Health;
+use pangolin_wire::{TargetCondition as ApiState, TargetState};
+
+use super::checks::CheckResults;
+
+/// Returns the state of targets, as this node knows it.
+#[derive(Clone, Default)]
+pub struct TargetStates {
+    /// Set when the edge starts. A witness has none.
+    edge: Arc<OnceLock<(Edge, CheckResults)>>,
+}
+
+impl TargetStates {
+    /// Called when the edge starts.
+    pub fn serve(&self, edge: Edge, results: CheckResults) {
+        // This is called only once.
+        let _ = self.edge.set((edge, results));
+    }
+
+    /// None before the edge starts.
+    pub(crate) fn state(&self, state: &ClusterState, target: &Target) -> Option<TargetState> {
+        let (edge, results) = self.edge.get()?;
+        let (seen, found) = (edge.target_state(target.id), results.of(target.id));
+        let (standing, reason) = state_and_reason(target, state.sites().get(&target.site), seen, found);
+        Some(TargetState { standing, reason })
+    }
+}
+
+/// `seen` is the state in the edge, `found` the result of this node's own health check.
+fn state_and_reason(
+    target: &Target,
+    site: Option<&Site>,
+    seen: Option<EdgeState>,
+    found: Option<Health>,
+) -> (ApiState, String) {
+    let site_name = site.map_or_else(|| target.site.to_string(), |site| site.nice_id.to_string());
+    if !target.enabled {
+        return (ApiState::Disabled, "it is disabled".to_owned());
+    }
+    if site.is_none_or(|site| !site.enabled) {
+        return (ApiState::Disabled, format!("its site {site_name} is disabled"));
+    }
+    let Some(EdgeState { condition, health, ejected_for, problem, .. }) = seen else {
+        let reason = "it is not used: its resource is disabled, or has no port for this method";
+        return (ApiState::Unknown, reason.to_owned());
+    };
+    match (condition, problem.as_ref().map(last_problem)) {
+        (TargetCondition::Healthy, Some(problem)) => {
+            (ApiState::Healthy, format!("its health checks pass, but the last request failed: {problem}"))
+        }
+        (TargetCondition::Healthy, None) if found.is_some() => {
+            (ApiState::Healthy, "this node's health checks pass".to_owned())
+        }
+        (TargetCondition::Healthy, None) => (ApiState::Healthy, "its health checks pass".to_owned()),
+        // Without a result of a health check, the last request counts.
+        (TargetCondition::Unknown, Some(problem)) => (ApiState::Unhealthy, problem),
+        (TargetCondition::Unknown, None) if target.health_check.is_none() => {
+            (ApiState::Unknown, "it has no health check".to_owned())
+        }
+        (TargetCondition::Unknown, None) => (ApiState::Unknown, "no health check has ended yet".to_owned()),
+        (TargetCondition::Unreachable, _) => {
+            (ApiState::Unreachable, format!("no node has a live tunnel to site {site_name}"))
+        }
+        (TargetCondition::Unhealthy, _) if health == TargetHealth::Unhealthy => {
+            let reason = found.filter(|found| !found.error.is_empty()).map_or_else(
+                || "its health checks fail".to_owned(),
+                |found| format!("this node's health checks fail: {}", found.error),
+            );
+            (ApiState::Unhealthy, reason)
+        }
+        (TargetCondition::Unhealthy, problem) => {
+            let seconds = ejected_for.map_or(0, |left| left.as_secs() + 1);
+            let problem = problem.unwrap_or_else(|| "connections from this node to it failed".to_owned());
+            (
+                ApiState::Unhealthy,
+                format!("{problem}; for {seconds} s, requests go to other targets if there are any"),
+            )
+        }
+    }
+}
+
+/// For example `502: connection refused by 10.0.0.5:80, 3 s ago`.
+fn last_problem(problem: &TargetProblem) -> String {
+    let status = problem.status.map(|status| format!("{status}: ")).unwrap_or_default();
+    format!("{status}{}, {} s ago", problem.reason, problem.at.elapsed().as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use pangolin_core::{
+        ResourceId, SiteId, TargetId, Timestamp,
+        model::record::{Digest, HealthCheck, Method},
+    };
+
+    use super::*;
+
+    fn site(enabled: bool) -> Site {
+        Site {
+            id: SiteId(1),
+            org: "lab".parse().expect("a short name"),
+            nice_id: "home".parse().expect("a short name"),
+            name: "Home".to_owned(),
+            connector_id: "abcdefghijklmno".to_owned(),
+            connector_secret: Digest([0; 32]),
+            address: [100, 90, 1, 0].into(),
+            enabled,
+            config_version: 1,
+            created_at: Timestamp(0),
+        }
+    }
+
+    fn target(enabled: bool, checked: bool) -> Target {
+        let check = HealthCheck { path: None, interval: 1, timeout: 1, unhealthy_threshold: 1 };
+        Target {
+            id: TargetId(2),
+            resource: ResourceId(3),
+            site: SiteId(1),
+            method: Method::Http,
+            host: "10.0.0.1".to_owned(),
+            port: 80,
+            tunnel_port: 40_000,
+            enabled,
+            health_check: checked.then_some(check),
+        }
+    }
+
+    #[test]
+    fn each_state_has_its_reason() {
+        let seen = |condition, health, ejected: Option<u64>| {
+            let ejected_for = ejected.map(Duration::from_secs);
+            Some(EdgeState { condition, health, ejected_for, running: 0, problem: None })
+        };
+        let (sound, checked) = (site(true), target(true, true));
+        let unknown = || seen(TargetCondition::Unknown, TargetHealth::Unknown, None);
+        let refused = |condition| {
+            let reason = "connection refused by 10.0.0.1:80".to_owned();
+            let problem = Some(TargetProblem { status: Some(502), reason, at: Instant::now() });
+            seen(condition, TargetHealth::Unknown, None).map(|seen| EdgeState { problem, ..seen })
+        };
+        for (target, site, seen, expected, reason) in [
+            (&target(false, true), Some(&sound), unknown(), ApiState::Disabled, "it is disabled"),
+            (&checked, Some(&site(false)), unknown(), ApiState::Disabled, "site home is disabled"),
+            (&checked, Some(&sound), None, ApiState::Unknown, "it is not used"),
+            (&checked, Some(&sound), unknown(), ApiState::Unknown, "no health check has ended"),
+            (&target(true, false), Some(&sound), unknown(), ApiState::Unknown, "no health check"),
+            (
+                &target(true, false),
+                Some(&sound),
+                refused(TargetCondition::Unknown),
+                ApiState::Unhealthy,
+                "502: connection refused by 10.0.0.1:80, 0 s ago",
+            ),
+            (
+                &checked,
+                Some(&sound),
+                refused(TargetCondition::Healthy),
+                ApiState::Healthy,
+                "the last request failed: 502: connection refused by 10.0.0.1:80",
+            ),
+            (
+                &checked,
+                Some(&sound),
+                refused(TargetCondition::Unhealthy),
+                ApiState::Unhealthy,
+                "502: connection refused by 10.0.0.1:80, 0 s ago; for",
+            ),
+            (
+                &checked,
+                Some(&sound),
+                seen(TargetCondition::Healthy, TargetHealth::Healthy, None),
+                ApiState::Healthy,
+                "checks pass",
+            ),
+            (
+                &checked,
+                Some(&sound),
+                seen(TargetCondition::Unreachable, TargetHealth::Healthy, None),
+                ApiState::Unreachable,
+                "live tunnel to site home",
+            ),
+            (
+                &checked,
+                Some(&sound),
+                seen(TargetCondition::Unhealthy, TargetHealth::Unhealthy, None),
+                ApiState::Unhealthy,
+                "checks fail",
+            ),
+            (
+                &checked,
+                Some(&sound),
+                seen(TargetCondition::Unhealthy, TargetHealth::Healthy, Some(4)),
+                ApiState::Unhealthy,
+                "for 5 s",
+            ),
+        ] {
+            let (found, text) = state_and_reason(target, site, seen, None);
+            assert_eq!(found, expected, "{text}");
+            assert!(text.contains(reason), "{text:?} does not say {reason:?}");
+        }
+        // For its own checks, this node knows the error.
+        let found =
+            |verdict, error: &str| Some(Health { verdict, error: error.to_owned(), ..Health::default() });
+        for (condition, health, error, expected) in [
+            (TargetCondition::Healthy, TargetHealth::Healthy, "", "this node's health checks pass"),
+            (
+                TargetCondition::Unhealthy,
+                TargetHealth::Unhealthy,
+                "answered 500",
+                "this node's health checks fail: answered 500",
+            ),
+        ] {
+            let (_, text) =
+                state_and_reason(&checked, Some(&sound), seen(condition, health, None), found(health, error));
+            assert_eq!(text, expected);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Finds problems: the checks of this node, and the list that the leader keeps and records.
+
+pub mod http3_ports;
+pub mod ports;
+mod shared;
+pub mod targets;
+mod tolerance;
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use pangolin_core::{
+    Actor, Body, Cause, Fence, Revision,
+    explain::problems::{
+        Situation, problems,
+        summary::Overview,
+        tracker::{Now, Tracker},
+    },
+    model::problems::{ClusterProblem, ProblemsChange},
+    values::feature,
+};
+use parking_lot::Mutex;
+use tokio::{sync::watch, task::spawn_blocking, time::Instant};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+pub use self::shared::SharedProblems;
+use self::tolerance::ToleranceCache;
+use crate::{
+    cluster::leader::LeaderTasks,
+    node::{NodeContext, pace::rest_after},
+};
+
+/// How often the leader looks for problems.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// In a large cluster, it pauses this many times as long as it has looked, but at most [`PAUSE_MAX`].
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// A list that takes less time is derived again for each request.
+const QUICK: Duration = Duration::from_millis(10);
+/// Further problems have no cause and remedy, so that the list fits into a message between nodes.
+const DESCRIBED_MAX: usize = 5000;
+/// How long a large cluster uses a list again, if neither the state nor a report changes. The leader looks again before.
+const UNCHANGED_LIFETIME: Duration = Duration::from_secs(4);
+
+/// A list of problems, and what it was derived from.
+struct KnownProblems {
+    problems: Vec<ClusterProblem>,
+    basis: (Revision, bool),
+    reports: watch::Receiver<()>,
+    at: Instant,
+}
+
+fn basis(situation: &Situation) -> (Revision, bool) {
+    (situation.state.revision(), situation.has_leader)
+}
+
+/// The problems, as this node knows them. Cheap to clone.
+#[derive(Clone)]
+pub struct ProblemWatch {
+    ctx: NodeContext,
+    tracker: Arc<Mutex<Tracker>>,
+    /// The last overview, and until when it is used.
+    recent: Arc<tokio::sync::Mutex<Option<(Instant, Overview)>>>,
+    known: Arc<Mutex<Option<KnownProblems>>>,
+    tolerance: ToleranceCache,
+}
+
+impl ProblemWatch {
+    /// Knows no problems yet.
+    #[must_use]
+    pub fn new(ctx: NodeContext) -> Self {
+        let (tracker, recent, known, tolerance) = Default::default();
+        Self { ctx, tracker, recent, known, tolerance }
+    }
+
+    /// Looks for problems, and returns them with their starts. The lock keeps the observations in their order.
+    fn look<T>(&self, then: impl FnOnce(&Tracker, Situation, Vec<ClusterProblem>, Now) -> T) -> T {
+        let mut tracker = self.tracker.lock();
+        let (reports, situation) = (self.ctx.reports.changes(), self.ctx.situation());
+        let (mut found, now) = (problems(&situation), Now { steady: situation.now, clock: situation.clock });
+        tracker.observe(&mut found, situation.state.problems(), now);
+        *self.known.lock() = situation.state.is_large().then(|| KnownProblems {
+            problems: found.clone(),
+            basis: basis(&situation),
+            reports,
+            at: Instant::now(),
+        });
+        then(&tracker, situation, found, now)
+    }
+
+    /// Returns the last list, if it is still valid.
+    fn unchanged(&self) -> Option<(Situation, Vec<ClusterProblem>)> {
+        let (situation, known) = (self.ctx.situation(), self.known.lock());
+        let known = known.as_ref().filter(|known| {
+            known.basis == basis(&situation)
+                && known.at.elapsed() < UNCHANGED_LIFETIME
+                && known.reports.has_changed().is_ok_and(|has_changed| !has_changed)
+        })?;
+        Some((situation, known.problems.clone()))
+    }
+
+    /// Returns the current problems. With thousands of resources this takes milliseconds, so it uses another thread, and
+    /// requests share a recent result.
+    pub async fn overview(&self) -> Result<Overview, String> {
+        let mut recent = self.recent.lock().await;
+        if let Some((_, overview)) = recent.as_ref().filter(|(until, _)| Instant::now() < *until) {
+            return Ok(overview.clone());
+        }
+        let (this, began) = (self.clone(), Instant::now());
+        let look = move || {
+            let (situation, mut problems) = this
+                .unchanged()
+                .unwrap_or_else(|| this.look(|_, situation, problems, _| (situation, problems)));
+            for problem in problems.iter_mut().skip(DESCRIBED_MAX) {
+                (problem.cause, problem.remedy) = ("there are too many problems".to_owned(), String::new());
+            }
+            Overview::new(problems, &situation, &this.tolerance.get(&situation))
+        };
+        let overview = spawn_blocking(look).await.map_err(|error| error.to_string())?;
+        let took = began.elapsed();
+        *recent = (took > QUICK).then(|| (Instant::now() + rest_after(took), overview.clone()));
+        Ok(overview)
+    }
+
+    /// Follows the problems while this node leads, or has no leader. As the leader, it records their start and end.
+    ///
+    /// # Errors
+    /// None. A failed record is tried again.
+    pub async fn run(self, leader: Arc<LeaderTasks>, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let watching = async {
+            loop {
+                let raft = self.ctx.cluster.status();
+                if raft.has_leader_contact() && raft.leader != Some(self.ctx.node) {
+                    if let Some(mut tracker) = self.tracker.try_lock() {
+                        *tracker = Tracker::default();
+                    }
+                } else if self.ctx.cluster.state().cluster().is_some() {
+                    let (this, began) = (self.clone(), Instant::now());
+                    let due = spawn_blocking(move || {
+                        this.look(|tracker, situation, found, now| {
+                            tracker.due(&found, situation.state.problems(), now)
+                        })
+                    });
+                    let (due, took) = (due.await.ok().flatten(), began.elapsed());
+                    if let Some(change) = due
+                        && self.record(&leader, change).await
+                    {
+                        // A command has room for only some of the changes.
+                        tokio::time::sleep(took).await;
+                        continue;
+                    }
+                    tokio::time::sleep((took * PAUSE_FACTOR).min(PAUSE_MAX).saturating_sub(INTERVAL)).await;
+                }
+                self.ctx.peers.beat(INTERVAL).await;
+            }
+        };
+        shutdown.run_until_cancelled(watching).await;
+        Ok(())
+    }
+
+    /// Returns whether the state has changed.
+    async fn record(&self, leader: &LeaderTasks, change: ProblemsChange) -> bool {
+        let state = self.ctx.cluster.state();
+        let own = state.leadership().filter(|leadership| leadership.node == self.ctx.node);
+        let Some(leadership) = own.filter(|_| state.feature_level() >= feature::THIRD) else { return false };
+        let cause = Cause::new(Actor::Leader(self.ctx.node), "the nodes have reported it");
+        let body = Body::Problems(Box::new(change.clone()));
+        if let Err(reason) = leader.commit(cause, Fence::Term(leadership.term), body).await {
+            debug!(reason, "failed to record problems, trying again");
+            return false;
+        }
+        for problem in &change.started {
+            warn!(id = problem.id, problem = problem.to_string(), "a problem has started");
+        }
+        for (id, _) in &change.ended {
+            info!(id, "a problem has ended");
+        }
+        self.ctx.cluster.state().problems() != state.problems()
+    }
+}

@@ -1,0 +1,281 @@
+//! Probes targets after a request to them has failed, until they recover, and once when their state is first shown.
+//!
+//! A target counts as failing only if a probe fails too. So a single slow or broken request is not a problem.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use pangolin_core::{
+    ClusterState, NodeId, Object, Report, ResourceId, TargetId, Timestamp,
+    model::{TargetSpec, observation::TargetFailure, problems::ProblemKind, record::Target},
+};
+use pangolin_edge::{Edge, ProbeHistory, ProbeResult};
+use parking_lot::Mutex;
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::node::{NodeContext, clock};
+
+/// How often the node looks for failed requests.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Shortest time between two probes of a target.
+const PROBE_GAP: Duration = Duration::from_secs(3);
+/// Most probes at the same time. A refused connection takes one round trip.
+const RUNNING_MAX: usize = 256;
+/// Most failing targets that a node reports, and the longest reason in bytes. Reports are sent every second.
+const FAILING_MAX: usize = 2000;
+const REASON_MAX: usize = 200;
+/// How long `why` waits for probes, and most targets that it tries.
+const PATIENCE: Duration = Duration::from_secs(3);
+const TRIED_MAX: usize = 16;
+/// Time in which a changed report reaches the leader.
+const REPORT_DELAY: Duration = Duration::from_millis(400);
+
+/// A node, and the start of its process.
+type NodeRun = (NodeId, Timestamp);
+
+/// The last probe of a target.
+struct LastProbe {
+    began: Instant,
+    /// Closed when the probe has ended.
+    running: watch::Receiver<()>,
+}
+
+impl LastProbe {
+    fn is_running(&self) -> bool {
+        self.running.has_changed().is_ok()
+    }
+}
+
+/// The first probe of a target with its current settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FirstProbe {
+    /// Requested at this time.
+    Wanted(Instant),
+    Done,
+}
+
+/// Probes targets from this node.
+pub struct TargetProbes {
+    ctx: NodeContext,
+    edge: Edge,
+    last: Mutex<BTreeMap<TargetId, LastProbe>>,
+    first: Mutex<BTreeMap<TargetId, (TargetSpec, FirstProbe)>>,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+impl TargetProbes {
+    /// Probes nothing yet.
+    #[must_use]
+    pub fn new(ctx: NodeContext, edge: Edge) -> Arc<Self> {
+        Arc::new(Self { ctx, edge, last: Mutex::default(), first: Mutex::default(), tasks: Mutex::default() })
+    }
+
+    /// Runs until shutdown.
+    ///
+    /// # Errors
+    /// None. Errors of probes are the result.
+    pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let mut reporters = BTreeMap::new();
+        while shutdown.run_until_cancelled(sleep(INTERVAL)).await.is_some() {
+            self.probe_failed_targets();
+            self.probe_untried_targets();
+            self.report_served_targets();
+            self.confirm_recorded_problems(&mut reporters);
+        }
+        self.tasks.lock().abort_all();
+        Ok(())
+    }
+
+    /// Returns whether a probe has reached the target with its current settings. If it was never probed, that follows soon.
+    pub fn has_reached(&self, target: &Target) -> bool {
+        let state = self.ctx.cluster.state();
+        let Some(spec) = state.target_spec(target.id) else { return false };
+        let fails = self.ctx.findings.failing_targets.borrow().contains_key(&target.id);
+        let mut first = self.first.lock();
+        if let Some((_, probe)) = first.get(&target.id).filter(|(known, _)| known == spec) {
+            return *probe == FirstProbe::Done && !fails;
+        }
+        first.insert(target.id, (spec.clone(), FirstProbe::Wanted(Instant::now())));
+        false
+    }
+
+    /// Waits one interval before a probe, so that the edge and the connector know a new target.
+    fn probe_untried_targets(self: &Arc<Self>) {
+        let (state, mut due) = (self.ctx.cluster.state(), Vec::new());
+        self.first.lock().retain(|id, (_, probe)| {
+            if matches!(probe, FirstProbe::Wanted(since) if since.elapsed() >= INTERVAL) {
+                due.push(*id);
+            }
+            state.targets().contains_key(id)
+        });
+        for id in due {
+            self.start(id);
+        }
+    }
+
+    fn probe_failed_targets(self: &Arc<Self>) {
+        let failed = self.edge.failed_targets();
+        // A request has succeeded since, or the target was changed.
+        self.ctx.findings.failing_targets.send_if_modified(|failing| {
+            let before = failing.len();
+            failing.retain(|id, _| failed.contains_key(id));
+            failing.len() != before
+        });
+        let mut due: Vec<(Option<Instant>, TargetId)> = {
+            let mut last = self.last.lock();
+            last.retain(|id, probe| {
+                failed.contains_key(id) || probe.began.elapsed() < PROBE_GAP || probe.is_running()
+            });
+            let began = |id: &TargetId| last.get(id).map(|probe| probe.began);
+            let is_due = |(id, at): &(&TargetId, &Instant)| {
+                began(id).is_none_or(|began| began < **at && began.elapsed() >= PROBE_GAP)
+            };
+            failed.iter().filter(is_due).map(|(id, _)| (began(id), *id)).collect()
+        };
+        due.sort_unstable();
+        for (_, id) in due {
+            self.start(id);
+        }
+    }
+
+    /// Reports the targets that have served a visitor here after the probe of another node has failed.
+    fn report_served_targets(&self) {
+        let mut served = BTreeSet::new();
+        for node in self.ctx.cluster.state().nodes().keys().filter(|node| **node != self.ctx.node) {
+            let ages = |report: &Report| -> Vec<_> {
+                report
+                    .failing_targets
+                    .iter()
+                    .map(|(id, failure)| (*id, clock::now().since(failure.since)))
+                    .collect()
+            };
+            for (id, age) in self.ctx.reports.look_at(*node, ages).unwrap_or_default() {
+                served.extend(self.edge.served_at(id).filter(|at| at.elapsed() < age).map(|_| id));
+            }
+        }
+        self.ctx.findings.served_targets.send_replace(served);
+    }
+
+    /// Results of probes are lost when a node stops. Then the leader tries the targets of recorded problems itself.
+    fn confirm_recorded_problems(self: &Arc<Self>, reporters: &mut BTreeMap<ResourceId, BTreeSet<NodeRun>>) {
+        let state = self.ctx.cluster.state();
+        let recorded =
+            state.problems().open.values().filter_map(|record| match record.problem.subject.object {
+                Object::Resource(id) if record.problem.kind == ProblemKind::Application => Some(id),
+                _ => None,
+            });
+        let recorded: BTreeSet<ResourceId> = recorded.collect();
+        if recorded.is_empty() || self.ctx.cluster.leader() != Some(self.ctx.node) {
+            return reporters.clear();
+        }
+        reporters.retain(|resource, _| recorded.contains(resource));
+        let situation = self.ctx.situation();
+        let runs: BTreeMap<NodeRun, &Report> =
+            situation.reports().map(|(id, report)| ((id, report.started), report)).collect();
+        for resource in recorded {
+            let targets = || state.targets_of(resource).map(|target| target.id).take(TRIED_MAX);
+            let reporting = runs
+                .iter()
+                .filter(|(_, report)| targets().any(|id| report.failing_targets.contains_key(&id)));
+            let current: BTreeSet<NodeRun> = reporting.map(|(run, _)| *run).collect();
+            let is_unreported = current.is_empty();
+            let before = reporters.insert(resource, current);
+            if is_unreported && before.is_none_or(|before| before.iter().any(|run| !runs.contains_key(run))) {
+                targets().for_each(|id| drop(self.start(id)));
+            }
+        }
+    }
+
+    /// Probes the targets of a resource now, and waits until the leader can know the results. Returns whether all probes
+    /// have ended, and whether a target fails.
+    pub async fn try_targets(self: &Arc<Self>, resource: ResourceId) -> (bool, bool) {
+        let state = self.ctx.cluster.state();
+        let targets: Vec<TargetId> =
+            state.targets_of(resource).map(|target| target.id).take(TRIED_MAX).collect();
+        let failing = || {
+            let all = self.ctx.findings.failing_targets.borrow();
+            targets.iter().map(|id| all.contains_key(id)).collect::<Vec<bool>>()
+        };
+        let before = failing();
+        let running = targets.iter().filter_map(|id| self.start(*id));
+        let ends = running.map(|mut running| async move { running.changed().await.is_err() });
+        let have_ended = timeout(PATIENCE, join_all(ends.collect::<Vec<_>>())).await.is_ok();
+        if failing() != before {
+            sleep(REPORT_DELAY).await;
+        }
+        (have_ended, failing().contains(&true))
+    }
+
+    /// Starts a probe unless one is running. Returns a channel that closes at its end. None: too many are running.
+    fn start(self: &Arc<Self>, id: TargetId) -> Option<watch::Receiver<()>> {
+        let (mut last, mut tasks) = (self.last.lock(), self.tasks.lock());
+        if let Some(probe) = last.get(&id).filter(|probe| probe.is_running()) {
+            return Some(probe.running.clone());
+        }
+        while tasks.try_join_next().is_some() {}
+        if tasks.len() >= RUNNING_MAX {
+            return None;
+        }
+        let (end, running) = watch::channel(());
+        last.insert(id, LastProbe { began: Instant::now(), running: running.clone() });
+        let this = Arc::clone(self);
+        tasks.spawn(async move {
+            this.probe(id).await;
+            drop(end);
+        });
+        Some(running)
+    }
+
+    async fn probe(&self, id: TargetId) {
+        let Some(spec) = self.ctx.cluster.state().target_spec(id).cloned() else { return };
+        let Some((host, path)) = request_for(&self.ctx.cluster.state(), id) else { return };
+        let failing = &self.ctx.findings.failing_targets;
+        let has_failed = failing.borrow().contains_key(&id);
+        // The failure begins with the request, so that a success at another node before this probe counts.
+        let request = (!has_failed).then(|| self.edge.failed_targets().remove(&id)).flatten();
+        let began =
+            clock::now() - request.map(|at| at.elapsed().min(PROBE_GAP + INTERVAL)).unwrap_or_default();
+        let serves = |node: &NodeId| {
+            self.ctx.reports.look_at(*node, |report| report.served_targets.contains(&id)) == Some(true)
+        };
+        let serves_elsewhere = has_failed && self.ctx.cluster.state().nodes().keys().any(serves);
+        let result =
+            self.edge.probe_target(id, (&host, &path), ProbeHistory { has_failed, serves_elsewhere }).await;
+        let has_result = !matches!(result, ProbeResult::Unknown);
+        failing.send_if_modified(|failing| match result {
+            ProbeResult::Fails(mut reason) if failing.len() < FAILING_MAX || failing.contains_key(&id) => {
+                reason.truncate(reason.floor_char_boundary(REASON_MAX));
+                let failure =
+                    TargetFailure { since: failing.get(&id).map_or(began, |known| known.since), reason };
+                failing.insert(id, failure.clone()) != Some(failure)
+            }
+            _ => failing.remove(&id).is_some(),
+        });
+        match has_result {
+            true => self.first.lock().insert(id, (spec, FirstProbe::Done)),
+            false => self.first.lock().remove(&id),
+        };
+    }
+}
+
+/// Returns the `Host` and the path for the probe of a target.
+fn request_for(state: &ClusterState, id: TargetId) -> Option<(String, String)> {
+    let (target, spec) = (state.targets().get(&id)?, state.target_spec(id)?);
+    let published = state.resources().get(&target.resource)?.host.as_str().replace('*', "www");
+    let checked = target.health_check.as_ref().and_then(|check| check.path.as_ref());
+    let path = checked
+        .filter(|_| !spec.health_request.is_set())
+        .or(spec.rewrite_path.as_ref())
+        .or(spec.path.as_ref());
+    Some((spec.host_header.clone().unwrap_or(published), path.cloned().unwrap_or_else(|| "/".to_owned())))
+}

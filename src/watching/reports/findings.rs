@@ -1,0 +1,48 @@
+//! Results of this node's checks. Each check writes its own, and the next report contains them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+};
+
+use pangolin_core::{
+    HostName, NodeId, Slug, TargetId,
+    model::{
+        delegation::DelegationSeen,
+        observation::{BackupStep, HostAddress, TargetFailure},
+        record::Digest,
+    },
+};
+use tokio::sync::watch::Sender;
+
+/// The error of the last connection to each public port of a node. None: it was reached.
+pub type PortResults = BTreeMap<SocketAddr, Option<String>>;
+
+/// The fields of [`Report`](pangolin_core::Report) with the same names. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+#[expect(missing_docs, reason = "the report describes them")]
+pub struct Findings {
+    pub failing_targets: Sender<BTreeMap<TargetId, TargetFailure>>,
+    pub served_targets: Sender<BTreeSet<TargetId>>,
+    pub http3_ports: Sender<BTreeSet<SocketAddr>>,
+    pub http3_checks: Sender<BTreeMap<SocketAddr, bool>>,
+    pub public_ports: Sender<BTreeMap<SocketAddr, String>>,
+    pub port_checks: Sender<BTreeMap<NodeId, PortResults>>,
+    pub backup_errors: Sender<BTreeMap<BackupStep, String>>,
+    pub delegations: Sender<BTreeMap<HostName, DelegationSeen>>,
+    pub alert_errors: Sender<BTreeMap<Slug, String>>,
+    pub account_errors: Sender<BTreeMap<Digest, String>>,
+    pub traefik: Sender<Option<Result<(), String>>>,
+    pub forwarded_addresses: Sender<BTreeMap<IpAddr, HostAddress>>,
+    pub reached_at: Sender<Vec<IpAddr>>,
+}
+
+impl Findings {
+    /// Stores the result of the last attempt to create or copy backups.
+    pub fn note_backup(&self, step: BackupStep, error: Option<String>) {
+        self.backup_errors.send_modify(|errors| match error {
+            Some(error) => drop(errors.insert(step, error)),
+            None => drop(errors.remove(&step)),
+        });
+    }
+}

@@ -1,0 +1,140 @@
+//! Warnings about access rules that nodes can't evaluate, because their databases lack countries or AS numbers.
+
+use pangolin_core::{
+    ClusterState, HostName, Observations, Timestamp,
+    model::{
+        AccessSpec,
+        observation::LocationDatabases,
+        record::{NodeRole, Resource},
+    },
+};
+
+/// Most resources that one warning names.
+const NAMED_MAX: usize = 3;
+
+/// The name of a node and its databases. None: its version does not report them.
+type NodeDatabases<'a> = (String, Option<&'a LocationDatabases>);
+
+/// Returns warnings about the rules of these resources.
+pub(crate) fn rule_warnings<'a>(
+    state: &ClusterState,
+    seen: &Observations,
+    now: Timestamp,
+    resources: impl IntoIterator<Item = &'a Resource>,
+) -> Vec<String> {
+    let uses = resources.into_iter().filter_map(|resource| {
+        let mut policy = state.edge_settings_of(resource.id).policy(None).ok()?;
+        policy.rule_limits = AccessSpec::parse_rule_limits(&state.access_of(resource.id).rule_limits).ok()?;
+        Some((&resource.host, policy.uses_location()))
+    });
+    warnings(&data_nodes(state, seen, now), &uses.collect::<Vec<_>>())
+}
+
+/// Returns the remarks for `status`: files that nodes can't use, and warnings about all enabled resources.
+pub(crate) fn location_remarks(state: &ClusterState, seen: &Observations, now: Timestamp) -> Vec<String> {
+    let mut remarks = Vec::new();
+    for (name, databases) in data_nodes(state, seen, now) {
+        let problems = databases.into_iter().flat_map(|databases| &databases.problems);
+        remarks.extend(problems.map(|problem| format!("{name} {problem}")));
+    }
+    remarks.extend(rule_warnings(state, seen, now, state.resources().values().filter(|known| known.enabled)));
+    remarks
+}
+
+/// Returns the running nodes that serve visitors.
+fn data_nodes<'a>(state: &ClusterState, seen: &'a Observations, now: Timestamp) -> Vec<NodeDatabases<'a>> {
+    let nodes = seen.fresh(now).filter_map(|(id, report)| {
+        let node = state.nodes().get(&id).filter(|node| node.spec.role == NodeRole::Data)?;
+        Some((node.spec.name.to_string(), report.locations.as_ref()))
+    });
+    nodes.collect()
+}
+
+/// `resources` contains whether the rules of each resource use countries, and whether they use AS numbers.
+fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(&HostName, (bool, bool))]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (condition, content, is_asn) in [("country", "countries", false), ("asn", "AS numbers", true)] {
+        let select = |(country, asn): (bool, bool)| if is_asn { asn } else { country };
+        let hosts: Vec<_> =
+            resources.iter().filter(|(_, uses)| select(*uses)).map(|(host, _)| host).collect();
+        if hosts.is_empty() {
+            continue;
+        }
+        let named: Vec<String> = hosts.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+        let mut rules = format!("the {condition} rules of {}", named.join(", "));
+        if hosts.len() > NAMED_MAX {
+            rules.push_str(&format!(" and {} more", hosts.len() - NAMED_MAX));
+        }
+        let names = |able: Option<bool>| {
+            let is_able =
+                |databases: &LocationDatabases| select((databases.has_countries, databases.has_asns));
+            let found = nodes.iter().filter(|(_, databases)| databases.map(is_able) == able);
+            let names: Vec<&str> = found.map(|(name, _)| name.as_str()).collect();
+            (!names.is_empty()).then(|| names.join(", "))
+        };
+        warnings.extend(names(Some(false)).map(|names| {
+            format!(
+                "{names} can't evaluate {rules}, so the strictest rule applies to all public addresses: add a \
+                 database with {content} to dns.regions in the configuration of each node"
+            )
+        }));
+        warnings.extend(names(None).map(|names| {
+            format!(
+                "{names} might not be able to evaluate {rules}: earlier versions don't report their databases. \
+                 Check that dns.regions there names a database of MaxMind with {content}, or upgrade"
+            )
+        }));
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOTHING: (bool, bool) = (false, false);
+    const COUNTRY: (bool, bool) = (true, false);
+    const ASN: (bool, bool) = (false, true);
+    const BOTH: (bool, bool) = (true, true);
+
+    #[test]
+    fn warnings_name_the_nodes_that_lack_what_the_rules_use() {
+        // The databases of n1, n2 and so on; what the rules of r1, r2 and so on use; the start of each warning.
+        type Case = (&'static [Option<(bool, bool)>], &'static [(bool, bool)], &'static [&'static str]);
+        let cases: [Case; 7] = [
+            (&[Some(NOTHING), None], &[NOTHING], &[]),
+            (&[Some(BOTH), Some(COUNTRY)], &[COUNTRY], &[]),
+            (
+                &[Some(NOTHING), Some(BOTH), Some(ASN)],
+                &[COUNTRY],
+                &["n1, n3 can't evaluate the country rules of r1.test, so"],
+            ),
+            (&[Some(COUNTRY)], &[COUNTRY, BOTH], &["n1 can't evaluate the asn rules of r2.test, so"]),
+            (
+                &[Some(COUNTRY), Some(ASN)],
+                &[BOTH],
+                &["n2 can't evaluate the country rules", "n1 can't evaluate the asn rules"],
+            ),
+            (&[Some(BOTH), None], &[ASN], &["n2 might not be able to evaluate the asn rules of r1.test:"]),
+            (
+                &[Some(NOTHING)],
+                &[ASN; 5],
+                &["n1 can't evaluate the asn rules of r1.test, r2.test, r3.test and 2 more, so"],
+            ),
+        ];
+        for (databases, uses, expected) in cases {
+            let report =
+                |(has_countries, has_asns)| LocationDatabases { has_countries, has_asns, problems: vec![] };
+            let reports: Vec<_> = databases.iter().map(|content| content.map(report)).collect();
+            let nodes: Vec<_> =
+                reports.iter().zip(1..).map(|(of, n)| (format!("n{n}"), of.as_ref())).collect();
+            let hosts: Vec<HostName> =
+                (1..9).map(|n| format!("r{n}.test").parse().expect("a name")).collect();
+            let found = warnings(&nodes, &hosts.iter().zip(uses.iter().copied()).collect::<Vec<_>>());
+            assert_eq!(found.len(), expected.len(), "{found:#?}");
+            for (warning, start) in found.iter().zip(expected) {
+                assert!(warning.starts_with(start) && warning.contains("dns.regions"), "{warning}");
+            }
+        }
+    }
+}

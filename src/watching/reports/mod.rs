@@ -1,0 +1,190 @@
+//! Exchanges observations between the nodes: each one sends reports to all others.
+
+pub mod agreement;
+pub mod challenge_records;
+pub(crate) mod clocks;
+pub mod findings;
+pub(crate) mod locations;
+pub(crate) mod nearest;
+pub mod reporter;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use pangolin_core::{
+    NodeId, Observations, Report, SiteId, TargetId,
+    model::observation::{ConnectorSeen, TargetHealth},
+    values::codec,
+};
+use pangolin_peer::Handler;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+
+use self::clocks::WallClocks;
+use crate::node::{NodeContext, clock};
+
+/// Largest report: 10,000 sites take about 200 KiB.
+const REPORT_MAX: usize = 2 * 1024 * 1024;
+
+/// The latest reports of all nodes, including this one.
+#[derive(Clone)]
+pub struct Reports {
+    seen: Arc<RwLock<Observations>>,
+    clocks: Arc<Mutex<WallClocks>>,
+    changed: watch::Sender<()>,
+}
+
+impl std::fmt::Debug for Reports {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Reports")
+    }
+}
+
+impl Default for Reports {
+    fn default() -> Self {
+        Self { seen: Arc::default(), clocks: Arc::default(), changed: watch::channel(()).0 }
+    }
+}
+
+impl Reports {
+    /// A copy of all reports.
+    #[must_use]
+    pub fn snapshot(&self) -> Observations {
+        self.seen.read().clone()
+    }
+
+    /// Changes when a report contains something new.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    /// The nodes with a live tunnel to a site.
+    #[must_use]
+    pub fn tunnels_to(&self, site: SiteId) -> Vec<NodeId> {
+        self.seen.read().tunnels_to(site, clock::steady()).collect()
+    }
+
+    /// The connectors of a site that have a control socket at a node that is not suspect.
+    #[must_use]
+    pub fn connectors(&self, site: SiteId, is_suspect: impl Fn(NodeId) -> bool) -> Vec<ConnectorSeen> {
+        self.seen.read().connectors(site, is_suspect, clock::steady())
+    }
+
+    /// The sites to which a node that is not suspect has a live tunnel.
+    #[must_use]
+    pub fn reached_sites(&self, is_suspect: impl Fn(NodeId) -> bool) -> BTreeSet<SiteId> {
+        let (seen, now) = (self.seen.read(), clock::steady());
+        let answering = seen.fresh(now).filter(|(node, _)| !is_suspect(*node));
+        let tunnels = answering.flat_map(|(_, report)| report.tunnels.iter());
+        tunnels.filter(|(_, seen)| seen.alive).map(|(site, _)| *site).collect()
+    }
+
+    /// Of the sites in `tunnels`, those whose tunnels now end at another node than `node`.
+    #[must_use]
+    pub fn moved_tunnels(
+        &self,
+        node: NodeId,
+        tunnels: impl Iterator<Item = SiteId>,
+        is_suspect: impl Fn(NodeId) -> bool,
+    ) -> Vec<SiteId> {
+        let (seen, now) = (self.seen.read(), clock::steady());
+        tunnels.filter(|site| seen.has_left(*site, node, &is_suspect, now)).collect()
+    }
+
+    /// Health of all targets in the reports.
+    #[must_use]
+    pub fn target_health(&self) -> BTreeMap<TargetId, TargetHealth> {
+        let (seen, now) = (self.seen.read(), clock::steady());
+        let ids: BTreeSet<TargetId> =
+            seen.fresh(now).flat_map(|(_, report)| report.targets.keys().copied()).collect();
+        ids.into_iter().map(|id| (id, seen.target(id, now))).collect()
+    }
+
+    /// Why a target fails, if any node reports that.
+    #[must_use]
+    pub fn failure_of(&self, target: TargetId) -> Option<String> {
+        let (seen, now) = (self.seen.read(), clock::steady());
+        seen.fresh(now).find_map(|(_, report)| Some(report.failing_targets.get(&target)?.reason.clone()))
+    }
+
+    /// The targets for which other nodes report results.
+    #[must_use]
+    pub fn targets_of_others(&self, me: NodeId) -> BTreeSet<TargetId> {
+        let (seen, now) = (self.seen.read(), clock::steady());
+        let others = seen.fresh(now).filter(|(node, _)| *node != me);
+        others.flat_map(|(_, report)| report.targets.keys().copied()).collect()
+    }
+
+    /// How many milliseconds the wall clock of a node is ahead of this node's steady clock. None without a recent report.
+    pub(crate) fn clock_of(&self, node: NodeId) -> Option<i64> {
+        self.look_at(node, |_| ())?;
+        self.clocks.lock().ahead(node)
+    }
+
+    /// Calls `look` with the latest report of a node. None if there is no recent one.
+    pub fn look_at<T>(&self, node: NodeId, look: impl FnOnce(&Report) -> T) -> Option<T> {
+        let (seen, now) = (self.seen.read(), clock::steady());
+        seen.fresh(now).find(|(id, _)| *id == node).map(|(_, report)| look(report))
+    }
+
+    pub(crate) fn insert(&self, node: NodeId, report: Report) {
+        let (mut seen, now) = (self.seen.write(), clock::steady());
+        self.clocks.lock().add(node, report.clock, now);
+        let known = seen.fresh(now).find(|(known, _)| *known == node);
+        let has_changed = known.is_none_or(|(_, before)| report.has_news_since(before));
+        seen.insert(node, now, report);
+        drop(seen);
+        if has_changed {
+            self.changed.send_replace(());
+        }
+    }
+
+    /// Removes the reports of all nodes that are not `members`.
+    pub fn retain(&self, members: &[NodeId]) {
+        let mut seen = self.seen.write();
+        let gone: Vec<NodeId> = seen.nodes().filter(|node| !members.contains(node)).collect();
+        for node in gone {
+            seen.remove(node);
+            self.clocks.lock().remove(node);
+        }
+    }
+}
+
+/// Receives the reports of other nodes.
+pub struct ReportHandler(pub NodeContext);
+
+impl Handler for ReportHandler {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            let mut report = decode(&body)?;
+            if self.0.is_witness(from) {
+                report = report.without_traffic();
+            }
+            self.0.peers.note_clock(from, report.clock);
+            self.0.reports.insert(from, report);
+            Ok(Bytes::new())
+        })
+    }
+}
+
+/// Decodes a report, also one of another version: new versions only append fields.
+fn decode(body: &[u8]) -> Result<Report, String> {
+    let mut report: Report = codec::decode_grown(body, REPORT_MAX).map_err(|error| error.to_string())?;
+    for (name, seen) in &mut report.delegations {
+        seen.token = report.test_tokens.get(name).cloned();
+    }
+    Ok(report)
+}
+
+/// See [`crate::fuzz`].
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    if let Ok(report) = decode(bytes) {
+        Reports::default().insert(NodeId(1), report);
+    }
+}

@@ -1,0 +1,329 @@
+//! The request log and the usage of this node. It collects them from the edge, keeps them in memory, copies them to Postgres,
+//! and answers the queries of all nodes.
+
+mod cleanup;
+mod load;
+mod log;
+mod usage;
+mod writer;
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use load::LoadSamples;
+use log::RequestLog;
+use pangolin_api::{FoundRequests, FoundTunnel, FoundUsage, TrafficQuery, TrafficReply};
+use pangolin_core::{
+    ClusterState, NodeId, ResourceId, SiteId, Timestamp,
+    model::request_log::{Counts, LoggedRequest, Step},
+};
+use pangolin_edge::{FinishedRequest, RequestQueue};
+use pangolin_peer::{BoxFuture, Handler, Service};
+use pangolin_storage::postgres::Postgres;
+use pangolin_tunnel::control::ControlService;
+use pangolin_wire::PAGE_MAX;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Semaphore, watch},
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+use usage::{UsageTable, add_request};
+use writer::Writer;
+
+use crate::{
+    data::backup::Backups,
+    node::{NodeContext, clock},
+};
+
+/// Pause after the queue of the edge was emptied. During it, requests wake no task.
+const COLLECT_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node can take to respond to a query.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the last requests are written to Postgres when the node stops.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The requests and the usage of this node. Cheap to clone.
+#[derive(Clone)]
+pub struct Traffic(Arc<Shared>);
+
+struct Shared {
+    ctx: NodeContext,
+    backups: Backups,
+    load: Mutex<LoadSamples>,
+    /// Wall-clock time of the start.
+    started: Timestamp,
+    /// Set when the layers start. A witness has none.
+    layers: OnceLock<(Arc<RequestQueue>, Arc<ControlService>)>,
+    /// Searches keep it locked for milliseconds, and threads that carry traffic must not block on it.
+    log: tokio::sync::Mutex<RequestLog>,
+    /// [`RequestLog::not_stored`], for metrics.
+    not_stored: AtomicU64,
+    /// Only blocking threads lock the two tables.
+    minutes: Mutex<UsageTable>,
+    hours: Mutex<UsageTable>,
+    /// The sums since the start, if there are metrics per resource.
+    totals: Option<Mutex<BTreeMap<ResourceId, Counts>>>,
+    postgres_error: Mutex<Option<String>>,
+    /// One search runs at a time, so that searches occupy neither the locks nor many threads.
+    searches: Arc<Semaphore>,
+}
+
+/// The values for metrics.
+#[derive(Clone, Debug)]
+pub struct TrafficCounters {
+    /// Requests that were neither logged nor counted.
+    pub dropped: u64,
+    /// Requests that were replaced before Postgres had them.
+    pub not_stored: u64,
+    /// The sums of each resource. Empty without metrics per resource.
+    pub resources: BTreeMap<ResourceId, Counts>,
+}
+
+impl Traffic {
+    /// Creates an empty log. `has_totals`: there are metrics per resource.
+    #[must_use]
+    pub fn new(ctx: NodeContext, backups: Backups, has_totals: bool) -> Self {
+        let started = clock::now();
+        Self(Arc::new(Shared {
+            ctx,
+            backups,
+            load: Mutex::new(LoadSamples::start()),
+            started,
+            layers: OnceLock::new(),
+            log: RequestLog::new(started).into(),
+            not_stored: AtomicU64::new(0),
+            minutes: Mutex::new(UsageTable::new(Step::Minute, 60)),
+            hours: Mutex::new(UsageTable::new(Step::Hour, 24)),
+            totals: has_totals.then(Mutex::default),
+            postgres_error: Mutex::default(),
+            searches: Arc::new(Semaphore::new(1)),
+        }))
+    }
+
+    /// Collects the requests of the edge, and copies them to Postgres, until shutdown.
+    ///
+    /// # Errors
+    /// None. Failures are tried again.
+    pub async fn run(
+        self,
+        (queue, control): (Arc<RequestQueue>, Arc<ControlService>),
+        mut clients: watch::Receiver<Option<Postgres>>,
+        shutdown: CancellationToken,
+    ) -> Result<(), Infallible> {
+        let (queue, _) = self.0.layers.get_or_init(|| (queue, control));
+        let collect = async {
+            while let Some(requests) = shutdown.run_until_cancelled(queue.receive()).await {
+                self.add(requests).await;
+                sleep(COLLECT_INTERVAL).await;
+            }
+        };
+        let mut writer = None;
+        let write = async {
+            loop {
+                let postgres = clients.borrow_and_update().clone();
+                self.0.log.lock().await.set_connected(postgres.is_some());
+                *self.0.postgres_error.lock() = None;
+                writer = postgres.clone().map(|postgres| Writer::new(self.clone(), postgres));
+                let run = async {
+                    match writer.as_mut().zip(postgres.as_ref()) {
+                        Some((writer, postgres)) => {
+                            tokio::join!(
+                                Box::pin(writer.run()),
+                                Box::pin(cleanup::run(&self.0.ctx, postgres))
+                            );
+                        }
+                        None => std::future::pending().await,
+                    }
+                };
+                tokio::select! {
+                    () = run => {}
+                    Ok(()) = clients.changed() => {}
+                }
+            }
+        };
+        tokio::select! {
+            () = collect => {}
+            () = write => {}
+        }
+        if let Some(mut writer) = writer {
+            self.add(timeout(Duration::ZERO, queue.receive()).await.unwrap_or_default()).await;
+            if !matches!(timeout(SHUTDOWN_TIMEOUT, Box::pin(writer.finish())).await, Ok(Ok(()))) {
+                warn!("failed to store the last requests in Postgres; they are lost");
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes samples of the CPU time and the memory until shutdown, so that queries don't have to wait for a measurement.
+    ///
+    /// # Errors
+    /// None.
+    pub async fn sample_load(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        while shutdown.run_until_cancelled(sleep(load::SAMPLE_INTERVAL)).await.is_some() {
+            self.0.load.lock().add();
+        }
+        Ok(())
+    }
+
+    async fn add(&self, requests: Vec<FinishedRequest>) {
+        let this = self.clone();
+        if let Err(error) = spawn_blocking(move || this.add_blocking(requests)).await {
+            warn!(%error, "failed to log and count requests");
+        }
+    }
+
+    fn add_blocking(&self, requests: Vec<FinishedRequest>) {
+        let state = self.0.ctx.cluster.state();
+        for table in [&self.0.minutes, &self.0.hours] {
+            let mut table = table.lock();
+            requests.iter().for_each(|request| table.count(request));
+        }
+        if let Some(totals) = &self.0.totals {
+            let mut totals = totals.lock();
+            let before = totals.len();
+            for (resource, request) in
+                requests.iter().filter_map(|request| Some((request.entry.resource?, request)))
+            {
+                add_request(totals.entry(resource).or_default(), request);
+            }
+            if totals.len() > before {
+                totals.retain(|id, _| state.resources().contains_key(id));
+            }
+        }
+        let mut log = self.0.log.blocking_lock();
+        for FinishedRequest { mut entry, is_logged, is_open, .. } in requests {
+            if is_logged && !is_open && !has_unlogged_name(&state, &entry) {
+                entry.node = self.0.ctx.node;
+                log.add(entry);
+            }
+        }
+        self.0.not_stored.store(log.not_stored(), Relaxed);
+    }
+
+    fn dropped(&self) -> u64 {
+        self.0.layers.get().map_or(0, |(queue, _)| queue.dropped())
+    }
+
+    /// Returns the values for metrics.
+    #[must_use]
+    pub fn counters(&self) -> TrafficCounters {
+        let resources = self.0.totals.as_ref().map(|totals| totals.lock().clone()).unwrap_or_default();
+        TrafficCounters { dropped: self.dropped(), not_stored: self.0.not_stored.load(Relaxed), resources }
+    }
+
+    /// Sends a query to a node, which can be this one.
+    ///
+    /// # Errors
+    /// The node does not respond, or its version does not support this.
+    pub async fn ask(&self, node: NodeId, query: TrafficQuery) -> Result<TrafficReply, String> {
+        let NodeContext { node: own, peers, .. } = &self.0.ctx;
+        if node == *own {
+            let reply = timeout(QUERY_TIMEOUT, self.reply(query)).await;
+            return reply.map_err(|_| "it has too many queries".to_owned())?;
+        }
+        if peers.is_suspect(node) {
+            return Err("it does not respond".to_owned());
+        }
+        let body = serde_json::to_vec(&query).map_err(|error| error.to_string())?;
+        let reply = peers.request(node, Service::Traffic, body.into(), QUERY_TIMEOUT).await;
+        let reply = reply.map_err(|error| error.to_string())?;
+        let decoded = spawn_blocking(move || serde_json::from_slice(&reply)).await;
+        decoded.map_err(|error| error.to_string())?.map_err(|error| format!("invalid response: {error}"))
+    }
+
+    async fn reply(&self, query: TrafficQuery) -> Result<TrafficReply, String> {
+        match query {
+            TrafficQuery::Requests { filter, from, limit } => {
+                let search = move |this: &Self| {
+                    let found = this.0.log.blocking_lock().search(&filter, from, limit.min(PAGE_MAX + 1));
+                    let postgres_error = this.0.postgres_error.lock().clone();
+                    TrafficReply::Requests(FoundRequests { dropped: this.dropped(), postgres_error, ..found })
+                };
+                self.search(search).await
+            }
+            TrafficQuery::Usage(filter) => {
+                let sum = move |this: &Self| {
+                    let table = if filter.step == Step::Minute { &this.0.minutes } else { &this.0.hours };
+                    let (sums, kept_from) = table.lock().sum(this.0.ctx.node, &filter);
+                    TrafficReply::Usage(FoundUsage { sums, started: this.0.started, kept_from })
+                };
+                self.search(sum).await
+            }
+            TrafficQuery::Tunnel(site) => {
+                self.search(move |this| TrafficReply::Tunnel(this.tunnel(site))).await
+            }
+            TrafficQuery::Load => {
+                Ok(TrafficReply::Load(load::measure(&self.0.ctx, self.0.started, &self.0.load.lock())))
+            }
+            TrafficQuery::Backups => self.0.backups.summary().await.map(TrafficReply::Backups),
+            TrafficQuery::JoinCheck(token) => Ok(TrafficReply::JoinCheck(self.0.ctx.join_checks.get(token))),
+        }
+    }
+
+    /// Runs a search on a blocking thread, because it can take some milliseconds.
+    async fn search(
+        &self,
+        search: impl FnOnce(&Self) -> TrafficReply + Send + 'static,
+    ) -> Result<TrafficReply, String> {
+        let (this, permit) = (self.clone(), Arc::clone(&self.0.searches).acquire_owned().await);
+        let reply = spawn_blocking(move || {
+            let _permit = permit;
+            search(&this)
+        });
+        reply.await.map_err(|error| error.to_string())
+    }
+
+    fn tunnel(&self, site: SiteId) -> FoundTunnel {
+        let NodeContext { node, reports, .. } = &self.0.ctx;
+        FoundTunnel {
+            is_alive: reports.tunnels_to(site).contains(node),
+            is_over_tls: self.0.layers.get().is_some_and(|(_, control)| control.is_over_tls(site)),
+            round_trip_ms: reports.snapshot().distances(site, clock::steady()).get(node).copied(),
+        }
+    }
+}
+
+/// Returns whether a request is for the name of a disabled resource whose log is off. The edge treats that name as
+/// unpublished, or passes it to a wildcard.
+fn has_unlogged_name(state: &ClusterState, entry: &LoggedRequest) -> bool {
+    let served = entry.resource.and_then(|id| state.resources().get(&id));
+    if served.is_some_and(|resource| resource.host.as_str() == &*entry.host) {
+        return false;
+    }
+    let named = entry.host.parse().ok().and_then(|host| state.resource_for(&host));
+    named.and_then(|resource| state.resource_spec(resource.id)).is_some_and(|spec| !spec.request_log)
+}
+
+impl Handler for Traffic {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            let reply = self.reply(serde_json::from_slice(&body).map_err(|error| error.to_string())?).await?;
+            let encoded = spawn_blocking(move || serde_json::to_vec(&reply)).await;
+            encoded.map_err(|error| error.to_string())?.map(Bytes::from).map_err(|error| error.to_string())
+        })
+    }
+}
+
+/// See [`crate::fuzz`].
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    if let Ok(TrafficQuery::Requests { filter, from, limit }) = serde_json::from_slice(bytes) {
+        let _ = RequestLog::new(Timestamp(1)).search(&filter, from, limit);
+    }
+    if let Ok(TrafficReply::Usage(found)) = serde_json::from_slice(bytes) {
+        for counts in found.sums.groups.values() {
+            let _ = counts.latency_us(95);
+        }
+    }
+}
