@@ -27,6 +27,13 @@ const CHANGES: &str = "site create NAME
     port open tls --resource NAME --allow 192.0.2.0/24
     resource update NAME --enabled false
     user update NAME@demo.test --administrator false
+    publish web-NAME.demo.test --site web-NAME --to 10.0.0.6 --pin --no-wait
+    publish web-NAME.demo.test --site NAME --to https://10.0.0.7 --tls-verify --replace --no-wait
+    target create --resource NAME --site NAME --ip 10.0.0.8 --port 80 --health-tcp --path /a --rewrite-path / --restore-prefix
+    resource update web-NAME.demo.test --compression true --name Web
+    resource show NAME.demo.test
+    org limits demo --ports 50
+    autopilot set --exchange-after never
     key create NAME
     why NAME.demo.test
     export

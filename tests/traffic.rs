@@ -19,7 +19,7 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     self as wire, Client, ClientError, CreateTarget, CreatedProvisioningKey, CreatedSite, HealthCheck,
-    OpenPort, Port, PortList, Resource, SetShare, SiteList, Target, TargetCondition, TargetList, TargetState,
+    OpenPort, Port, PortList, Resource, SiteList, Target, TargetCondition, TargetList, TargetState,
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -558,7 +558,7 @@ async fn a_resource_with_two_sites_stays_available_when_one_fails() {
     let checked =
         json!({ "healthCheck": HealthCheck { interval: 1, ..HealthCheck::of(Some("/".to_owned())) } });
     let _: Target = client.post(&format!("/target/{}", second.target_id), &checked).await.expect("checked");
-    let share = SetShare { weight: None, priority: Some(1) };
+    let share = serde_json::json!({ "priority": 1 });
     let _: Target = client.post(&format!("/target/{}/share", second.target_id), &share).await.expect("set");
     wait_for("only the first target gets requests", || async {
         answers(8).await.filter(|names| names == &["one"])

@@ -22,7 +22,6 @@ use pangolin_core::{TargetId, model::record::KeyScope};
 use pangolin_wire::{
     BASE_PATH, CreateApiKey, CreateDomain, CreateOrg, CreateResource, CreateSite, CreateTarget,
     CreatedApiKey, CreatedSite, Domain, LATEST, MIN_REVISION_HEADER, Org, Resource, Target,
-    UpdateHealthCheck, UpdateTarget,
 };
 use tokio::net::UnixStream;
 
@@ -194,8 +193,7 @@ impl Pangolin {
 fn body(value: usize) -> Result<Bytes> {
     static WRITES: AtomicU64 = AtomicU64::new(0);
     let path = format!("/{:v>1$}", WRITES.fetch_add(1, Ordering::Relaxed), value.saturating_sub(1));
-    let check = UpdateHealthCheck { path: Some(Some(path)), ..UpdateHealthCheck::default() };
-    let update = UpdateTarget { health_check: Some(Some(check)), ..UpdateTarget::default() };
+    let update = serde_json::json!({ "healthCheck": { "path": path } });
     Ok(serde_json::to_vec(&update)?.into())
 }
 

@@ -56,7 +56,10 @@ async fn a_new_object_is_used_on_the_next_node_at_once() {
             let role: Role =
                 client_of(one).put("/org/demo/role", &json!({ "name": name })).await.expect("a role");
             let path = format!("/role/{}", role.role_id);
-            assert_eq!(client_of(two).get::<Role>(&path).await.expect("known there"), role);
+            assert_eq!(
+                Role { settings: None, ..client_of(two).get(&path).await.expect("known there") },
+                role
+            );
             client_of(two).delete(&path).await.expect("removed there");
         }
         // Objects that depend on a new one work as well. If it is missing, the error is not 404.

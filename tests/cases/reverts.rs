@@ -136,3 +136,31 @@ async fn a_restore_keeps_withdrawals_and_an_undo_reverts_one_change() {
     assert_eq!(client.get::<Value>("/org/strict/sign-in").await.expect("it is back")["secondFactor"], true);
     assert_eq!(client.get::<Value>(&access).await.expect("settings"), before);
 }
+
+#[tokio::test]
+async fn one_undo_reverts_a_publication() {
+    let (cluster, _) = start_first_node(1).await;
+    Site::create_org(&cluster).await.expect("an organisation and a domain");
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let ok = |line: &str| {
+        let output = pangolinctl(&cluster, 0, &line.split(' ').collect::<Vec<_>>());
+        assert!(output.success, "{line}: {output:?}");
+        output.stdout
+    };
+    let settings =
+        || ok("export").lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n");
+    for options in [
+        "--site home --to 127.0.0.5:1 --pin",
+        "--site home --to 127.0.0.6:1 --add",
+        "--site office --to 127.0.0.7:1 --replace",
+    ] {
+        let (before, publish) = (settings(), format!("publish wiki.undo.test --no-wait {options}"));
+        ok(&publish);
+        assert_ne!(settings(), before);
+        let page: EventPage = client.get("/events?limit=200").await.expect("events");
+        let changes = page.events.iter().filter(|event| !event.automatic);
+        ok(&format!("undo {} --yes", changes.filter_map(|event| event.revision).max().expect("a change")));
+        assert_eq!(settings(), before, "{options}");
+        ok(&publish);
+    }
+}

@@ -183,7 +183,8 @@ async fn paths_lead_to_their_own_targets() {
             .await;
         }
     }
-    assert!(ctl(cluster, &["target", "show", &id]).stdout.contains("prefix is restored"));
+    let shown = ctl(cluster, &["target", "show", &id]).stdout;
+    assert!(shown.lines().any(|line| line.starts_with("restore prefix") && line.ends_with("yes")), "{shown}");
     let refused = create(&api, &["--path", "/b", "--restore-prefix"]);
     assert!(!refused.success && refused.stderr.contains("rewrites its path"), "{refused:?}");
 

@@ -29,11 +29,11 @@ test('a node joins, changes its role, and is removed', async () => {
   const page = await open('administrator', { on: own });
   const condition = async name => (await own.api('GET', '/nodes/conditions')).nodes.find(({ node }) => node.name === name);
 
-  const hasty = await submit(page, '/settings/cluster/autopilot', { exchangeAfterSeconds: '1s' }, { fails: true });
-  assert.match(await page.locator('.field:has([name=exchangeAfterSeconds]) .error').innerText(), /at least 5 s/, hasty.error);
-  const autopilot = { stableMilliseconds: '100ms', exchangeAfterSeconds: '', removeAfterSeconds: '7d' };
+  const hasty = await submit(page, '/settings/cluster/autopilot', { 'autopilot.exchangeAfterS': '1s' }, { fails: true });
+  assert.match(await page.locator('.field:has([name$=exchangeAfterS]) .error').innerText(), /at least 5 s/, hasty.error);
+  const autopilot = { 'autopilot.stableMs': '100ms', 'autopilot.exchangeAfterS': 'never', 'autopilot.removeAfterS': '7d' };
   const changed = await submit(page, '/settings/cluster/autopilot', autopilot);
-  assert.equal(changed.command, 'pangolinctl autopilot set --stable 100ms --exchange-after never --remove-after 7d');
+  assert.equal(changed.command, 'pangolinctl settings cluster --stable 100ms --exchange-after never --remove-after 7d');
   assert.deepEqual(await own.api('GET', '/cluster/autopilot'), { stableMilliseconds: 100, exchangeAfterSeconds: null, removeAfterSeconds: 604800 });
 
   assert.equal((await submit(page, '/nodes/add')).command, 'pangolinctl token create --role data --ttl 3600');
@@ -65,7 +65,7 @@ test('a node joins, changes its role, and is removed', async () => {
   await submit(page, '/nodes/n2/capacity', { Weight: '999' }, { fails: true });
   assert.equal(await page.locator('[aria-invalid]').getAttribute('name'), 'weight');
   const capacity = await submit(page, '/nodes/n2/capacity', { Weight: '3', 'Most sites': '40' });
-  assert.equal(capacity.command, 'pangolinctl node capacity n2 --weight 3 --sites 40');
+  assert.match(capacity.command, /^pangolinctl settings node \d+ --weight 3 --sites 40$/);
   assert.deepEqual(await condition('n2').then(({ node }) => [node.weight, node.capacity]), [3, 40]);
 
   assert.match(await visit(page, '/nodes/n2/drain'), /If you then stop it, changes stop/);
@@ -117,7 +117,7 @@ test('organisations are managed without JavaScript', async () => {
   assert.equal((await submit(page, `${path}/rename`, { Name: 'Workshop' })).command, 'pangolinctl org update garage --name Workshop');
   assert.equal((await api('GET', '/org/garage')).name, 'Workshop');
   const before = await api('GET', '/org/garage/limits');
-  assert.match((await submit(page, `${path}/limits`, { ports: '7', firstPort: '2000' })).command, /--ports 7 .* --port-range 2000-\d+$/);
+  assert.match((await submit(page, `${path}/limits`, { 'limits.ports': '7', 'limits.firstPort': '2000' })).command, /--ports 7 --first-port 2000$/);
   assert.deepEqual(await api('GET', '/org/garage/limits'), { ...before, ports: 7, firstPort: 2000 });
   assert.equal((await submit(page, `${path}/remove`, { _confirmation: 'garage' })).command, 'pangolinctl org delete garage');
   await assert.rejects(api('GET', '/org/garage'), { status: 404 });
@@ -186,10 +186,10 @@ for (const name of ['postgres', 'valkey']) {
 test('the retention, trusted proxies, and the name and logo are changed', async () => {
   const page = await open('administrator');
   const retention = await api('GET', '/requests/retention');
-  await submit(page, '/settings/postgres/retention', { Days: '0' }, { fails: true });
-  assert.equal(await page.locator('[aria-invalid]').getAttribute('name'), 'days');
-  const { command } = await submit(page, '/settings/postgres/retention', { Days: '9' });
-  assert.equal(command, `pangolinctl requests retention --days 9 --rows ${retention.rows}`);
+  await submit(page, '/settings/postgres/retention', { requestLogDays: '0' }, { fails: true });
+  assert.equal(await page.locator('[aria-invalid]').getAttribute('name'), 'requestLogDays');
+  const { command } = await submit(page, '/settings/postgres/retention', { requestLogDays: '9' });
+  assert.equal(command, 'pangolinctl settings cluster --request-log-days 9');
   assert.deepEqual(await api('GET', '/requests/retention'), { ...retention, days: 9 });
 
   const isTrusted = async () => (await api('GET', '/cluster/proxies')).proxies.some(({ network }) => network === '198.51.100.0/24');

@@ -204,8 +204,8 @@ test('transfer keys, secondaries and regions are added and removed', async () =>
   assert.deepEqual((await api('GET', '/dns/regions')).rules, [{ network: '203.0.113.0/24', region: 'eu' }]);
   assert.equal(await send('regions/203.0.113.0%2F24/remove'), 'pangolinctl dns region remove 203.0.113.0/24');
   assert.deepEqual((await api('GET', '/dns/regions')).rules, []);
-  for (const [enabled, word] of [[true, 'on'], [false, 'off']]) {
-    assert.equal((await submit(page, '/settings/cluster/nearest', { enabled })).command, `pangolinctl dns nearest ${word}`);
+  for (const enabled of [true, false]) {
+    assert.equal((await submit(page, '/settings/cluster/nearest', { nearestNode: enabled })).command, `pangolinctl settings cluster --nearest-node ${enabled}`);
     assert.deepEqual(await api('GET', '/dns/nearest'), { enabled });
   }
 });

@@ -167,9 +167,9 @@ test('targets and ports are changed in the same way by forms, commands and files
   const secure = (await change(page, 'targets/new', { ...target, address: 'https://localhost:1', priority: 9, tlsVerify: true })).targets[2];
   assert.deepEqual(secure, { site: 'office', url: 'https://localhost:1', priority: 9, tls_verify: true });
   const third = `targets/${(await api('GET', '/org/lab/resource/shop')).targetIds[2]}/edit`;
-  assert.match((await submit(page, `${SHOP}/${third}`, { trusted: 'hello' }, { fails: true })).error, /no certificate/);
+  assert.match((await submit(page, `${SHOP}/${third}`, { tlsRoots: 'hello' }, { fails: true })).error, /no certificate/);
   const trusted = '-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----';
-  assert.deepEqual((await change(page, third, { trusted }, { repeat: false })).targets[2].tls_roots, ['AQID']);
+  assert.deepEqual((await change(page, third, { tlsRoots: trusted }, { repeat: false })).targets[2].tls_roots, ['AQID']);
   shop = await change(page, third, { address: 'udp://localhost:1', tlsVerify: false, publicPort: 5353 }, { repeat: false });
   assert.deepEqual(shop.targets[2], { site: 'office', url: 'udp://localhost:1', priority: 9, public_port: 5353 });
   await api('DELETE', `/target/${third.split('/')[1]}`);
@@ -221,7 +221,7 @@ test('a resource is renamed, and its target is moved', async () => {
   assert.deepEqual(await differences(renamed.file), [], renamed.file);
 
   const moved = await submit(page, `/resources/lab/booth/targets/${targetIds[0]}/move`, { Site: 'lab/annex' });
-  assert.ok(moved.command.includes(`{"siteId":${siteId}}`), moved.command);
+  assert.equal(moved.command, `pangolinctl target update ${targetIds[0]} --site lab/annex`);
   assert.equal((await api('GET', `/target/${targetIds[0]}`)).siteId, siteId);
   assert.deepEqual(await differences(moved.file), [], moved.file);
 
@@ -237,7 +237,7 @@ test('parts of a resource are removed, and nothing else', async () => {
   const id = (await api('GET', '/org/lab/resource/shop')).targetIds[1];
   await change(page, 'ports/tls/close');
   await change(page, 'redirects/remove?path=/old&match=prefix');
-  await change(page, `targets/${id}/edit`, { rewritePath: '', checked: false, Enabled: false });
+  await change(page, `targets/${id}/edit`, { rewritePath: '', healthCheck: false, Enabled: false });
   const shop = await change(page, `targets/${id}/remove`, {}, { repeat: false });
   assert.deepEqual([shop.targets.length, shop.ports, shop.redirects], [1, undefined, undefined]);
   assert.equal(await change(page, 'remove', { _confirmation: 'shop.lab.test' }, { repeat: false }), undefined);

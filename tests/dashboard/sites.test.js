@@ -42,19 +42,19 @@ test('a site can be changed without JavaScript', async () => {
   const { siteId } = await api('PUT', '/org/lab/site', { name: 'shed' });
   const page = await open('administrator', { javaScript: false });
   const edited = await submit(page, '/sites/lab/shed/edit', { Name: 'Garden shed', Region: 'eu' });
-  assert.equal(edited.command, "pangolinctl site update shed --org lab --name 'Garden shed'\npangolinctl site region shed --org lab eu");
+  assert.equal(edited.command, "pangolinctl site update shed --org lab --name 'Garden shed' --region eu");
   assert.match(edited.file, /region: eu/);
   assert.deepEqual(await siteOf('shed').then(site => [site.name, site.region]), ['Garden shed', 'eu']);
-  assert.match((await submit(page, '/sites/lab/shed/edit', { Region: '' })).command, /region shed --org lab --none$/);
+  assert.match((await submit(page, '/sites/lab/shed/edit', { Region: '' })).command, /--org lab --region ''$/);
   assert.equal((await siteOf('shed')).region, null);
 
   const allowed = await submit(page, '/sites/lab/shed/blueprints', { Domains: 'apps.example.com', Ports: '2222/tcp' });
-  assert.match(allowed.command, /site blueprints shed --org lab --allow apps.example.com --port 2222\/tcp --grace 60s$/);
+  assert.match(allowed.command, /shed --org lab --blueprint-domain apps.example.com --blueprint-port 2222\/tcp$/);
   assert.deepEqual((await siteOf('shed')).blueprints.domains, ['apps.example.com']);
   assert.match(await visit(page, '/sites/lab/shed'), /apps.example.com and names below, only with a sign-in/);
   await visit(page, '/sites/lab/shed/blueprints');
   await screenshot(page, 'site-blueprints');
-  assert.match((await submit(page, '/sites/lab/shed/blueprints', { Domains: '' })).command, /--off$/);
+  assert.match((await submit(page, '/sites/lab/shed/blueprints', { Domains: '' })).command, /--blueprint-domain ''$/);
   assert.equal((await siteOf('shed')).blueprints, undefined);
 
   await submit(page, '/sites/lab/shed/disable');

@@ -7,6 +7,7 @@ use clap::{
     parser::ValueSource,
 };
 use pangolin_core::{Slug, values::typed::short_name};
+pub(crate) use pangolin_wire::duration;
 
 use crate::{
     access, alert, autopilot, backup, branding, cert,
@@ -14,7 +15,7 @@ use crate::{
     device, dns, domain, events,
     failure::Failure,
     journal, key, keyring, leader, mail, manifest, node, org, port, provider, provisioning_key, proxy,
-    publish, resource, revert, role, service, site, status, target, token, upgrade, user, why,
+    publish, resource, revert, role, service, settings, site, status, target, token, upgrade, user, why,
 };
 
 #[derive(Debug, Parser)]
@@ -162,6 +163,9 @@ pub(crate) enum Command {
     /// Manage the mail server, through which the cluster sends links
     #[command(subcommand)]
     Mail(mail::Verb),
+    /// Show all settings of an object, or change the given ones
+    #[command(subcommand)]
+    Settings(settings::Verb),
     /// Manage the name and the logo on the pages for visitors and accounts
     #[command(subcommand)]
     Branding(branding::Verb),
@@ -320,23 +324,6 @@ fn is_json_chosen(arguments: impl Iterator<Item = String>) -> bool {
         || arguments
             .iter()
             .any(|argument| ["-ojson", "-o=json", "--output=json"].contains(&argument.as_str()))
-}
-
-/// Parses a duration such as `500ms`, `90` (seconds), `10s`, `5m`, `1h`, `7d`.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let number: u64 =
-        number.parse().map_err(|_| format!("invalid time {text:?}: use a value such as 10s, 5m or 7d"))?;
-    let factor = match unit {
-        "ms" => return Ok(Duration::from_millis(number)),
-        "" | "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 24 * 3600,
-        _ => return Err(format!("invalid unit {unit:?}: use ms, s, m, h or d")),
-    };
-    number.checked_mul(factor).map(Duration::from_secs).ok_or_else(|| format!("{text} is too long"))
 }
 
 #[cfg(test)]

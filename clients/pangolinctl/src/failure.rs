@@ -143,6 +143,7 @@ impl From<ClientError> for Failure {
             ClientError::Setup(_) => "usage".to_owned(),
         };
         let hint = match &error {
+            ClientError::Refused(failure) if lacks_field(&failure.message) => Some(EARLIER_NODE.to_owned()),
             ClientError::Refused(failure) => failure.hint.clone().or_else(|| hint_of(failure.code)),
             ClientError::Unreachable { .. } => Some(
                 "Check that pangolind is running there. To use another node, add --endpoint and --key-file."
@@ -163,6 +164,14 @@ impl From<ClientError> for Failure {
         let original = error.to_string();
         Self { code, message: escape::line(&original), original: Some(original), hint, field, exit }
     }
+}
+
+const EARLIER_NODE: &str =
+    "This node probably has an earlier version, which lacks the option. Upgrade it, or use another node.";
+
+fn lacks_field(message: &str) -> bool {
+    message.starts_with("unknown field")
+        || (message.starts_with("invalid request") && message.contains("unknown field `"))
 }
 
 fn hint_of(code: Code) -> Option<String> {

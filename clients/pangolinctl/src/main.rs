@@ -48,11 +48,11 @@ mod role;
 mod secret;
 mod service;
 mod session;
+mod settings;
 mod site;
 mod site_blueprints;
 mod status;
 mod target;
-mod target_check;
 mod target_tls;
 mod time;
 mod token;
@@ -148,6 +148,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Provider(verb) => provider::run(session, verb).await,
         Command::Alert(verb) => alert::run(session, verb).await,
         Command::Mail(verb) => mail::run(session, verb).await,
+        Command::Settings(verb) => settings::run(session, verb).await,
         Command::Branding(verb) => branding::run(session, verb).await,
         Command::Postgres(verb) => database::postgres(session, verb).await,
         Command::Valkey(verb) => database::valkey(session, verb).await,

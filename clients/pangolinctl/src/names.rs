@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     CertificateId, DomainId, HostName, NodeId, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
+    model::Kind,
     values::typed::{short_name, visited_host},
 };
 use pangolin_wire::{
@@ -198,6 +199,20 @@ pub(crate) async fn node(session: &Session, text: &str) -> Result<NodeId, Failur
         .map(|node| Candidate::new(node.node_id.0, node.name.to_string(), &[node.name.as_str()], &[]))
         .collect();
     choose("node", text.trim(), &candidates).map(NodeId)
+}
+
+/// Returns the id of an object of any kind. Kinds without numbers have their name as the id.
+pub(crate) async fn id(session: &Session, kind: Kind, text: &str) -> Result<String, Failure> {
+    Ok(match (kind, text.parse()) {
+        (Kind::Node, _) => node(session, text).await?.to_string(),
+        (Kind::Role, _) => role(session, text).await?.to_string(),
+        (Kind::User, _) => user(session, text).await?.to_string(),
+        (Kind::Site, _) => site(session, text).await?.to_string(),
+        (Kind::Domain, _) => domain(session, text).await?.to_string(),
+        (Kind::Resource, _) => resource(session, text).await?.to_string(),
+        (Kind::Target, Ok(id)) => target(session, id).await.map(|()| id.to_string())?,
+        _ => text.to_owned(),
+    })
 }
 
 /// Returns a function that names nodes in tables. Only those who can read the whole cluster get names, others get ids.

@@ -1,20 +1,20 @@
 //! `pangolinctl org`.
 
 use clap::Subcommand;
-use pangolin_core::{Slug, values::typed::short_name};
+use pangolin_core::{Slug, model::Kind, values::typed::short_name};
 use pangolin_wire::{
-    CreateOrg, Org, OrgLimits, OrgList, OrgSignIn, SetOrgLimits, SetOrgSignIn, UpdateOrg,
+    CreateOrg, Org, OrgLimits, OrgList, OrgSignIn, SetOrgLimits, SetOrgSignIn, Update as _, UpdateOrg,
     endpoints::{
         DeleteOrg, GetOrg, GetOrgLimits, GetOrgSignIn, GetOrgs, PostOrg, PostOrgLimits, PostOrgSignIn, PutOrg,
     },
 };
 
 use crate::{
-    access::Limit,
     confirm::Confirmation,
     failure::Failure,
     print::{self, cell, yes},
     session::Session,
+    settings::{self, Options},
 };
 
 #[derive(Debug, Subcommand)]
@@ -40,29 +40,17 @@ pub(crate) enum Verb {
         /// Short name; it can't be changed
         #[arg(value_parser = short_name)]
         id: Slug,
-        /// New display name
-        #[arg(long)]
-        name: String,
+        #[command(flatten)]
+        options: Options<UpdateOrg>,
     },
     /// Show or change the limits of an organisation
     Limits {
         /// Short name
         id: Slug,
-        /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields,
-        /// redirects, access settings and accounts at identity providers in total
-        #[arg(long, value_name = "N")]
-        objects: Option<u32>,
-        /// Maximum number of open ports
-        #[arg(long, value_name = "N")]
-        ports: Option<u32>,
-        /// Maximum number of provisioning keys
-        #[arg(long, value_name = "N")]
-        provisioning_keys: Option<u32>,
-        /// Maximum number of certificates that the cluster orders for the organisation
-        #[arg(long, value_name = "N")]
-        certificates: Option<u32>,
+        #[command(flatten)]
+        options: Options<SetOrgLimits>,
         /// Ports that the organisation can open, such as 1024-65535
-        #[arg(long, value_name = "FIRST-LAST", value_parser = port_range)]
+        #[arg(long, value_name = "FIRST-LAST", value_parser = port_range, conflicts_with_all = ["limits.firstPort", "limits.lastPort"])]
         port_range: Option<(u16, u16)>,
     },
     /// Show or change what the organisation requires of users who sign in to its applications
@@ -70,12 +58,8 @@ pub(crate) enum Verb {
         /// Short name
         #[arg(value_parser = short_name)]
         id: Slug,
-        /// Whether users need a second factor. PINs, shared passwords, Basic credentials and guests then give no access
-        #[arg(long, value_name = "true|false")]
-        second_factor: Option<bool>,
-        /// How long after signing in users must sign in again, such as 12h, or unlimited
-        #[arg(long, value_name = "TIME")]
-        session_limit: Option<Limit>,
+        #[command(flatten)]
+        options: Options<SetOrgSignIn>,
     },
     /// Delete an empty organisation
     Delete {
@@ -99,32 +83,31 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 .map(|org| [cell(&org.org_id), cell(&org.name), cell(print::moment(org.created_at))]);
             print::table(["ORG", "NAME", "CREATED"], rows)
         }),
-        Verb::Show { id } => session.show(&session.call(GetOrg(id)).await?, |org: Org| {
-            print::pairs([
-                ("org", org.org_id.to_string()),
-                ("name", org.name),
-                ("created", print::moment(org.created_at)),
-            ])
-        }),
-        Verb::Update { id, name } => session.done(&session.send(PostOrg(id), &UpdateOrg { name }).await?),
-        Verb::Limits { id, objects, ports, provisioning_keys, certificates, port_range } => {
-            let (first_port, last_port) = port_range.unzip();
-            let wanted =
-                SetOrgLimits { objects, ports, provisioning_keys, certificates, first_port, last_port };
-            let numbers = [objects, ports, provisioning_keys, certificates];
-            let answer = if numbers.iter().all(Option::is_none) && port_range.is_none() {
-                session.call(GetOrgLimits(id)).await?
-            } else {
-                session.send(PostOrgLimits(id), &wanted).await?
-            };
-            session.show(&answer, limits)
+        Verb::Show { id } => {
+            let answer = session.call(GetOrg(id)).await?;
+            session.show(&answer, |org: Org| {
+                let facts = [("org", org.org_id.to_string()), ("created", print::moment(org.created_at))];
+                settings::show(Kind::Org, &answer.data, facts, &[])
+            })
         }
-        Verb::SignIn { id, second_factor, session_limit } => {
-            let seconds = |limit: Limit| limit.0.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX));
-            let wanted = SetOrgSignIn { second_factor, session_limit_seconds: session_limit.map(seconds) };
-            let answer = match wanted == SetOrgSignIn::default() {
-                true => session.call(GetOrgSignIn(id)).await?,
-                false => session.send(PostOrgSignIn(id), &wanted).await?,
+        Verb::Update { id, options } => {
+            session.done(&session.send(PostOrg(id), &options.required()?.body(session).await?).await?)
+        }
+        Verb::Limits { id, options, port_range: None } if options.is_empty() => {
+            session.show(&session.call(GetOrgLimits(id)).await?, limits)
+        }
+        Verb::Limits { id, options, port_range } => {
+            let mut patch = options.patch(session).await?;
+            if let Some((first, last)) = port_range {
+                (patch["limits"]["firstPort"], patch["limits"]["lastPort"]) = (first.into(), last.into());
+            }
+            session.show(&session.send(PostOrgLimits(id), &SetOrgLimits::from_patch(patch)).await?, limits)
+        }
+        Verb::SignIn { id, options } => {
+            let answer = if options.is_empty() {
+                session.call(GetOrgSignIn(id)).await?
+            } else {
+                session.send(PostOrgSignIn(id), &options.body(session).await?).await?
             };
             session.show(&answer, |rules: OrgSignIn| {
                 let limit = rules.session_limit_seconds;

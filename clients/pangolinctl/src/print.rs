@@ -82,7 +82,8 @@ pub(crate) fn table<const N: usize>(
 }
 
 /// Returns names and values, one pair per line.
-pub(crate) fn pairs<const N: usize>(rows: [(&str, String); N]) -> String {
+pub(crate) fn pairs<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
+    let rows = Vec::from_iter(rows);
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines: Vec<String> = rows.iter().map(|(name, value)| format!("{name:<width$}  {value}")).collect();
     lines.join("\n")

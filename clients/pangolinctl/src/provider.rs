@@ -101,15 +101,8 @@ pub(crate) struct Set {
 }
 
 fn seconds(text: &str) -> Result<u32, String> {
-    u32::try_from(duration(text)?.as_secs()).map_err(|_| format!("{text} is too long"))
-}
-
-/// Returns a number of seconds with the largest unit that divides it, such as `15m`.
-fn time_text(seconds: u32) -> String {
-    let unit =
-        [(86_400, "d"), (3600, "h"), (60, "m")].into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit));
-    let (unit, letter) = unit.unwrap_or((1, "s"));
-    format!("{}{letter}", seconds / unit)
+    u32::try_from(duration(text).map_err(|error| error.to_string())?.as_secs())
+        .map_err(|_| format!("{text} is too long"))
 }
 
 /// Reads `CLAIM=VALUE:ROLE`. Claims and values can contain colons.
@@ -222,6 +215,7 @@ fn shown(provider: &IdentityProviderInfo) -> String {
         (false, true) => "all except unverified ones",
         (false, false) => "only verified ones",
     };
+    let time_text = |seconds: u32| pangolin_wire::time_text(u64::from(seconds) * 1000);
     let lifetime =
         provider.session_seconds.map(|seconds| format!("{} without a refresh token", time_text(seconds)));
     print::pairs([

@@ -3,10 +3,14 @@
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use clap::{Args, Subcommand};
-use pangolin_core::{ResourceId, model::request_log::StatusRange, values::typed::visited_host};
+use pangolin_core::{
+    ResourceId,
+    model::{Kind, request_log::StatusRange},
+    values::typed::visited_host,
+};
 use pangolin_wire::{
-    Moment, PAGE_MAX, RequestPage, RequestRetention, UpdateRequestRetention, Usage, VisitorRequest,
-    bytes_text,
+    Moment, PAGE_MAX, RequestPage, RequestRetention, Setting, Update, UpdateRequestRetention, Usage,
+    VisitorRequest, bytes_text,
     endpoints::{
         GetRequestRetention, GetRequests, GetUsage, PostRequestRetention, RequestsQuery, UsageQuery,
     },
@@ -21,6 +25,7 @@ use crate::{
     names,
     print::{self, or_dash},
     session::Session,
+    settings::{Options, Selection},
 };
 
 /// Seconds that a node waits for the next request before it responds without one.
@@ -74,14 +79,22 @@ pub(crate) struct Requests {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Show or change how long Postgres keeps requests
-    Retention {
-        /// Number of days [initially: 7]
-        #[arg(long)]
-        days: Option<u32>,
-        /// Number of requests above which the oldest ones are deleted earlier [initially: 10000000]
-        #[arg(long)]
-        rows: Option<u32>,
-    },
+    Retention(Options<Retention>),
+}
+
+#[derive(Debug)]
+struct Retention;
+
+impl Selection for Retention {
+    const KIND: Kind = Kind::Cluster;
+
+    fn contains(setting: &Setting) -> bool {
+        UpdateRequestRetention::contains(setting)
+    }
+
+    fn adapt(setting: &Setting, option: clap::Arg) -> clap::Arg {
+        option.long(UpdateRequestRetention::FIELDS.name_of(&setting.path))
+    }
 }
 
 fn status(text: &str) -> Result<String, &'static str> {
@@ -128,14 +141,16 @@ async fn deleted_resource(session: &Session, name: &str) -> Option<ResourceId> {
 pub(crate) fn since(text: &str) -> Result<String, String> {
     match text.contains(['-', ':']) {
         true => moment(text).map(|at| at.to_string()),
-        false => duration(text).map(|time| time.as_millis().div_ceil(1000).to_string()),
+        false => duration(text)
+            .map(|time| time.as_millis().div_ceil(1000).to_string())
+            .map_err(|error| error.to_string()),
     }
 }
 
 pub(crate) async fn run(session: &Session, args: Requests) -> Result<(), Failure> {
     let Requests { verb, resource, user, client, status, outcome, slower_than, since, limit, follow } = args;
-    if let Some(Verb::Retention { days, rows }) = verb {
-        return retention(session, UpdateRequestRetention { days, rows }).await;
+    if let Some(Verb::Retention(options)) = verb {
+        return retention(session, Update::from_patch(options.patch(session).await?)).await;
     }
     let (resource, org) = match resource {
         Some(name) => (Some(resource_id(session, &name).await?), None),
@@ -204,9 +219,10 @@ async fn newest(session: &Session, mut query: RequestsQuery, limit: u64) -> Resu
 }
 
 async fn retention(session: &Session, update: UpdateRequestRetention) -> Result<(), Failure> {
-    let answer = match update {
-        UpdateRequestRetention { days: None, rows: None } => session.call(GetRequestRetention).await?,
-        update => session.send(PostRequestRetention, &update).await?,
+    let answer = if update == UpdateRequestRetention::default() {
+        session.call(GetRequestRetention).await?
+    } else {
+        session.send(PostRequestRetention, &update).await?
     };
     session.show(&answer, |RequestRetention { days, rows }| {
         format!("Postgres keeps the requests of {days} days, and at most {rows} of them.")

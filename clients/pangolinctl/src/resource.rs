@@ -3,7 +3,10 @@
 use clap::Subcommand;
 use pangolin_core::{
     HostName, Slug,
-    model::routing::{HeaderField, PathMatch, PathRule},
+    model::{
+        Kind,
+        routing::{HeaderField, PathMatch, PathRule},
+    },
     values::typed::host_name,
 };
 use pangolin_wire::{
@@ -21,6 +24,7 @@ use crate::{
     maintenance, names,
     print::{self, cell, list, or_dash, yes},
     session::Session,
+    settings::{self, Options},
     usage,
 };
 
@@ -52,25 +56,8 @@ pub(crate) enum Verb {
     Update {
         /// Id, host, short name or ORG/SHORT-NAME
         resource: String,
-        /// New display name
-        #[arg(long)]
-        name: Option<String>,
-        /// Whether the resource is published
-        #[arg(long, value_name = "true|false")]
-        enabled: Option<bool>,
-        /// Whether its requests are logged. Usage is counted in any case
-        #[arg(long, value_name = "true|false")]
-        request_log: Option<bool>,
-        /// Whether nodes compress its responses with zstd or gzip
-        #[arg(long, value_name = "true|false")]
-        compression: Option<bool>,
-        /// Send visitors directly to this identity provider to sign in. An empty value lets them choose
-        #[arg(long, value_name = "NAME")]
-        sign_in_provider: Option<String>,
-        /// Let Traefik apply this middleware, such as crowdsec@file (can be repeated). Replaces all middlewares; '' removes
-        /// them
-        #[arg(long, value_name = "NAME")]
-        middleware: Option<Vec<String>>,
+        #[command(flatten)]
+        options: Options<UpdateResource>,
     },
     /// Give a resource another host name. It keeps its targets and access settings
     Rename {
@@ -198,8 +185,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Show { resource } => {
             let id = names::resource(session, &resource).await?;
             let traffic = usage::traffic_line(session, Some(id), None).await;
-            session.show(&session.call(GetResource(id)).await?, |resource: Resource| {
-                print::pairs([
+            let answer = session.call(GetResource(id)).await?;
+            session.show(&answer, |resource: Resource| {
+                let facts = [
                     (
                         "resource",
                         format!("{}/{} (id {})", resource.org_id, resource.nice_id, resource.resource_id),
@@ -208,39 +196,22 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("host", resource.full_domain.to_string()),
                     ("domain", resource.domain_id.to_string()),
                     ("subdomain", or_dash(resource.subdomain)),
-                    ("enabled", yes(resource.enabled).to_owned()),
                     ("access", print::word(resource.access)),
-                    ("sign-in provider", or_dash(resource.sign_in_provider)),
                     ("targets", list(&resource.target_ids)),
                     ("traffic", traffic),
-                    ("request log", yes(resource.request_log).to_owned()),
-                    ("compression", yes(resource.compression).to_owned()),
                     ("maintenance", maintenance::describe(&resource.maintenance)),
-                    ("DNS answers", resource.answers.to_string()),
-                    ("balancing", resource.balancing.to_string()),
                     ("ports", list(&resource.ports)),
                     ("request headers", fields(&resource.request_headers)),
                     ("response headers", fields(&resource.response_headers)),
-                    ("middlewares", list(&resource.middlewares)),
                     ("redirects", list(&resource.redirects.iter().map(redirect).collect::<Vec<_>>())),
                     ("created", print::moment(resource.created_at)),
-                ])
+                ];
+                settings::show(Kind::Resource, &answer.data, facts, &[])
             })
         }
-        Verb::Update { resource, name, enabled, request_log, compression, sign_in_provider, middleware } => {
+        Verb::Update { resource, options } => {
             let id = names::resource(session, &resource).await?;
-            let middlewares =
-                middleware.map(|names| names.into_iter().filter(|name| !name.is_empty()).collect());
-            let parse = |name: String| {
-                (!name.is_empty()).then(|| pangolin_core::values::typed::short_name(&name)).transpose()
-            };
-            let sign_in_provider = sign_in_provider
-                .map(parse)
-                .transpose()
-                .map_err(|error| Failure::usage(format!("--sign-in-provider: {error}")))?;
-            let update =
-                UpdateResource { sign_in_provider, name, enabled, request_log, compression, middlewares };
-            session.done(&session.send(PostResource(id), &update).await?)
+            session.done(&session.send(PostResource(id), &options.body(session).await?).await?)
         }
         Verb::Rename { resource, host: full_domain, redirect, name, nice_id } => {
             let id = names::resource(session, &resource).await?;

@@ -1,6 +1,7 @@
 //! `pangolinctl role`.
 
 use clap::Subcommand;
+use pangolin_core::model::Kind;
 use pangolin_wire::{
     CreateRole, RoleDetails, RoleList, UpdateRole,
     endpoints::{DeleteRole, GetRole, GetRoles, PostRole, PutRole},
@@ -12,6 +13,7 @@ use crate::{
     names,
     print::{self, cell, yes},
     session::Session,
+    settings::{self, Options},
 };
 
 #[derive(Debug, Subcommand)]
@@ -28,9 +30,8 @@ pub(crate) enum Verb {
     Update {
         /// Id or name
         role: String,
-        /// Whether its users can read the objects of the organisation through the API
-        #[arg(long, value_name = "true|false", action = clap::ArgAction::Set, required = true)]
-        viewers: bool,
+        #[command(flatten)]
+        options: Options<UpdateRole>,
     },
     /// List the roles
     List,
@@ -54,9 +55,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let org = names::the_org(session).await?;
             session.done(&session.send(PutRole(org), &CreateRole { name, viewers }).await?)
         }
-        Verb::Update { role, viewers } => {
+        Verb::Update { role, options } => {
+            let update = options.required()?.body(session).await?;
             let id = names::role(session, &role).await?;
-            session.done(&session.send(PostRole(id), &UpdateRole { viewers }).await?)
+            session.done(&session.send(PostRole(id), &update).await?)
         }
         Verb::List => {
             let org = names::the_org(session).await?;
@@ -69,9 +71,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Show { role } => {
             let id = names::role(session, &role).await?;
-            session.show(&session.call(GetRole(id)).await?, |details: RoleDetails| {
+            let answer = session.call(GetRole(id)).await?;
+            session.show(&answer, |details: RoleDetails| {
                 let RoleDetails { role, users, suspended_users, resources } = details;
-                print::pairs([
+                let facts = [
                     ("role", format!("{} (id {})", role.name, role.role_id)),
                     ("org", role.org_id.to_string()),
                     ("administrators", yes(role.is_admin).to_owned()),
@@ -79,7 +82,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("users", users.to_string()),
                     ("suspended", suspended_users.to_string()),
                     ("applications", resources.to_string()),
-                ])
+                ];
+                settings::show(Kind::Role, &answer.data, facts, &["name"])
             })
         }
         Verb::Delete { role, confirmation } => {

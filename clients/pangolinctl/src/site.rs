@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use pangolin_core::{NodeId, SiteId, Slug};
+use pangolin_core::{NodeId, SiteId, Slug, model::Kind};
 use pangolin_wire::{
     ChangeSiteSecret, ClientResponse, CreateInvitation, CreateSite, CreatedInvitation, CreatedSite, SetLocal,
     SetSiteRegion, Site, SiteList, UpdateSite,
@@ -21,6 +21,7 @@ use crate::{
     names,
     print::{self, cell, list, or_dash, yes},
     session::Session,
+    settings::{self, Options},
     site_blueprints, usage,
 };
 
@@ -52,12 +53,8 @@ pub(crate) enum Verb {
     Update {
         /// Id, short name or ORG/SHORT-NAME
         site: String,
-        /// New display name
-        #[arg(long)]
-        name: Option<String>,
-        /// Whether the site gets tunnels
-        #[arg(long, value_name = "true|false")]
-        enabled: Option<bool>,
+        #[command(flatten)]
+        options: Options<UpdateSite>,
     },
     /// Let nodes connect to the targets of a site directly, without a connector. Only administrators of the cluster can do
     /// this, because targets can also be services on the loopback addresses of a node
@@ -156,11 +153,11 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let (site, node_name) = (session.call(GetSite(id)).await?, names::of_nodes(session).await);
             let live =
                 [usage::paths_line(session, id).await, usage::traffic_line(session, None, Some(id)).await];
-            session.show(&site, |site: Site| show(&site, &node_name, live))
+            session.show(&site, |shown: Site| show(&shown, &site.data, &node_name, live))
         }
-        Verb::Update { site, name, enabled } => {
+        Verb::Update { site, options } => {
             let id = names::site(session, &site).await?;
-            session.done(&session.send(PostSite(id), &UpdateSite { name, enabled }).await?)
+            session.done(&session.send(PostSite(id), &options.body(session).await?).await?)
         }
         Verb::Local { site, nodes, every_node: _, off } => {
             let id = names::site(session, &site).await?;
@@ -215,7 +212,12 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     }
 }
 
-fn show(site: &Site, node_name: &impl Fn(NodeId) -> String, [paths, traffic]: [String; 2]) -> String {
+fn show(
+    site: &Site,
+    response: &serde_json::Value,
+    node_name: &impl Fn(NodeId) -> String,
+    [paths, traffic]: [String; 2],
+) -> String {
     let named = |nodes: &[NodeId]| list(&nodes.iter().copied().map(node_name).collect::<Vec<_>>());
     let reached_by = match site.local.as_deref() {
         None => "its connector".to_owned(),
@@ -230,7 +232,7 @@ fn show(site: &Site, node_name: &impl Fn(NodeId) -> String, [paths, traffic]: [S
             format!("{}, {homes}, since {}", connector.version, print::moment(connector.since))
         },
     );
-    print::pairs([
+    let facts = [
         ("site", format!("{}/{} (id {})", site.org_id, site.nice_id, site.site_id)),
         ("name", site.name.clone()),
         ("enabled", yes(site.enabled).to_owned()),
@@ -239,13 +241,13 @@ fn show(site: &Site, node_name: &impl Fn(NodeId) -> String, [paths, traffic]: [S
         ("connector", connector),
         ("home", or_dash(site.home.map(node_name))),
         ("standbys", named(&site.standbys)),
-        ("region", or_dash(site.region.as_ref())),
         ("reached by", reached_by),
         ("blueprints", site.blueprints.as_ref().map_or_else(|| "off".to_owned(), ToString::to_string)),
         ("paths", paths),
         ("traffic", traffic),
         ("created", print::moment(site.created_at)),
-    ]) + &site_blueprints::warnings(site)
+    ];
+    settings::show(Kind::Site, response, facts, &[]) + &site_blueprints::warnings(site)
 }
 
 /// Creates an invitation for a site. Returns none if this fails, for example during an upgrade.

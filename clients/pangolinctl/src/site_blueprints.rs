@@ -73,8 +73,7 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
         roles: args.roles.into_iter().collect(),
         grace_seconds: grace.unwrap_or_else(|| BlueprintSpec::default().grace_seconds),
     };
-    let change = SettingsChange::of([("blueprints", Some(json!(allowed)))]);
-    let change = change.ok_or_else(|| Failure::usage("nothing to change"))?;
+    let change = SettingsChange::new(json!({ "blueprints": allowed }));
     let hosts = if session.is_json() { Vec::new() } else { uncovered(session, id, &allowed).await? };
     session.done(&session.send(PostSiteSettings(id), &change).await?)?;
     if !session.is_json() {

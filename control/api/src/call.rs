@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method};
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Fence, Object, Refusal, RequestId, Revision,
-    access::principal::Principal, model::record::Digest, state::tenancy,
+    access::principal::Principal, model::Key, state::tenancy,
 };
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_wire::{ApiWrite, Code};
@@ -81,7 +81,7 @@ pub(crate) struct Call {
     /// Names and texts of the parameters in the path.
     pub(crate) parameters: Vec<(&'static str, String)>,
     /// The object in the path, if it has an `ETag`.
-    pub(crate) object: Option<Object>,
+    pub(crate) object: Option<Key>,
     pub(crate) findings: SharedFindings,
 }
 
@@ -240,10 +240,10 @@ impl Call {
         self.request.if_match.as_ref().is_some_and(|header| header.as_bytes().trim_ascii() != b"*")
     }
 
-    pub(crate) fn condition(&self) -> Result<Option<(Object, Digest)>, ApiFailure> {
+    pub(crate) fn condition(&self) -> Result<(), ApiFailure> {
         if self.state.outcome_of(self.request_id()).is_some() {
             // A repeated request gets its first response.
-            return Ok(None);
+            return Ok(());
         }
         tags::condition(self.request.if_match.as_ref(), self.object.as_ref(), &self.state)
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pangolin_core::{Actor, access::principal::Principal};
+use pangolin_core::{Actor, access::principal::Principal, model::Spec};
 use pangolin_wire::Code;
 
 use crate::{
@@ -74,7 +74,7 @@ async fn call_handler(
     // The tag is a digest of all settings, with which a viewer could guess confidential ones.
     let shown =
         call.object.as_ref().filter(|object| request.method.is_safe() && call.view().can_change(object));
-    let tag = shown.and_then(|object| call.state.tag(object));
+    let tag = shown.and_then(|object| call.state.spec(object).map(Spec::tag));
     let is_preview = call
         .query_pairs()
         .iter()

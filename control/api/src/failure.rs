@@ -46,6 +46,14 @@ impl ApiFailure {
         self
     }
 
+    /// The object does not exist, or the caller must not know it.
+    pub(crate) fn missing(key: &Key) -> Self {
+        if Key::of(&key.object()).as_ref() == Some(key) {
+            return Self::not_found(&key.object());
+        }
+        Self::new(Code::NotFound, format!("there is no {key}"))
+    }
+
     /// Names the field as a request does that only contains this part of the settings.
     pub(crate) fn inside(self, part: &str) -> Self {
         let inner = self.field.as_deref().and_then(|field| field.strip_prefix(part));

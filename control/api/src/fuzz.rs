@@ -8,6 +8,12 @@ use crate::body;
 /// Parses the body of a request as each type of request.
 pub fn bodies(bytes: &[u8]) {
     let _ = wire::limits::check_values(bytes, bytes.len());
+    let _ = body::parse::<wire::UpdateTarget>(bytes).map(wire::Update::into_patch);
+    let text = String::from_utf8_lossy(bytes);
+    let _ = text.parse::<wire::ObjectName>();
+    for setting in wire::ObjectName::kinds().flat_map(wire::Setting::all) {
+        let _ = setting.parse(&text).map(|value| setting.summary(&value));
+    }
     macro_rules! all {
         ($($request:ident),+ $(,)?) => { $(let _ = body::parse::<wire::$request>(bytes);)+ };
     }
@@ -17,6 +23,7 @@ pub fn bodies(bytes: &[u8]) {
         ClosePort,
         CreateAccessKey,
         CreateApiKey,
+        CreateApplication,
         CreateDomain,
         CreateInvitation,
         CreateOrg,

@@ -3,10 +3,15 @@
 use std::mem::take;
 
 use http::Method;
-use pangolin_core::{Actor, state::credential_list::RECENT_SIGN_IN, values::feature};
+use pangolin_core::{
+    Actor,
+    model::{Key, Kind},
+    state::credential_list::RECENT_SIGN_IN,
+    values::feature,
+};
 use pangolin_wire::{
-    Code,
-    endpoints::{Declaration, Parameter, Permission},
+    Code, ObjectName,
+    endpoints::{Declaration, Endpoint as _, Parameter, Permission, PutApplication},
 };
 
 use crate::{call::Call, failure::ApiFailure, routes::now, settings::require_level};
@@ -77,6 +82,12 @@ fn check_rights(call: &Call, declaration: &Declaration) -> Result<(), ApiFailure
         Permission::Owner if declaration.method == Method::DELETE => {
             call.check_removal(|_| check_owner(call))
         }
+        // This request can create its organisation.
+        Permission::Owner
+            if declaration.name == PutApplication::DECLARATION.name && call.principal.is_administrator() =>
+        {
+            Ok(())
+        }
         Permission::Owner => check_owner(call),
         Permission::Administrator => call.require_cluster(),
         Permission::AdministratorAfterLookup => check_owner(call).and_then(|()| call.require_cluster()),
@@ -103,7 +114,17 @@ fn check_owner(call: &Call) -> Result<(), ApiFailure> {
         "accessKeyId" => view.access_key(text).map(drop),
         "provisioningKeyId" => view.provisioning_key(text).map(drop),
         "certificateId" => call.certificate_names(Parameter::parse(name, text)?).map(drop),
+        "object" => check_object(call, &ObjectName::parse(name, text)?.0),
         "zone" => call.check_zone(&Parameter::parse(name, text)?),
         _ => Err(ApiFailure::internal(format!("can't find the owner of the parameter {name:?}"))),
     }
+}
+
+fn check_object(call: &Call, key: &Key) -> Result<(), ApiFailure> {
+    use Kind::{ApiKey, Domain, Org, RecordSet, Resource, Role, Site, Target};
+    if !matches!(key.kind(), Org | Role | ApiKey | Site | Domain | RecordSet | Resource | Target) {
+        call.require_cluster()?;
+    }
+    let right = call.principal.rights.within(call.state.owner(key));
+    right.and(call.state.spec(key)).map(drop).ok_or_else(|| ApiFailure::missing(key))
 }

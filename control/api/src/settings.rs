@@ -113,7 +113,7 @@ impl Call {
         change: impl Fn(&mut T) -> Result<(), ApiFailure>,
     ) -> Result<AppliedChange, ApiFailure> {
         self.change_settings(&key, |before| {
-            let mut spec = T::of(before).cloned().ok_or_else(|| ApiFailure::not_found(&key.object()))?;
+            let mut spec = T::of(before).cloned().ok_or_else(|| ApiFailure::missing(&key))?;
             change(&mut spec)?;
             Ok(spec.into())
         })
@@ -139,13 +139,13 @@ impl Call {
         key: &Key,
         change: impl Fn(&Spec) -> Result<Spec, ApiFailure>,
     ) -> Result<AppliedChange, ApiFailure> {
-        let missing = || ApiFailure::not_found(&key.object());
+        let missing = || ApiFailure::missing(key);
         self.replace(key, |state| change(state.spec(key).ok_or_else(missing)?).map(Some)).await
     }
 
     /// Deletes an existing object.
     pub(crate) async fn delete(&self, key: Key) -> Result<AppliedChange, ApiFailure> {
-        let missing = || ApiFailure::not_found(&key.object());
+        let missing = || ApiFailure::missing(&key);
         self.replace(&key, |state| state.spec(&key).map(|_| None).ok_or_else(missing)).await
     }
 
@@ -156,7 +156,7 @@ impl Call {
         others: impl Fn(&ClusterState) -> BTreeSet<Key>,
     ) -> Result<AppliedChange, ApiFailure> {
         self.propose_from_latest(key, |state| {
-            state.spec(key).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
+            state.spec(key).ok_or_else(|| ApiFailure::missing(key))?;
             let mut batch = Batch::default();
             for key in others(state).into_iter().chain([key.clone()]) {
                 batch.delete(state, key);

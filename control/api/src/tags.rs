@@ -3,13 +3,16 @@
 use std::fmt::Write as _;
 
 use http::HeaderValue;
-use pangolin_core::{ClusterState, Object, model::record::Digest};
-use pangolin_wire::Code;
+use pangolin_core::{
+    ClusterState,
+    model::{Key, Spec, record::Digest},
+};
+use pangolin_wire::{Code, ObjectName};
 
 use crate::failure::ApiFailure;
 
 /// Converts the text of a parameter to the object that it names.
-type ParseObject = fn(&str) -> Option<Object>;
+type ParseObject = fn(&str) -> Option<Key>;
 
 /// The parser for the last parameter of a path, if this kind of object has an `ETag`.
 fn parser(pattern: &str) -> Option<ParseObject> {
@@ -18,14 +21,15 @@ fn parser(pattern: &str) -> Option<ParseObject> {
         ["/access", "/settings", "/maintenance", "/rename"].iter().find_map(|end| pattern.strip_suffix(end));
     let last = object.unwrap_or(pattern).rsplit('/').next()?;
     Some(match last {
-        "{orgId}" => |text| text.parse().ok().map(Object::Org),
-        "{userId}" => |text| text.parse().ok().map(Object::User),
-        "{roleId}" => |text| text.parse().ok().map(Object::Role),
-        "{apiKeyId}" => |text| text.parse().ok().map(Object::ApiKey),
-        "{siteId}" => |text| text.parse().ok().map(Object::Site),
-        "{domainId}" => |text| text.parse().ok().map(Object::Domain),
-        "{resourceId}" => |text| text.parse().ok().map(Object::Resource),
-        "{targetId}" => |text| text.parse().ok().map(Object::Target),
+        "{orgId}" => |text| text.parse().ok().map(Key::Org),
+        "{userId}" => |text| text.parse().ok().map(Key::User),
+        "{roleId}" => |text| text.parse().ok().map(Key::Role),
+        "{apiKeyId}" => |text| text.parse().ok().map(Key::ApiKey),
+        "{siteId}" => |text| text.parse().ok().map(Key::Site),
+        "{domainId}" => |text| text.parse().ok().map(Key::Domain),
+        "{resourceId}" => |text| text.parse().ok().map(Key::Resource),
+        "{targetId}" => |text| text.parse().ok().map(Key::Target),
+        "{object}" => |text| text.parse().ok().map(|ObjectName(key)| key),
         _ => return None,
     })
 }
@@ -41,7 +45,7 @@ pub(crate) fn is_manifest(pattern: &str) -> bool {
 }
 
 /// The object in a path, if this kind of object has an `ETag`.
-pub(crate) fn object(pattern: &str, parameters: &[(&'static str, String)]) -> Option<Object> {
+pub(crate) fn object(pattern: &str, parameters: &[(&'static str, String)]) -> Option<Key> {
     parser(pattern)?(&parameters.last()?.1)
 }
 
@@ -55,35 +59,35 @@ pub(crate) fn text(tag: &Digest) -> String {
     text + "\""
 }
 
-/// The condition in `If-Match`; none if there is none, or if it is always true.
+/// Checks the condition in `If-Match`, if there is one.
 ///
 /// # Errors
 /// The object has changed, or the path does not support `If-Match`.
 pub(crate) fn condition(
     header: Option<&HeaderValue>,
-    object: Option<&Object>,
+    object: Option<&Key>,
     state: &ClusterState,
-) -> Result<Option<(Object, Digest)>, ApiFailure> {
-    let Some(header) = header else { return Ok(None) };
+) -> Result<(), ApiFailure> {
+    let Some(header) = header else { return Ok(()) };
     let wanted = header.to_str().unwrap_or_default();
     // This matches any state. Whether the object exists is always checked.
     if wanted.trim() == "*" {
-        return Ok(None);
+        return Ok(());
     }
     let object = object.ok_or_else(|| {
         ApiFailure::invalid("this request does not support the header If-Match")
             .field("If-Match")
             .hint("Use it with POST and DELETE on paths for which GET returns an ETag.")
     })?;
-    let tag = state.tag(object).ok_or_else(|| ApiFailure::not_found(object))?;
+    let tag = state.spec(object).map(Spec::tag).ok_or_else(|| ApiFailure::missing(object))?;
     if wanted.split(',').any(|one| one.trim() == text(&tag)) {
-        return Ok(Some((object.clone(), tag)));
+        return Ok(());
     }
     Err(changed(object))
 }
 
 /// The error if the object is not the one that the client has read.
-pub(crate) fn changed(object: &Object) -> ApiFailure {
+pub(crate) fn changed(object: &Key) -> ApiFailure {
     ApiFailure::new(Code::PreconditionFailed, format!("{object} has changed since it was read"))
         .hint("Read it again, and use the new ETag.")
 }

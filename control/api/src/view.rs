@@ -5,14 +5,14 @@ use pangolin_core::{
     ClusterState, DomainId, NodeId, Object, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
     access::principal::Principal,
     model::{
-        Key,
+        Key, ZoneSpec,
         access::AccessKey,
         cluster::tunnels::ProvisioningKey,
         record::{ApiKey, Domain, KeyScope, Org, Resource, Role, Site, Target, User},
     },
-    state::rights::Right,
+    state::{rights::Right, zones::apexes},
 };
-use pangolin_wire::Code;
+use pangolin_wire::{Code, SettingsOf};
 
 use crate::failure::ApiFailure;
 
@@ -30,10 +30,20 @@ impl<'a> View<'a> {
     }
 
     /// Whether the caller can change an object. Only then it can read the confidential settings of the object.
-    pub(crate) fn can_change(&self, object: &Object) -> bool {
-        let key = Key::of(object);
-        self.principal.rights.within(key.as_ref().and_then(|key| self.state.owner(key)))
-            == Some(Right::Administer)
+    pub(crate) fn can_change(&self, key: &Key) -> bool {
+        self.principal.rights.within(self.state.owner(key)) == Some(Right::Administer)
+    }
+
+    /// The settings of an object to which the caller has access, without those that it must not read.
+    pub(crate) fn settings<T>(&self, key: &Key) -> Result<SettingsOf<T>, ApiFailure> {
+        // A zone with default settings is not stored.
+        let is_zone = matches!(key, Key::Zone(zone) if apexes(self.state).contains(&zone));
+        let spec = self.state.spec(key).cloned().or_else(|| is_zone.then(|| ZoneSpec::default().into()));
+        let mut settings = spec.ok_or_else(|| ApiFailure::missing(key))?.without_secrets();
+        if !self.can_change(key) {
+            key.kind().shape().hide_confidential(&mut settings);
+        }
+        Ok(SettingsOf::new(settings))
     }
 
     /// Whether the caller has access to keys with this scope. Nobody can create keys with more rights than their own.

@@ -110,11 +110,14 @@ pub enum AdminState {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Autopilot {
     /// Milliseconds that a learner must be in contact and up to date before it becomes a voter.
+    #[schemars(title = "A learner can vote after", extend("x-option" = "stable", "x-unit" = "ms"))]
     pub stable_ms: u32,
-    /// Seconds after which a stable learner replaces a voter that is down. `None`: never.
+    /// Seconds after which a stable learner replaces a voter that is down. Null: never.
+    #[schemars(title = "A learner replaces a voter that is down after", extend("x-option" = "exchange-after", "x-unit" = "s"))]
     pub exchange_after_s: Option<u32>,
-    /// Seconds after which a node that is down is removed from the cluster, if the remaining nodes tolerate another
-    /// failure. `None`: never.
+    /// Seconds after which a node that is down is removed from the cluster, if the remaining nodes tolerate another failure.
+    /// Null: never.
+    #[schemars(title = "A node that is down is removed after", extend("x-option" = "remove-after", "x-unit" = "s"))]
     pub remove_after_s: Option<u32>,
 }
 
@@ -412,9 +415,9 @@ pub enum Method {
     Https,
     /// HTTP/2 without TLS, with prior knowledge.
     H2c,
-    /// A TCP byte stream.
+    /// TCP connections, for an open port.
     Tcp,
-    /// UDP datagrams.
+    /// UDP datagrams, for an open port.
     Udp,
 }
 
@@ -422,16 +425,20 @@ pub enum Method {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct HealthCheck {
-    /// Path of the HTTP request. `None`: a successful TCP connection is sufficient.
+    /// The health check requests this path, such as `/health`. Null: it only opens a connection.
+    #[schemars(title = "Path of the health check", extend("x-option" = "health-path"))]
     pub path: Option<String>,
-    /// Seconds between checks.
+    /// Seconds between health checks.
     #[schemars(range(min = 1, max = 86_400))]
+    #[schemars(title = "Seconds between health checks", extend("x-option" = "health-interval", "x-group" = "advanced"))]
     pub interval: u32,
-    /// Timeout of one check, in seconds.
+    /// Seconds until a health check fails. Nodes wait 10 seconds at most.
     #[schemars(range(min = 1, max = 86_400))]
+    #[schemars(title = "Timeout of a health check", extend("x-option" = "health-timeout", "x-group" = "advanced"))]
     pub timeout: u32,
     /// Number of consecutive failures after which a target is unhealthy.
     #[schemars(range(min = 1, max = 100))]
+    #[schemars(title = "Failed checks until it is unhealthy", extend("x-option" = "health-threshold", "x-group" = "advanced"))]
     pub unhealthy_threshold: u32,
 }
 

@@ -190,7 +190,8 @@ impl ClusterState {
     }
 
     /// Returns the resource with exactly this host name.
-    pub(crate) fn resource_at(&self, host: &HostName) -> Option<&Resource> {
+    #[must_use]
+    pub fn resource_at(&self, host: &HostName) -> Option<&Resource> {
         self.resources.get(&self.index.resource_at(host)?)
     }
 

@@ -13,7 +13,7 @@ pub const CHALLENGE_LABEL: &str = "_acme-challenge";
 
 /// Returns the names of all zones: the cluster's own zone and the domains of organisations, except those within another
 /// zone.
-pub(crate) fn apexes(state: &ClusterState) -> Vec<&HostName> {
+pub fn apexes(state: &ClusterState) -> Vec<&HostName> {
     let mut apexes: Vec<&HostName> = state.domains().values().map(|domain| &domain.name).collect();
     apexes.extend(state.own_zones());
     apexes.sort_unstable();

@@ -62,7 +62,8 @@ fn line_at(before: &[u8]) -> usize {
 }
 
 /// Shortens a text to at most `limit` bytes, without splitting a character.
-pub(crate) fn cut(text: &str, limit: usize) -> String {
+#[must_use]
+pub fn cut(text: &str, limit: usize) -> String {
     if text.len() <= limit {
         return text.to_owned();
     }

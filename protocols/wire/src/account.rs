@@ -3,11 +3,7 @@
 use pangolin_core::Slug;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Moment,
-    catalog::nullable,
-    shape::{request, response},
-};
+use crate::{Moment, shape::response};
 
 response! {
     /// Response to `PUT /user/{userId}/link` and `PUT /administrator-link`: a link that works once. Its recipient sets a
@@ -68,18 +64,5 @@ response! {
         second_factor: bool,
         /// Seconds after which users must sign in again; none = when their session expires.
         session_limit_seconds: Option<u32>,
-    }
-}
-
-request! {
-    /// Request body of `POST /org/{orgId}/sign-in`. Missing fields do not change.
-    #[derive(Default)]
-    SetOrgSignIn {
-        /// Whether a second factor is required.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        second_factor: Option<bool>,
-        /// Seconds after which users must sign in again; null = when their session expires.
-        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-        session_limit_seconds: Option<Option<u32>>,
     }
 }

@@ -1,13 +1,11 @@
 //! Objects that operators manage: organisations, users, roles, API keys, sites, domains, resources and targets.
-//!
-//! Update requests contain only the settings to change. Null is the same as a missing field, unless stated otherwise.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use pangolin_core::{
     DomainId, HostName, NodeId, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
     model::{
-        BlueprintSpec, TargetSpec,
+        BlueprintSpec, OrgSpec, ResourceSpec, RoleSpec, SiteSpec, TargetSpec, UserSpec,
         dns::AnswerPolicy,
         record::{KeyScope, Method},
         routing::{HeaderField, PathMatch},
@@ -18,8 +16,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    AccessMode, Moment, Pagination, Redirect, SettingsChange, TargetState,
-    shape::{nullable_object, object, request, response},
+    AccessMode, Moment, Pagination, Redirect, SettingsChange, SettingsOf, TargetState,
+    shape::{object, request, response},
 };
 
 response! {
@@ -31,6 +29,9 @@ response! {
         name: String,
         /// When it was created.
         created_at: Moment,
+        /// All settings. Only the routes that get and update this one object return them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        settings: Option<SettingsOf<OrgSpec>>,
     }
 
     /// Response to `GET /orgs`.
@@ -98,6 +99,9 @@ response! {
         /// Credentials, applications and the last sign-in. Only `GET /user/{userId}` returns them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         account: Option<crate::UserAccount>,
+        /// All settings. Only the routes that get and update this one object return them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        settings: Option<SettingsOf<UserSpec>>,
     }
 
     /// A user's roles in one organisation.
@@ -129,6 +133,9 @@ response! {
         /// Whether its users can read the objects of the organisation through the API.
         #[serde(default)]
         viewers: bool,
+        /// All settings. Only the routes that get and update this one object return them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        settings: Option<SettingsOf<RoleSpec>>,
     }
 
     /// Response to `GET /org/{orgId}/roles`.
@@ -216,6 +223,9 @@ response! {
         /// The refused and unused parts of its blueprints, by source: `file`, `labels` or `provisioning`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         blueprint_warnings: BTreeMap<String, Vec<String>>,
+        /// All settings. Only the routes that get and update this one object return them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        settings: Option<SettingsOf<SiteSpec>>,
     }
 
     /// The connector that last registered for a site.
@@ -317,15 +327,15 @@ response! {
         /// Whether nodes compress its responses.
         #[serde(default)]
         compression: bool,
-        /// The identity provider to which visitors go directly; none = they choose.
-        #[serde(default)]
-        sign_in_provider: Option<Slug>,
         /// The middlewares that Traefik applies to its requests.
         #[serde(default)]
         middlewares: Vec<String>,
         /// When visitors get the maintenance page.
         #[serde(default)]
         maintenance: crate::Maintenance,
+        /// All settings. Only the routes that get and update this one object return them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        settings: Option<SettingsOf<ResourceSpec>>,
     }
 
     /// Response to `GET /org/{orgId}/resources`.
@@ -381,6 +391,9 @@ response! {
         public_port: Option<u16>,
         /// Its health; none if the node carries no traffic.
         state: Option<TargetState>,
+        /// All settings. Only the routes that get and update this one object return them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        settings: Option<SettingsOf<TargetSpec>>,
     }
 
     /// Response to `GET /resource/{resourceId}/targets`.
@@ -402,35 +415,6 @@ request! {
         name: Option<String>,
     }
 
-    /// Request body of `POST /org/{orgId}/limits`. Missing limits stay unchanged.
-    SetOrgLimits {
-        /// Most sites, domains, resources, targets, roles, API keys, DNS records, header fields, redirects, access rules, Basic
-        /// users, origins, share links and access tokens together.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        objects: Option<u32>,
-        /// Most open ports.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        ports: Option<u32>,
-        /// Most provisioning keys.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        provisioning_keys: Option<u32>,
-        /// Most certificates that the cluster orders for it.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        certificates: Option<u32>,
-        /// The first port that it can open.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        first_port: Option<u16>,
-        /// The last port that it can open.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        last_port: Option<u16>,
-    }
-
-    /// Request body of `POST /org/{orgId}`.
-    UpdateOrg {
-        /// Display name.
-        name: String,
-    }
-
     /// Request body of `PUT /user`.
     CreateUser {
         /// E-mail address.
@@ -440,26 +424,9 @@ request! {
         /// Whether the user can administer the whole cluster.
         #[serde(default)]
         administrator: bool,
-    }
-
-    /// Request body of `POST /user/{userId}`.
-    #[derive(Default)]
-    UpdateUser {
-        /// Display name.
+        /// Further settings, such as `memberships`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        name: Option<String>,
-        /// Whether the user can administer the whole cluster.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        administrator: Option<bool>,
-        /// Email address.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        email: Option<String>,
-        /// Whether the user can read everything through the API.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        viewer: Option<bool>,
-        /// Whether a user of an identity provider can also have a password, passkeys and personal tokens.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        local_credentials: Option<bool>,
+        settings: Option<SettingsChange<UserSpec>>,
     }
 
     /// Request body of `POST /org/{orgId}/user/{userId}`: makes the user a member with exactly these roles.
@@ -521,16 +488,6 @@ request! {
         enabled: Option<bool>,
     }
 
-    /// Request body of `POST /site/{siteId}`.
-    UpdateSite {
-        /// Display name.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        name: Option<String>,
-        /// Off = no tunnel.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        enabled: Option<bool>,
-    }
-
     /// Request body of `POST /site/{siteId}/secret`. With `?inactive=true`, the response contains the new secret, but
     /// the previous one stays active until the same secret is sent without `inactive`.
     ChangeSiteSecret {
@@ -575,28 +532,6 @@ request! {
         access: Option<AccessMode>,
     }
 
-    /// Request body of `POST /resource/{resourceId}`.
-    UpdateResource {
-        /// Display name.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        name: Option<String>,
-        /// Off = not in DNS and not routed.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        enabled: Option<bool>,
-        /// Off = its requests are counted, but not logged.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        request_log: Option<bool>,
-        /// On = nodes compress its responses with zstd or gzip.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        compression: Option<bool>,
-        /// The identity provider to which visitors go directly; null = they choose.
-        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-        sign_in_provider: Option<Option<Slug>>,
-        /// Replaces the middlewares that Traefik applies to its requests. Only for administrators of the cluster.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        middlewares: Option<Vec<String>>,
-    }
-
     /// Request body of `PUT /resource/{resourceId}/target`.
     #[derive(Default)]
     CreateTarget {
@@ -639,67 +574,6 @@ request! {
         /// Any further settings, with the names of `/target/{targetId}/settings`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         settings: Option<SettingsChange<TargetSpec>>,
-    }
-
-    /// Request body of `POST /target/{targetId}`.
-    #[derive(Default)]
-    UpdateTarget {
-        /// Host name or address as seen from the site.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        ip: Option<String>,
-        /// Its port.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        port: Option<u16>,
-        /// Protocol of the connection to it.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        method: Option<Method>,
-        /// Off = gets no traffic.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        enabled: Option<bool>,
-        /// Its health check; null disables it.
-        #[serde(default, deserialize_with = "nullable_object", skip_serializing_if = "Option::is_none")]
-        health_check: Option<Option<UpdateHealthCheck>>,
-        /// Share of the traffic, relative to the weights of the other targets.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        weight: Option<u16>,
-        /// 0 = normal use, 1 = backup, 2 = backup of the backup.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        priority: Option<u8>,
-        /// Requests with this path are sent to it; null removes the path.
-        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-        path: Option<Option<String>>,
-        /// How the path is compared.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        path_match_type: Option<PathMatch>,
-        /// Replaces the path in requests; `/` removes a prefix, null keeps the path.
-        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-        rewrite_path: Option<Option<String>>,
-        /// The `Host` header that it receives; null = that of the client.
-        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-        host_header: Option<Option<String>>,
-        /// Server name of the TLS connection to it; null = its host.
-        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-        tls_server_name: Option<Option<String>>,
-        /// Any further settings, with the names of `/target/{targetId}/settings`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        settings: Option<SettingsChange<TargetSpec>>,
-    }
-
-    /// Changes to a health check. If the target has none, a new one is created with these settings and the defaults.
-    #[derive(Default)]
-    UpdateHealthCheck {
-        /// Path to request; null = only open a TCP connection.
-        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-        path: Option<Option<String>>,
-        /// Seconds between checks.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        interval: Option<u32>,
-        /// Timeout of a check, in seconds.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        timeout: Option<u32>,
-        /// Consecutive failures after which a target is unhealthy.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        unhealthy_threshold: Option<u32>,
     }
 
     /// How a target is checked: by the connector of its site, or by nodes that connect to it directly.
@@ -771,18 +645,6 @@ mod tests {
     }
 
     #[test]
-    fn null_health_checks_differ_from_missing_ones() {
-        let of = |text: &str| serde_json::from_str::<UpdateTarget>(text).expect("an update").health_check;
-        assert_eq!(of("{}"), None);
-        assert_eq!(of(r#"{"healthCheck":null}"#), Some(None));
-        let check = |path| Some(Some(UpdateHealthCheck { path, ..UpdateHealthCheck::default() }));
-        assert_eq!(of(r#"{"healthCheck":{"path":"/"}}"#), check(Some(Some("/".into()))));
-        assert_eq!(of(r#"{"healthCheck":{"path":null}}"#), check(Some(None)));
-        assert_eq!(of(r#"{"healthCheck":{}}"#), check(None));
-        assert!(serde_json::from_str::<UpdateTarget>(r#"{"healthCheck":["/"]}"#).is_err());
-    }
-
-    #[test]
     fn a_created_site_is_flat_json() {
         let site = Site {
             site_id: SiteId(4),
@@ -800,6 +662,7 @@ mod tests {
             local: None,
             region: None,
             blueprints: None,
+            settings: None,
             blueprint_warnings: BTreeMap::new(),
         };
         let created = CreatedSite {

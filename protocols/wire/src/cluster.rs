@@ -13,7 +13,7 @@ use pangolin_core::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Moment, Pagination, ServiceConnection, catalog::nullable, text};
+use crate::{Moment, Pagination, ServiceConnection, text};
 
 /// Response to `GET /health`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -402,21 +402,6 @@ impl From<record::Autopilot> for Autopilot {
             remove_after_seconds: autopilot.remove_after_s,
         }
     }
-}
-
-/// Request body of `POST /cluster/autopilot`: changes only the given settings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct UpdateAutopilot {
-    /// Milliseconds for which a learner must be in contact and up to date before it becomes a voter.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stable_milliseconds: Option<u32>,
-    /// Seconds until a learner replaces a voter that is down; null = never.
-    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-    pub exchange_after_seconds: Option<Option<u32>>,
-    /// Seconds until a node that is down is removed; null = never.
-    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
-    pub remove_after_seconds: Option<Option<u32>>,
 }
 
 /// Default lifetime of a join token, in seconds.

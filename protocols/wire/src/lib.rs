@@ -90,7 +90,7 @@ pub use resources::*;
 pub use rights::*;
 pub use routing::*;
 pub use services::*;
-pub use settings::{SettingsChange, SettingsOf};
+pub use settings::*;
 pub use shape::JsonObject;
 pub use site_status::*;
 pub use summaries::*;

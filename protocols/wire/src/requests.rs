@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use pangolin_core::{NodeId, ResourceId, SiteId, TargetId};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    HistoryRange, Moment,
-    shape::{request, response},
-};
+use crate::{HistoryRange, Moment, shape::response};
 
 response! {
     /// A request, connection or UDP flow of a visitor.
@@ -104,18 +101,6 @@ response! {
         days: u32,
         /// Number of requests above which the oldest ones are deleted earlier.
         rows: u32,
-    }
-}
-
-request! {
-    /// Request body of `POST /requests/retention`.
-    UpdateRequestRetention {
-        /// Number of days: 1 to 3650.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        days: Option<u32>,
-        /// Number of requests above which the oldest ones are deleted earlier.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        rows: Option<u32>,
     }
 }
 

@@ -1,12 +1,14 @@
 //! Resources with their states, and publishing in one request.
 
 use pangolin_core::{
-    CertificateId, HostName, ResourceId, SiteId, Slug, decide::certificates::CertificateStatus,
+    CertificateId, HostName, NodeId, ResourceId, SiteId, Slug, TargetId,
+    decide::certificates::CertificateStatus,
+    model::{ResourceSpec, TargetSpec},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccessMode, CreateTarget, Moment, Pagination,
+    AccessMode, CreateTarget, Moment, Pagination, SettingsChange,
     shape::{request, response},
 };
 
@@ -112,12 +114,14 @@ request! {
         redirect: bool,
     }
 
-    /// Request body of `PUT /org/{orgId}/application`. Without `public`, `members` and `pin`, nobody has access.
+    /// Request body of `PUT /org/{orgId}/application`. Without `public`, `members` and `pin`, nobody has access to a new
+    /// resource.
     CreateApplication {
         /// Full host name, in a domain of the organisation.
         full_domain: HostName,
-        /// Its first target.
-        target: CreateTarget,
+        /// A new target in an existing site.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        target: Option<CreateTarget>,
         /// Everyone has access.
         #[serde(default)]
         public: bool,
@@ -127,5 +131,41 @@ request! {
         /// Anyone with this PIN of 6 to 12 digits has access.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pin: Option<String>,
+        /// The resource that has the host name already. It keeps its other settings. Without this, the name must be free.
+        #[serde(default)]
+        resource_id: Option<ResourceId>,
+        /// Further settings of the resource, such as `ports`.
+        #[serde(default)]
+        settings: Option<SettingsChange<ResourceSpec>>,
+        /// Create the organisation. Only for administrators of the cluster.
+        #[serde(default)]
+        new_org: bool,
+        /// Create this domain for the host name.
+        #[serde(default)]
+        new_domain: Option<HostName>,
+        /// The site of `targets`.
+        #[serde(default)]
+        site_id: Option<SiteId>,
+        /// Instead of `siteId`, create a site with this name. Its connector needs an invitation.
+        #[serde(default)]
+        new_site: Option<String>,
+        /// Only this node reaches the targets of that site, without a connector. Only for administrators of the cluster.
+        #[serde(default)]
+        local_node_id: Option<NodeId>,
+        /// Targets to create or change.
+        #[serde(default)]
+        targets: Vec<ApplicationTarget>,
+        /// Targets of the resource to delete.
+        #[serde(default)]
+        delete_targets: Vec<TargetId>,
+    }
+
+    /// A target to create or change.
+    ApplicationTarget {
+        /// A target of the resource. Without this, one is created.
+        #[serde(default)]
+        target_id: Option<TargetId>,
+        /// Its settings. A new target needs `ip` and `port`.
+        settings: SettingsChange<TargetSpec>,
     }
 }

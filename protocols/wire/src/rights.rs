@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use pangolin_core::{Slug, UserId, state::rights::Right};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Moment, Role,
-    shape::{request, response},
-};
+use crate::{Moment, Role, shape::response};
 
 /// Most names in a [`NameList`]. More would not fit on a screen.
 pub const LISTED_NAMES_MAX: usize = 50;
@@ -67,14 +64,6 @@ response! {
         /// Host names of the resources to which it gives access.
         #[serde(default)]
         resources: NameList,
-    }
-}
-
-request! {
-    /// Request body of `POST /role/{roleId}`.
-    UpdateRole {
-        /// Whether its users can read the objects of the organisation through the API.
-        viewers: bool,
     }
 }
 

@@ -115,16 +115,6 @@ request! {
         balancing: Balancing,
     }
 
-    /// Request body of `POST /target/{targetId}/share`.
-    SetShare {
-        /// Share of the traffic, relative to the weights of the other targets.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        weight: Option<u16>,
-        /// 0 = normal use, 1 = backup, 2 = backup of the backup.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        priority: Option<u8>,
-    }
-
     /// Request body of `PUT /node/service`: allows targets of a site to use this address of the node's own host. Only
     /// operators on this host can send it.
     PublishService {

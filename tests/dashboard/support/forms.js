@@ -71,7 +71,8 @@ function splitWords(line) {
 async function checkSyntax(cluster, commands) {
   const conflict = ['--socket', `${cluster.directory}/none.sock`, '--endpoint', cluster.url(cluster.nodes[0].address)];
   for (const line of commands.split('\n').filter(text => text.startsWith('pangolinctl '))) {
-    const { stderr } = await execute(cluster.program('pangolinctl'), [...conflict, ...splitWords(line).slice(1)]);
+    const words = splitWords(line).map(word => word.replace(/\$\{\w+_HEADERS:\?\}/, '[]'));
+    const { stderr } = await execute(cluster.program('pangolinctl'), [...conflict, ...words.slice(1)]);
     assert.ok(stderr.includes('--socket and --endpoint contradict'), `pangolinctl does not accept: ${line}\n${stderr}`);
   }
 }

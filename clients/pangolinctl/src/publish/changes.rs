@@ -1,21 +1,26 @@
-//! Records the changes of `publish`, to report them after success and to revert them after a failure.
+//! Sends the request of `publish`. Nodes of 0.3 and 0.4 need one for each object: if one is refused, the others are reverted.
 
 use pangolin_core::{
     DomainId, ResourceId, SiteId, Slug, TargetId,
     model::{ResourceSpec, TargetSpec},
 };
 use pangolin_wire::{
-    ClientResponse, SetLocal, SettingsChange,
+    AccessMode, ClientResponse, CreateApplication, CreateDomain, CreateOrg, CreateResource, CreateSite,
+    Resource, ResourceAccess, SetAccess, SetLocal, SetSignIn, SettingsChange, Site,
     endpoints::{
-        DeleteDomain, DeleteOrg, DeleteResource, DeleteSite, DeleteTarget, Endpoint, PostResourceSettings,
-        PostSiteLocal, PostTargetSettings,
+        DeleteDomain, DeleteOrg, DeleteResource, DeleteSite, DeleteTarget, Endpoint, GetResource,
+        GetResourceSettings, GetSite, GetTargetSettings, PostAccess, PostResourceSettings, PostSiteLocal,
+        PostTargetSettings, PutApplication, PutDomain, PutOrg, PutResource, PutSite, PutTarget,
     },
+    random_id, random_secret,
 };
+use serde_json::{Value, json};
 
-use crate::{failure::Failure, session::Session};
+use super::{Wanted, create::allow_here};
+use crate::{failure::Failure, session::Session, target::creation};
 
 /// The request that reverts a change.
-pub(super) enum Undo {
+enum Undo {
     DeleteOrg(Slug),
     DeleteDomain(DomainId),
     DeleteSite(SiteId),
@@ -41,46 +46,163 @@ impl Undo {
     }
 }
 
+pub(super) async fn send(
+    session: &Session,
+    wanted: &Wanted<'_>,
+    org: &Slug,
+    request: &CreateApplication,
+) -> Result<Resource, Failure> {
+    let mut changes = Changes { session, log: Vec::new() };
+    match Box::pin(changes.publish(wanted, org, request.clone())).await {
+        Ok(resource) => Ok(resource),
+        Err(failure) => Err(changes.revert(failure).await),
+    }
+}
+
 /// The changes so far.
-pub(super) struct Changes<'a> {
-    pub(super) session: &'a Session,
-    /// The kinds of objects that did not exist.
-    pub(super) created: Vec<&'static str>,
-    /// What to print after success.
-    pub(super) remarks: Vec<String>,
+struct Changes<'a> {
+    session: &'a Session,
     /// The description of each change, and how to revert it.
     log: Vec<(String, Undo)>,
 }
 
-impl<'a> Changes<'a> {
-    pub(super) fn new(session: &'a Session) -> Self {
-        Self { session, created: Vec::new(), remarks: Vec::new(), log: Vec::new() }
-    }
-
-    pub(super) async fn create<E: Endpoint<Query: Default>>(
+impl Changes<'_> {
+    async fn send<E: Endpoint<Query: Default>>(
         &mut self,
-        kind: &'static str,
         endpoint: E,
         request: &E::Body,
         undo: impl FnOnce(&E::Response) -> Undo,
     ) -> Result<E::Response, Failure> {
         let answer = self.session.send(endpoint, request).await?;
-        let created = self.session.parse(&answer)?;
-        // A range of ports has many targets.
-        if !self.created.contains(&kind) {
-            self.created.push(kind);
-            self.remarks.push(answer.message.clone());
-        }
-        self.record(answer.message, undo(&created));
-        Ok(created)
+        let result = self.session.parse(&answer)?;
+        self.log.push((answer.message, undo(&result)));
+        Ok(result)
     }
 
-    pub(super) fn record(&mut self, description: String, undo: Undo) {
-        self.log.push((description, undo));
+    async fn publish(
+        &mut self,
+        wanted: &Wanted<'_>,
+        org: &Slug,
+        mut request: CreateApplication,
+    ) -> Result<Resource, Failure> {
+        // The host must limit a site to the service before the site has a target.
+        if wanted.here.is_some() {
+            let site_id = self.create_site(org, &mut request).await?;
+            allow_here(self.session, wanted, site_id).await?;
+        }
+        let is_earlier_version = |failure: &Failure| {
+            failure.message().contains("unknown field `") || (request.new_org && failure.is("not_found"))
+        };
+        let answer = match self.session.send(PutApplication(org.clone()), &request).await {
+            Err(failure) if is_earlier_version(&failure) => {
+                let id = self.publish_in_steps(wanted, org, request).await?;
+                self.session.call(GetResource(id)).await?
+            }
+            answer => answer?,
+        };
+        self.session.parse(&answer)
+    }
+
+    async fn publish_in_steps(
+        &mut self,
+        wanted: &Wanted<'_>,
+        org: &Slug,
+        mut request: CreateApplication,
+    ) -> Result<ResourceId, Failure> {
+        let (session, site) = (self.session, self.create_site(org, &mut request).await?);
+        if let Some(new) = request.new_domain.clone().map(|base_domain| CreateDomain { base_domain }) {
+            self.send(PutDomain(org.clone()), &new, |new| Undo::DeleteDomain(new.domain_id)).await?;
+        }
+        if let Some(node) = request.local_node_id {
+            let nodes = session.parse::<Site>(&session.call(GetSite(site)).await?)?.local;
+            let undo = Undo::SetLocal(site, SetLocal { nodes });
+            self.send(PostSiteLocal(site), &SetLocal { nodes: Some(vec![node]) }, |_| undo).await?;
+        }
+        let id = match request.resource_id {
+            Some(id) => self.restrict(wanted, id).await.map(|()| id)?,
+            None => {
+                let (full_domain, access) =
+                    (Some(wanted.host.clone()), (!request.public).then_some(AccessMode::Protected));
+                let new = CreateResource { full_domain, access, ..CreateResource::default() };
+                self.send(PutResource(org.clone()), &new, |new| Undo::DeleteResource(new.resource_id))
+                    .await?
+                    .resource_id
+            }
+        };
+        for target in &request.targets {
+            let mut settings = target.settings.to_json();
+            settings["siteId"] = site.0.into();
+            if let Some(known) = target.target_id {
+                let undo = Undo::SetTarget(
+                    known,
+                    session.parse_exact(&session.call(GetTargetSettings(known)).await?)?,
+                );
+                self.send(PostTargetSettings(known), &SettingsChange::new(settings), |_| undo).await?;
+            } else {
+                self.send(PutTarget(id), &creation(settings)?, |new| Undo::DeleteTarget(new.target_id))
+                    .await?;
+            }
+        }
+        // This gives visitors access, and is the last step that can be refused.
+        if let Some(ports) = &request.settings {
+            session.send(PostResourceSettings(id), ports).await?;
+        } else if request.members || request.pin.is_some() {
+            let sign_in = request.members.then(|| Some(SetSignIn { members: true, ..SetSignIn::default() }));
+            let access = SetAccess { sign_in, pin: request.pin.clone().map(Some), ..SetAccess::default() };
+            session.warn(
+                &session.parse::<ResourceAccess>(&session.send(PostAccess(id), &access).await?)?.warnings,
+            );
+        }
+        // Deletions can't be reverted, so they come last.
+        self.log.clear();
+        for target in request.delete_targets {
+            let deleted = session.call(DeleteTarget(target)).await;
+            deleted
+                .map_err(|failure| failure.and_hint("The new address is published: repeat the command."))?;
+        }
+        Ok(id)
+    }
+
+    /// Creates the organisation and the site if they are new, and lets the request refer to them.
+    async fn create_site(&mut self, org: &Slug, request: &mut CreateApplication) -> Result<SiteId, Failure> {
+        if std::mem::take(&mut request.new_org) {
+            self.send(PutOrg, &CreateOrg { org_id: org.clone(), name: None }, |_| {
+                Undo::DeleteOrg(org.clone())
+            })
+            .await?;
+        }
+        if let Some(name) = request.new_site.take() {
+            let new = CreateSite {
+                name,
+                newt_id: Some(random_id()),
+                secret: Some(random_secret()),
+                ..CreateSite::default()
+            };
+            let created =
+                self.send(PutSite(org.clone()), &new, |new| Undo::DeleteSite(new.site.site_id)).await?;
+            request.site_id = Some(created.site.site_id);
+        }
+        request.site_id.ok_or_else(|| Failure::usage("missing site: use --site"))
+    }
+
+    /// Applies `--allow` to the ports that are open already, so that no other client reaches their new targets.
+    async fn restrict(&mut self, wanted: &Wanted<'_>, id: ResourceId) -> Result<(), Failure> {
+        let Some(ports) = wanted.ports.filter(|_| !wanted.allow.is_empty()) else { return Ok(()) };
+        let open = self.session.call(GetResourceSettings(id)).await?.data["ports"].take();
+        let (mut patch, mut earlier) = (Value::Null, Value::Null);
+        for name in ports.kinds().map(|kind| kind.to_string()).filter(|name| !open[name].is_null()) {
+            patch["ports"][&name]["allow"] = json!(wanted.allow);
+            earlier["ports"][&name]["allow"] = open[&name]["allow"].clone();
+        }
+        if !patch.is_null() {
+            let undo = Undo::SetResource(id, SettingsChange::new(earlier));
+            self.send(PostResourceSettings(id), &SettingsChange::new(patch), |_| undo).await?;
+        }
+        Ok(())
     }
 
     /// Reverts the changes, the last one first, if a step was refused. Returns the failure with a note about the result.
-    pub(super) async fn revert(mut self, failure: Failure) -> Failure {
+    async fn revert(mut self, failure: Failure) -> Failure {
         // The last step might have succeeded, or still succeed. It must not apply to the earlier settings.
         if failure.is_temporary() {
             let repeat = "Nothing was reverted. To complete the changes, repeat the command.";

@@ -1,32 +1,22 @@
 //! Creates the missing objects of a published name: all of them, or none.
 
-use std::net::IpAddr;
-
-use pangolin_core::{
-    HostName, ResourceId, SiteId, Slug,
-    model::{ResourceSpec, TargetSpec},
-};
+use pangolin_core::{HostName, ResourceId, SiteId, Slug, model::ResourceSpec};
 use pangolin_wire::{
-    AccessKeyList, AccessMode, Address, ClusterStatus, CreateDomain, CreateOrg, CreateResource, CreateSite,
-    CreateTarget, PublishService, PublishedService, Resource, ResourceAccess, SetAccess, SetLocal, SetSignIn,
-    Settings, SettingsChange, SettingsOf, Site, Target, UpdateTarget,
+    AccessKeyList, Address, ApplicationTarget, ClusterStatus, CreateApplication, PublishService, Resource,
+    ResourceAccess, Settings, SettingsChange, SettingsOf, Site, Target,
     endpoints::{
-        DeleteTarget, GetAccess, GetAccessKeys, GetResourceSettings, GetStatus, GetTargetSettings,
-        PostAccess, PostResourceSettings, PostSiteLocal, PostTarget, PutDomain, PutNodeService, PutOrg,
-        PutResource, PutSite, PutTarget,
+        GetAccess, GetAccessKeys, GetResourceSettings, GetSite, GetStatus, GetTargets, PutNodeService,
     },
-    random_id, random_secret,
 };
 use serde_json::{Value, json};
 
 use super::{
-    Wanted,
-    changes::{Changes, Undo},
+    Wanted, changes,
     find::{Plan, Planned},
     ports::Ports,
     targets::Step,
 };
-use crate::{failure::Failure, port::firewall_reminder, print, secret::ChosenPin, session::Session};
+use crate::{failure::Failure, names, port::firewall_reminder, print, session::Session};
 
 /// What is published.
 #[derive(Debug)]
@@ -43,206 +33,192 @@ pub(super) struct Published {
     pub(super) created: Vec<&'static str>,
 }
 
-/// Carries out a plan, and prints the changes. If one is refused, the earlier ones are reverted.
+/// Carries out a plan as one change, and prints what was done.
 pub(super) async fn publish(
     session: &Session,
     wanted: &Wanted<'_>,
     plan: &Plan,
 ) -> Result<Published, Failure> {
-    let mut changes = Changes::new(session);
-    let published = match Box::pin(create(&mut changes, wanted, plan)).await {
-        Ok(published) => published,
-        Err(failure) => return Err(changes.revert(failure).await),
+    let org = match &plan.org {
+        Some(org) => org.clone(),
+        None => session.parse::<ClusterStatus>(&session.call(GetStatus).await?)?.name,
     };
-    changes.remarks.extend(plan.elsewhere.as_ref().map(|settings| records_elsewhere(wanted.host, settings)));
-    if !session.is_json() {
-        changes.remarks.iter().for_each(|remark| print::remark(remark));
-    }
-    // Deletions can't be reverted, so they come last.
-    for id in plan.steps.iter().flat_map(|step| &step.obsolete) {
-        let deleted = session.call(DeleteTarget(*id)).await;
-        let deleted = deleted
-            .map_err(|failure| failure.and_hint("The new address is published: repeat the command."))?;
-        if !session.is_json() {
-            print::remark(&deleted.message);
+    let request = request(session, wanted, plan).await?;
+    let resource = match &plan.resource {
+        Some(resource) if !has_changes(&request) => {
+            allow_here(session, wanted, request.site_id.unwrap_or_default()).await?;
+            resource.clone()
         }
+        _ => {
+            changes::send(session, wanted, &org, &request).await.map_err(|failure| match failure.field() {
+                Some("ports") => failure.and_hint("To choose the port for visitors, add --port PORT."),
+                _ => failure,
+            })?
+        }
+    };
+    let target = first_target(session, plan, resource.resource_id).await?;
+    let site = session.parse(&session.call(GetSite(target.site_id)).await?)?;
+    let (Planned::Existing(domain) | Planned::New(domain)) = &plan.domain;
+    let new_pin = request.pin.clone().filter(|_| wanted.pin.is_some_and(|pin| pin.is_new));
+    let mut published =
+        Published { org, domain: domain.clone(), site, resource, target, new_pin, created: Vec::new() };
+    let (created, mut remarks): (_, Vec<_>) = published.creations(wanted, plan).into_iter().unzip();
+    published.created = created;
+    if !session.is_json() {
+        remarks.extend(published.remarks(wanted, plan, &request));
+        if let Some((ports, known)) = wanted.ports.zip(plan.resource.as_ref()).filter(|_| wanted.public) {
+            remarks.extend(remaining_limit(session, known, ports).await);
+        }
+        remarks.iter().for_each(|remark| print::remark(remark));
     }
     Ok(published)
 }
 
-async fn create(changes: &mut Changes<'_>, wanted: &Wanted<'_>, plan: &Plan) -> Result<Published, Failure> {
-    let session = changes.session;
-    let org = match &plan.org {
-        Some(org) => org.clone(),
-        None => {
-            let status: ClusterStatus = session.parse(&session.call(GetStatus).await?)?;
-            let request = CreateOrg { org_id: status.name, name: None };
-            changes
-                .create("organisation", PutOrg, &request, |org| Undo::DeleteOrg(org.org_id.clone()))
-                .await?
-                .org_id
-        }
+async fn request(session: &Session, wanted: &Wanted<'_>, plan: &Plan) -> Result<CreateApplication, Failure> {
+    let (site, new_site) = match &plan.site {
+        Planned::Existing(site) => (Some(site), None),
+        Planned::New(name) => (None, Some(name.clone())),
     };
-    let domain = match &plan.domain {
-        Planned::Existing(name) => name.clone(),
-        Planned::New(name) => {
-            let (put, request) = (PutDomain(org.clone()), CreateDomain { base_domain: name.clone() });
-            changes
-                .create("domain", put, &request, |domain| Undo::DeleteDomain(domain.domain_id))
-                .await?
-                .base_domain
-        }
-    };
-    let site = site(changes, wanted, &org, &plan.site).await?;
-    let resource = match &plan.resource {
-        Some(resource) => resource.clone(),
-        None => {
-            // Nobody has access until the users or the PIN are set. This also covers web targets that are added to ports.
-            let access = (!wanted.public).then_some(AccessMode::Protected);
-            let request = CreateResource {
-                full_domain: Some(wanted.host.clone()),
-                access,
-                ..CreateResource::default()
-            };
-            let undo = |resource: &Resource| Undo::DeleteResource(resource.resource_id);
-            changes.create("resource", PutResource(org.clone()), &request, undo).await?
-        }
-    };
-    if let Some(ports) = wanted.ports {
-        restrict(changes, wanted, &resource, ports).await?;
-        if wanted.public {
-            changes.remarks.extend(remaining_limit(session, &resource, ports).await);
-        }
-    }
-    let mut first = None;
-    for step in &plan.steps {
-        let target = target(changes, wanted, (resource.resource_id, site.site_id), step).await?;
-        first.get_or_insert(target);
-    }
-    let target = first.ok_or_else(|| Failure::usage("--to has no port"))?;
-    // This gives visitors access, and is the last step that can be refused.
-    let new_pin = match wanted.ports {
-        Some(ports) => open(changes, wanted, &resource, ports).await.map(|()| None)?,
-        None if wanted.public => None,
-        None => protect(changes, &resource, wanted.pin).await?,
-    };
-    Ok(Published { org, domain, site, resource, target, new_pin, created: changes.created.clone() })
+    let (site_id, resource_id) =
+        (site.map(|site| site.site_id), plan.resource.as_ref().map(|known| known.resource_id));
+    let node = if wanted.here.is_some() { Some(super::this_node(session).await?.node_id) } else { None };
+    let protects =
+        wanted.ports.is_none() && !wanted.public && !is_protected(session, wanted, resource_id).await?;
+    let rules = if wanted.allow.is_empty() { json!({}) } else { json!({ "allow": wanted.allow }) };
+    let ports = wanted.ports.filter(|ports| !wanted.allow.is_empty() || has_closed(plan, *ports));
+    let ports =
+        ports.map(|ports| Value::from_iter(ports.kinds().map(|kind| (kind.to_string(), rules.clone()))));
+    Ok(CreateApplication {
+        full_domain: wanted.host.clone(),
+        target: None,
+        public: wanted.public && resource_id.is_none(),
+        members: protects && wanted.pin.is_none(),
+        pin: wanted.pin.filter(|_| protects).map(|chosen| chosen.pin.clone()),
+        resource_id,
+        settings: ports.map(|ports| SettingsChange::new(json!({ "ports": ports }))),
+        new_org: plan.org.is_none(),
+        new_domain: if let Planned::New(name) = &plan.domain { Some(name.clone()) } else { None },
+        site_id,
+        new_site,
+        local_node_id: node.filter(|node| site.is_none_or(|site| site.local.as_deref() != Some(&[*node]))),
+        targets: plan.steps.iter().filter_map(|step| target(wanted, site_id, step)).collect(),
+        delete_targets: plan.steps.iter().flat_map(|step| step.obsolete.clone()).collect(),
+    })
 }
 
-async fn site(
-    changes: &mut Changes<'_>,
+fn has_changes(request: &CreateApplication) -> bool {
+    let CreateApplication { members, pin, settings, local_node_id, targets, delete_targets, .. } = request;
+    *members
+        || pin.is_some()
+        || settings.is_some()
+        || local_node_id.is_some()
+        || targets.len() + delete_targets.len() > 0
+}
+
+fn has_closed(plan: &Plan, ports: Ports) -> bool {
+    plan.resource
+        .as_ref()
+        .is_none_or(|known| ports.kinds().any(|kind| !known.ports.contains(&kind.to_string())))
+}
+
+/// Returns the new target of a step, or the change of the existing one if it differs.
+fn target(wanted: &Wanted<'_>, site: Option<SiteId>, step: &Step) -> Option<ApplicationTarget> {
+    let (mut settings, Address { method, host, port }) = (wanted.tls.clone(), &step.to);
+    match &step.existing {
+        Some(known)
+            if Some(known.site_id) == site && Address::from(known) == step.to && settings == json!({}) =>
+        {
+            return None;
+        }
+        Some(_) => {}
+        None => settings["publicPort"] = step.public_port.into(),
+    }
+    (settings["method"], settings["ip"], settings["port"]) = (json!(method), json!(host), json!(port));
+    let target_id = step.existing.as_ref().map(|known| known.target_id);
+    Some(ApplicationTarget { target_id, settings: SettingsChange::new(settings) })
+}
+
+/// Returns whether an existing resource has access settings that must stay.
+async fn is_protected(
+    session: &Session,
     wanted: &Wanted<'_>,
-    org: &Slug,
-    planned: &Planned<Site, String>,
-) -> Result<Site, Failure> {
-    let mut site = match planned {
-        Planned::Existing(site) => site.clone(),
-        Planned::New(name) => {
-            // The connector exchanges its invitation for other credentials.
-            let (newt_id, secret) = (Some(random_id()), Some(random_secret()));
-            let request = CreateSite { name: name.clone(), newt_id, secret, ..CreateSite::default() };
-            changes
-                .create("site", PutSite(org.clone()), &request, |new| Undo::DeleteSite(new.site.site_id))
-                .await?
-                .site
-        }
-    };
-    if wanted.site.is_none() {
-        changes.remarks.push(format!("using the site {}", site.nice_id));
+    resource: Option<ResourceId>,
+) -> Result<bool, Failure> {
+    let Some(id) = resource else { return Ok(false) };
+    let access: ResourceAccess = session.parse(&session.call(GetAccess(id)).await?)?;
+    let has_method = access.pin || access.password || access.sign_in.is_some() || !access.basic.is_empty();
+    if has_method || wanted.pin.is_some() {
+        return Ok(has_method);
     }
-    if let Some(ip) = wanted.here {
-        for port in wanted.to.range.numbers() {
-            site = allow_here(changes, site, ip, port).await?;
-        }
-    }
-    Ok(site)
+    // The command does not name the members, so they must not get access to a resource that is meant for others.
+    let keys: AccessKeyList = session.parse(&session.call(GetAccessKeys(id)).await?)?;
+    Ok(!access.guests.is_empty() || !keys.access_keys.is_empty())
 }
 
-/// Lets a site reach an address of the node that is asked, and nothing else there.
-async fn allow_here(changes: &mut Changes<'_>, site: Site, ip: IpAddr, port: u16) -> Result<Site, Failure> {
-    let (session, site_id) = (changes.session, site.site_id);
-    let request = PublishService { site_id, ip, port };
-    let PublishedService { node_id } = session.parse(&session.send(PutNodeService, &request).await?)?;
-    if site.local.as_deref() == Some(&[node_id]) {
-        return Ok(site);
-    }
-    let answer = session.send(PostSiteLocal(site_id), &SetLocal { nodes: Some(vec![node_id]) }).await?;
-    changes.record(answer.message.clone(), Undo::SetLocal(site_id, SetLocal { nodes: site.local }));
-    session.parse(&answer)
-}
-
-/// Creates the target of a step, or changes the existing one if it differs.
-async fn target(
-    changes: &mut Changes<'_>,
+/// With `--here`, lets a site reach the address at the node that is asked, and nothing else there.
+pub(super) async fn allow_here(
+    session: &Session,
     wanted: &Wanted<'_>,
-    (resource, site_id): (ResourceId, SiteId),
-    step: &Step,
-) -> Result<Target, Failure> {
-    let (session, Address { method, host: ip, port }) = (changes.session, step.to.clone());
-    let settings = |more| SettingsChange::of(wanted.verification.iter().cloned().chain([more]));
-    let Some(known) = &step.existing else {
-        let request = CreateTarget {
-            site_id,
-            ip,
-            port,
-            method: Some(method),
-            tls_server_name: wanted.tls.server_name().flatten(),
-            settings: settings(("publicPort", step.public_port.map(Value::from))),
-            ..CreateTarget::default()
-        };
-        return changes
-            .create("target", PutTarget(resource), &request, |new| Undo::DeleteTarget(new.target_id))
-            .await;
-    };
-    let (id, is_moved) = (known.target_id, known.site_id != site_id);
-    if !is_moved && Address::from(known) == step.to && !wanted.tls.is_given() {
-        return Ok(known.clone());
-    }
-    let before: SettingsOf<TargetSpec> = session.parse_exact(&session.call(GetTargetSettings(id)).await?)?;
-    let request = UpdateTarget {
-        ip: Some(ip),
-        port: Some(port),
-        method: Some(method),
-        tls_server_name: wanted.tls.server_name(),
-        settings: settings(("siteId", is_moved.then(|| site_id.0.into()))),
-        ..UpdateTarget::default()
-    };
-    let answer = session.send(PostTarget(id), &request).await?;
-    let fields = before.fields.iter().map(|(name, value)| (name.as_str(), Some(value.clone())));
-    if let Some(earlier) = SettingsChange::of(fields) {
-        changes.record(answer.message.clone(), Undo::SetTarget(id, earlier));
-    }
-    changes.remarks.push(format!("target {id} now points to {}", step.to));
-    session.parse(&answer)
-}
-
-/// Applies `--allow` to the ports that are open already, so that no other client reaches their new targets.
-async fn restrict(
-    changes: &mut Changes<'_>,
-    wanted: &Wanted<'_>,
-    resource: &Resource,
-    ports: Ports,
+    site_id: SiteId,
 ) -> Result<(), Failure> {
-    let names = ports.kinds().map(|kind| kind.to_string());
-    let names: Vec<String> = names.filter(|name| resource.ports.contains(name)).collect();
-    if names.is_empty() || wanted.allow.is_empty() {
-        return Ok(());
+    let Some(ip) = wanted.here else { return Ok(()) };
+    for port in wanted.to.range.numbers() {
+        session.send(PutNodeService, &PublishService { site_id, ip, port }).await?;
     }
-    let (session, id) = (changes.session, resource.resource_id);
-    let before: SettingsOf<ResourceSpec> =
-        session.parse_exact(&session.call(GetResourceSettings(id)).await?)?;
-    let change = |allow: &dyn Fn(&str) -> Value| {
-        let all = names.iter().map(|name| (name.clone(), json!({ "allow": allow(name) })));
-        SettingsChange::<ResourceSpec>::of([("ports", Some(all.collect::<Value>()))])
-    };
-    let earlier = change(&|name| {
-        let list = before.fields.get("ports").and_then(|ports| ports[name].get("allow"));
-        list.cloned().unwrap_or_else(|| json!([]))
-    });
-    let (Some(request), Some(earlier)) = (change(&|_| json!(wanted.allow)), earlier) else { return Ok(()) };
-    let answer = session.send(PostResourceSettings(id), &request).await?;
-    changes.record(answer.message, Undo::SetResource(id, earlier));
     Ok(())
+}
+
+async fn first_target(session: &Session, plan: &Plan, resource: ResourceId) -> Result<Target, Failure> {
+    let step = plan.steps.first().ok_or_else(|| Failure::usage("--to has no port"))?;
+    let is_meant = |target: &Target| match &step.existing {
+        Some(known) => known.target_id == target.target_id,
+        None => Address::from(target) == step.to && target.public_port == step.public_port,
+    };
+    let all: Vec<Target> = names::entries(session, GetTargets(resource), "targets").await?;
+    let newest = all.into_iter().filter(is_meant).max_by_key(|target| target.target_id);
+    newest.ok_or_else(|| Failure::new(format!("the target {} was deleted at the same time", step.to)))
+}
+
+impl Published {
+    /// Returns the kinds of objects that did not exist, each with a message.
+    fn creations(&self, wanted: &Wanted<'_>, plan: &Plan) -> Vec<(&'static str, String)> {
+        let Self { org, domain, site, target, .. } = self;
+        let Resource { resource_id: id, domain_id, full_domain: host, .. } = &self.resource;
+        let ports = wanted.ports.filter(|ports| has_closed(plan, *ports));
+        let has_target = plan.steps.iter().any(|step| step.existing.is_none());
+        let all = [
+            plan.org.is_none().then(|| ("organisation", format!("org {org} created"))),
+            plan.domain.is_new().then(|| ("domain", format!("domain {domain} created with id {domain_id}"))),
+            plan.site
+                .is_new()
+                .then(|| ("site", format!("site {} created with id {}", site.nice_id, site.site_id))),
+            plan.resource.is_none().then(|| ("resource", format!("resource {host} created with id {id}"))),
+            has_target.then(|| ("target", format!("target {} of resource {id} created", target.target_id))),
+            ports
+                .map(|ports| ("port", format!("{ports} opened on every node. {}", firewall_reminder(ports)))),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
+    /// Returns the messages about the other changes.
+    fn remarks(&self, wanted: &Wanted<'_>, plan: &Plan, request: &CreateApplication) -> Vec<String> {
+        let mut all =
+            Vec::from_iter(wanted.site.is_none().then(|| format!("using the site {}", self.site.nice_id)));
+        for step in &plan.steps {
+            let changed = target(wanted, request.site_id, step).and_then(|change| change.target_id);
+            all.extend(changed.map(|id| format!("target {id} now points to {}", step.to)));
+            all.extend(step.obsolete.iter().map(|id| format!("target {id} deleted")));
+        }
+        if request.members {
+            let remark = "Members of the organisation have access after signing in. To invite one: pangolinctl user invite MAIL";
+            all.push(remark.to_owned());
+        } else if request.pin.is_none() && wanted.ports.is_none() && !wanted.public {
+            all.push(format!("{} is protected already: its access settings stay", wanted.host));
+        }
+        all.extend(self.new_pin.iter().map(|pin| format!("PIN for visitors: {pin}. It is shown only once.")));
+        all.extend(plan.elsewhere.iter().map(|settings| records_elsewhere(wanted.host, settings)));
+        all
+    }
 }
 
 /// Returns a remark if ports are open already and have allowed networks, which `--public` does not remove.
@@ -265,65 +241,6 @@ async fn remaining_limit(session: &Session, resource: &Resource, ports: Ports) -
         "{kind} stays limited to {networks}.{more} To reset all its rules: pangolinctl port open {kind} --resource {}",
         resource.full_domain
     ))
-}
-
-/// Opens all missing ports with one request, so that the nodes check them together.
-async fn open(
-    changes: &mut Changes<'_>,
-    wanted: &Wanted<'_>,
-    resource: &Resource,
-    ports: Ports,
-) -> Result<(), Failure> {
-    let names: Vec<String> = ports.kinds().map(|kind| kind.to_string()).collect();
-    if names.iter().all(|name| resource.ports.contains(name)) {
-        return Ok(());
-    }
-    let rules = if wanted.allow.is_empty() { json!({}) } else { json!({ "allow": wanted.allow }) };
-    let all: Value = names.into_iter().map(|name| (name, rules.clone())).collect();
-    let Some(request) = SettingsChange::of([("ports", Some(all))]) else { return Ok(()) };
-    let opened = changes.session.send(PostResourceSettings(resource.resource_id), &request).await;
-    opened.map_err(|failure| match failure.field() {
-        Some("ports") => failure.and_hint("To choose the port for visitors, add --port PORT."),
-        _ => failure,
-    })?;
-    changes.created.push("port");
-    changes.remarks.push(format!("{ports} opened on every node. {}", firewall_reminder(ports)));
-    Ok(())
-}
-
-/// Sets the PIN of a protected resource, or gives the members of its organisation access, unless it has an access method
-/// already. Returns the PIN if it was created here.
-async fn protect(
-    changes: &mut Changes<'_>,
-    resource: &Resource,
-    chosen: Option<&ChosenPin>,
-) -> Result<Option<String>, Failure> {
-    let (session, id) = (changes.session, resource.resource_id);
-    let access: ResourceAccess = session.parse(&session.call(GetAccess(id)).await?)?;
-    let has_method = access.pin || access.password || access.sign_in.is_some() || !access.basic.is_empty();
-    // The command does not name the members, so they must not get access to a resource that is meant for others.
-    let is_for_others = chosen.is_none() && !has_method && {
-        let keys: AccessKeyList = session.parse(&session.call(GetAccessKeys(id)).await?)?;
-        !access.guests.is_empty() || !keys.access_keys.is_empty()
-    };
-    if has_method || is_for_others {
-        changes
-            .remarks
-            .push(format!("{} is protected already: its access settings stay", resource.full_domain));
-        return Ok(None);
-    }
-    let Some(ChosenPin { pin, is_new }) = chosen else {
-        let members = SetSignIn { members: true, ..SetSignIn::default() };
-        let request = SetAccess { sign_in: Some(Some(members)), ..SetAccess::default() };
-        session.send(PostAccess(id), &request).await?;
-        let remark = "Members of the organisation have access after signing in. To invite one: pangolinctl user invite MAIL";
-        changes.remarks.push(remark.to_owned());
-        return Ok(None);
-    };
-    let request = SetAccess { pin: Some(Some(pin.clone())), ..SetAccess::default() };
-    session.warn(&session.parse::<ResourceAccess>(&session.send(PostAccess(id), &request).await?)?.warnings);
-    changes.remarks.extend(is_new.then(|| format!("PIN for visitors: {pin}. It is shown only once.")));
-    Ok(is_new.then(|| pin.clone()))
 }
 
 /// What to enter at the DNS provider of a name that is not in the cluster's zone.

@@ -21,6 +21,12 @@ pub(super) enum Planned<T, N> {
     New(N),
 }
 
+impl<T, N> Planned<T, N> {
+    pub(super) fn is_new(&self) -> bool {
+        matches!(self, Self::New(_))
+    }
+}
+
 /// What exists, and what is missing.
 pub(super) struct Plan {
     pub(super) org: Option<Slug>,

@@ -32,7 +32,8 @@ use crate::{
     print,
     secret::{ChosenPin, Pin},
     session::Session,
-    target_tls::TargetTls,
+    settings::Options,
+    target_tls::{TargetTls, check_roots},
 };
 use ports::{Ports, Range, Service};
 pub(crate) use remove::{Unpublish, unpublish};
@@ -91,7 +92,7 @@ pub(crate) struct Publish {
     #[arg(long, conflicts_with = "add")]
     replace: bool,
     #[command(flatten)]
-    tls: TargetTls,
+    tls: Options<TargetTls>,
     #[command(flatten)]
     confirmation: Confirmation,
     /// How long to wait for the connector and the application [default: 10m, and 2m]
@@ -117,16 +118,15 @@ struct Wanted<'a> {
     /// Without this and a PIN, members of the organisation sign in to a web application with their account.
     public: bool,
     pin: Option<&'a ChosenPin>,
-    tls: &'a TargetTls,
-    /// The settings of the target that follow from `tls`.
-    verification: [(&'static str, Option<Value>); 2],
+    /// The changes of the target's settings for TLS.
+    tls: &'a Value,
 }
 
 pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure> {
     let (host, (to, here), pin) = (&args.name, address(session, args)?, args.pin.choose()?);
-    let (ports, verification) = (public_ports(args, pin.is_some())?, args.tls.settings()?);
+    let (ports, tls) = (public_ports(args, pin.is_some())?, &args.tls.patch(session).await?);
     let site = match &args.site {
-        None if args.here => Some(this_node(session).await?),
+        None if args.here => Some(this_node(session).await?.name.to_string()),
         site => site.clone(),
     };
     let on_conflict = match (args.add, args.replace) {
@@ -134,22 +134,21 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
         (_, true) => OnConflict::Replace,
         _ => OnConflict::Refuse,
     };
-    let (site, pin, Publish { allow, public, tls, .. }) = (site.as_deref(), pin.as_ref(), args);
-    let wanted =
-        Wanted { host, site, to, ports, allow, on_conflict, here, public: *public, pin, tls, verification };
+    let (site, pin, Publish { allow, public, .. }) = (site.as_deref(), pin.as_ref(), args);
+    let wanted = Wanted { host, site, to, ports, allow, on_conflict, here, public: *public, pin, tls };
     let plan = find::plan(session, &wanted).await?;
     if plan.steps.iter().any(|step| step.existing.as_ref().is_none_or(|target| !target.tls_verify)) {
-        tls.check_for_unverified_target()?;
+        check_roots(tls)?;
     }
     plan.doubts.iter().try_for_each(|doubt| args.confirmation.confirm(doubt))?;
     let (nodes, ca) = (wait::places(session).await?, wait::extra_ca(session, args.no_wait)?);
-    let published = create::publish(session, &wanted, &plan).await?;
+    let published = Box::pin(create::publish(session, &wanted, &plan)).await?;
     if args.public && ports.is_none() && published.resource.access == AccessMode::Protected {
         let command = format!("pangolinctl access set {host} --public");
         session.warn([&format!("{host} existed already and stays protected. To make it public: {command}")]);
     }
     let is_weaker = !published.target.tls_verify && plan.steps.iter().any(|step| step.was_verified);
-    let unverified = (is_weaker && !tls.is_switched_off()).then(|| {
+    let unverified = (is_weaker && tls["tlsVerify"] != false).then(|| {
         format!(
             "{} is not verified, unlike an earlier target of {host}. To verify it, use https:// with --tls-verify or --tls-roots",
             wanted.to.address
@@ -212,7 +211,7 @@ fn address(session: &Session, args: &Publish) -> Result<(Service, Option<IpAddr>
 
 /// Returns the ports that the nodes open, and checks that the options fit the kind of service.
 fn public_ports(args: &Publish, has_pin: bool) -> Result<Option<Ports>, Failure> {
-    if args.tls.is_given() && args.to.address.method != Method::Https {
+    if !args.tls.is_empty() && args.to.address.method != Method::Https {
         return Err(Failure::usage(
             "--tls-verify, --tls-roots and --tls-server-name need --to https://HOST:PORT",
         ));
@@ -255,12 +254,11 @@ async fn until_it_answers(
     }
 }
 
-/// Name of the node that is asked.
-async fn this_node(session: &Session) -> Result<String, Failure> {
+/// The node that is asked.
+async fn this_node(session: &Session) -> Result<Node, Failure> {
     let journal: JournalPage =
         session.parse(&session.query(GetJournal, &JournalQuery { limit: Some(1), after: None }).await?)?;
-    let node: Node = session.parse(&session.call(GetNode(journal.node_id)).await?)?;
-    Ok(node.name.to_string())
+    session.parse(&session.call(GetNode(journal.node_id)).await?)
 }
 
 /// Creates an invitation for the connector of a site, and prints how to use it.

@@ -79,7 +79,8 @@ pub(crate) async fn unpublish(session: &Session, args: &Unpublish) -> Result<(),
     } else {
         // Ports come first: an open port can't lose its last own target.
         let closed: Value = ports.iter().map(|port| (port.clone(), Value::Null)).collect();
-        if let Some(request) = SettingsChange::of([("ports", (!ports.is_empty()).then_some(closed))]) {
+        if !ports.is_empty() {
+            let request = SettingsChange::new(serde_json::json!({ "ports": closed }));
             session.send(PostResourceSettings(id), &request).await?;
         }
         for target in &targets {

@@ -127,6 +127,7 @@ mod tests {
     fn target(id: u64, site: u64, address: &str, path: Option<&str>) -> Target {
         let Address { method, host, port } = Address::with_any_method(address).expect("an address");
         Target {
+            settings: None,
             target_id: TargetId(id),
             resource_id: ResourceId(1),
             site_id: SiteId(site),

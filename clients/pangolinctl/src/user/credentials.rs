@@ -1,6 +1,7 @@
 //! `pangolinctl user show`, and the commands for credentials, personal tokens and one-time links.
 
 use clap::Subcommand;
+use pangolin_core::model::Kind;
 use pangolin_wire::{
     AccountLinkList, CreatePersonalToken, CreatedPersonalToken, Membership, NamedMembership, User,
     UserAccount,
@@ -14,6 +15,7 @@ use crate::{
     names,
     print::{self, cell, or_dash, yes},
     session::Session,
+    settings,
 };
 
 /// Maximum number of applications that `user show` names.
@@ -162,7 +164,7 @@ pub(super) fn describe(user: User) -> String {
         }
     });
     let last = account.and_then(|account| account.last_sign_in.as_ref());
-    let pairs = print::pairs([
+    let facts = [
         ("user", format!("{} (id {})", user.email, user.user_id)),
         ("name", user.name.clone()),
         ("suspended", yes(user.suspended).to_owned()),
@@ -174,7 +176,8 @@ pub(super) fn describe(user: User) -> String {
         ("last sign-in", or_dash(last.map(|last| format!("{} with {}", print::moment(last.at), last.with)))),
         ("sessions", or_dash(account.map(|account| account.session_count))),
         ("created", print::moment(user.created_at)),
-    ]);
+    ];
+    let pairs = settings::show(Kind::User, &serde_json::json!(user.settings), facts, &["email"]);
     match account {
         Some(account) if !account.credentials.is_empty() => {
             format!("{pairs}\n\n{}", credential_table(account))

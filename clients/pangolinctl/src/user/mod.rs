@@ -19,6 +19,7 @@ use crate::{
     names,
     print::{self, cell, or_dash, yes},
     session::Session,
+    settings::Options,
 };
 
 #[derive(Debug, Subcommand)]
@@ -95,21 +96,8 @@ pub(crate) enum Verb {
     Update {
         /// Id or e-mail address
         user: String,
-        /// New display name
-        #[arg(long)]
-        name: Option<String>,
-        /// Whether the user is an administrator of the cluster
-        #[arg(long, value_name = "true|false")]
-        administrator: Option<bool>,
-        /// New e-mail address
-        #[arg(long)]
-        email: Option<String>,
-        /// Whether the user can read everything through the API
-        #[arg(long, value_name = "true|false")]
-        viewer: Option<bool>,
-        /// Whether a user of an identity provider can also have a password, passkeys and personal tokens
-        #[arg(long, value_name = "true|false")]
-        local_credentials: Option<bool>,
+        #[command(flatten)]
+        options: Options<UpdateUser>,
     },
     /// Add a user to an organisation, or replace the roles of a member
     Assign {
@@ -140,7 +128,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { email, name, administrator } => {
             let name = name.unwrap_or_else(|| email.clone());
-            session.done(&session.send(PutUser, &CreateUser { email, name, administrator }).await?)
+            session.done(
+                &session.send(PutUser, &CreateUser { email, name, administrator, settings: None }).await?,
+            )
         }
         Verb::Invite { email, name, roles, mail } => invite(session, (email, name), roles, mail).await,
         Verb::Sessions { user } => {
@@ -220,9 +210,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::user(session, &user).await?;
             session.show(&session.call(GetUser(id)).await?, credentials::describe)
         }
-        Verb::Update { user, name, administrator, email, viewer, local_credentials } => {
+        Verb::Update { user, options } => {
             let id = names::user(session, &user).await?;
-            let update = UpdateUser { name, administrator, email, viewer, local_credentials };
+            let update = options.body(session).await?;
             session.done(&session.send(PostUser(id), &update).await?)
         }
         Verb::Assign { user, roles, no_roles: _ } => {
@@ -270,7 +260,7 @@ async fn invite(
         }
         None => {
             let name = name.unwrap_or_else(|| email.clone());
-            let request = CreateUser { email, name, administrator: false };
+            let request = CreateUser { email, name, administrator: false, settings: None };
             (session.parse(&session.send(PutUser, &request).await?)?, true)
         }
     };

@@ -37,7 +37,7 @@ async fn a_refused_command_leaves_nothing_behind() {
     let pin = file(&server, "pin", "12");
     let short_pin = format!("--to 10.0.0.6 --pin-file {} --no-wait", pin.display());
     let refused = fails(&server, 1, &words(&format!("publish {WIKI} --site home {short_pin}"))).await;
-    assert!(refused.contains("were reverted") && !refused.contains("created"), "{refused}");
+    assert!(refused.contains("6 to 12 digits") && !refused.contains("created"), "{refused}");
     for (options, part) in [
         ("--to 10.0.0.5 --public", "missing site: there is none yet"),
         ("--site home --to tcp://10.0.0.5:22", "--allow NETWORK"),
@@ -50,7 +50,7 @@ async fn a_refused_command_leaves_nothing_behind() {
     }
     assert_eq!(counts(&server), [0; 5]);
 
-    // A replaced target returns to its address and its site.
+    // A target keeps its address and its site.
     publish(&server, &format!("{WIKI} --site home --to 10.0.0.5 --pin")).await;
     ok(&server, &["access", "set", "wiki", "--no-pin"]).await;
     fails(&server, 1, &words(&format!("publish {WIKI} --site office --replace {short_pin}"))).await;
@@ -174,4 +174,18 @@ async fn a_terminal_asks_before_a_second_site_another_domain_and_a_removal() {
         };
         assert!(shown.contains(part) && counts(&server) == expected, "{line}: {shown}");
     }
+}
+
+#[tokio::test]
+async fn a_part_of_the_sign_in_does_not_switch_it_on() {
+    let server = Server::start().await;
+    publish(&server, &format!("{WIKI} --site home --to 10.0.0.5 --pin")).await;
+    let has_sign_in =
+        || server.cluster.state().resource_specs().any(|(_, spec)| spec.access.sign_in.is_some());
+    for option in ["--members=false", "--user=", "--second-factor=true"] {
+        assert!(fails(&server, 2, &["settings", "resource", WIKI, option]).await.contains("--sign-in true"));
+        assert!(!has_sign_in(), "{option}");
+    }
+    ok(&server, &["settings", "resource", WIKI, "--members=true", "--sign-in=true"]).await;
+    assert!(has_sign_in());
 }

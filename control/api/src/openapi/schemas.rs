@@ -47,6 +47,8 @@ impl Schemas {
                 all[name] = schema;
             }
         }
+        // Titles are the labels of forms, but generators of clients would name types after them.
+        visit(all, &mut |object| object.retain(|name, value| name != "title" || !value.is_string()));
         visit(document, &mut |object| {
             join_constants(object);
             let target = object.get("$ref").and_then(Value::as_str);

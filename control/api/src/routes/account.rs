@@ -5,13 +5,13 @@ use std::time::Duration;
 use pangolin_core::{
     Body, ClusterState, RequestId, Revision, Slug, UserId,
     model::{
-        Key, OrgSpec,
+        Key,
         access::{AccountChange, AccountLink, read_access_key, sessions_of},
     },
     values::{ClientId, without_layout_controls},
 };
 use pangolin_wire::{
-    Code, CreateAccountLink, CreatedAccountLink, OrgSignIn, SetOrgSignIn, UserSession, UserSessionList,
+    Code, CreateAccountLink, CreatedAccountLink, OrgSignIn, Update as _, UserSession, UserSessionList,
     endpoints::{
         DeleteSecondFactor, DeleteUserSessions, GetOrgSignIn, GetUserSessions, PostOrgSignIn,
         PutAdministratorLink, PutUserLink,
@@ -27,7 +27,6 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
     routes::access_warnings::blocked_by_second_factor,
-    settings::assign,
 };
 
 /// Lifetime of a one-time link: a day is enough to read a message, and short enough for one that is forgotten.
@@ -153,26 +152,15 @@ async fn show_rules(call: CallTo<GetOrgSignIn>) -> Reply<GetOrgSignIn> {
     Ok(ApiResponse::new(call.state.revision(), message, render(&call.state, &org)).with_warnings(warnings))
 }
 
-fn blocked_methods(state: &ClusterState, org: &Slug) -> Vec<String> {
+pub(super) fn blocked_methods(state: &ClusterState, org: &Slug) -> Vec<String> {
     state.resources_of(org).filter_map(|resource| blocked_by_second_factor(state, resource)).collect()
 }
 
 async fn set_rules(call: CallTo<PostOrgSignIn>) -> Reply<PostOrgSignIn> {
     let PostOrgSignIn(org) = call.path();
-    let SetOrgSignIn { second_factor, session_limit_seconds } = call.body()?;
-    if session_limit_seconds == Some(Some(0)) {
-        return Err(
-            ApiFailure::invalid("invalid session limit: use 1 second or more").field("sessionLimitSeconds")
-        );
-    }
-    let change = |org: &mut OrgSpec| {
-        assign(&mut org.second_factor, &second_factor);
-        assign(&mut org.session_limit_seconds, &session_limit_seconds);
-    };
-    let changed = call.set(Key::Org(org.clone()), change).await?;
+    let changed = call.patch(&Key::Org(org.clone()), &call.body()?.into_patch()?).await?;
     let message = format!("sign-in requirements of {org} changed");
-    let warnings = blocked_methods(&changed.state, &org);
-    Ok(ApiResponse::new(changed.revision, message, render(&changed.state, &org)).with_warnings(warnings))
+    Ok(ApiResponse::new(changed.revision, message, render(&changed.state, &org)))
 }
 
 fn render(state: &ClusterState, org: &Slug) -> OrgSignIn {

@@ -3,12 +3,12 @@
 use pangolin_core::{
     Body, Object,
     edit::restriction::upgrade_notes,
-    model::{ClusterSpec, Key, UpgradeChange},
+    model::{Key, UpgradeChange},
 };
 use pangolin_raft::ServerState;
 use pangolin_wire::{
     Autopilot, Checkpoint, Disband, Health, Issuer, Leave, Settings, TransferLeader, TransferredLeader,
-    UpdateAutopilot, UpgradeAction, UpgradeNotes,
+    UpgradeAction, UpgradeNotes,
     endpoints::{
         GetAutopilot, GetHealth, GetInternalIssuer, GetSettings, GetStatus, GetUpgradeNotes, PostAutopilot,
         PostDisband, PostLeaderTransfer, PostLeave, PostUpgrade,
@@ -21,7 +21,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::assign,
     settings::without_blocking,
 };
 
@@ -78,26 +77,7 @@ async fn autopilot(call: CallTo<GetAutopilot>) -> Reply<GetAutopilot> {
 }
 
 async fn set_autopilot(call: CallTo<PostAutopilot>) -> Reply<PostAutopilot> {
-    let update = call.body()?;
-    if update == UpdateAutopilot::default() {
-        return Err(ApiFailure::invalid(
-            "nothing to change: set stableMilliseconds, exchangeAfterSeconds or removeAfterSeconds",
-        ));
-    }
-    let change = |ClusterSpec { autopilot, .. }: &mut ClusterSpec| {
-        assign(&mut autopilot.stable_ms, &update.stable_milliseconds);
-        assign(&mut autopilot.exchange_after_s, &update.exchange_after_seconds);
-        assign(&mut autopilot.remove_after_s, &update.remove_after_seconds);
-    };
-    let changed = call.set(Key::Cluster, change).await.map_err(|failure| {
-        let field = match failure.field.as_deref() {
-            Some("autopilot.stableMs") => Some("stableMilliseconds"),
-            Some("autopilot.exchangeAfterS") => Some("exchangeAfterSeconds"),
-            Some("autopilot.removeAfterS") => Some("removeAfterSeconds"),
-            _ => None,
-        };
-        ApiFailure { field: field.map(Into::into), ..failure }
-    })?;
+    let changed = call.patch_with(&Key::Cluster, call.body()?).await?;
     let message = "autopilot settings updated";
     Ok(ApiResponse::new(changed.revision, message, Autopilot::from(changed.state.autopilot())))
 }
@@ -140,9 +120,12 @@ async fn upgrade(call: CallTo<PostUpgrade>) -> Reply<PostUpgrade> {
         UpgradeAction::Finish => {
             // Afterwards, sites replace the settings that the notes are about.
             let state = call.state.clone();
-            let notes = without_blocking(move || Ok(upgrade_notes(&state))).await?;
+            let mut notes = without_blocking(move || Ok(upgrade_notes(&state))).await?;
             call.app.node.finish_upgrade(call.cause()).await?;
             let level = call.app.cluster.state().feature_level();
+            if level < pangolin_core::values::feature::NEWEST {
+                notes.push("some nodes have an earlier version: upgrade them, and run this again".to_owned());
+            }
             let message = format!("upgrade finished, feature level {level}");
             return Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message)
                 .with_more_warnings(notes));

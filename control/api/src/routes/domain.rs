@@ -36,14 +36,19 @@ async fn create(call: CallTo<PutDomain>) -> Reply<PutDomain> {
     })?;
     let domain = render(call.view_of(&changed).domain(id)?);
     let name = &domain.base_domain;
-    let known = changed.state.record_sets().keys().filter(|(owner, _)| owner.is_within(name)).count();
-    let warning = (known > 0 && served_below(&call.state, name).is_none()).then(|| {
+    let warning = known_records(&call.state, name);
+    let message = format!("domain {name} created with id {id}");
+    Ok(ApiResponse::new(changed.revision, message, domain).with_warnings(warning))
+}
+
+/// Warns about the records that a new domain inherits.
+pub(super) fn known_records(before: &ClusterState, name: &HostName) -> Option<String> {
+    let known = before.record_sets().keys().filter(|(owner, _)| owner.is_within(name)).count();
+    (known > 0 && served_below(before, name).is_none()).then(|| {
         format!(
             "{name} already has {known} record sets: check them with `pangolinctl dns record list {name}`"
         )
-    });
-    let message = format!("domain {name} created with id {id}");
-    Ok(ApiResponse::new(changed.revision, message, domain).with_warnings(warning))
+    })
 }
 
 async fn list(call: CallTo<GetDomains>) -> Reply<GetDomains> {

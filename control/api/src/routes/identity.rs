@@ -1,19 +1,16 @@
 //! Identity providers, and the mail server of the cluster.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use pangolin_core::{
     ClusterState, Slug,
     model::{
-        Der, Key, MailCredentials, MailOAuth, MailSpec, ProviderSpec, Secret, Spec,
-        access::{ANY_DOMAIN, ClaimRole, MailEncryption},
+        Der, Key, MailCredentials, MailOAuth, MailSpec, ProviderSpec, Secret, Settings as _,
+        access::{ClaimRole, MailEncryption},
         cluster::keyring::SealedPlace,
         record::Sealed,
     },
-    values::{
-        pem,
-        typed::{host_name, mail_address},
-    },
+    values::{pem, typed::mail_address},
 };
 use pangolin_identity::mail::check_sender;
 use pangolin_wire::{
@@ -66,8 +63,8 @@ async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
     let wanted = call.body()?;
     let (id, key) = (&wanted.provider_id, Key::Provider(wanted.provider_id.clone()));
     let latest = call.latest().await;
-    let provider = merge(&call, &wanted, &latest)?;
-    Spec::from(provider.clone()).prepare(&key, latest.spec(&key))?;
+    let mut provider = merge(&call, &wanted, &latest)?;
+    provider.prepare(&key, provider_of(&latest, id))?;
     // A wrong address or secret is easier to find now than when the first user signs in.
     let test = call.app.node.identity().check_provider(id, &provider).await?;
     let mut warnings = Vec::new();
@@ -96,14 +93,18 @@ async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
         warnings.push(format!("{id} has another issuer, so its sessions and its links to users have ended"));
     }
     if provider.unverified_emails && !before.is_some_and(|before| before.unverified_emails) {
-        warnings.push(format!(
-            "addresses now count even if {id} calls them unverified: make sure that its users can't choose their address"
-        ));
+        warnings.push(unverified_warning(id));
     }
     let changed = call.replace(&key, |state| Ok(Some(merge(&call, &wanted, state)?.into()))).await?;
     let provider = render(&changed.state, id, &provider);
     let response = ApiResponse::new(changed.revision, format!("identity provider {id} set"), provider);
     Ok(response.with_warnings(warnings))
+}
+
+pub(super) fn unverified_warning(id: &Slug) -> String {
+    format!(
+        "addresses now count even if {id} calls them unverified: make sure that its users can't choose their address"
+    )
 }
 
 /// Returns the provider with the new settings. Others keep their value, or the default.
@@ -138,26 +139,16 @@ fn merge(
         provider.client_secret =
             secret.as_ref().map(|secret| encrypt(call, &place, secret.trim())).transpose()?;
     }
-    let domain = |text: &String| match text.trim() {
-        ANY_DOMAIN => Ok(ANY_DOMAIN.to_owned()),
-        text => host_name(text.trim_start_matches('@')).map(|host| host.to_string()),
-    };
-    if let Some(domains) = &wanted.domains {
-        let domains: Result<_, _> = domains.iter().map(domain).collect();
-        provider.domains =
-            domains.map_err(|error| ApiFailure::invalid(error.to_string()).field("domains"))?;
-    }
     if let Some(roles) = wanted.roles.clone() {
         let role = |RoleOfClaim { claim, value, role_id }| ClaimRole { claim, value, role: role_id };
         provider.roles = roles.into_iter().map(role).collect();
-    }
-    if let Some(scopes) = &wanted.scopes {
-        provider.scopes = scopes.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned).collect();
     }
     if let Some(is_trusted) = wanted.emails_verified {
         (provider.emails_verified, provider.unverified_emails) = (is_trusted, is_trusted);
     }
     assign(&mut provider.roots, &wanted.roots.as_deref().map(roots).transpose()?);
+    assign(&mut provider.domains, &wanted.domains.clone().map(BTreeSet::from_iter));
+    assign(&mut provider.scopes, &wanted.scopes.clone().map(BTreeSet::from_iter));
     assign(&mut provider.name, &wanted.name);
     assign(&mut provider.client_id, &wanted.client_id);
     assign(&mut provider.org_id, &wanted.org_id);

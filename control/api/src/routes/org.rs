@@ -6,15 +6,17 @@ use pangolin_core::{
     state::tenancy::usage,
 };
 use pangolin_wire::{
-    CreateOrg, Org, OrgLimits, OrgList, OrgUsage, UpdateOrg,
+    CreateOrg, Org, OrgLimits, OrgList, OrgUsage, SetOrgLimits, Update as _,
     endpoints::{DeleteOrg, GetOrg, GetOrgLimits, GetOrgs, PostOrg, PostOrgLimits, PutOrg},
 };
 
-use super::pangolin;
+use super::{pangolin, patch::with_field_of};
 use crate::{
     call_to::{CallTo, Reply},
+    failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    view::View,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -50,14 +52,13 @@ async fn list(call: CallTo<GetOrgs>) -> Reply<GetOrgs> {
 
 async fn show(call: CallTo<GetOrg>) -> Reply<GetOrg> {
     let GetOrg(id) = call.path();
-    Ok(ApiResponse::new(call.state.revision(), format!("org {id}"), render(call.view().org(&id)?)))
+    Ok(ApiResponse::new(call.state.revision(), format!("org {id}"), detailed(call.view(), &id)?))
 }
 
 async fn update(call: CallTo<PostOrg>) -> Reply<PostOrg> {
     let PostOrg(id) = call.path();
-    let UpdateOrg { name } = call.body()?;
-    let changed = call.set(Key::Org(id.clone()), |org: &mut OrgSpec| org.name.clone_from(&name)).await?;
-    let org = render(call.view_of(&changed).org(&id)?);
+    let changed = call.patch_with(&Key::Org(id.clone()), call.body()?).await?;
+    let org = detailed(call.view_of(&changed), &id)?;
     Ok(ApiResponse::new(changed.revision, format!("org {id} updated"), org))
 }
 
@@ -77,17 +78,8 @@ async fn limits(call: CallTo<GetOrgLimits>) -> Reply<GetOrgLimits> {
 
 async fn set_limits(call: CallTo<PostOrgLimits>) -> Reply<PostOrgLimits> {
     let PostOrgLimits(id) = call.path();
-    let wanted = call.body()?;
-    let merged = |known: Limits| Limits {
-        objects: wanted.objects.unwrap_or(known.objects),
-        ports: wanted.ports.unwrap_or(known.ports),
-        provisioning_keys: wanted.provisioning_keys.unwrap_or(known.provisioning_keys),
-        certificates: wanted.certificates.unwrap_or(known.certificates),
-        first_port: wanted.first_port.unwrap_or(known.first_port),
-        last_port: wanted.last_port.unwrap_or(known.last_port),
-    };
-    let changed = call.set(Key::Org(id.clone()), |org: &mut OrgSpec| org.limits = merged(org.limits)).await;
-    let changed = changed.map_err(|failure| failure.inside("limits"))?;
+    let changed = call.patch(&Key::Org(id.clone()), &call.body()?.into_patch()?).await;
+    let changed = changed.map_err(with_field_of::<SetOrgLimits>)?;
     Ok(ApiResponse::new(
         changed.revision,
         format!("limits of org {id} set"),
@@ -108,6 +100,10 @@ fn render_limits(state: &ClusterState, org: &Slug) -> OrgLimits {
     OrgLimits { objects, ports, provisioning_keys, certificates, first_port, last_port, used }
 }
 
+fn detailed(view: View<'_>, id: &Slug) -> Result<Org, ApiFailure> {
+    Ok(Org { settings: view.settings(&Key::Org(id.clone())).ok(), ..render(view.org(id)?) })
+}
+
 fn render(org: &record::Org) -> Org {
-    Org { org_id: org.id.clone(), name: org.name.clone(), created_at: org.created_at.into() }
+    Org { org_id: org.id.clone(), name: org.name.clone(), created_at: org.created_at.into(), settings: None }
 }

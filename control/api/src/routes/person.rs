@@ -77,7 +77,7 @@ fn counted((count, noun): (usize, &str)) -> String {
 }
 
 /// Warns about the secrets of the user's applications that belong to no person.
-fn shared_secrets(state: &ClusterState, id: UserId) -> Option<String> {
+pub(super) fn shared_secrets(state: &ClusterState, id: UserId) -> Option<String> {
     let user = state.users().get(&id)?;
     let own = state.resources().values().filter(|resource| user.memberships.contains_key(&resource.org));
     let shared = own.filter(|resource| {

@@ -5,12 +5,12 @@ use std::time::Duration;
 use pangolin_core::{
     ClusterState,
     model::{
-        ClusterSpec, Key,
+        Key,
         request_log::{RequestFilter, RequestOutcome},
     },
 };
 use pangolin_wire::{
-    RequestPage, RequestRetention, UpdateRequestRetention,
+    RequestPage, RequestRetention,
     endpoints::{GetRequestRetention, GetRequests, PostRequestRetention, RequestsQuery},
 };
 use tokio::time::{Instant, timeout};
@@ -22,7 +22,6 @@ use crate::{
     pagination::page_size,
     response::ApiResponse,
     route_table::Routes,
-    settings::assign,
     traffic::{
         requests::{Positions, key, newer, newest, positions},
         since,
@@ -123,24 +122,6 @@ async fn show_retention(call: CallTo<GetRequestRetention>) -> Reply<GetRequestRe
 }
 
 async fn set_retention(call: CallTo<PostRequestRetention>) -> Reply<PostRequestRetention> {
-    let UpdateRequestRetention { days, rows } = call.body()?;
-    if days.is_none() && rows.is_none() {
-        return Err(ApiFailure::invalid("nothing to change: set days or rows"));
-    }
-    let change = |spec: &mut ClusterSpec| {
-        assign(&mut spec.request_log_days, &days);
-        assign(&mut spec.request_log_rows, &rows);
-    };
-    let changed = call.set(Key::Cluster, change).await.map_err(|failure| {
-        let field =
-            failure.field.as_deref().and_then(|name| Some(name.strip_prefix("requestLog")?.to_lowercase()));
-        ApiFailure { field, ..failure }
-    })?;
-    let warning = changed.state.spec(&Key::Postgres).is_none().then(|| {
-        "the cluster is not connected to Postgres: until then, nodes keep only their newest requests"
-            .to_owned()
-    });
-    let response =
-        ApiResponse::new(changed.revision, "retention of requests updated", retention(&changed.state));
-    Ok(response.with_warnings(warning))
+    let changed = call.patch_with(&Key::Cluster, call.body()?).await?;
+    Ok(ApiResponse::new(changed.revision, "retention of requests updated", retention(&changed.state)))
 }

@@ -1,28 +1,20 @@
 //! Resources.
 
 use pangolin_core::{
-    ClusterState, DomainId, HostName, Object, ResourceId, Slug, TargetId,
-    model::{
-        AccessSpec, Batch, Key, ResourceSpec, STORED, Secret, Settings as _, Spec, TargetSpec, UsersSpec,
-        record,
-    },
+    ClusterState, DomainId, HostName, Object, ResourceId, Slug,
+    model::{AccessSpec, Batch, Key, ResourceSpec, STORED, Settings as _, record},
 };
 use pangolin_wire::{
-    AccessMode, Code, CreateApplication, CreateResource, Maintenance, Redirect, Resource, ResourceList,
-    UpdateResource,
-    endpoints::{
-        DeleteResource, GetResource, GetResourceByName, GetResources, PostResource, PutApplication,
-        PutResource,
-    },
+    AccessMode, Code, CreateResource, Maintenance, Redirect, Resource, ResourceList,
+    endpoints::{DeleteResource, GetResource, GetResourceByName, GetResources, PostResource, PutResource},
 };
 
 use super::{
     access,
     pangolin::{self, ResourceChange},
-    settings, target,
+    patch::patch_of,
 };
 use crate::{
-    call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
@@ -33,7 +25,7 @@ use crate::{
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(create);
-    routes.add(publish);
+    routes.add(super::publish::publish);
     routes.add(list);
     routes.add(show_by_name);
     routes.add(show);
@@ -61,44 +53,11 @@ async fn create(call: CallTo<PutResource>) -> Reply<PutResource> {
         spec.access = AccessSpec::public();
     }
     let changed = call.create_object(|id| Key::Resource(ResourceId(id)), spec.into()).await?;
-    created(&call, &changed)
-}
-
-/// Creates a resource with its access settings and its first target, so that an error leaves none of them behind.
-async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplication> {
-    let PutApplication(org) = call.path();
-    let CreateApplication { full_domain, target: wanted, public, members, pin } = call.body()?;
-    if public && (members || pin.is_some()) {
-        return Err(
-            ApiFailure::invalid("public contradicts members and a PIN: use one of them").field("public")
-        );
-    }
-    let (domain, host) = domain_and_host(call.view(), &org, Some(full_domain), None, None)?;
-    call.view().site(wanted.site_id)?;
-    let mut resource = ResourceSpec::new(org, domain, host);
-    resource.access.public = public;
-    resource.access.sign_in = members.then(|| UsersSpec { members, ..UsersSpec::default() });
-    if let Some(pin) = pin {
-        access::check_pin(&pin).map_err(|reason| ApiFailure::invalid(reason).field("pin"))?;
-        resource.access.pin = Some(Secret(access::hash(&resource.org_id, &pin).await?));
-    }
-    let mut batch = Batch::default();
-    let (id, target_id) = (ResourceId(batch.new_id()), TargetId(batch.new_id()));
-    let usual = TargetSpec::new(id, wanted.site_id, wanted.ip.clone(), wanted.port);
-    let target = target::merged(&usual.into(), &wanted)?;
-    for (key, mut spec) in [(Key::Resource(id), Spec::from(resource)), (Key::Target(target_id), target)] {
-        spec.prepare(&key, None)?;
-        batch.put(&call.state, key, &spec);
-    }
-    created(&call, &call.propose_batch(batch).await?)
-}
-
-fn created(call: &Call, changed: &AppliedChange) -> Result<ApiResponse<Resource>, ApiFailure> {
     let id = changed.created(|object| match object {
         Object::Resource(id) => Some(*id),
         _ => None,
     })?;
-    let resource = render(&changed.state, call.view_of(changed).resource(id)?);
+    let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
     let message = format!("resource {} created with id {id}", resource.full_domain);
     Ok(ApiResponse::new(changed.revision, message, resource))
 }
@@ -168,44 +127,24 @@ async fn show_by_name(call: CallTo<GetResourceByName>) -> Reply<GetResourceByNam
     let found =
         call.state.resources().values().find(|resource| resource.nice_id == name && resource.org == org);
     let missing = || ApiFailure::new(Code::NotFound, format!("there is no resource {name} in org {org}"));
-    let resource = render_for(call.view(), found.ok_or_else(missing)?);
+    let resource = detailed(call.view(), found.ok_or_else(missing)?.id)?;
     Ok(ApiResponse::new(call.state.revision(), format!("resource {}", resource.resource_id), resource))
 }
 
 async fn show(call: CallTo<GetResource>) -> Reply<GetResource> {
     let GetResource(id) = call.path();
-    let resource = render_for(call.view(), call.view().resource(id)?);
+    let resource = detailed(call.view(), id)?;
     Ok(ApiResponse::new(call.state.revision(), format!("resource {id}"), resource))
 }
 
 async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     let PostResource(id) = call.path();
-    let (UpdateResource { name, enabled, request_log, compression, middlewares, sign_in_provider }, more) =
-        call.body_with(ResourceChange::read)?;
-    if name.is_none()
-        && enabled.is_none()
-        && request_log.is_none()
-        && compression.is_none()
-        && middlewares.is_none()
-        && sign_in_provider.is_none()
-        && more.is_none()
-    {
-        return Err(ApiFailure::invalid(
-            "nothing to change: set name, enabled, requestLog, compression, middlewares or signInProvider",
-        ));
-    }
-    let key = Key::Resource(id);
+    let (update, more) = call.body_with(ResourceChange::read)?;
+    let (key, patch) = (Key::Resource(id), patch_of(update, more.as_ref())?);
     let change = |state: &ClusterState| {
         let before = state.resource_spec(id).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
         let (mut resource, mut batch) = (before.clone(), Batch::default());
-        assign(&mut resource.sign_in_provider, &sign_in_provider);
-        assign(&mut resource.name, &name);
-        if let Some(enabled) = enabled {
-            resource.set_enabled(enabled);
-        }
-        assign(&mut resource.request_log, &request_log);
-        assign(&mut resource.compression, &compression);
-        assign(&mut resource.middlewares, &middlewares);
+        call.patch_spec(&mut resource, &patch)?;
         more.iter().try_for_each(|more| more.apply(&call, &key, &mut resource))?;
         resource.prepare(&key, Some(before))?;
         more.iter().try_for_each(|more| more.pass_on_names(state, id, &resource, &mut batch))?;
@@ -213,14 +152,16 @@ async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
         Ok(batch)
     };
     let changed = call.propose_from_latest(&key, change).await?;
-    let resource = render(&changed.state, call.view_of(&changed).resource(id)?);
-    let response = ApiResponse::new(changed.revision, format!("resource {id} updated"), resource);
-    let mut warnings = settings::warnings(&call, &changed, id);
-    let provider = changed.state.resource_spec(id).and_then(|spec| spec.sign_in_provider.as_ref());
-    if let Some(name) = provider.filter(|_| changed.state.direct_provider(id).is_none()) {
-        warnings.push(format!("there is no identity provider {name}, so visitors choose how to sign in"));
-    }
-    Ok(response.with_warnings(warnings))
+    call.warn_about(&changed, &key, &patch);
+    Ok(ApiResponse::new(
+        changed.revision,
+        format!("resource {id} updated"),
+        detailed(call.view_of(&changed), id)?,
+    ))
+}
+
+fn detailed(view: View<'_>, id: ResourceId) -> Result<Resource, ApiFailure> {
+    Ok(Resource { settings: view.settings(&Key::Resource(id)).ok(), ..render_for(view, view.resource(id)?) })
 }
 
 async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
@@ -232,7 +173,7 @@ async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
 /// Viewers don't get the values of header fields, which often are credentials for the target.
 fn render_for(view: View<'_>, resource: &record::Resource) -> Resource {
     let mut shown = render(view.state, resource);
-    if !view.can_change(&Object::Resource(resource.id)) {
+    if !view.can_change(&Key::Resource(resource.id)) {
         let fields = shown.request_headers.iter_mut().chain(&mut shown.response_headers);
         fields.for_each(|field| field.value = STORED.to_owned());
     }
@@ -267,7 +208,7 @@ pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resou
         balancing: spec.balancing,
         request_log: spec.request_log,
         compression: spec.compression,
-        sign_in_provider: spec.sign_in_provider,
+        settings: None,
         middlewares: spec.middlewares,
         maintenance: Maintenance::new(spec.maintenance, access::now()),
         ports: spec.ports.keys().map(ToString::to_string).collect(),

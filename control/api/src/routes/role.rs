@@ -5,17 +5,17 @@ use pangolin_core::{
     model::{Key, RoleSpec, UsersSpec, record},
 };
 use pangolin_wire::{
-    CreateRole, Role, RoleDetails, RoleList, UpdateRole,
+    CreateRole, Role, RoleDetails, RoleList,
     endpoints::{DeleteRole, GetRole, GetRoles, PostRole, PutRole},
 };
 
-use super::pangolin::{self, ObjectChange};
+use super::{pangolin, patch::patch_of};
 use crate::{
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::assign,
+    view::View,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -28,9 +28,9 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn create(call: CallTo<PutRole>) -> Reply<PutRole> {
     let PutRole(org) = call.path();
-    let (CreateRole { name, viewers }, more) = call.body_with(pangolin::new_role)?;
-    check_name(&name)?;
+    let (CreateRole { name, viewers }, more) = call.body_with(pangolin::role_fields)?;
     let mut spec = RoleSpec { viewers, ..RoleSpec::new(org, name) };
+    check_name(&spec)?;
     more.iter().try_for_each(|more| more.apply(&call, &Key::Role(RoleId(0)), &mut spec))?;
     let changed = call.create_object(|id| Key::Role(RoleId(id)), spec.into()).await?;
     let id = changed.created(|object| match object {
@@ -41,8 +41,12 @@ async fn create(call: CallTo<PutRole>) -> Reply<PutRole> {
     Ok(ApiResponse::new(changed.revision, format!("role {} created with id {id}", role.name), role))
 }
 
-fn check_name(name: &str) -> Result<(), ApiFailure> {
-    if name.contains(',') {
+/// Checks the new name of a role.
+pub(super) fn check_name(role: &RoleSpec) -> Result<(), ApiFailure> {
+    if role.administrators {
+        return Err(ApiFailure::invalid("the role of the administrators can't be renamed").field("name"));
+    }
+    if role.name.contains(',') {
         return Err(ApiFailure::invalid("invalid name of a role: it must not contain a comma")
             .field("name")
             .hint("Applications get the roles of a user as a list with commas, in Remote-Role."));
@@ -72,7 +76,7 @@ async fn show(call: CallTo<GetRole>) -> Reply<GetRole> {
     let resources =
         resources.filter(|spec| spec.org_id == role.org && spec.access.sign_in.as_ref().is_some_and(admits));
     let details = RoleDetails {
-        role: render(state, role),
+        role: detailed(call.view(), id)?,
         users: users(false),
         suspended_users: users(true),
         resources: resources.map(|spec| &spec.full_domain).collect(),
@@ -82,21 +86,16 @@ async fn show(call: CallTo<GetRole>) -> Reply<GetRole> {
 
 async fn update(call: CallTo<PostRole>) -> Reply<PostRole> {
     let PostRole(id) = call.path();
-    let (UpdateRole { viewers }, more) = call.body_with(pangolin::role_change)?;
-    let (more, name, has_viewers) = more.unwrap_or_else(|| (ObjectChange::default(), None, true));
-    name.as_deref().map(check_name).transpose()?;
+    let (update, more) = call.body_with(pangolin::role_fields)?;
+    let patch = patch_of(update, more.as_ref())?;
     let change = |role: &mut RoleSpec| {
-        if role.administrators && name.as_ref().is_some_and(|name| *name != role.name) {
-            return Err(ApiFailure::invalid("the role of the administrators can't be renamed").field("name"));
-        }
-        assign(&mut role.name, &name);
-        assign(&mut role.viewers, &has_viewers.then_some(viewers));
-        more.apply(&call, &Key::Role(id), role)
+        call.patch_spec(role, &patch)?;
+        more.iter().try_for_each(|more| more.apply(&call, &Key::Role(id), role))
     };
     let changed = call.update(Key::Role(id), change).await?;
-    let role = render(&changed.state, call.view_of(&changed).role(id)?);
-    let can = if viewers { "now gives" } else { "no longer gives" };
-    let message = if has_viewers {
+    let role = detailed(call.view_of(&changed), id)?;
+    let can = if role.viewers { "now gives" } else { "no longer gives" };
+    let message = if patch["viewers"].is_boolean() {
         format!("role {} {can} the right to read org {}", role.name, role.org_id)
     } else {
         format!("role {id} updated")
@@ -110,11 +109,16 @@ async fn remove(call: CallTo<DeleteRole>) -> Reply<DeleteRole> {
     Ok(ApiResponse::without_data(changed.revision, format!("role {id} deleted")))
 }
 
+fn detailed(view: View<'_>, id: RoleId) -> Result<Role, ApiFailure> {
+    Ok(Role { settings: view.settings(&Key::Role(id)).ok(), ..render(view.state, view.role(id)?) })
+}
+
 pub(super) fn render(state: &ClusterState, role: &record::Role) -> Role {
     Role {
         role_id: role.id,
         org_id: role.org.clone(),
         name: role.name.clone(),
+        settings: None,
         is_admin: role.administrators,
         viewers: state.get::<RoleSpec>(&Key::Role(role.id)).is_some_and(|spec| spec.viewers),
     }

@@ -5,7 +5,7 @@ use pangolin_core::{
     model::{self, Key, SiteSpec, record},
 };
 use pangolin_wire::{
-    ChangeSiteSecret, Code, Connector, CreateSite, CreatedSite, Site, SiteList, UpdateSite,
+    ChangeSiteSecret, Code, Connector, CreateSite, CreatedSite, Site, SiteList,
     endpoints::{
         DeleteSite, GetSite, GetSiteByName, GetSites, PostSite, PostSiteSecret, PutSite, SiteSecretQuery,
     },
@@ -14,6 +14,7 @@ use pangolin_wire::{
 use super::{
     credentials::{self, Credential, Secret},
     pangolin,
+    patch::patch_of,
 };
 use crate::{
     call::{AppliedChange, Call},
@@ -21,7 +22,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::assign,
+    view::View,
 };
 
 /// Default port of `https://`.
@@ -75,31 +76,25 @@ async fn show_by_name(call: CallTo<GetSiteByName>) -> Reply<GetSiteByName> {
     let site = call.state.sites().values().find(|site| site.org == org && site.nice_id == nice_id);
     let site = site
         .ok_or_else(|| ApiFailure::new(Code::NotFound, format!("there is no site {nice_id} in org {org}")))?;
-    Ok(ApiResponse::new(call.state.revision(), format!("site {}", site.id), render(&call.state, site)))
+    Ok(ApiResponse::new(call.state.revision(), format!("site {}", site.id), detailed(call.view(), site.id)?))
 }
 
 async fn show(call: CallTo<GetSite>) -> Reply<GetSite> {
     let GetSite(id) = call.path();
-    let site = render(&call.state, call.view().site(id)?);
+    let site = detailed(call.view(), id)?;
     Ok(ApiResponse::new(call.state.revision(), format!("site {id}"), site))
 }
 
 async fn update(call: CallTo<PostSite>) -> Reply<PostSite> {
     let PostSite(id) = call.path();
-    let (UpdateSite { name, enabled }, more) = call.body_with(pangolin::site_change)?;
-    let (more, nice_id) = more.unzip();
-    let nice_id = nice_id.flatten().map(Some);
-    if name.is_none() && enabled.is_none() && more.is_none() {
-        return Err(ApiFailure::invalid("nothing to change: set name or enabled"));
-    }
+    let (update, more) = call.body_with(pangolin::site_change)?;
+    let patch = patch_of(update, more.as_ref())?;
     let change = |site: &mut SiteSpec| {
-        assign(&mut site.name, &name);
-        assign(&mut site.enabled, &enabled);
-        assign(&mut site.nice_id, &nice_id);
+        call.patch_spec(site, &patch)?;
         more.iter().try_for_each(|more| more.apply(&call, &Key::Site(id), site))
     };
     let changed = call.update(Key::Site(id), change).await?;
-    let site = render(&changed.state, call.view_of(&changed).site(id)?);
+    let site = detailed(call.view_of(&changed), id)?;
     Ok(ApiResponse::new(changed.revision, format!("site {id} updated"), site))
 }
 
@@ -176,6 +171,10 @@ pub(super) fn https_port(state: &ClusterState) -> u16 {
     data.map_or(HTTPS_PORT, |node| node.spec.https_port)
 }
 
+fn detailed(view: View<'_>, id: SiteId) -> Result<Site, ApiFailure> {
+    Ok(Site { settings: view.settings(&Key::Site(id)).ok(), ..render(view.state, view.site(id)?) })
+}
+
 pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
     let local = state.local_nodes(site.id);
     let connector = state.connectors().get(&site.id).map(|connector| Connector {
@@ -200,6 +199,7 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         created_at: site.created_at.into(),
         local: local.map(|nodes| nodes.iter().copied().collect()),
         region: state.site_spec(site.id).and_then(|spec| spec.region.clone()),
+        settings: None,
         blueprints: allowed.cloned(),
         blueprint_warnings: pangolin_core::edit::blueprint::warnings(state, site.id),
     }

@@ -5,18 +5,19 @@ use pangolin_core::{
     model::{Key, Spec, TargetSpec, record},
 };
 use pangolin_wire::{
-    Target, TargetList, UpdateTarget,
+    Target, TargetList,
     endpoints::{DeleteTarget, GetTarget, GetTargets, PostTarget, PutTarget},
 };
 use serde::Serialize;
 
-use super::pangolin;
+use super::{pangolin, patch::patch_of};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    view::View,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -59,33 +60,34 @@ async fn list(call: CallTo<GetTargets>) -> Reply<GetTargets> {
 
 async fn show(call: CallTo<GetTarget>) -> Reply<GetTarget> {
     let GetTarget(id) = call.path();
-    Ok(ApiResponse::new(
-        call.state.revision(),
-        format!("target {id}"),
-        render(&call, &call.state, call.view().target(id)?),
-    ))
+    Ok(ApiResponse::new(call.state.revision(), format!("target {id}"), detailed(&call, call.view(), id)?))
 }
 
 async fn update(call: CallTo<PostTarget>) -> Reply<PostTarget> {
     let PostTarget(id) = call.path();
     let (resource, key) = (call.view().target(id)?.resource, Key::Target(id));
     let (update, more) = call.body_with(|fields| pangolin::target(fields, &call.state, resource, false))?;
-    if update == UpdateTarget::default() && more.is_none() {
-        return Err(ApiFailure::invalid(
-            "nothing to change: set ip, port, method, enabled, healthCheck, weight, priority, path, pathMatchType, \
-             rewritePath, hostHeader or tlsServerName",
-        ));
-    }
+    let patch = patch_of(update, more.as_ref())?;
     let change =
-        |before: &Spec| pangolin::change_target(&call, more.as_ref(), &key, merged(before, &update)?);
+        |before: &Spec| pangolin::change_target(&call, more.as_ref(), &key, call.patched(before, &patch)?);
     let changed = call.change_settings(&key, change).await?;
-    let target = render(&call, &changed.state, call.view_of(&changed).target(id)?);
-    Ok(ApiResponse::new(changed.revision, format!("target {id} updated"), target)
-        .with_warnings(check_warning(&changed.state, id)))
+    call.warn_about(&changed, &key, &patch);
+    Ok(ApiResponse::new(
+        changed.revision,
+        format!("target {id} updated"),
+        detailed(&call, call.view_of(&changed), id)?,
+    ))
+}
+
+fn detailed(call: &Call, view: View<'_>, id: TargetId) -> Result<Target, ApiFailure> {
+    Ok(Target {
+        settings: view.settings(&Key::Target(id)).ok(),
+        ..render(call, view.state, view.target(id)?)
+    })
 }
 
 /// Warns about a check that a Newt can't run.
-fn check_warning(state: &ClusterState, id: TargetId) -> Option<String> {
+pub(super) fn check_warning(state: &ClusterState, id: TargetId) -> Option<String> {
     let spec = state.target_spec(id).filter(|spec| spec.health_request.is_elsewhere())?;
     let applies =
         spec.health_check.as_ref()?.path.is_none() && state.site_spec(spec.site_id)?.local.is_none();
@@ -139,6 +141,7 @@ pub(super) fn render(call: &Call, state: &ClusterState, target: &record::Target)
         path: spec.path,
         rewrite_path: spec.rewrite_path,
         host_header: spec.host_header,
+        settings: None,
         state: call.app.node.target_state(state, target),
     }
 }

@@ -3,13 +3,13 @@
 use pangolin_core::{
     ClusterState, ResourceId,
     model::{
-        Key, PortName, PortSpec, ResourceSpec, SiteSpec, TargetSpec,
+        Key, PortName, PortSpec, ResourceSpec, SiteSpec,
         record::{self, Method},
         traffic::{PortKind, PortRules},
     },
 };
 use pangolin_wire::{
-    ClosePort, Port, PortList, SetBalancing, SetLocal, SetShare,
+    ClosePort, Port, PortList, SetBalancing, SetLocal,
     endpoints::{GetPorts, PostBalancing, PostPort, PostPortClose, PostSiteLocal, PostTargetShare, PutPort},
 };
 
@@ -20,7 +20,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::assign,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -48,15 +47,7 @@ async fn set_balancing(call: CallTo<PostBalancing>) -> Reply<PostBalancing> {
 
 async fn set_share(call: CallTo<PostTargetShare>) -> Reply<PostTargetShare> {
     let PostTargetShare(id) = call.path();
-    let SetShare { weight, priority } = call.body()?;
-    if weight.is_none() && priority.is_none() {
-        return Err(ApiFailure::invalid("nothing to change: set weight or priority"));
-    }
-    let change = |target: &mut TargetSpec| {
-        assign(&mut target.weight, &weight);
-        assign(&mut target.priority, &priority);
-    };
-    let changed = call.set(Key::Target(id), change).await?;
+    let changed = call.patch_with(&Key::Target(id), call.body()?).await?;
     let target = target::render(&call, &changed.state, call.view_of(&changed).target(id)?);
     let message = format!("target {id} updated: weight {}, priority {}", target.weight, target.priority);
     Ok(ApiResponse::new(changed.revision, message, target))

@@ -6,9 +6,10 @@ use pangolin_core::{
     values::{listed, without_layout_controls},
 };
 use pangolin_wire::{
-    CreateUser, Membership, SetMembership, UpdateUser, User, UserList,
+    CreateUser, Membership, SetMembership, User, UserList,
     endpoints::{DeleteOrgUser, DeleteUser, GetOrgUsers, GetUser, GetUsers, PostOrgUser, PostUser, PutUser},
 };
+use serde_json::Value;
 
 use super::person;
 use crate::{
@@ -17,7 +18,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::assign,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -32,8 +32,9 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn create(call: CallTo<PutUser>) -> Reply<PutUser> {
-    let CreateUser { email, name, administrator } = call.body()?;
-    let spec = UserSpec { email, name, administrator, ..UserSpec::default() };
+    let CreateUser { email, name, administrator, settings } = call.body()?;
+    let mut spec = UserSpec { email, name, administrator, ..UserSpec::default() };
+    settings.iter().try_for_each(|patch| call.patch_spec(&mut spec, &patch.to_json()))?;
     let changed = call.create_object(|id| Key::User(UserId(id)), spec.into()).await?;
     let id = changed.created(|object| match object {
         Object::User(id) => Some(*id),
@@ -70,30 +71,30 @@ async fn members(call: CallTo<GetOrgUsers>) -> Reply<GetOrgUsers> {
 async fn show(call: CallTo<GetUser>) -> Reply<GetUser> {
     let GetUser(id) = call.path();
     let known = call.view().user(id)?;
-    let user = User { account: Some(person::account(&call.state, known)), ..render(&call.state, known) };
+    let settings = call.view().settings(&Key::User(id)).ok();
+    let user =
+        User { account: Some(person::account(&call.state, known)), settings, ..render(&call.state, known) };
     Ok(ApiResponse::new(call.state.revision(), format!("user {id}"), user))
 }
 
 async fn update(call: CallTo<PostUser>) -> Reply<PostUser> {
     let PostUser(id) = call.path();
-    let update: UpdateUser = call.body()?;
-    if update == UpdateUser::default() {
-        return Err(ApiFailure::invalid(
-            "nothing to change: set name, email, administrator, viewer or localCredentials",
-        ));
-    }
-    call.view().user(id)?;
-    let change = |user: &mut UserSpec| {
-        assign(&mut user.name, &update.name);
-        assign(&mut user.email, &update.email);
-        assign(&mut user.administrator, &update.administrator);
-        assign(&mut user.viewer, &update.viewer);
-        assign(&mut user.local_credentials, &update.local_credentials);
+    respond(&call, &call.patch_with(&Key::User(id), call.body()?).await?, id, "updated")
+}
+
+/// Returns the warnings about a patch of a user.
+pub(super) fn warnings(
+    before: &ClusterState,
+    state: &ClusterState,
+    id: UserId,
+    patch: &Value,
+) -> Vec<String> {
+    let Some((old, UserSpec { email, memberships, .. })) = before.user_spec(id).zip(state.user_spec(id))
+    else {
+        return Vec::new();
     };
-    let changed = call.set(Key::User(id), change).await?;
-    let (state, email) = (&changed.state, &call.view_of(&changed).user(id)?.email);
     let has_link = state.people().accounts.get(&id).is_some_and(|record| !record.links.is_empty());
-    let local = match update.local_credentials {
+    let local = match patch["localCredentials"].as_bool() {
         Some(true) if has_link => {
             Some(person::outlasts_provider("password, passkey or token that they add", email))
         }
@@ -101,10 +102,17 @@ async fn update(call: CallTo<PostUser>) -> Reply<PostUser> {
             "{email} still has a password, and so can have passkeys and tokens. To remove it, run `pangolinctl user credential \
              remove {email} password`"
         )),
-        _ => person::lost_local_credentials(&call.state, state, id),
+        _ => person::lost_local_credentials(before, state, id),
     };
-    let ended = person::ended_tokens_of_others(&call.state, state, id);
-    Ok(respond(&call, &changed, id, "updated")?.with_warnings(local.into_iter().chain(ended)))
+    let shared = (patch["suspended"] == true).then(|| person::shared_secrets(before, id)).flatten();
+    let left = old.memberships.keys().filter(|org| !memberships.contains_key(org));
+    let remaining = left.filter_map(|org| remaining_access(state, org, id));
+    local
+        .into_iter()
+        .chain(person::ended_tokens_of_others(before, state, id))
+        .chain(shared)
+        .chain(remaining)
+        .collect()
 }
 
 async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
@@ -168,7 +176,8 @@ fn respond(
     id: UserId,
     done: &str,
 ) -> Result<ApiResponse<User>, ApiFailure> {
-    let user = render(&changed.state, call.view_of(changed).user(id)?);
+    let view = call.view_of(changed);
+    let user = User { settings: view.settings(&Key::User(id)).ok(), ..render(view.state, view.user(id)?) };
     Ok(ApiResponse::new(changed.revision, format!("user {id} {done}"), user))
 }
 
@@ -188,5 +197,6 @@ pub(super) fn render(state: &ClusterState, user: &record::User) -> User {
         suspended: has(|spec| spec.suspended),
         local_credentials: has(|spec| spec.local_credentials),
         account: None,
+        settings: None,
     }
 }

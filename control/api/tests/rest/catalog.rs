@@ -107,7 +107,12 @@ async fn a_user_gets_roles_in_an_org_and_loses_them() {
     let user: User = client
         .put(
             "/user",
-            &CreateUser { email: "Ada@Example.com".into(), name: "Ada".into(), administrator: false },
+            &CreateUser {
+                email: "Ada@Example.com".into(),
+                name: "Ada".into(),
+                administrator: false,
+                settings: None,
+            },
         )
         .await
         .expect("a user");
@@ -121,10 +126,11 @@ async fn a_user_gets_roles_in_an_org_and_loses_them() {
         client.post(&path, &SetMembership { role_ids: vec![role.role_id] }).await.expect("a member");
     assert_eq!(member.memberships[0].role_ids, [role.role_id]);
     let members: UserList = client.get("/org/lab/users").await.expect("members");
-    assert_eq!(members.users, [member]);
+    assert_eq!(members.users, [User { settings: None, ..member }]);
     let roles: RoleList = client.get("/org/lab/roles").await.expect("roles");
     assert_eq!(roles.roles.len(), 2);
-    assert_eq!(client.get::<Role>(&format!("/role/{}", role.role_id)).await.expect("a role"), role);
+    let shown: Role = client.get(&format!("/role/{}", role.role_id)).await.expect("a role");
+    assert_eq!(Role { settings: None, ..shown }, role);
     let admin = roles.roles.iter().find(|role| role.is_admin).expect("the administrators' role");
     server
         .send(Method::DELETE, &format!("/role/{}", admin.role_id), "")
@@ -132,13 +138,15 @@ async fn a_user_gets_roles_in_an_org_and_loses_them() {
         .assert_error(Code::Invalid, "exactly one role for administrators");
     client.delete(&format!("/role/{}", role.role_id)).await.expect("the role is deleted");
     client.delete(&path).await.expect("the membership is deleted");
-    let update =
-        UpdateUser { name: Some("Ada L.".into()), administrator: Some(true), ..UpdateUser::default() };
+    let update = json!({ "name": "Ada L.", "administrator": true });
     let path = format!("/user/{}", user.user_id);
     let updated: User = client.post(&path, &update).await.expect("an update");
     assert!(updated.administrator && updated.memberships.is_empty() && updated.name == "Ada L.");
     assert_eq!(User { account: None, ..client.get::<User>(&path).await.expect("the user") }, updated);
-    assert_eq!(client.get::<UserList>("/users").await.expect("users").users, [updated]);
+    assert_eq!(
+        client.get::<UserList>("/users").await.expect("users").users,
+        [User { settings: None, ..updated }]
+    );
     server.send(Method::POST, &path, "{}").await.assert_error(Code::Invalid, "nothing to change");
     let again = r#"{"email":"ada@example.com","name":"B"}"#;
     server.send(Method::PUT, "/user", again).await.assert_error(Code::Conflict, "taken by user");
@@ -159,9 +167,10 @@ async fn a_site_is_created_with_credentials_shown_once() {
     let path = format!("/site/{}", created.site.site_id);
     let shown = server.send(Method::GET, &path, "").await.data();
     assert!(shown.get("secret").is_none());
-    assert_eq!(client.get::<Site>("/org/lab/site/home").await.expect("the site"), created.site);
+    let shown: Site = client.get("/org/lab/site/home").await.expect("the site");
+    assert_eq!(Site { settings: None, ..shown }, created.site);
     assert_eq!(client.get::<SiteList>("/org/lab/sites").await.expect("sites").sites[0], created.site);
-    let update = UpdateSite { name: None, enabled: Some(false) };
+    let update = json!({ "enabled": false });
     let updated: Site = client.post(&path, &update).await.expect("an update");
     assert!(!updated.enabled && updated.name == "Home");
     let fresh: CreatedSite = client.post(&format!("{path}/secret"), &json!({})).await.expect("a secret");
@@ -230,19 +239,12 @@ async fn a_resource_is_published_by_its_full_name_or_below_a_domain() {
         .expect("the apex");
     assert_eq!((apex.full_domain.as_str(), apex.subdomain), ("lab.example.org", None));
     let path = format!("/resource/{}", wiki.resource_id);
-    let update = UpdateResource {
-        name: None,
-        enabled: Some(false),
-        request_log: None,
-        compression: None,
-        sign_in_provider: None,
-        middlewares: None,
-    };
+    let update = json!({ "enabled": false });
     let updated: Resource = client.post(&path, &update).await.expect("an update");
     assert!(!updated.enabled && updated.name == "Wiki");
     assert_eq!(client.get::<Resource>(&path).await.expect("the resource"), updated);
     let listed: ResourceList = client.get("/org/lab/resources?limit=1&offset=1").await.expect("resources");
-    assert_eq!(listed.resources, [updated]);
+    assert_eq!(listed.resources, [Resource { settings: None, ..updated }]);
     assert_eq!(
         listed.pagination,
         Pagination { total: 3, limit: 1, offset: 1, next: listed.pagination.next.clone() }
@@ -307,7 +309,10 @@ async fn a_target_is_created_changed_checked_and_deleted() {
     assert_eq!(unchecked.health_check, None);
     assert_eq!(client.get::<Target>(&path).await.expect("the target"), unchecked);
     let list = format!("/resource/{}/targets", objects.resource.resource_id);
-    assert_eq!(client.get::<TargetList>(&list).await.expect("targets").targets, [unchecked]);
+    assert_eq!(
+        client.get::<TargetList>(&list).await.expect("targets").targets,
+        [Target { settings: None, ..unchecked }]
+    );
     let site = objects.site.site.site_id;
     let put = format!("/resource/{}/target", objects.resource.resource_id);
     for (body, code, text) in [

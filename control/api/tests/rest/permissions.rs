@@ -32,7 +32,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
         GetAccessExplanation GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
-        GetTargetSettings GetDeviceAuthorities GetRestrictions",
+        GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions",
     ),
     (
         [OK, 403, OK, 403, 404, 404, 404, 401],
@@ -43,7 +43,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
-        PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
+        PostObjectSettings PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
         PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice",
@@ -134,6 +134,7 @@ impl Lab {
         let (host, resource) = (format!("{name}.lab.example.org"), &self.resource);
         let (path, body) = match parameter {
             "orgId" => return "lab".into(),
+            "object" => return format!("site:{}", self.site).into(),
             "database" => return "postgres".into(),
             "niceId" => return "home".into(),
             "zone" | "host" => return "lab.example.org".into(),

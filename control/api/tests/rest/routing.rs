@@ -53,7 +53,7 @@ async fn header_fields_and_redirects_are_set_shown_and_removed() {
     let wanted = json!({ "path": "/old", "to": "https://new.example.org/", "keepPath": true });
     let set: Resource = client.post(&redirect, &wanted).await.expect("set");
     assert_eq!((set.redirects.len(), set.redirects[0].status), (1, 302));
-    assert_eq!(client.get::<Resource>(&path).await.expect("the resource"), set);
+    assert_eq!(Resource { settings: None, ..client.get(&path).await.expect("the resource") }, set);
     for (path, body, code, text) in [
         (&headers, json!({}), Code::Invalid, "nothing to change"),
         (

@@ -5,7 +5,7 @@ use http::{Method, StatusCode, header};
 use pangolin_wire::{Code, Resource};
 use serde_json::{Value, json};
 
-use crate::{Server, catalog::create_objects};
+use crate::{Server, callers::TestCaller, catalog::create_objects};
 
 #[tokio::test]
 async fn one_request_changes_any_settings_of_a_resource_or_none() {
@@ -53,4 +53,98 @@ async fn concurrent_changes_of_one_object_are_all_kept() {
     let tag = read.headers[header::ETAG].to_str().expect("text");
     let outdated = server.send_with(&[("if-match", tag)], Method::POST, &path, r#"{"name":"x"}"#).await;
     outdated.assert_error(Code::PreconditionFailed, "has changed since it was read");
+}
+
+#[tokio::test]
+async fn a_setting_needs_the_same_rights_in_every_route() {
+    let server = Server::start().await;
+    let objects = create_objects(&server, "lab").await;
+    let (resource, site) = (objects.resource.resource_id, objects.site.site.site_id);
+    let foreign = create_objects(&server, "other").await.resource.resource_id;
+    let mail =
+        json!({ "host": "mail.example.org", "port": 25, "encryption": "none", "from": "a@example.org" });
+    server.ok("PUT /mail-server", mail).await;
+    server.ok(&format!("POST /resource/{resource}/access"), json!({ "pin": "123456" })).await;
+    let (root, role) =
+        (server.user("root", json!({ "administrator": true })).await, server.administrators_of("lab").await);
+    let callers = [
+        server.key(json!({ "scope": { "org": "lab" } })).await,
+        server.sign_in(root, 2, 16).await,
+        TestCaller::operator(),
+    ];
+    // The first caller with the right makes the change, and the later ones only repeat its value.
+    for (object, patch, expected) in [
+        (format!("resource:{resource}"), json!({ "compression": true }), &[(1, 200)][..]),
+        (format!("resource:{resource}"), json!({ "access": { "device": true } }), &[(1, 403), (0, 200)]),
+        (format!("resource:{resource}"), json!({ "middlewares": ["a"] }), &[(0, 403), (1, 200)]),
+        (format!("resource:{resource}"), json!({ "access": { "pin": null } }), &[(2, 400)]),
+        (format!("resource:{resource}"), json!({ "ruleIds": { "1": 2 } }), &[(2, 400)]),
+        (format!("resource:{foreign}"), json!({ "name": "x" }), &[(0, 404)]),
+        (format!("site:{site}"), json!({ "local": [] }), &[(0, 403), (2, 200)]),
+        (format!("user:{root}"), json!({ "name": "x" }), &[(0, 403), (1, 403), (2, 200)]),
+        (format!("role:{role}"), json!({ "name": "x" }), &[(2, 400)]),
+        ("org:lab".to_owned(), json!({ "limits": { "ports": 999 } }), &[(0, 403), (1, 200)]),
+        ("cluster".to_owned(), json!({ "nearestNode": true }), &[(0, 403), (1, 200)]),
+        ("mail-server".to_owned(), json!({ "host": "other.example.org" }), &[(0, 403), (2, 400)]),
+    ] {
+        let own = object.contains(':').then(|| object.replace(':', "/"));
+        for (caller, status) in expected {
+            for path in own.iter().chain([&format!("settings/{object}")]) {
+                let response = callers[*caller].call(&server, &format!("POST /{path}"), patch.clone()).await;
+                assert_eq!(response.status, *status, "{caller} {path} {patch}: {}", response.body);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn settings_can_be_sent_back_but_viewers_get_no_confidential_ones() {
+    let server = Server::start().await;
+    let id = create_objects(&server, "lab").await.resource.resource_id;
+    let headers = json!({ "requestHeaders": [{ "name": "x-key", "value": "top secret" }] });
+    let settings = server.ok(&format!("POST /resource/{id}"), headers).await["settings"].take();
+    assert_eq!(server.ok(&format!("POST /settings/resource:{id}"), settings.clone()).await, settings);
+    let viewer = server.key(json!({ "scope": { "org": "lab" }, "readOnly": true })).await;
+    for path in [format!("resource/{id}"), format!("settings/resource:{id}")] {
+        let read = viewer.call(&server, &format!("GET /{path}"), Value::Null).await;
+        let text = read.body.to_string();
+        assert!(
+            text.contains("x-key")
+                && !text.contains("top secret")
+                && !read.headers.contains_key(header::ETAG)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_patch_has_the_effect_that_it_names() {
+    let server = Server::start().await;
+    let Resource { resource_id: id, full_domain, .. } = create_objects(&server, "lab").await.resource;
+    let (line, start, end) =
+        (format!("POST /settings/resource:{id}"), "2099-01-01T00:00:00.000Z", "2099-01-02T00:00:00.000Z");
+    for (patch, expected) in [
+        (json!({ "start": start, "end": end }), json!([false, start, end])),
+        (json!({ "enabled": true }), json!([true, null, end])),
+        (json!({ "start": start }), json!([false, start, end])),
+        (json!({ "enabled": false }), json!([false, null, null])),
+    ] {
+        let found = server.ok(&line, json!({ "maintenance": patch })).await["maintenance"].take();
+        assert_eq!(json!([found["enabled"], found["start"], found["end"]]), expected);
+    }
+
+    let provider = json!({ "providerId": "corp", "issuer": "https://id.example.org", "clientId": "a", "emailsVerified": true });
+    server.ok("PUT /identity-provider", provider).await;
+    let found = server
+        .ok(
+            "POST /settings/identity-provider:corp",
+            json!({ "emailsVerified": false, "domains": ["@A.example"] }),
+        )
+        .await;
+    assert_eq!(json!([found["unverifiedEmails"], found["domains"]]), json!([false, ["a.example"]]));
+
+    let pin = json!({ "fullDomain": full_domain, "resourceId": id, "pin": "123456" });
+    TestCaller::operator()
+        .call(&server, "PUT /org/lab/application", pin)
+        .await
+        .assert_error(Code::Conflict, "is public");
 }

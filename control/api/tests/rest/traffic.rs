@@ -19,7 +19,7 @@ async fn balancing_and_shares_of_targets_can_be_changed() {
     assert_eq!((set.weight, set.priority), (3, 0));
     let set: Target = client.post(&format!("{path}/share"), &json!({ "priority": 1 })).await.expect("set");
     assert_eq!((set.weight, set.priority), (3, 1));
-    assert_eq!(client.get::<Target>(&path).await.expect("the target"), set);
+    assert_eq!(Target { settings: None, ..client.get(&path).await.expect("the target") }, set);
 
     let path = format!("/resource/{}", objects.resource.resource_id);
     assert_eq!(objects.resource.balancing, Balancing::RoundRobin);
@@ -28,7 +28,7 @@ async fn balancing_and_shares_of_targets_can_be_changed() {
         .await
         .expect("set");
     assert_eq!(set.balancing, Balancing::LeastConnections);
-    assert_eq!(client.get::<Resource>(&path).await.expect("the resource"), set);
+    assert_eq!(Resource { settings: None, ..client.get(&path).await.expect("the resource") }, set);
 
     let share = format!("/target/{}/share", objects.target.target_id);
     for (path, body, code, text) in [

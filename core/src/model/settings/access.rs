@@ -36,27 +36,29 @@ pub struct AccessSpec {
     /// Basic credentials: the Argon2id hash of the password by user name.
     #[schemars(extend("x-restore" = "stricter"))]
     pub basic: BTreeMap<String, Secret<String>>,
-    /// Which users have access. Null: accounts give no access.
-    #[schemars(extend("x-restore" = "stricter"))]
+    /// Admits administrators, and the members, users and roles that you choose. Otherwise, accounts give no access.
+    #[schemars(title = "Admit people with an account", extend("x-restore" = "stricter"))]
     pub sign_in: Option<UsersSpec>,
     /// People who get a code by mail: addresses, or `*@DOMAIN`.
-    #[schemars(length(max = GUESTS_MAX), extend("x-restore" = "stricter"))]
+    #[schemars(length(max = GUESTS_MAX), extend("x-restore" = "stricter", "x-option" = "guest"))]
     pub guests: BTreeSet<String>,
     /// Whether visitors also need a known device, unless a rule allows the request.
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "on"))]
+    #[schemars(title = "Require a known device")]
     pub device: bool,
     /// Rules with their numbers, for example `10 deny country not DE and path /admin/*`.
-    #[schemars(length(max = ACCESS_RULES_MAX), extend("x-restore" = "stricter"))]
+    #[schemars(length(max = ACCESS_RULES_MAX), extend("x-restore" = "stricter", "x-option" = "rule"))]
     pub rules: Vec<String>,
     /// Further lists of rules, without numbers. Each is checked on its own, and can only make the result of `rules` stricter.
     /// For the resource of a site, they follow from its restrictions.
-    #[schemars(extend("x-level" = 5, "x-restore" = "stricter"))]
+    #[schemars(extend("x-level" = 5, "x-restore" = "stricter", "x-writer" = "cluster"))]
     pub rule_limits: Vec<Vec<String>>,
     /// Origins of other sites whose scripts can use the resource, for example `https://app.example`.
-    #[schemars(length(max = ORIGINS_MAX), extend("x-restore" = "stricter"))]
+    #[schemars(length(max = ORIGINS_MAX), extend("x-restore" = "stricter", "x-option" = "origin"))]
     pub origins: Vec<String>,
     /// Seconds for which an isolated node accepts credentials that might have been revoked. Null: unlimited.
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "lower"))]
+    #[schemars(extend("x-option" = "isolated-grace", "x-unit" = "s"))]
     pub isolated_grace_seconds: Option<u64>,
     /// Maximum number of requests per minute of one client at one node. Null: unlimited.
     #[schemars(range(min = 1), extend("x-restore" = "stricter", "x-stricter" = "lower"))]
@@ -74,10 +76,10 @@ pub struct UsersSpec {
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub members: bool,
     /// These users, who can also belong to other organisations.
-    #[schemars(extend("x-restore" = "stricter"))]
+    #[schemars(extend("x-restore" = "stricter", "x-option" = "user"))]
     pub users: BTreeSet<UserId>,
     /// All users with one of these roles.
-    #[schemars(extend("x-restore" = "stricter"))]
+    #[schemars(extend("x-restore" = "stricter", "x-option" = "role"))]
     pub roles: BTreeSet<RoleId>,
     /// Whether a second factor is required.
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "on"))]

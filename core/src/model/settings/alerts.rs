@@ -72,21 +72,21 @@ impl fmt::Display for AlertFormat {
 /// A destination for alerts about problems.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(extend("x-level" = 3))]
+#[schemars(extend("x-level" = 3, "x-sign-in" = true))]
 pub struct AlertChannelSpec {
     /// The form of the alerts.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "alert add"))]
     pub format: AlertFormat,
     /// The lowest severity that causes an alert.
     #[schemars(extend("x-restore" = "earlier"))]
     pub severity: Severity,
     /// Mail addresses, for the format `mail`.
     #[serde(default)]
-    #[schemars(length(max = RECIPIENTS_MAX), extend("x-restore" = "earlier"))]
+    #[schemars(length(max = RECIPIENTS_MAX), extend("x-restore" = "earlier", "x-option" = "recipient"))]
     pub recipients: BTreeSet<String>,
     /// Scheme, host and port of the webhook, for the other formats.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "alert add"))]
     pub server: Option<String>,
     /// Encrypted URL and bearer token of the webhook.
     #[serde(default)]
@@ -94,7 +94,7 @@ pub struct AlertChannelSpec {
     pub webhook: Option<Secret<Sealed>>,
     /// Certificates of authorities that are trusted for the webhook, in addition to those of the system.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "alert add"))]
     pub roots: Vec<Der>,
 }
 

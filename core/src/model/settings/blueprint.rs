@@ -23,20 +23,24 @@ pub const WARNINGS_MAX: usize = 20;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct BlueprintSpec {
-    /// The names that it can use, with all names below them. Empty: blueprints and labels are off.
-    #[schemars(extend("x-restore" = "stricter"))]
+    /// The names that the site can publish, with all names below them. Empty: it can't publish.
+    #[schemars(title = "Domains", extend("x-restore" = "stricter", "x-option" = "blueprint-domain"))]
     pub domains: BTreeSet<HostName>,
-    /// Whether it can publish resources that need no sign-in.
+    /// The site can publish resources that everyone can use.
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
+    #[schemars(title = "Allow resources that need no sign-in", extend("x-option" = "blueprint-without-login"))]
     pub without_login: bool,
-    /// The ports that it can open, such as `2222/tcp`.
+    /// The ports that the site can open, such as `2222/tcp`.
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "common"))]
+    #[schemars(title = "Ports", extend("x-option" = "blueprint-port"))]
     pub ports: BTreeSet<PortName>,
-    /// The names of the roles to which it can grant access.
+    /// The names of the roles to which the site can grant access.
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "common"))]
+    #[schemars(title = "Roles", extend("x-option" = "blueprint-role"))]
     pub roles: BTreeSet<String>,
     /// Seconds for which a container can be missing before its resource is disabled.
     #[schemars(range(max = GRACE_MAX), extend("x-restore" = "earlier"))]
+    #[schemars(title = "Seconds for a restart", extend("x-option" = "blueprint-grace"))]
     pub grace_seconds: u32,
 }
 

@@ -35,33 +35,37 @@ const CONTROL_ALIASES_MAX: usize = 16;
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct ClusterSpec {
     /// Automatic management of voters.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-group" = "autopilot"))]
     pub autopilot: Autopilot,
     /// Networks of trusted proxies, and how they report the address of the client.
     #[schemars(with = "BTreeMap<String, ClientSource>", extend("x-restore" = "current"))]
+    #[schemars(extend("x-group" = "proxies", "x-sign-in" = true))]
     pub proxies: BTreeMap<IpNet, ClientSource>,
     /// Regions of client networks. The longest prefix is used.
-    #[schemars(with = "BTreeMap<String, Slug>", extend("x-restore" = "earlier"))]
+    #[schemars(with = "BTreeMap<String, Slug>", extend("x-restore" = "earlier", "x-group" = "regions"))]
     pub regions: BTreeMap<IpNet, Slug>,
-    /// Whether DNS answers with the nodes nearest to the client, for resources with the answer policy `home-first` or
-    /// `nearest`.
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    /// DNS answers with the nodes nearest to the client. This needs a delegated zone, a region for each node, and a location
+    /// database in `dns.regions`.
+    #[schemars(title = "Send visitors to the nearest node", extend("x-level" = 3, "x-restore" = "earlier"))]
     pub nearest_node: bool,
     /// Days for which Postgres keeps requests.
     #[schemars(range(min = 1, max = REQUEST_DAYS_MAX), extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(title = "Days in the request log", extend("x-group" = "retention"))]
     pub request_log_days: u32,
     /// Number of requests above which Postgres deletes the oldest ones, so that a flood does not fill its disk.
     #[schemars(range(min = 1), extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(title = "Most requests", extend("x-group" = "retention"))]
     pub request_log_rows: u32,
     /// Name of the operator, on the pages for visitors and accounts.
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-group" = "branding"))]
     pub operator_name: Option<String>,
     /// Logo on these pages, as a `data:` URL: PNG, JPEG, WebP or SVG, at most 32 KiB.
     // It is marked as confidential only to keep it out of the history.
-    #[schemars(extend("x-level" = 3, "x-confidential" = true, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 3, "x-confidential" = true, "x-restore" = "earlier", "x-writer" = "branding set"))]
     pub logo: Option<String>,
     /// Additional names of the control host, for connectors and API keys.
     #[schemars(length(max = CONTROL_ALIASES_MAX), extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(extend("x-writer" = "control-alias"))]
     pub control_aliases: BTreeSet<HostName>,
 }
 
@@ -130,7 +134,7 @@ pub struct CapacitySpec {
     #[schemars(range(min = 1, max = WEIGHT_MAX), extend("x-restore" = "earlier"))]
     pub weight: u16,
     /// Maximum number of sites while other nodes have free capacity. Null: unlimited.
-    #[schemars(range(min = 1), extend("x-restore" = "earlier"))]
+    #[schemars(title = "Most sites", range(min = 1), extend("x-restore" = "earlier"))]
     pub sites: Option<u32>,
 }
 

@@ -39,14 +39,14 @@ pub const KEY_TTL: u32 = 3600;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AnswerPolicy {
-    /// Only the home node of the resource's site. If it is out of service, the others.
+    /// Only the home node. If it is out of service, the others.
     Home,
-    /// The home node first, then the standbys, then the others.
+    /// All nodes, the home node first. The standbys follow it.
     #[default]
     HomeFirst,
-    /// All nodes, starting with a different one for each resource.
+    /// All nodes, in any order. Each resource starts with a different one.
     All,
-    /// The nodes in the client's region, home first. All nodes if the region is unknown or has no node in service.
+    /// The nodes in the region of the client. All nodes if the region is unknown or has no node in service.
     Nearest,
 }
 

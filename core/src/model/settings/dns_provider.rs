@@ -55,7 +55,7 @@ impl fmt::Display for DnsApi {
 /// The DNS provider at which the leader keeps the addresses of a zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(extend("x-level" = 5))]
+#[schemars(extend("x-level" = 5, "x-writer" = "dns provider connect"))]
 pub struct DnsProviderSpec {
     /// The API.
     #[schemars(extend("x-restore" = "current"))]

@@ -20,14 +20,14 @@ use crate::{
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DomainSpec {
     /// Owner.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "creation"))]
     pub org_id: Slug,
     /// Name, unique in the cluster. It can't be within a domain of another organisation.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "creation"))]
     pub base_domain: HostName,
     /// The manifest to which the domain belongs.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-writer" = "apply"))]
     pub manifest: Option<Slug>,
 }
 
@@ -57,7 +57,7 @@ pub struct ZoneSpec {
     #[schemars(extend("x-restore" = "stricter"))]
     pub signing_key: Option<Secret<ZoneKey>>,
     /// Addresses of secondaries, with the name of their key for zone transfers.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "dns secondary"))]
     pub secondaries: BTreeMap<SocketAddr, HostName>,
 }
 
@@ -78,14 +78,14 @@ impl Settings for ZoneSpec {
 pub struct RecordSetSpec {
     /// TTL, in seconds.
     #[serde(default = "default_ttl")]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "dns record"))]
     pub ttl: u32,
     /// Values as in a zone file, with absolute names. Rare types have the generic form of RFC 3597.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "dns record"))]
     pub values: Vec<String>,
     /// The manifest to which the record set belongs.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-writer" = "apply"))]
     pub manifest: Option<Slug>,
 }
 

@@ -17,17 +17,21 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct HealthRequest {
-    /// Host name or address as seen from the site. Null: that of the target.
+    /// The health check connects to this host. Null: that of the target.
+    #[schemars(title = "Host to check", extend("x-option" = "health-host"))]
     pub host: Option<String>,
-    /// Port. Null: that of the target.
-    #[schemars(range(min = 1))]
+    /// The health check connects to this port. Null: that of the target.
+    #[schemars(title = "Port to check", range(min = 1), extend("x-option" = "health-port"))]
     pub port: Option<u16>,
-    /// Whether the request uses TLS. Null: as the target does.
+    /// Whether the health check uses TLS. Null: as the target does.
+    #[schemars(title = "Check with TLS", extend("x-option" = "health-tls"))]
     pub tls: Option<bool>,
-    /// Method, such as `HEAD`. Null: `GET`.
+    /// The health check sends this method, such as `HEAD`. Null: `GET`.
+    #[schemars(title = "Method to check with", extend("x-option" = "health-method"))]
     pub method: Option<String>,
     /// The only status of a healthy target. Null: any from 200 to 299.
     #[schemars(range(min = 200, max = 599))]
+    #[schemars(title = "Status of a healthy service", extend("x-option" = "health-status"))]
     pub status: Option<u16>,
 }
 

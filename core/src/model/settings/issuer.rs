@@ -21,18 +21,18 @@ use crate::{
 pub struct IssuerSpec {
     /// Position among the issuers. The preferred one has 0.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "cert issuer"))]
     pub position: usize,
     /// URL of its directory. The part after a `#` is not sent: it distinguishes several accounts at one directory.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "cert issuer"))]
     pub directory: String,
     /// Trusted root certificates for its HTTPS server, in addition to those of the system.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "cert issuer"))]
     pub roots: Vec<Der>,
     /// Contacts for messages of the issuer, as `mailto:` URLs.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-option" = "contact"))]
     pub contacts: Vec<String>,
     /// Profile of its certificates. Null: the issuer's default.
     #[serde(default)]
@@ -40,15 +40,15 @@ pub struct IssuerSpec {
     pub profile: Option<String>,
     /// External account to which the ACME account is bound.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "cert issuer"))]
     pub external_account: Option<ExternalAccountSpec>,
     /// Names of the authority for CAA records. Empty: the names in its directory.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "Names for CAA records", extend("x-restore" = "earlier"))]
     pub caa: Vec<String>,
     /// Rate limits.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "cert issuer"))]
     pub rates: Rates,
 }
 

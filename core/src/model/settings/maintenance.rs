@@ -14,15 +14,19 @@ pub const MAINTENANCE_TEXT_MAX: usize = 500;
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct MaintenanceSpec {
     /// Maintenance has started. It lasts until `end`, or until you switch it off.
+    #[schemars(extend("x-option" = "maintenance"))]
     pub enabled: bool,
-    /// Start of planned maintenance, instead of `enabled`.
+    /// Start of planned maintenance, such as `2027-01-09T22:00:00+01:00`.
+    #[schemars(extend("x-option" = "maintenance-start"))]
     pub start: Option<Moment>,
     /// End of the maintenance. Null: it lasts until you switch it off.
+    #[schemars(extend("x-option" = "maintenance-end"))]
     pub end: Option<Moment>,
     /// Also show the page whenever no target works.
+    #[schemars(extend("x-option" = "maintenance-automatic"))]
     pub automatic: bool,
     /// Plain text for visitors.
-    #[schemars(length(max = MAINTENANCE_TEXT_MAX))]
+    #[schemars(length(max = MAINTENANCE_TEXT_MAX), extend("x-option" = "maintenance-text"))]
     pub text: String,
 }
 

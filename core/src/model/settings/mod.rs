@@ -7,6 +7,7 @@
 //! To add a setting, add a field with a default and `#[schemars(extend("x-level" = N))]`, where `N` is the feature level of
 //! the next release. It is stored by name. A released default never changes. A new kind has `x-level` on its
 //! type, and is stored by name completely. Each field also needs `x-restore`: see [`Restore`].
+//! Its doc comment is the help text of its option and its form field: see `Setting` in `pangolin-wire`.
 
 mod access;
 mod alerts;

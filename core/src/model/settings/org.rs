@@ -14,27 +14,31 @@ use crate::model::access::{AUTHORITIES_MAX, AUTHORITY_SIZE_MAX};
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct OrgSpec {
     /// Display name.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "administrator"))]
     pub name: String,
     /// Limits. Only administrators of the cluster can change them.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-group" = "limits", "x-writer" = "administrator"))]
     pub limits: Limits,
-    /// Whether all protected resources require a second factor.
+    /// Users need a second factor. PINs, shared passwords, Basic credentials and guests then give no access.
     #[serde(default)]
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "on"))]
+    #[schemars(title = "Require a second factor", extend("x-group" = "sign-in", "x-sign-in" = true))]
     pub second_factor: bool,
-    /// Seconds after which users must sign in again. Null: when the session expires.
+    /// Seconds after which users must sign in again, even if their session has not expired. Null: unlimited.
     #[serde(default)]
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "lower"))]
+    #[schemars(title = "Sign in again after", extend("x-group" = "sign-in", "x-sign-in" = true))]
+    #[schemars(extend("x-option" = "session-limit", "x-unit" = "s"))]
     pub session_limit_seconds: Option<u32>,
     /// Authorities whose client certificates count as known devices at the resources of the organisation.
     #[serde(default)]
     #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "common"))]
+    #[schemars(extend("x-writer" = "device authority"))]
     pub device_authorities: Vec<Der>,
     /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
     #[serde(default)]
-    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier", "x-writer" = "cluster"))]
     pub sent_values: SentValues,
 }
 
@@ -52,6 +56,14 @@ impl Settings for OrgSpec {
                 "the certificate of an authority has more than {AUTHORITY_SIZE_MAX} bytes, the limit"
             );
             return Err(InvalidSetting::new("deviceAuthorities", reason));
+        }
+        if self.session_limit_seconds == Some(0)
+            && before.is_none_or(|old| old.session_limit_seconds != Some(0))
+        {
+            return Err(InvalidSetting::new(
+                "sessionLimitSeconds",
+                "invalid session limit: use 1 second or more",
+            ));
         }
         let Limits { first_port, last_port, .. } = self.limits;
         if (1..=last_port).contains(&first_port) {
@@ -71,16 +83,22 @@ pub struct Limits {
     /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields, redirects,
     /// access rules, Basic users, guests, origins, share links, access tokens and accounts at identity providers
     /// together. Long objects and imported certificates count once for each 512 bytes.
+    #[schemars(title = "Most objects")]
     pub objects: u32,
     /// Maximum number of open ports.
+    #[schemars(title = "Most open ports")]
     pub ports: u32,
     /// Maximum number of provisioning keys.
+    #[schemars(title = "Most provisioning keys")]
     pub provisioning_keys: u32,
     /// Maximum number of certificates that the cluster orders for it.
+    #[schemars(title = "Most certificates")]
     pub certificates: u32,
-    /// First port that it can open.
+    /// Lowest port that resources can open.
+    #[schemars(title = "Lowest port that resources can open")]
     pub first_port: u16,
-    /// Last port that it can open.
+    /// Highest port that resources can open.
+    #[schemars(title = "Highest port that resources can open")]
     pub last_port: u16,
 }
 

@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Der, InvalidSetting, Key, Secret, Settings,
-    invalid::{Checked, at_most, in_range, text},
+    invalid::{Checked, at_most, in_field, in_range, text},
 };
 use crate::{
     model::{
-        access::{CLAIM_ROLES_MAX, ClaimRole, IdentityProvider, MailEncryption, MailServer},
+        access::{ANY_DOMAIN, CLAIM_ROLES_MAX, ClaimRole, IdentityProvider, MailEncryption, MailServer},
         record::Sealed,
     },
-    values::Slug,
+    values::{Slug, typed::host_name},
 };
 
 /// Maximum number of additional scopes of a provider.
@@ -35,15 +35,16 @@ fn default_session_seconds() -> u32 {
 /// An identity provider with OpenID Connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(extend("x-sign-in" = true))]
 pub struct ProviderSpec {
     /// Display name, for the sign-in page.
     #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// URL of the issuer.
-    #[schemars(extend("x-restore" = "current"))]
+    #[schemars(extend("x-restore" = "current", "x-writer" = "provider set"))]
     pub issuer: String,
     /// ID of the cluster at the provider.
-    #[schemars(extend("x-restore" = "current"))]
+    #[schemars(extend("x-restore" = "current", "x-writer" = "provider set"))]
     pub client_id: String,
     /// Encrypted secret of the cluster at the provider.
     #[serde(default)]
@@ -51,15 +52,16 @@ pub struct ProviderSpec {
     pub client_secret: Option<Secret<Sealed>>,
     /// Certificates of authorities that are trusted in addition to those of the system.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "current"))]
+    #[schemars(extend("x-restore" = "current", "x-writer" = "provider set"))]
     pub roots: Vec<Der>,
     /// Domains whose email addresses the provider can confirm. `*`: all.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "stricter"))]
+    #[schemars(extend("x-restore" = "stricter", "x-option" = "domain"))]
     pub domains: BTreeSet<String>,
     /// Organisation of new users. Null: the provider creates no accounts.
     #[serde(default)]
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "common"))]
+    #[schemars(extend("x-option" = "create-accounts", "x-value" = "ORG"))]
     pub org_id: Option<Slug>,
     /// Whether the provider verifies all email addresses, even if it does not say so.
     #[serde(default)]
@@ -79,15 +81,17 @@ pub struct ProviderSpec {
     pub unverified_emails: bool,
     /// Scopes to request in addition to those that the cluster needs.
     #[serde(default)]
-    #[schemars(length(max = SCOPES_MAX), extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(length(max = SCOPES_MAX), extend("x-level" = 3, "x-restore" = "earlier", "x-option" = "scope"))]
     pub scopes: BTreeSet<String>,
     /// Seconds after which a session in use is checked with the provider again.
     #[serde(default = "default_check_seconds")]
     #[schemars(range(min = SESSION_MIN, max = SESSION_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "lower"))]
+    #[schemars(extend("x-option" = "check-interval", "x-unit" = "s"))]
     pub check_seconds: u32,
-    /// Lifetime of a session for which the provider sends no refresh token, in seconds.
+    /// Seconds after which a session ends if the provider sends no refresh token.
     #[serde(default = "default_session_seconds")]
     #[schemars(range(min = SESSION_MIN, max = SESSION_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "lower"))]
+    #[schemars(extend("x-option" = "session-lifetime", "x-unit" = "s"))]
     pub session_seconds: u32,
 }
 
@@ -131,7 +135,17 @@ impl From<IdentityProvider> for ProviderSpec {
 }
 
 impl Settings for ProviderSpec {
-    fn prepare(&mut self, _: &Key, _: Option<&Self>) -> Checked {
+    fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
+        if before.is_none_or(|old| old.domains != self.domains) {
+            let domain = |text: &String| match text.trim() {
+                ANY_DOMAIN => Ok(ANY_DOMAIN.to_owned()),
+                text => host_name(text.trim_start_matches('@')).map(|host| host.to_string()),
+            };
+            self.domains =
+                self.domains.iter().map(domain).collect::<Result<_, _>>().map_err(in_field("domains"))?;
+        }
+        self.scopes =
+            self.scopes.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned).collect();
         text("name", &self.name)?;
         text("issuer", &self.issuer)?;
         text("clientId", &self.client_id)?;
@@ -151,6 +165,7 @@ impl Settings for ProviderSpec {
 /// A server that accepts mail from the cluster (SMTP).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(extend("x-writer" = "mail set", "x-sign-in" = true))]
 pub struct MailSpec {
     /// Host name or address.
     #[schemars(extend("x-restore" = "earlier"))]
@@ -170,7 +185,7 @@ pub struct MailSpec {
     #[schemars(extend("x-restore" = "earlier"))]
     pub roots: Vec<Der>,
     /// The sender, such as `Lab <lab@example.com>`.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "Sender", extend("x-restore" = "earlier", "x-writer" = "administrator", "x-value" = "SENDER"))]
     pub from: String,
     /// How the cluster gets access tokens for XOAUTH2. The password in `credentials` is then the client secret.
     #[serde(default)]

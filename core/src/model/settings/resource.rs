@@ -32,28 +32,29 @@ pub fn is_traefik_name(name: &str) -> bool {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResourceSpec {
     /// Owner.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "creation"))]
     pub org_id: Slug,
     /// Short name, unique in the organisation. Null: derive it from the display name.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "Short name", extend("x-group" = "names", "x-sign-in" = true, "x-value" = "NAME"))]
     pub nice_id: Option<Slug>,
-    /// Display name.
+    /// Display name, for lists. The host name stays the same.
     #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// The domain that contains the host name.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "resource rename"))]
     pub domain_id: DomainId,
     /// Host name, unique in the cluster. A wildcard matches one label.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "resource rename"))]
     pub full_domain: HostName,
-    /// A disabled resource is neither in DNS nor routed.
+    /// Whether the resource is in DNS, and is routed.
     #[serde(default = "super::enabled")]
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub enabled: bool,
-    /// Which nodes are in DNS answers.
+    /// Which nodes are in DNS answers. The home node has the tunnel to the site.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-label" = "DNS answers"))]
     pub answers: AnswerPolicy,
     /// How one of several healthy targets is chosen.
     #[serde(default)]
@@ -61,62 +62,64 @@ pub struct ResourceSpec {
     pub balancing: Balancing,
     /// Who has access. By default, nobody.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "stricter"))]
+    #[schemars(extend("x-restore" = "stricter", "x-group" = "access", "x-sign-in" = true))]
     pub access: AccessSpec,
-    /// The identity provider to which visitors go directly to sign in. A number, as in Pangolin, means the cluster's only
-    /// provider. This restricts nobody. Null, or no such provider: visitors choose.
+    /// The short name of the identity provider to which visitors go to sign in. This restricts nobody. A number from
+    /// Pangolin's API selects the cluster's provider, if it has only one. Null: visitors choose.
     #[serde(default)]
     #[schemars(extend("x-level" = 5, "x-restore" = "earlier"))]
+    #[schemars(title = "Sign in directly at", extend("x-label" = "sign-in provider"))]
     pub sign_in_provider: Option<Slug>,
     /// The `ruleId` of each access rule by its number, if the two differ. The cluster maintains it: an empty map changes nothing,
     /// and entries without a rule or with a repeated ID are dropped.
     #[serde(default)]
-    #[schemars(extend("x-level" = 4, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 4, "x-restore" = "earlier", "x-writer" = "cluster"))]
     pub rule_ids: BTreeMap<u32, u32>,
     /// Open ports other than HTTPS, such as `25565/tcp`, `53/udp` or `tls`.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "stricter"))]
+    #[schemars(extend("x-restore" = "stricter", "x-group" = "ports"))]
     pub ports: BTreeMap<PortName, PortSpec>,
     /// Header fields that the edge sets in requests to targets.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-group" = "headers"))]
     pub request_headers: Vec<HeaderField>,
     /// Header fields that the edge sets in responses to visitors.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-group" = "headers"))]
     pub response_headers: Vec<HeaderField>,
     /// Redirects, at most one for each path.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-group" = "redirects"))]
     pub redirects: Vec<RedirectSpec>,
-    /// Whether nodes record its requests in the request log. Usage is counted in any case.
+    /// Nodes log each request. Usage is counted in any case.
     #[serde(default = "super::enabled")]
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(title = "Record its requests in the request log", extend("x-level" = 3, "x-restore" = "earlier"))]
     pub request_log: bool,
-    /// Whether nodes compress its responses with zstd or gzip. Streams, ranges and compressed content stay unchanged.
+    /// Nodes compress responses with zstd or gzip. Leave it off if pages show secrets together with input from the request.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(title = "Compress its responses", extend("x-level" = 3, "x-restore" = "earlier"))]
     pub compression: bool,
     /// When visitors get a maintenance page.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-group" = "maintenance"))]
     pub maintenance: MaintenanceSpec,
-    /// Middlewares that the Traefik beside each node applies to its requests, in this order, such as `crowdsec@file`. Nodes
-    /// without Traefik then refuse its requests. Only administrators of the cluster can change them.
+    /// The Traefik beside each node applies these middlewares in this order, such as `crowdsec@file`. Nodes without Traefik
+    /// then refuse the requests.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
+    #[schemars(title = "Middlewares of Traefik", extend("x-option" = "middleware", "x-writer" = "administrator"))]
     pub middlewares: Vec<String>,
     /// The site that has created the resource with a blueprint or labels. Null: no site can change it.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-writer" = "cluster"))]
     pub origin: Option<Origin>,
     /// The manifest to which the resource and its targets belong.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-writer" = "apply"))]
     pub manifest: Option<Slug>,
     /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
     #[serde(default)]
-    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier", "x-writer" = "cluster"))]
     pub sent_values: SentValues,
 }
 

@@ -15,7 +15,7 @@ use crate::model::{access::ISOLATED_GRACE, rules::split_rule};
 /// does not exist, and the resource is the declaration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(extend("x-level" = 5))]
+#[schemars(extend("x-level" = 5, "x-writer" = "cluster"))]
 pub struct RestrictionSpec {
     /// The site's last accepted statement. It ends with the resource.
     #[schemars(extend("x-restore" = "current"))]

@@ -34,7 +34,7 @@ pub const PATHS_MAX: usize = 100;
 pub enum PathMatch {
     /// Only the path itself.
     Exact,
-    /// The path and everything below it: `/api` includes `/api/users`, but not `/apis`.
+    /// The path and everything below it. `/api` includes `/api/users`, but not `/apis`.
     #[default]
     Prefix,
 }

@@ -37,6 +37,7 @@ impl<T> JsonSchema for Secret<T> {
 /// A certificate: DER in Base64.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(extend("x-certificate" = true))]
 pub struct Der(pub Vec<u8>);
 
 impl From<Der> for String {

@@ -98,7 +98,7 @@ impl Connection {
 /// The database that holds the durable data of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(extend("x-level" = 3))]
+#[schemars(extend("x-level" = 3, "x-writer" = "postgres connect"))]
 pub struct PostgresSpec {
     /// Connection string without the password, such as `postgres://pangolin@db.example.com/pangolin`.
     #[schemars(length(max = URL_MAX), extend("x-restore" = "current"))]
@@ -126,7 +126,7 @@ impl Settings for PostgresSpec {
 /// The server that carries the live state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(extend("x-level" = 3))]
+#[schemars(extend("x-level" = 3, "x-writer" = "valkey connect"))]
 pub struct ValkeySpec {
     /// URL without the password, such as `rediss://cache.example.com`.
     #[schemars(length(max = URL_MAX), extend("x-restore" = "current"))]

@@ -22,30 +22,30 @@ const CONNECTOR_ID_LEN: usize = 15;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SiteSpec {
     /// Owner.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "creation"))]
     pub org_id: Slug,
     /// Short name, unique in the organisation. Null: derive it from the display name.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "Short name", extend("x-restore" = "earlier", "x-group" = "names", "x-value" = "NAME"))]
     pub nice_id: Option<Slug>,
     /// Display name.
     #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
-    /// A disabled site has no tunnel.
+    /// Whether the site can have a tunnel.
     #[serde(default = "super::enabled")]
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub enabled: bool,
-    /// Region. Nodes of this region are preferred for the tunnel.
+    /// Nodes with the same `node.region`, such as `eu-west`, are preferred for its tunnels. Null: no region.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
     pub region: Option<Slug>,
-    /// Nodes that reach the targets without a connector. Empty: all data nodes. Null: the site has a connector. Only
-    /// administrators of the cluster can change this.
+    /// The IDs of the nodes that reach the targets without a connector. `[]` means all data nodes. Null: the site has a
+    /// connector.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "stricter"))]
+    #[schemars(extend("x-restore" = "stricter", "x-group" = "local", "x-writer" = "administrator"))]
     pub local: Option<BTreeSet<NodeId>>,
     /// Public half of the connector's credentials: 15 letters and digits.
-    #[schemars(extend("x-restore" = "current"))]
+    #[schemars(extend("x-restore" = "current", "x-writer" = "creation"))]
     pub connector_id: String,
     /// SHA-256 of the secret half. Null: no connector can sign in.
     #[serde(default)]
@@ -57,23 +57,23 @@ pub struct SiteSpec {
     pub imported_secret: Option<Secret<String>>,
     /// What its connector can publish with blueprints and the labels of containers. By default, nothing.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-group" = "blueprints"))]
     pub blueprints: BlueprintSpec,
     /// The refused and unused parts of its blueprints, by their source. The cluster sets this.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-writer" = "cluster"))]
     pub blueprint_warnings: BTreeMap<String, Vec<String>>,
     /// Which of these warnings are refusals, by their source. The cluster sets this.
     #[serde(default)]
-    #[schemars(extend("x-level" = 5, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 5, "x-restore" = "earlier", "x-writer" = "cluster"))]
     pub blueprint_refusals: BTreeMap<String, BlueprintRefusals>,
     /// The manifest to which the site belongs.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-writer" = "apply"))]
     pub manifest: Option<Slug>,
     /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
     #[serde(default)]
-    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier", "x-writer" = "cluster"))]
     pub sent_values: SentValues,
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, generate::SchemaSettings};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -70,7 +70,12 @@ macro_rules! specs {
             /// Returns the JSON Schema of the settings, without references to other schemas.
             #[must_use]
             pub fn schema(self) -> Value {
-                let settings = schemars::generate::SchemaSettings::draft2020_12();
+                self.schema_with(SchemaSettings::draft2020_12())
+            }
+
+            /// Like [`Self::schema`], with other options of the generator.
+            #[must_use]
+            pub fn schema_with(self, settings: SchemaSettings) -> Value {
                 let generator = settings.with(|settings| settings.inline_subschemas = true).into_generator();
                 match self {
                     $(Self::$kind => generator.into_root_schema_for::<$type>().to_value(),)*

@@ -25,80 +25,87 @@ const ROOT_BYTES_MAX: usize = 8192;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TargetSpec {
     /// The resource of this target.
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-restore" = "earlier", "x-writer" = "creation"))]
     pub resource_id: ResourceId,
-    /// The site in which it is.
-    #[schemars(extend("x-restore" = "earlier"))]
+    /// The site that contains the target.
+    #[schemars(extend("x-restore" = "earlier", "x-option" = "site", "x-group" = "address"))]
     pub site_id: SiteId,
-    /// Protocol.
+    /// Protocol for requests to the target.
     #[serde(default = "http")]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "Protocol", extend("x-restore" = "earlier", "x-group" = "address"))]
     pub method: Method,
-    /// Host name or address as seen from the site.
-    #[schemars(extend("x-restore" = "earlier"))]
+    /// Host name or IP address in the site's network.
+    #[schemars(title = "Host", extend("x-restore" = "earlier", "x-group" = "address", "x-value" = "HOST"))]
     pub ip: String,
     /// Port of the service.
-    #[schemars(range(min = 1), extend("x-restore" = "earlier"))]
+    #[schemars(range(min = 1), extend("x-restore" = "earlier", "x-group" = "address"))]
     pub port: u16,
-    /// A disabled target gets no traffic.
+    /// Whether the target gets traffic.
     #[serde(default = "super::enabled")]
     #[schemars(extend("x-restore" = "stricter", "x-stricter" = "off"))]
     pub enabled: bool,
-    /// Health check. Null: the target always counts as healthy.
+    /// Whether the target is checked. Otherwise, it always counts as healthy.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "Check its health", extend("x-restore" = "earlier"))]
     pub health_check: Option<HealthCheck>,
     /// Where the health check differs from a `GET` at the target itself.
     #[serde(default)]
-    #[schemars(extend("x-level" = 5, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 5, "x-restore" = "earlier", "x-group" = "advanced"))]
     pub health_request: HealthRequest,
     /// Share of the traffic, relative to the weights of the other targets.
     #[serde(default = "one")]
-    #[schemars(range(min = 1, max = WEIGHT_MAX), extend("x-restore" = "earlier"))]
+    #[schemars(range(min = 1, max = WEIGHT_MAX), extend("x-restore" = "earlier", "x-group" = "advanced"))]
     pub weight: u16,
-    /// Targets get traffic only if none with a lower number is available. 0 is for normal operation, 1 for backups.
+    /// 0 for normal use, 1 for a backup. A target is used only if none with a lower number is available.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
     pub priority: u8,
-    /// Path of the requests that the target receives. Null: all that no other target receives by path.
+    /// The target receives only requests with this path, such as `/api`. Null: all that match the path of no other target.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "Only for the path", extend("x-restore" = "earlier"))]
     pub path: Option<String>,
-    /// Whether the paths below `path` are included. By default, they are.
+    /// Whether the paths below the path are included. Null: prefix.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "The path applies to", extend("x-option" = "path-match", "x-group" = "advanced"))]
     pub path_match_type: Option<PathMatch>,
-    /// Replacement for `path` in requests. `/` removes a prefix.
+    /// Replaces the path in requests to the target. `/` removes it. Null: keep the path.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(title = "Replace the path with", extend("x-group" = "advanced", "x-label" = "rewritten to"))]
     pub rewrite_path: Option<String>,
-    /// Whether redirects and the paths of cookies get `path` back instead of `rewritePath`.
+    /// Puts the original path back into the target's redirects and cookies, instead of its replacement.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier"))]
+    #[schemars(title = "Restore the original path", extend("x-group" = "advanced"))]
     pub restore_prefix: bool,
-    /// Value of the `Host` field, with an optional port. Null: the value from the client.
+    /// The `Host` header for the target, with an optional port. Null: the host name that the visitor has used.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
+    #[schemars(extend("x-group" = "advanced", "x-label" = "Host header", "x-value" = "HOST"))]
     pub host_header: Option<String>,
-    /// Server name of the TLS connection to the target. Null: its host name.
+    /// The server name (SNI) for an `https` target, which a verified certificate must have. Null: the target's host name.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "stricter"))]
+    #[schemars(extend("x-restore" = "stricter", "x-group" = "advanced", "x-label" = "TLS server name"))]
     pub tls_server_name: Option<String>,
-    /// Whether the certificate of an `https` target must be trusted, and valid for the server name.
+    /// The certificate of an `https` target must be trusted, and valid for the TLS server name.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter"))]
+    #[schemars(title = "Verify its certificate", extend("x-group" = "advanced"))]
     pub tls_verify: bool,
-    /// The only certificates that `tlsVerify` trusts: authorities, or the target's own. Empty: the authorities of the system.
+    /// Verification trusts only these certificates: an authority, or the target's own. Empty: the authorities of the system.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter"), length(max = ROOTS_MAX))]
+    #[schemars(title = "Certificates to trust", extend("x-group" = "advanced", "x-enables" = "tlsVerify"))]
     pub tls_roots: Vec<Der>,
     /// The only open port whose traffic a `tcp` or `udp` target receives. Null: all that have no targets of their own.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier"), range(min = 1))]
+    #[schemars(title = "Only for the open port", extend("x-group" = "advanced"))]
     pub public_port: Option<u16>,
     /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
     #[serde(default)]
-    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier", "x-writer" = "cluster"))]
     pub sent_values: SentValues,
 }
 

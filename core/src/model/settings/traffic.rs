@@ -26,14 +26,14 @@ pub const UDP_IDLE_MAX: Duration = Duration::from_secs(90);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Balancing {
-    /// One after the other, according to their weights.
+    /// In turn, by weight.
     #[default]
     RoundRobin,
-    /// The target with the fewest current requests or connections on this node, relative to its weight.
+    /// The least busy target. It has the fewest current requests or connections on this node, relative to its weight.
     LeastConnections,
-    /// Always the same target for a browser, identified by a cookie. Round-robin for clients without cookies.
+    /// The same target for each browser. Clients without cookies get the targets in turn.
     Cookie,
-    /// Always the same target for a client address, on every node.
+    /// The same target for each client address. All nodes choose the same one.
     Address,
 }
 

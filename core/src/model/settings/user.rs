@@ -17,32 +17,35 @@ use crate::{
 /// A person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(extend("x-sign-in" = true))]
 pub struct UserSpec {
-    /// Email address, unique in the cluster.
-    #[schemars(extend("x-restore" = "current"))]
+    /// The person signs in with this address, which is unique in the cluster. A new one ends unused links.
+    #[schemars(title = "Email address", extend("x-restore" = "current"))]
     pub email: String,
     /// Display name.
     #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
-    /// Whether the user has all permissions.
+    /// Can change everything, and open every resource that accepts accounts. Needs a second factor.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "current", "x-stricter" = "off"))]
+    #[schemars(title = "Administrator of the cluster", extend("x-restore" = "current", "x-stricter" = "off"))]
     pub administrator: bool,
     /// Organisations of the user, with the user's roles in each one.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "current", "x-stricter" = "common"))]
+    #[schemars(extend("x-restore" = "current", "x-stricter" = "common", "x-group" = "roles"))]
     pub memberships: BTreeMap<Slug, BTreeSet<RoleId>>,
-    /// Whether the user can read everything through the API.
+    /// Can read everything except secrets, and change nothing.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "off"))]
+    #[schemars(title = "Viewer of the cluster", extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "off"))]
     pub viewer: bool,
     /// Whether the user is locked out: no credential works, and no new one can be added.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "on"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "on", "x-group" = "suspension"))]
     pub suspended: bool,
-    /// Whether a user of an identity provider can also have a password, passkeys and personal tokens.
+    /// Allows a password, passkeys and personal tokens. They still work after you disable the person at the identity
+    /// provider.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "off"))]
+    #[schemars(title = "Allow own credentials beside an identity provider", extend("x-group" = "advanced"))]
     pub local_credentials: bool,
 }
 
@@ -76,24 +79,26 @@ impl Settings for UserSpec {
 /// A named role within an organisation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(extend("x-sign-in" = true))]
 pub struct RoleSpec {
     /// Organisation of the role.
-    #[schemars(extend("x-restore" = "current"))]
+    #[schemars(extend("x-restore" = "current", "x-writer" = "creation"))]
     pub org_id: Slug,
     /// Name, unique in the organisation.
     #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// Whether this is the role for administrators, which is created and deleted with the organisation.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "current"))]
+    #[schemars(extend("x-restore" = "current", "x-writer" = "creation"))]
     pub administrators: bool,
-    /// Whether its users can read the objects of the organisation through the API.
+    /// Its people see sites, resources, members and requests, but no secrets. They need a second factor.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "off"))]
+    #[schemars(title = "Its people can read the organisation in the dashboard and the API")]
     pub viewers: bool,
     /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
     #[serde(default)]
-    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier"))]
+    #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier", "x-writer" = "cluster"))]
     pub sent_values: SentValues,
 }
 
@@ -122,18 +127,18 @@ pub struct ApiKeySpec {
     pub name: String,
     /// The organisation to which the key has access. Null: the whole cluster.
     #[serde(default)]
-    #[schemars(extend("x-restore" = "current"))]
+    #[schemars(extend("x-restore" = "current", "x-writer" = "creation"))]
     pub org_id: Option<Slug>,
     /// SHA-256 of the secret half.
     #[schemars(extend("x-restore" = "current"))]
     pub secret: Secret<Digest>,
     /// Whether the key can only read.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "current"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-writer" = "creation"))]
     pub read_only: bool,
     /// The person to whom the key belongs. It has at most their rights, and ends when they are suspended or deleted.
     #[serde(default)]
-    #[schemars(extend("x-level" = 3, "x-restore" = "current"))]
+    #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-writer" = "creation"))]
     pub user_id: Option<UserId>,
 }
 

@@ -29,11 +29,28 @@ impl Members<'_> {
 }
 
 impl ResourceSpec {
-    /// Returns these settings with those of `other` that no site can declare, and that need no restriction to stay.
+    /// Returns these settings with those of `other` that no site can declare, and that need no restriction to stay. A new setting
+    /// belongs to the operator.
     pub(crate) fn with_operator_fields(self, other: &Self) -> Self {
-        let Self { answers, redirects, request_log, compression, middlewares, sent_values, .. } =
-            other.clone();
-        Self { answers, redirects, request_log, compression, middlewares, sent_values, ..self }
+        Self {
+            org_id: self.org_id,
+            nice_id: self.nice_id,
+            name: self.name,
+            domain_id: self.domain_id,
+            full_domain: self.full_domain,
+            enabled: self.enabled,
+            balancing: self.balancing,
+            access: self.access,
+            sign_in_provider: self.sign_in_provider,
+            rule_ids: self.rule_ids,
+            ports: self.ports,
+            request_headers: self.request_headers,
+            response_headers: self.response_headers,
+            maintenance: self.maintenance,
+            origin: self.origin,
+            manifest: self.manifest,
+            ..other.clone()
+        }
     }
 }
 
@@ -113,31 +130,7 @@ impl RestrictionSpec {
 
     /// Stores what an operator's request adds and removes, compared with the served settings `old`.
     pub(crate) fn record(&mut self, state: &ClusterState, old: &ResourceSpec, new: &ResourceSpec) {
-        // Without `..`, a new setting does not compile until it is either recorded, or left to the site.
-        let ResourceSpec {
-            enabled,
-            access,
-            ports,
-            middlewares,
-            maintenance,
-            org_id,
-            nice_id: _,
-            name: _,
-            domain_id: _,
-            full_domain: _,
-            answers: _,
-            balancing: _,
-            request_headers: _,
-            response_headers: _,
-            redirects: _,
-            request_log: _,
-            compression: _,
-            origin: _,
-            manifest: _,
-            rule_ids: _,
-            sign_in_provider: _,
-            sent_values: _,
-        } = new;
+        let ResourceSpec { enabled, access, ports, middlewares, maintenance, org_id, .. } = new;
         let had_exemptions = self.limits_exemptions();
         self.record_rules(&old.access, access);
         self.copy_own_settings(new);

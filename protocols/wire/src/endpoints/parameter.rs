@@ -8,7 +8,7 @@ use pangolin_core::{
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use crate::Moment;
+use crate::{Moment, ObjectName};
 
 /// Most characters of an unknown name that an error repeats.
 const SHOWN_MAX: usize = 256;
@@ -86,7 +86,7 @@ parameters! {
     u64 => "use a number",
     IpAddr => "use an address such as 203.0.113.7",
     SocketAddr => "use an address with a port, such as 203.0.113.7:53",
-    String, Slug, HostName, DnsName, Moment,
+    String, Slug, HostName, DnsName, Moment, ObjectName,
     CertificateId, DomainId, NodeId, ResourceId, RoleId, SiteId, TargetId, TokenId, UserId,
 }
 

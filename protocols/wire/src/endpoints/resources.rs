@@ -37,7 +37,7 @@ endpoints! {
     /// Give a resource another host name, and optionally redirect the old one.
     PostResourceRename(resource: ResourceId) = POST "/resource/{resourceId}/rename"
         { permission: Owner, body: RenameResource, response: 200 Resource, recent_sign_in: true }
-    /// Publish an application: create a resource with its access settings and a target, or none of them.
+    /// Publish a name as one change: its resource, access, targets and ports, and a missing organisation, domain or site.
     PutApplication(org: Slug) = PUT "/org/{orgId}/application"
         { permission: Owner, body: CreateApplication, response: 201 Resource, secret_body: true, recent_sign_in: true }
 }

@@ -6,9 +6,16 @@ use pangolin_core::{
 };
 
 use super::declaration::endpoints;
-use crate::{SettingsChange, SettingsOf};
+use crate::{AnySettings, ObjectName, SettingsChange, SettingsOf};
 
 endpoints! {
+    /// Get all settings of an object of any kind.
+    GetObjectSettings(object: ObjectName) = GET "/settings/{object}"
+        { permission: Owner, response: 200 AnySettings }
+    /// Change the given settings of an object of any kind. Each setting needs the same rights as in its own route.
+    PostObjectSettings(object: ObjectName) = POST "/settings/{object}"
+        { permission: Owner, body: AnySettings, response: 200 AnySettings }
+
     /// Get all settings of a site.
     GetSiteSettings(site: SiteId) = GET "/site/{siteId}/settings"
         { permission: Owner, response: 200 SettingsOf<SiteSpec> }

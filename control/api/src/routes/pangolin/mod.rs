@@ -24,9 +24,8 @@ pub(crate) use self::responses::added_fields;
 pub(super) use self::{
     deletion::delete,
     resource::{ResourceChange, new_resource},
-    role::{new_role, role_change},
+    role::role_fields,
     rules::applies_rules,
-    sent::ObjectChange,
     site::{new_org, new_site, site_change},
     target::{change_target, inherit_names, target},
 };

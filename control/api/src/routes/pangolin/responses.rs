@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use pangolin_core::{
-    ClusterState, Object, ResourceId, RoleId, SiteId, TargetId,
+    ClusterState, ResourceId, RoleId, SiteId, TargetId,
     edit::pangolin::PRIORITY,
     model::{Key, OrgSpec, RoleSpec, SiteSpec, TargetSpec, record::Target, request_log::Counts},
 };
@@ -123,7 +123,7 @@ fn resource(call: &Call, id: ResourceId) -> Option<Value> {
         }
     }
     // Viewers don't get the values of header fields. Earlier versions have always returned a list.
-    let can_change = call.view().can_change(&Object::Resource(id));
+    let can_change = call.view().can_change(&Key::Resource(id));
     sent.set("headers", sent.0.get("requestHeaders").cloned().filter(|_| can_change));
     sent.0.retain(|name, value| match name.as_str() {
         "requestHeaders" | "responseHeaders" => can_change && !value.is_null(),
@@ -161,7 +161,7 @@ fn target(call: &Call, id: TargetId) -> Option<Value> {
     let (target, mut fields) =
         (call.state.targets().get(&id)?, shown::<TargetSpec>(&call.state, &Key::Target(id)));
     (fields["priority"], fields["hcHealth"]) = (PRIORITY.into(), health(call, target).into());
-    if !call.view().can_change(&Object::Resource(target.resource)) {
+    if !call.view().can_change(&Key::Resource(target.resource)) {
         fields["hcHeaders"] = Value::Null;
     }
     Some(fields)

@@ -14,7 +14,7 @@ use super::{
 use crate::failure::ApiFailure;
 
 /// Reads the fields that only Pangolin has.
-pub(crate) fn new_role(fields: &mut Fields) -> Result<ObjectChange, ApiFailure> {
+pub(crate) fn role_fields(fields: &mut Fields) -> Result<ObjectChange, ApiFailure> {
     let mut row = Row::default();
     fields.move_to::<String>(&mut row, &["description", "sshSudoMode"])?;
     fields.move_to::<bool>(&mut row, &["requireDeviceApproval", "allowSsh", "sshCreateHomeDir"])?;
@@ -23,13 +23,6 @@ pub(crate) fn new_role(fields: &mut Fields) -> Result<ObjectChange, ApiFailure> 
         row.set(name, fields.take::<Vec<String>>(name)?.map(|list| json!(list).to_string()));
     }
     Ok(ObjectChange::new(row))
-}
-
-/// Reads a change of a role. Also returns its new name, and whether the request sets `viewers`.
-pub(crate) fn role_change(fields: &mut Fields) -> Result<(ObjectChange, Option<String>, bool), ApiFailure> {
-    let has_viewers = fields.get("viewers").is_some();
-    fields.rest.entry("viewers").or_insert(false.into());
-    Ok((new_role(fields)?, fields.take("name")?, has_viewers))
 }
 
 impl PangolinObject for RoleSpec {

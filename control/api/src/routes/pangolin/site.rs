@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 
 use pangolin_core::{
-    Slug,
     edit::pangolin::{Converted, Difference, Row},
     model::{OrgSpec, SentValues, SiteSpec},
 };
@@ -78,11 +77,11 @@ pub(crate) fn new_site(fields: &mut Fields) -> Result<(), ApiFailure> {
     }
 }
 
-/// Reads a change of a site, and its new short name.
-pub(crate) fn site_change(fields: &mut Fields) -> Result<(ObjectChange, Option<Slug>), ApiFailure> {
+/// Reads a change of a site.
+pub(crate) fn site_change(fields: &mut Fields) -> Result<ObjectChange, ApiFailure> {
     let mut row = Row::default();
     fields.move_to::<bool>(&mut row, &["dockerSocketEnabled"])?;
-    Ok((ObjectChange::new(row), fields.take("niceId")?))
+    Ok(ObjectChange::new(row))
 }
 
 impl PangolinObject for SiteSpec {

@@ -11,7 +11,7 @@ use pangolin_core::{
 use serde_json::{Value, json};
 
 use super::{
-    fields::{Fields, unsupported},
+    fields::Fields,
     resource::raw_port,
     sent::{ObjectChange, PangolinObject},
 };
@@ -26,11 +26,8 @@ pub(crate) fn target(
 ) -> Result<ObjectChange, ApiFailure> {
     let raw = raw_port(state, resource).map(|(protocol, _)| protocol);
     fields.only("mode", &[json!(raw.unwrap_or("http"))], "use the mode of the resource")?;
-    if !is_new && let Some(site) = fields.take::<u64>("siteId")? {
-        let settings = fields.rest.entry("settings").or_insert_with(|| json!({}));
-        let invalid = || unsupported("settings", "use an object");
-        settings.as_object_mut().ok_or_else(invalid)?.insert("siteId".to_owned(), site.into());
-    }
+    // Pangolin's clients always send the site.
+    fields.is_pangolin |= !is_new && fields.rest.contains_key("siteId");
     let mut row = Row::default();
     fields.copy_to(&mut row, &["ip", "path", "pathMatchType", "rewritePath"]);
     fields.move_to::<bool>(&mut row, &["hcEnabled", "hcFollowRedirects"])?;

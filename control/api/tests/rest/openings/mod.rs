@@ -129,6 +129,7 @@ impl Lab {
             (&["$USER", "{userId}"], chosen.user.to_string()),
             (&["$ROLE", "{roleId}"], role.to_string()),
             (&["{resourceId}"], chosen.resource.to_string()),
+            (&["{object}"], format!("resource:{}", chosen.resource)),
             (&["{targetId}"], chosen.target.to_string()),
             (&["{ruleId}"], "10".to_owned()),
             (&["{orgId}"], "lab".to_owned()),

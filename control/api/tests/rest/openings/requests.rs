@@ -39,7 +39,7 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostResource v1", r#"{"applyRules": false}"#, Resource),
     ("PostResourceSettings", r#"{"fullDomain": "$HOST"}"#, New),
     ("PostResourceSettings", r#"{"access": null}"#, Nothing),
-    ("PostResourceSettings", r#"{"ports": null}"#, Nothing),
+    ("PostObjectSettings", r#"{"ports": null}"#, Nothing),
     ("PostResourceRename", r#"{"fullDomain": "$HOST", "redirect": $BOOL}"#, New),
     ("DeleteResource", "", Nothing),
     ("PutTarget", "$TARGET", Resource),

@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeSet, fmt::Display};
 
+use pangolin_wire::value_at;
 use serde_json::Value;
 
-use super::field::{text_of, value_at};
+use super::field::text_of;
 
 /// Commands of `pangolinctl`. Fields are named by their paths. Secrets and files have only a placeholder as their value.
 pub(in crate::dashboard) struct CommandLine {
@@ -29,7 +30,7 @@ impl CommandLine {
     }
 
     /// Starts a command, such as `site create`.
-    pub(in crate::dashboard) fn run(mut self, words: &'static str) -> Self {
+    pub(in crate::dashboard) fn run(mut self, words: &str) -> Self {
         self.lines.push(format!("pangolinctl {words}"));
         self
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use pangolin_wire::{Setting, value_at};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -44,7 +45,8 @@ pub(in crate::dashboard) struct Field {
     pub(super) is_advanced: bool,
     /// Other names under which the API reports errors of this field.
     pub(super) aliases: Vec<&'static str>,
-    pub(super) range: (Option<u64>, Option<u64>),
+    /// The setting that it changes. Such a field is sent only if the user has changed it.
+    pub(super) setting: Option<&'static Setting>,
     parse: Option<Parse>,
 }
 
@@ -74,22 +76,6 @@ pub(super) fn normal(texts: &[String]) -> BTreeSet<String> {
         .collect()
 }
 
-/// Returns the value at a path such as `a.b`, or null.
-pub(super) fn value_at<'a>(object: &'a Value, path: &str) -> &'a Value {
-    path.split('.').fold(object, |object, name| &object[name])
-}
-
-/// Sets the value at a path, and creates the objects on the way.
-pub(super) fn set_value(object: &mut Value, path: &str, value: Value) {
-    let place = path.split('.').fold(object, |object, name| {
-        if !object.is_object() {
-            *object = Value::Null;
-        }
-        &mut object[name]
-    });
-    *place = value;
-}
-
 impl Field {
     fn new(name: &str, label: &str, input: Input) -> Self {
         Self {
@@ -102,7 +88,7 @@ impl Field {
             is_required: false,
             is_advanced: false,
             aliases: Vec::new(),
-            range: (None, None),
+            setting: None,
             parse: None,
         }
     }
@@ -217,14 +203,6 @@ impl Field {
         }
     }
 
-    pub(super) fn describe_from(&mut self, schema: &Value) {
-        let schema = self.name.split('.').fold(schema, |schema, name| &schema["properties"][name]);
-        if self.hint.is_empty() {
-            self.hint = text_of(&schema["description"]).replace('\n', " ").replace("Null:", "Empty:");
-        }
-        self.range = (schema["minimum"].as_u64(), schema["maximum"].as_u64());
-    }
-
     /// Whether its value must not be shown again.
     pub(super) fn is_confidential(&self) -> bool {
         matches!(self.input, Input::Secret | Input::File)
@@ -284,7 +262,7 @@ impl Field {
                 return Err(format!("Enter at most {VALUES_MAX} lines"));
             }
             (Some(parse), _) => parse(bytes)?,
-            (_, Input::Number) => self.read_number(text)?.into(),
+            (_, Input::Number) => text.parse::<u64>().map_err(|_| "Enter a whole number")?.into(),
             (_, Input::Secret) => typed.as_str().into(),
             (_, Input::File) => {
                 pangolin_core::values::decode_text(bytes).map_err(|error| error.to_string())?.into()
@@ -297,15 +275,6 @@ impl Field {
             _ => text.into(),
         };
         Ok(Some(value))
-    }
-
-    fn read_number(&self, text: &str) -> Result<u64, String> {
-        let (least, most) = (self.range.0.unwrap_or(0), self.range.1.unwrap_or(u64::MAX));
-        text.parse().ok().filter(|number| (least..=most).contains(number)).ok_or_else(|| match self.range {
-            (_, Some(_)) => format!("Enter a number from {least} to {most}"),
-            _ if least > 0 => format!("Enter a number of at least {least}"),
-            _ => "Enter a whole number".to_owned(),
-        })
     }
 }
 

@@ -5,6 +5,7 @@ mod command;
 mod conflict;
 mod field;
 pub(super) mod file;
+mod settings;
 mod submit;
 mod values;
 mod view;
@@ -15,13 +16,13 @@ pub(super) use command::{CommandLine, quote};
 pub(super) use field::Field;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
-use pangolin_core::model::OfKind;
 use pangolin_wire::{
     Failure,
     endpoints::{Declaration, Endpoint},
 };
 use serde::Serialize;
 use serde_json::Value;
+pub(super) use settings::{Stored, replacing, setting_facts};
 pub(super) use submit::{Done, Submission, submit};
 use values::Values;
 
@@ -62,7 +63,6 @@ pub(super) struct ChangeForm {
     action: Option<Action>,
     question: Option<Question>,
     command: Option<Box<dyn Fn(CommandLine) -> CommandLine + Send + Sync>>,
-    request: Option<FromValues<Value>>,
     file: Option<FromValues<String>>,
     frame: Box<dyn Fn(Content) -> Content + Send + Sync>,
 }
@@ -89,7 +89,6 @@ impl ChangeForm {
             action: None,
             question: None,
             command: None,
-            request: None,
             file: None,
             frame: Box::new(|content| content),
         }
@@ -131,13 +130,6 @@ impl ChangeForm {
     pub(super) fn filled_from(mut self, object: &impl Serialize) -> Self {
         let object = serde_json::to_value(object).unwrap_or_default();
         self.fields.iter_mut().for_each(|field| field.fill_from(&object));
-        self
-    }
-
-    /// Takes the hints that the fields lack, and their limits, from the type of the settings.
-    pub(super) fn described_by<T: OfKind>(mut self) -> Self {
-        let schema = T::KIND.schema();
-        self.fields.iter_mut().for_each(|field| field.describe_from(&schema));
         self
     }
 
@@ -194,14 +186,6 @@ impl ChangeForm {
     /// Describes the same change as a command of `pangolinctl`. Without one, the form shows its request to the API.
     pub(super) fn command(self, write: impl Fn(CommandLine) -> CommandLine + Send + Sync + 'static) -> Self {
         Self { command: Some(Box::new(write)), ..self }
-    }
-
-    /// Sets the body of the request that a form without a command shows, if it differs from the values of the fields.
-    pub(super) fn shown_request<F: Future<Output = Result<Value, Failure>> + Send + 'static>(
-        self,
-        convert: impl Fn(PageContext, Value) -> F + Send + Sync + 'static,
-    ) -> Self {
-        Self { request: Some(Box::new(move |ctx, body| Box::pin(convert(ctx, body)))), ..self }
     }
 
     /// Describes the same change as a file for `apply`. The function gets the values of the fields.

@@ -7,7 +7,7 @@ use http::{HeaderMap, Method, StatusCode};
 use maud::html;
 use pangolin_core::Revision;
 use pangolin_edge::RequestBody;
-use pangolin_wire::{BASE_PATH, Code, Failure, endpoints::Endpoint};
+use pangolin_wire::{BASE_PATH, Code, Failure, endpoints::Endpoint, set_value, value_at};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -17,7 +17,7 @@ use super::{
     ChangeForm, CommandLine, Values,
     command::quote,
     conflict::request_id,
-    field::{set_value, text_of, value_at},
+    field::text_of,
     view::{Attempt, Equivalents},
 };
 use crate::{
@@ -77,6 +77,14 @@ impl Submission {
     /// Sends the values to the endpoint of the form.
     pub(in crate::dashboard) async fn send<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         self.send_body(&self.body).await
+    }
+
+    /// Sends changes of settings to the endpoint of the form, if there are any.
+    pub(in crate::dashboard) async fn send_patch(&self, patch: &Value) -> Result<Done, Failure> {
+        if patch.as_object().is_some_and(|fields| !fields.is_empty()) {
+            self.send_body::<Value>(patch).await?;
+        }
+        Ok(Done::Back)
     }
 
     /// Sends another body to the endpoint of the form.
@@ -184,11 +192,13 @@ impl ChangeForm {
     /// Returns the body of the request, and the errors by field.
     fn read(&self, values: &Values) -> (Value, BTreeMap<String, String>) {
         let (mut body, mut errors) = (self.fixed.clone(), BTreeMap::new());
-        for field in &self.fields {
-            match field.read(values) {
-                Ok(Some(value)) => set_value(&mut body, &field.name, value),
-                Ok(None) => {}
-                Err(error) => drop(errors.insert(field.name.clone(), error)),
+        for field in self.fields.iter().filter(|field| field.setting.is_none() || field.differs(values)) {
+            match (field.read(values), field.setting) {
+                // If the user has switched off what the value needs, the value no longer applies.
+                (Ok(Some(value)), Some(setting)) => _ = setting.set(&mut body, value),
+                (Ok(Some(value)), None) => set_value(&mut body, &field.name, value),
+                (Ok(None), _) => {}
+                (Err(error), _) => drop(errors.insert(field.name.clone(), error)),
             }
         }
         if let Some(name) =
@@ -216,16 +226,12 @@ impl ChangeForm {
         {
             set_value(&mut body, &field.name, field.label.to_uppercase().replace(' ', "_").into());
         }
-        let command = match (&self.command, &self.request) {
-            (Some(write), _) => {
+        let command = match &self.command {
+            Some(write) => {
                 write(CommandLine::new(body.clone(), changed.map(|field| field.name.clone()).collect()))
                     .finish()
             }
-            (None, Some(convert)) => match convert(ctx.clone(), body.clone()).await {
-                Ok(request) => self.curl(ctx, &request),
-                Err(failure) => format!("# {}", text::failure(&failure).replace(char::is_control, " ")),
-            },
-            (None, None) => self.curl(ctx, &body),
+            None => self.curl(ctx, &body),
         };
         let file = match &self.file {
             Some(write) => Some(write(ctx.clone(), body).await),

@@ -1,6 +1,7 @@
 //! The pages and forms, one file or folder for each subject.
 
 mod access;
+mod all_settings;
 pub(super) mod backups;
 pub(super) mod certificates;
 pub(super) mod dns;

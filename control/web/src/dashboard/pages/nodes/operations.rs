@@ -1,10 +1,10 @@
 //! Forms that change a node.
 
 use maud::html;
-use pangolin_core::model::record::AdminState;
+use pangolin_core::model::{Key, record::AdminState};
 use pangolin_wire::{
-    Node, RaftPart,
-    endpoints::{DeleteNode, Endpoint, PostLeaderTransfer, PostNode, PostNodeCapacity, PostNodePromote},
+    Node, RaftPart, Setting,
+    endpoints::{DeleteNode, Endpoint, PostLeaderTransfer, PostNode, PostNodePromote},
 };
 use serde_json::json;
 
@@ -13,7 +13,7 @@ use crate::dashboard::{
     components::{copy, crumbs},
     content::Content,
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared},
+    form::{ChangeForm, Done, Prepared, Stored},
     text,
 };
 
@@ -95,31 +95,15 @@ pub(super) async fn promote(ctx: PageContext) -> Prepared {
 pub(super) async fn capacity(ctx: PageContext) -> Prepared {
     let (one, _) = find(&ctx).await?;
     let (node, name) = (&one.node, one.node.name.clone());
-    Ok(form(format!("Capacity of {name}"), node, &PostNodeCapacity(node.node_id))
-        .fields([
-            Field::number("weight", "Weight")
-                .value(node.weight)
-                .required()
-                .hint("Its share of the sites, relative to the weights of the other nodes: 1 to 256."),
-            Field::number("capacity", "Most sites")
-                .value(node.capacity.unwrap_or(0))
-                .required()
-                .errors_of("sites")
-                .hint("Applies while other nodes have free capacity. 0: no limit."),
-        ])
+    let stored = Stored::read(&ctx, Key::Node(node.node_id)).await?;
+    Ok(form(format!("Capacity of {name}"), node, &stored.endpoint)
+        .settings(&stored, Setting::is_main)
         .consequence(format!(
             "{name} is the home node of {} now. The cluster uses these values when it chooses home nodes.",
             text::count(one.home_site_count, "site", "sites")
         ))
         .button("Save the capacity")
-        .notice("Capacity saved")
-        .command(move |command| {
-            command
-                .run("node capacity")
-                .word(&name)
-                .option("--weight", "weight")
-                .option("--sites", "capacity")
-        }))
+        .notice("Capacity saved"))
 }
 
 pub(super) async fn remove(ctx: PageContext) -> Prepared {

@@ -1,15 +1,16 @@
 //! Edits, suspends, resumes and removes a person.
 
+use pangolin_core::model::Key;
 use pangolin_wire::{
-    Failure, User,
-    endpoints::{DeleteUser, PostUser, PostUserResume, PostUserSuspend, UserSummariesQuery},
+    Failure, Setting, User,
+    endpoints::{DeleteUser, PostUserResume, PostUserSuspend, UserSummariesQuery},
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{differences, list, person};
+use super::{list, person};
 use crate::dashboard::{
     context::PageContext,
-    form::{Done, Field, Prepared},
+    form::{Done, Prepared, Stored},
     routes::Routes,
     text,
 };
@@ -37,53 +38,16 @@ pub(super) async fn way_back(ctx: &PageContext, user: &User) -> Result<Option<&'
 }
 
 async fn edit(ctx: PageContext) -> Prepared {
-    let (user, tag) = person::find(&ctx).await?;
-    let mut form = person::form(&user, format!("Edit {}", user.email), &PostUser(user.user_id))
-        .fields([
-            Field::text("name", "Name").required(),
-            Field::text("email", "Email address").hint("The person signs in with it. A new address ends unused links.").required(),
-            Field::check("administrator", "Administrator of the cluster")
-                .hint("Can change everything, and open every resource that accepts accounts. Needs a second factor."),
-            Field::check("viewer", "Viewer of the cluster").hint("Can read everything except secrets, and change nothing."),
-            Field::check("localCredentials", "Allow own credentials beside an identity provider")
-                .hint("A password, passkeys and personal tokens still work after you disable the person at the provider.")
-                .advanced(),
-        ])
-        .filled_from(&user);
+    let (user, _) = person::find(&ctx).await?;
+    let stored = Stored::read(&ctx, Key::User(user.user_id)).await?;
+    let mut form = person::form(&user, format!("Edit {}", user.email), &stored.endpoint)
+        .settings(&stored, Setting::is_main);
     if let Some(way_back) = way_back(&ctx, &user).await?.filter(|_| user.administrator) {
         form = form.warning(format!(
             "This is your account. Without \"Administrator\", you can't change it back. {way_back}"
         ));
     }
-    let before = json!(user);
-    Ok(form
-        .if_match(tag)
-        .button("Save the person")
-        .notice("Person saved")
-        .action(move |form| {
-            let changes = differences(&form.body, &before);
-            async move {
-                if !changes.is_empty() {
-                    form.send_body::<Value>(&changes.into()).await?;
-                }
-                Ok(Done::Back)
-            }
-        })
-        .command(move |command| {
-            let options = [
-                ("--name", "name"),
-                ("--email", "email"),
-                ("--administrator", "administrator"),
-                ("--viewer", "viewer"),
-                ("--local-credentials", "localCredentials"),
-            ];
-            let command = command.if_changed(&options.map(|(_, field)| field), |command| {
-                command.run("user update").word(&user.email)
-            });
-            options.iter().fold(command, |command, (option, field)| {
-                command.if_changed(&[*field], |command| command.option(option, field))
-            })
-        }))
+    Ok(form.button("Save the person").notice("Person saved"))
 }
 
 /// Says what ends when a person is suspended or removed.

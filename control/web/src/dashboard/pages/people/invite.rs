@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use maud::html;
 use pangolin_core::{RoleId, Slug, UserId};
 use pangolin_wire::{
-    CreateAccountLink, Failure, Membership, RoleSummary, SetMembership, User,
-    endpoints::{DeleteOrgUser, GetMailServer, GetRoleSummaries, PostOrgUser, PutUser, PutUserLink},
+    CreateAccountLink, Failure, Membership, RoleSummary, User,
+    endpoints::{GetMailServer, GetRoleSummaries, PostUser, PutUser, PutUserLink},
 };
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ use crate::dashboard::{
     components::{crumbs, with_code},
     content::Content,
     context::PageContext,
-    form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission},
+    form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission, replacing},
     routes::Routes,
     text,
 };
@@ -62,7 +62,6 @@ fn read_memberships(chosen: &Value) -> Memberships {
 }
 
 /// Returns the organisations whose roles differ, with the new roles. None: the user is no longer a member.
-/// Removals are last: they need no recent sign-in, so they would succeed before an addition is refused.
 fn changes(before: &Memberships, chosen: &Value) -> Vec<(Slug, Option<Vec<RoleId>>)> {
     let after = read_memberships(chosen);
     let left: Vec<_> =
@@ -71,16 +70,9 @@ fn changes(before: &Memberships, chosen: &Value) -> Vec<(Slug, Option<Vec<RoleId
     changed.map(|(org, roles)| (org, Some(roles))).chain(left).collect()
 }
 
-async fn save_memberships(form: &Submission, user: UserId, before: &Memberships) -> Result<(), Failure> {
-    for (org, roles) in changes(before, &form.body["memberships"]) {
-        match roles {
-            Some(role_ids) => {
-                drop(form.send_to(PostOrgUser(org, user), (), &SetMembership { role_ids }).await?)
-            }
-            None => form.send_to(DeleteOrgUser(org, user), (), &()).await?,
-        }
-    }
-    Ok(())
+/// Returns the patch of a user for the chosen memberships.
+fn patch(form: &Submission, before: &Memberships) -> Value {
+    json!({ "memberships": replacing(&json!(before), json!(read_memberships(&form.body["memberships"]))) })
 }
 
 fn membership_commands(
@@ -166,8 +158,9 @@ async fn invite(ctx: PageContext) -> Prepared {
 /// An address that exists is refused, because a link would replace the password of that account.
 async fn add_person(form: Arc<Submission>) -> Result<Done, Failure> {
     let name = form.body.get("name").unwrap_or(&form.body["email"]);
-    let request =
+    let mut request =
         json!({ "email": form.body["email"], "name": name, "administrator": form.body["administrator"] });
+    request["settings"] = patch(&form, &Memberships::new());
     let user: User = form.send_body(&request).await.map_err(|failure| match failure.reason.as_deref() {
         Some("exists") => crate::dashboard::api::invalid(
             "email",
@@ -177,7 +170,6 @@ async fn add_person(form: Arc<Submission>) -> Result<Done, Failure> {
     })?;
     let (id, path) = (user.user_id, person::path(user.user_id));
     let rest = async {
-        save_memberships(&form, id, &Memberships::new()).await?;
         match form.text("delivery").as_str() {
             "none" => Ok(Done::Go(path.clone())),
             _ => create_link(&form, id, &user.email).await,
@@ -189,7 +181,7 @@ async fn add_person(form: Arc<Submission>) -> Result<Done, Failure> {
             (crumbs(&[("People", "/people")]))
             h1 { "The invitation is incomplete" }
             p.note.bad role="alert" { (with_code(&text::failure(&failure))) }
-            p.section.thin { "The account of " (user.email) " was created. Check its roles, and create a link on its page." }
+            p.section.thin { "The account of " (user.email) " was created. Create a link on its page." }
             p.section.thin { a.button.primary href=(path) { "Open the account" } }
         };
         Done::Show(Content::new("The invitation is incomplete", main))
@@ -219,20 +211,19 @@ async fn link(ctx: PageContext) -> Prepared {
 async fn assign(ctx: PageContext) -> Prepared {
     let (user, tag) = person::find(&ctx).await?;
     let roles = ctx.get(GetRoleSummaries).await?.roles;
-    let Some(first) = roles.first() else {
+    if roles.is_empty() {
         return Err(crate::dashboard::api::invalid("memberships", "there is no organisation yet").into());
-    };
+    }
     let choices = |Membership { org_id, role_ids }: &Membership| {
         let roles: Vec<_> = role_ids.iter().map(|id| format!("{org_id}/{id}")).collect();
         [vec![org_id.to_string()], roles].concat()
     };
     let current = json!(user.memberships.iter().flat_map(choices).collect::<Vec<_>>());
     let (id, email, before) = (user.user_id, user.email.clone(), Arc::new(read_memberships(&current)));
-    let mut form =
-        person::form(&user, format!("Roles of {email}"), &PostOrgUser(first.role.org_id.clone(), id))
-            .fields([memberships_field(&roles).value(current)])
-            .consequence("The change applies within a second, also to open connections.")
-            .consequence("Resources that name the person stay open without a membership.");
+    let mut form = person::form(&user, format!("Roles of {email}"), &PostUser(id))
+        .fields([memberships_field(&roles).value(current)])
+        .consequence("The change applies within a second, also to open connections.")
+        .consequence("Resources that name the person stay open without a membership.");
     if person::has(&user, "provider") {
         form = form
             .consequence("The identity provider assigns its roles again when it next confirms the account.");
@@ -245,7 +236,7 @@ async fn assign(ctx: PageContext) -> Prepared {
         .command(move |command| membership_commands(command, &email, &known, &roles))
         .action(move |form| {
             let before = before.clone();
-            async move { save_memberships(&form, id, &before).await.map(|()| Done::Back) }
+            async move { form.send_patch(&patch(&form, &before)).await }
         }))
 }
 

@@ -1,7 +1,7 @@
 //! Identity providers, and the roles that they assign.
 
 use maud::{Markup, html};
-use pangolin_core::Slug;
+use pangolin_core::{Slug, model::Key};
 use pangolin_wire::{
     Failure, IdentityProviderInfo, RoleOfClaim, RoleSummary,
     endpoints::{
@@ -22,7 +22,7 @@ use crate::dashboard::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, CommandLine, Done, Field, Prepared},
-    pages::resources::readable_orgs,
+    pages::{all_settings, resources::readable_orgs},
     routes::Routes,
     text,
 };
@@ -82,6 +82,7 @@ async fn show(ctx: PageContext) -> Shown {
     let (base, can_change) = (path(&provider.provider_id), ctx.can_change(None));
     let buttons = html! { @if can_change {
         a.button href={ (base) "/edit" } { "Edit" }
+        (all_settings::link(Key::Provider(provider.provider_id.clone())))
         a.button.danger href={ (base) "/remove" } { "Remove" }
     } };
     let addresses = match (provider.unverified_emails, provider.emails_verified) {

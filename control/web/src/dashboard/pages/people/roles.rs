@@ -1,10 +1,10 @@
 //! Roles of organisations.
 
 use maud::html;
-use pangolin_core::Slug;
+use pangolin_core::{Slug, model::Key};
 use pangolin_wire::{
-    Role, RoleDetails, RoleSummary,
-    endpoints::{DeleteRole, GetRole, GetRoleSummaries, PostRole, PutRole},
+    Role, RoleDetails, RoleSummary, Setting,
+    endpoints::{DeleteRole, GetRole, GetRoleSummaries, PutRole},
 };
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use crate::dashboard::{
     components::{crumbs, pager, search, search_in, section, table, title},
     content::{Content, PageError, Shown},
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared},
+    form::{ChangeForm, Done, Field, Prepared, Stored},
     pages::resources::readable_orgs,
     routes::Routes,
     text,
@@ -159,26 +159,19 @@ async fn create(ctx: PageContext) -> Prepared {
 }
 
 async fn edit(ctx: PageContext) -> Prepared {
-    let (RoleDetails { role, users, .. }, tag) = ctx.get_tagged(GetRole(ctx.parameter("id")?)).await?;
-    Ok(ChangeForm::new(format!("Edit the role {}", role.name), &PostRole(role.role_id))
+    let RoleDetails { role, users, .. } = ctx.get(GetRole(ctx.parameter("id")?)).await?;
+    let stored = Stored::read(&ctx, Key::Role(role.role_id)).await?;
+    Ok(ChangeForm::new(format!("Edit the role {}", role.name), &stored.endpoint)
         .below("Roles", "/roles")
         .below(&role.name, path(&role))
-        .fields([viewers_field().value(role.viewers)])
+        .settings(&stored, Setting::is_main)
         .consequence(format!(
             "This applies to {} in {}.",
             text::count(users.names.len() + users.more, "person", "people"),
             role.org_id
         ))
-        .if_match(tag)
         .button("Save the role")
-        .notice("Role saved")
-        .command(move |command| {
-            command
-                .run("role update")
-                .word(&role.name)
-                .with("--org", &role.org_id)
-                .option("--viewers", "viewers")
-        }))
+        .notice("Role saved"))
 }
 
 async fn remove(ctx: PageContext) -> Prepared {

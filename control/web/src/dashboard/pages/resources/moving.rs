@@ -2,7 +2,7 @@
 
 use pangolin_core::values::typed::host_name;
 use pangolin_wire::{
-    Address, Failure,
+    Address,
     endpoints::{GetSite, GetTarget, PostResourceRename, PostTargetSettings},
 };
 use serde_json::{Value, json};
@@ -83,12 +83,8 @@ pub(super) async fn move_target(ctx: PageContext) -> Prepared {
         .button("Move the target")
         .notice("Target moved")
         .action(|submission| async move {
-            let request = with_site(submission.ctx.clone(), submission.body.clone()).await?;
-            submission.send_body::<Value>(&request).await.map(|_| Done::Back)
+            let site = chosen_site(&submission.ctx, &submission.body["site"]).await?;
+            submission.send_patch(&json!({ "siteId": site.site_id })).await
         })
-        .shown_request(with_site))
-}
-
-async fn with_site(ctx: PageContext, body: Value) -> Result<Value, Failure> {
-    Ok(json!({ "siteId": chosen_site(&ctx, &body["site"]).await?.site_id }))
+        .command(move |command| command.run("target update").word(id).option("--site", "site")))
 }

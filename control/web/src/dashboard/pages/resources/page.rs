@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use pangolin_core::{
     Timestamp,
-    model::{ResourceSpec, routing::HeaderField},
+    model::{Key, Kind, ResourceSpec, routing::HeaderField},
 };
 use pangolin_wire::{
     Problem, Resource, ResourceSummary, Usage,
@@ -11,19 +11,16 @@ use pangolin_wire::{
 };
 
 use super::{
-    find, heading, heading_with,
-    list::resource_state,
-    maintenance, manifests, path, ports, redirects,
-    route::route,
-    settings::{ANSWERS, BALANCING},
-    spec_of,
+    find, heading, heading_with, list::resource_state, maintenance, manifests, path, ports, redirects,
+    route::route, spec_of,
 };
 use crate::dashboard::{
     charts::beats,
     components::{Tone, facts, section, time},
     content::{Content, PageError, Shown},
     context::PageContext,
-    pages::{events, overview, requests},
+    form::setting_facts,
+    pages::{all_settings, events, overview, requests},
     text,
 };
 
@@ -81,7 +78,8 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
                 (section("Traffic", "last hour", traffic))
                 (section("Settings", link("edit", "Edit the settings"), html! {
                     (settings(&resource, &spec))
-                    p.row.small { (link("rename", "Rename")) (link("headers", "Set header fields")) (link("remove", "Remove the resource")) }
+                    p.row.small { (link("rename", "Rename")) (link("headers", "Set header fields")) (link("remove", "Remove the resource"))
+                        @if can_change { (all_settings::link(Key::Resource(id))) } }
                     @if let Some(name) = spec.manifest.as_ref().filter(|_| can_change) { (manifests::links(&resource.org_id, name)) }
                 }))
             }
@@ -146,29 +144,21 @@ fn settings(resource: &Resource, spec: &ResourceSpec) -> Markup {
     let names = |fields: &[HeaderField]| {
         html! { (fields.iter().map(|field| field.name.as_str()).collect::<Vec<_>>().join(", ")) }
     };
-    let balancing = BALANCING.iter().find(|(value, _)| *value == resource.balancing).map(|(_, label)| *label);
-    let answers = ANSWERS.iter().find(|(value, _)| *value == resource.answers).map(|(_, label)| *label);
-    facts(
-        "settings",
-        [
-            ("Name", html! { @if resource.name != resource.full_domain.as_str() { (resource.name) } }),
-            ("Short name", html! { (resource.org_id) "/" (resource.nice_id) }),
-            (
-                "Manifest",
-                html! { @if let Some(name) = &spec.manifest { (name) ". The next " code { "apply" } " reverts changes made here." } },
-            ),
-            ("Balancing", html! { (balancing.unwrap_or_default()) }),
-            ("DNS answers", html! { (answers.unwrap_or_default()) }),
-            ("Maintenance page", html! { @if resource.maintenance.automatic { "Whenever no target works" } }),
-            ("Request log", html! { @if resource.request_log { "On" } @else { "Off" } }),
-            ("Compression", html! { @if resource.compression { "On" } @else { "Off" } }),
-            ("Direct sign-in at", html! { @if let Some(name) = &resource.sign_in_provider { (name) } }),
-            ("Middlewares", html! { (resource.middlewares.join(", ")) }),
-            ("Request headers", names(&resource.request_headers)),
-            ("Response headers", names(&resource.response_headers)),
-            ("Created", time(resource.created_at)),
-        ],
-    )
+    let manifest = html! { @if let Some(name) = &spec.manifest { (name) ". The next " code { "apply" } " reverts changes made here." } };
+    let first = [
+        ("Name", html! { @if resource.name != resource.full_domain.as_str() { (resource.name) } }),
+        ("Short name", html! { (resource.org_id) "/" (resource.nice_id) }),
+        ("Manifest", manifest),
+    ];
+    let main = setting_facts(Kind::Resource, &serde_json::json!(spec), &["name", "enabled"]);
+    let last = [
+        ("Maintenance page", html! { @if resource.maintenance.automatic { "Whenever no target works" } }),
+        ("Request headers", names(&resource.request_headers)),
+        ("Response headers", names(&resource.response_headers)),
+        ("Created", time(resource.created_at)),
+    ];
+    let main = main.iter().map(|(name, value)| (name.as_str(), value.clone()));
+    facts("settings", first.into_iter().chain(main).chain(last))
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::dashboard::{
     text,
 };
 
-pub(super) const MATCHES: [(PathMatch, &str); 2] =
+const MATCHES: [(PathMatch, &str); 2] =
     [(PathMatch::Prefix, "The path and everything below it"), (PathMatch::Exact, "Only this path")];
 
 const STATUSES: [(u16, &str); 4] = [

@@ -2,100 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use pangolin_core::model::{dns::AnswerPolicy, routing::HeaderField, traffic::Balancing};
-use pangolin_wire::endpoints::{DeleteResource, PostAnswers, PostBalancing, PostHeaders, PostResource};
+use pangolin_core::model::{Key, routing::HeaderField};
+use pangolin_wire::endpoints::{DeleteResource, PostResource};
 use serde_json::{Value, json};
 
 use super::editing::Edited;
 use crate::dashboard::{
     context::PageContext,
-    form::{CommandLine, Done, Field, Prepared, file},
+    form::{CommandLine, Done, Field, Prepared, Stored, file},
     text,
 };
 
-pub(super) const BALANCING: [(Balancing, &str); 4] = [
-    (Balancing::RoundRobin, "In turn, by weight"),
-    (Balancing::LeastConnections, "The least busy target"),
-    (Balancing::Cookie, "The same target for each browser"),
-    (Balancing::Address, "The same target for each client address"),
-];
-
-pub(super) const ANSWERS: [(AnswerPolicy, &str); 4] = [
-    (AnswerPolicy::HomeFirst, "All nodes, the home node first"),
-    (AnswerPolicy::Home, "Only the home node"),
-    (AnswerPolicy::All, "All nodes, in any order"),
-    (AnswerPolicy::Nearest, "The nodes in the region of the client"),
-];
-
 pub(super) async fn edit(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
-    let (id, balancing, answers) = (edited.resource.resource_id, edited.spec.balancing, edited.spec.answers);
+    let stored = Stored::read(&ctx, Key::Resource(edited.resource.resource_id)).await?;
     Ok(edited
-        .form(format!("Edit {}", edited.spec.full_domain), &PostResource(id), file::merge)
-        .fields([
-            Field::text("name", "Name").hint("Shown in lists. The host name stays the same.").required(),
-            Field::select("balancing", "Balancing", BALANCING)
-                .hint("How one of several available targets is chosen.")
-                .required(),
-            Field::select("answers", "DNS answers", ANSWERS)
-                .hint("The home node has the tunnel to the site.")
-                .required(),
-            Field::check("requestLog", "Record its requests in the request log")
-                .hint("Requests are counted in any case."),
-            Field::check("compression", "Compress its responses")
-                .hint("With zstd or gzip. Leave it off if pages show secrets together with input from the request."),
-            Field::text("signInProvider", "Sign in directly at").hint("The short name of an identity provider. Empty: visitors choose."),
-        ])
-        .fields(ctx.can_change(None).then(|| {
-            Field::lines("middlewares", "Middlewares of Traefik").hint(
-                "One per line, such as `crowdsec@file`. Nodes without Traefik then refuse the requests.",
-            )
-        }))
-        .filled_from(&edited.spec)
-        .if_match(edited.tag.clone())
+        .form(format!("Edit {}", edited.spec.full_domain), &stored.endpoint, file::merge)
+        .settings(&stored, |setting| setting.is_main() && setting.path != "enabled")
         .button("Save the settings")
-        .notice("Settings saved")
-        .action(move |submission| async move {
-            // Only the first request can be invalid.
-            let body = &submission.body;
-            let mut update = json!({ "name": body["name"], "requestLog": body["requestLog"], "compression": body["compression"] });
-            update["signInProvider"] = body["signInProvider"].clone();
-            if !body["middlewares"].is_null() {
-                update["middlewares"] = body["middlewares"].clone();
-            }
-            submission.send_body::<Value>(&update).await?;
-            if body["balancing"] != balancing.as_str() {
-                submission.send_to(PostBalancing(id), (), &json!({ "balancing": body["balancing"] })).await?;
-            }
-            if body["answers"] != answers.as_str() {
-                submission.send_to(PostAnswers(id), (), &json!({ "policy": body["answers"] })).await?;
-            }
-            Ok(Done::Back)
-        })
-        .command(move |command| {
-            command
-                .if_changed(&["name", "requestLog", "compression", "middlewares", "signInProvider"], |command| {
-                    edited
-                        .run(command, "resource update")
-                        .option("--name", "name")
-                        .option("--request-log", "requestLog")
-                        .if_changed(&["compression"], |command| command.option("--compression", "compression"))
-                        .if_changed(&["signInProvider"], |command| {
-                            let name = command.value("signInProvider").as_str().unwrap_or_default().to_owned();
-                            command.with("--sign-in-provider", name)
-                        })
-                        .if_changed(&["middlewares"], |command| {
-                            match command.value("middlewares") == &json!([]) {
-                                true => command.with("--middleware", ""),
-                                false => command.option("--middleware", "middlewares"),
-                            }
-                        })
-                })
-                .if_changed(&["balancing"], |command| {
-                    edited.run(command, "resource balance").argument("balancing")
-                })
-                .if_changed(&["answers"], |command| edited.run(command, "dns answers").argument("answers"))
-        }))
+        .notice("Settings saved"))
 }
 
 /// Enables or disables a resource.
@@ -157,7 +82,8 @@ pub(super) async fn headers(ctx: PageContext) -> Prepared {
         Field::lines(name, label).value(lines).parsed(header_fields)
     };
     Ok(edited
-        .form("Set header fields", &PostHeaders(edited.resource.resource_id), file::merge)
+        .form("Set header fields", &PostResource(edited.resource.resource_id), file::merge)
+        .if_match(edited.tag.clone())
         .fixed(json!({ "requestHeaders": [], "responseHeaders": [] }))
         .fields([
             field("requestHeaders", "In requests to the targets", &edited.spec.request_headers)

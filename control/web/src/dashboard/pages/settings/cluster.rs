@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use pangolin_core::{
-    model::routing::ClientSource,
+    model::{Key, routing::ClientSource},
     values::typed::{host_name, network},
 };
 use pangolin_wire::{
     KeyStatus, KeyUse, KeyringStatus, Proxy,
     endpoints::{
         Endpoint, GetAutopilot, GetControlAliases, GetKeyring, GetNearestNode, GetProxies, GetSettings,
-        PostAutopilot, PostControlAliases, PostNearestNode, PostProxy, PostProxyRemove,
+        PostControlAliases, PostProxy, PostProxyRemove,
     },
+    time_text,
 };
 use serde_json::json;
 
@@ -21,14 +22,12 @@ use crate::dashboard::{
     components::{Tone, facts, section, state, table, time, with_code},
     content::{PageError, Shown},
     context::PageContext,
-    form::{ChangeForm, CommandLine, Field, Prepared},
+    form::{ChangeForm, Field, Prepared, Stored},
+    pages::all_settings,
     text,
 };
 
 const PATH: &str = "/settings/cluster";
-/// The units of a period, as in `pangolinctl`, with their milliseconds.
-const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
-
 pub(super) async fn show(ctx: PageContext) -> Shown {
     let (settings, autopilot) = (ctx.get(GetSettings).await?, ctx.get(GetAutopilot).await?);
     let (proxies, keyring) = (ctx.get(GetProxies).await?.proxies, ctx.get(GetKeyring).await?);
@@ -60,7 +59,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     let rules = [
         (
             "A learner can vote",
-            html! { "when up to date for " (period(autopilot.stable_milliseconds.into())) },
+            html! { "when up to date for " (time_text(autopilot.stable_milliseconds.into())) },
         ),
         ("A learner replaces a voter", when_down(autopilot.exchange_after_seconds)),
         ("A node is removed", when_down(autopilot.remove_after_seconds)),
@@ -84,7 +83,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     );
     let content = html! {
         .half {
-            (section("Cluster", "", facts("cluster", names)))
+            (section("Cluster", html! { @if ctx.can_change(None) { (all_settings::link(Key::Cluster)) } }, facts("cluster", names)))
             (section("Autopilot", action(&ctx, "Change", "the autopilot", &format!("{PATH}/autopilot")), facts("autopilot", rules)))
         }
         (section("Trusted proxies", action(&ctx, "Trust a network", "of proxies", &format!("{PATH}/trust-proxy")), proxies))
@@ -123,67 +122,25 @@ pub(super) fn form<E: Endpoint<Query = ()>>(title: impl Into<String>, endpoint: 
     ChangeForm::new(title, endpoint).below("Settings", "/settings").below("Cluster", PATH)
 }
 
-/// Returns milliseconds in the largest unit that loses nothing.
-fn period(millis: u64) -> String {
-    let unit = UNITS.into_iter().find(|(_, size)| millis >= *size && millis.is_multiple_of(*size));
-    unit.map_or_else(|| "0s".to_owned(), |(unit, size)| format!("{}{unit}", millis / size))
-}
-
-/// Returns a period such as `90s` in units of `size` milliseconds.
-fn parse_period(text: &str, size: u64) -> Result<u32, String> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let parts = number.parse::<u64>().ok().zip(UNITS.into_iter().find(|(name, _)| *name == unit.trim()));
-    let (number, (_, factor)) = parts.ok_or("Enter a number with a unit, such as 30s, 5m, 12h or 7d")?;
-    u32::try_from(number.saturating_mul(factor) / size).map_err(|_| "Enter a shorter time".to_owned())
-}
-
 pub(super) async fn autopilot(ctx: PageContext) -> Prepared {
-    let known = ctx.get(GetAutopilot).await?;
-    let field = |name, label, value: Option<u32>, size: u64| {
-        Field::text(name, label)
-            .value(value.map(|value| period(u64::from(value) * size)))
-            .parsed(move |text| parse_period(text, size))
-    };
-    let option = |command: CommandLine, option: &str, field: &str, size: u64| {
-        let value =
-            command.value(field).as_u64().map_or_else(|| "never".to_owned(), |value| period(value * size));
-        command.with(option, value)
-    };
-    Ok(form("Change the autopilot", &PostAutopilot)
+    let stored = Stored::read(&ctx, Key::Cluster).await?;
+    Ok(form("Change the autopilot", &stored.endpoint)
         .introduction(html! { p.soft { "The autopilot chooses the voters, and replaces those that fail." } })
-        .fields([
-            field("stableMilliseconds", "A learner can vote after", Some(known.stable_milliseconds), 1)
-                .required()
-                .hint("It must be reachable and up to date for this time, such as `3s`."),
-            field("exchangeAfterSeconds", "A learner replaces a voter that is down after", known.exchange_after_seconds, 1000)
-                .hint("Such as `1m`. Empty: never."),
-            field("removeAfterSeconds", "A node that is down is removed after", known.remove_after_seconds, 1000)
-                .hint("Such as `7d`. Empty: never."),
-        ])
+        .settings(&stored, |setting| setting.group == "autopilot")
         .consequence("The times also apply to nodes that are down now.")
         .consequence("A node is removed only if the others tolerate another failure without it. To rejoin, it needs a new token.")
         .button("Save the autopilot")
-        .notice("Autopilot saved")
-        .command(move |command| {
-            let command = option(command.run("autopilot set"), "--stable", "stableMilliseconds", 1);
-            let command = option(command, "--exchange-after", "exchangeAfterSeconds", 1000);
-            option(command, "--remove-after", "removeAfterSeconds", 1000)
-        }))
+        .notice("Autopilot saved"))
 }
 
 pub(super) async fn nearest(ctx: PageContext) -> Prepared {
-    let field = Field::check("enabled", "Send visitors to the nearest node")
-        .value(ctx.get(GetNearestNode).await?.enabled)
-        .hint(
-            "This needs a delegated zone, a region for each node, and a location database in `dns.regions`.",
-        );
-    Ok(form("Choose the nodes for visitors", &PostNearestNode)
-        .fields([field])
+    let stored = Stored::read(&ctx, Key::Cluster).await?;
+    Ok(form("Choose the nodes for visitors", &stored.endpoint)
+        .settings(&stored, |setting| setting.path == "nearestNode")
         .consequence("If this is on, DNS answers with the nodes of the nearest region. If they fail, it uses the next one.")
         .consequence("Resources with the answer policy `home` or `all` are not affected.")
         .button("Save the setting")
-        .notice("Setting saved")
-        .command(|command| command.run("dns nearest").flag("on", "enabled", true).flag("off", "enabled", false)))
+        .notice("Setting saved"))
 }
 
 pub(super) fn add_alias() -> ChangeForm {
@@ -257,16 +214,4 @@ pub(super) async fn remove_proxy(ctx: PageContext) -> Prepared {
         .dangerous()
         .notice("Network removed")
         .command(|command| command.run("proxy remove").argument("network")))
-}
-
-#[test]
-fn periods_can_be_read_from_their_text() {
-    for (millis, text) in [(0, "0s"), (1500, "1500ms"), (90_000, "90s"), (60_000, "1m"), (604_800_000, "7d")]
-    {
-        assert_eq!((period(millis.into()).as_str(), parse_period(text, 1)), (text, Ok(millis)));
-    }
-    assert_eq!(parse_period("2 h", 1000), Ok(7200));
-    for text in ["7", "d", "1.5h", "-1s", "7w", "99999999d"] {
-        assert!(parse_period(text, 1000).is_err(), "{text}");
-    }
 }

@@ -30,6 +30,7 @@ const TABS: [(&str, &str); 6] = [
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/settings", orgs::list);
+    routes.form("/settings/all/{object}", super::all_settings::form);
     routes.form("/settings/new-org", |_| std::future::ready(Ok(orgs::create())));
     routes.page("/settings/orgs/{org}", orgs::show);
     routes.form("/settings/orgs/{org}/rename", orgs::rename);

@@ -1,10 +1,10 @@
 //! Organisations, with their limits.
 
 use maud::{Markup, html};
-use pangolin_core::{Slug, values::typed::short_name};
+use pangolin_core::{Slug, model::Key, values::typed::short_name};
 use pangolin_wire::{
-    Org, OrgLimits,
-    endpoints::{DeleteOrg, Endpoint, GetOrg, GetOrgLimits, PostOrg, PostOrgLimits, PutOrg},
+    Org, OrgLimits, Setting,
+    endpoints::{DeleteOrg, Endpoint, GetOrg, GetOrgLimits, PutOrg},
 };
 
 use super::tab;
@@ -13,7 +13,7 @@ use crate::dashboard::{
     components::{crumbs, pager, search, search_in, section, table, time, title},
     content::{Content, PageError, Shown},
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared},
+    form::{ChangeForm, Done, Field, Prepared, Stored},
     text,
 };
 
@@ -139,44 +139,24 @@ fn form<E: Endpoint<Query = ()>>(title: &str, org: &Org, endpoint: &E) -> Change
 
 pub(super) async fn rename(ctx: PageContext) -> Prepared {
     let org = find(&ctx).await?;
-    Ok(form("Rename", &org, &PostOrg(org.org_id.clone()))
-        .fields([Field::text("name", "Name").value(&org.name).required()])
+    let stored = Stored::read(&ctx, Key::Org(org.org_id.clone())).await?;
+    Ok(form("Rename", &org, &stored.endpoint)
+        .settings(&stored, Setting::is_main)
         .consequence(format!("The short name stays {}, so addresses and commands don't change.", org.org_id))
         .button("Rename the organisation")
-        .notice("Organisation renamed")
-        .command(move |command| command.run("org update").word(&org.org_id).option("--name", "name")))
+        .notice("Organisation renamed"))
 }
 
 pub(super) async fn limits(ctx: PageContext) -> Prepared {
     let org = find(&ctx).await?;
     let limits = ctx.get(GetOrgLimits(org.org_id.clone())).await?;
-    let field = |name, label, used: u64| {
-        Field::number(name, label).required().hint(format!("In use: {}.", text::number(used)))
-    };
-    Ok(form("Limits of", &org, &PostOrgLimits(org.org_id.clone()))
-        .fields([
-            field("objects", "Most objects", limits.used.objects),
-            field("ports", "Most open ports", limits.used.ports),
-            field("provisioningKeys", "Most provisioning keys", limits.used.provisioning_keys),
-            field("certificates", "Most certificates", limits.used.certificates),
-            Field::number("firstPort", "Lowest port that resources can open").required(),
-            Field::number("lastPort", "Highest port that resources can open").required(),
-        ])
-        .filled_from(&limits)
+    let stored = Stored::read(&ctx, Key::Org(org.org_id.clone())).await?;
+    Ok(form("Limits of", &org, &stored.endpoint)
+        .introduction(usage(&org.org_id, &limits))
+        .settings(&stored, |setting| setting.group == "limits")
         .consequence("A lower limit removes nothing. The organisation can't add more while it is at or above the limit.")
         .button("Save the limits")
-        .notice("Limits saved")
-        .command(move |command| {
-            let range = format!("{}-{}", command.value("firstPort"), command.value("lastPort"));
-            command
-                .run("org limits")
-                .word(&org.org_id)
-                .option("--objects", "objects")
-                .option("--ports", "ports")
-                .option("--provisioning-keys", "provisioningKeys")
-                .option("--certificates", "certificates")
-                .with("--port-range", range)
-        }))
+        .notice("Limits saved"))
 }
 
 pub(super) async fn remove(ctx: PageContext) -> Prepared {

@@ -2,14 +2,15 @@
 
 use maud::{Markup, html};
 use pangolin_core::model::{
+    Key,
     ServiceKind::{self, Postgres, Valkey},
     database::Kind,
 };
 use pangolin_wire::{
     Failure, ServiceAtNode, ServiceConnection,
     endpoints::{
-        DeletePostgres, DeleteValkey, GetDatabase, GetPostgres, GetRequestRetention, GetValkey,
-        PostRequestRetention, PutPostgres, PutValkey,
+        DeletePostgres, DeleteValkey, GetDatabase, GetPostgres, GetRequestRetention, GetValkey, PutPostgres,
+        PutValkey,
     },
 };
 
@@ -18,7 +19,7 @@ use crate::dashboard::{
     components::{Tone, facts, node, section, state, table, time},
     content::Shown,
     context::PageContext,
-    form::{ChangeForm, CommandLine, Field, Prepared},
+    form::{ChangeForm, CommandLine, Field, Prepared, Stored},
     text,
 };
 
@@ -202,20 +203,12 @@ pub(super) async fn disconnect(ctx: PageContext, kind: ServiceKind) -> Prepared 
 }
 
 pub(super) async fn retention(ctx: PageContext) -> Prepared {
-    Ok(below(ChangeForm::new("Retention of requests", &PostRequestRetention), Postgres)
-        .fields([
-            Field::number("days", "Days").required().hint("1 to 3650."),
-            Field::number("rows", "Most requests")
-                .required()
-                .hint("Above this number, the oldest ones are deleted earlier."),
-        ])
-        .filled_from(&ctx.get(GetRequestRetention).await?)
+    let stored = Stored::read(&ctx, Key::Cluster).await?;
+    Ok(below(ChangeForm::new("Retention of requests", &stored.endpoint), Postgres)
+        .settings(&stored, |setting| setting.group == "retention")
         .warning("With lower values, older requests are deleted from Postgres permanently.")
         .button("Save the retention")
-        .notice("Retention saved")
-        .command(|command| {
-            command.run("requests retention").option("--days", "days").option("--rows", "rows")
-        }))
+        .notice("Retention saved"))
 }
 
 #[test]

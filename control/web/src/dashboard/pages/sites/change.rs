@@ -1,13 +1,10 @@
 //! Forms that change or remove a site.
 
 use maud::html;
-use pangolin_core::{
-    NodeId,
-    model::{BlueprintSpec, SiteSpec},
-};
+use pangolin_core::{NodeId, model::Key};
 use pangolin_wire::{
     Failure, Site, SiteSummary,
-    endpoints::{DeleteSite, GetSite, GetSiteSettings, PostSite, PostSiteLocal, PostSiteSettings},
+    endpoints::{DeleteSite, GetSite, GetSiteSettings, PostSite, PostSiteLocal},
 };
 use serde_json::{Value, json};
 
@@ -17,7 +14,7 @@ use crate::dashboard::{
     content::PageError,
     context::PageContext,
     form::{
-        ChangeForm, CommandLine, Done, Field, Prepared,
+        ChangeForm, CommandLine, Done, Field, Prepared, Stored,
         file::{self, Object},
     },
     routes::Routes,
@@ -88,24 +85,10 @@ fn resources(status: &SiteSummary) -> String {
 
 async fn edit(ctx: PageContext) -> Prepared {
     let site = find(&ctx).await?.0.site;
-    let region = "Nodes with the same `node.region` are preferred for its tunnels. Empty: no region.";
-    let form = ChangeForm::new(format!("Edit {}", site.name), &PostSiteSettings(site.site_id))
-        .fields([
-            Field::text("name", "Name").required(),
-            Field::text("region", "Region").placeholder("eu-west").hint(region),
-        ])
-        .filled_from(&site)
-        .described_by::<SiteSpec>()
-        .button("Save the site")
-        .notice("Site saved");
-    let form = with_file(form, &site, Ok);
-    Ok(about(&ctx, &site, form).await?.command(move |command| {
-        command
-            .if_changed(&["name"], |command| run(command, "site update", &site).option("--name", "name"))
-            .if_changed(&["region"], |command| {
-                run(command, "site region", &site).argument("region").flag("--none", "region", Value::Null)
-            })
-    }))
+    let stored = Stored::read(&ctx, Key::Site(site.site_id)).await?;
+    let form = about(&ctx, &site, ChangeForm::new(format!("Edit {}", site.name), &stored.endpoint)).await?;
+    let form = form.settings(&stored, |setting| setting.is_main() && setting.path != "enabled");
+    Ok(with_file(form, &site, Ok).button("Save the site").notice("Site saved"))
 }
 
 async fn set_enabled(ctx: PageContext, enabled: bool) -> Prepared {
@@ -194,42 +177,16 @@ async fn local(ctx: PageContext) -> Prepared {
 
 async fn blueprints(ctx: PageContext) -> Prepared {
     let site = find(&ctx).await?.0.site;
-    let allowed: BlueprintSpec = site.blueprints.clone().unwrap_or_default();
-    let form = ChangeForm::new(format!("What {} can publish", site.name), &PostSiteSettings(site.site_id))
+    let stored = Stored::read(&ctx, Key::Site(site.site_id)).await?;
+    let form = ChangeForm::new(format!("What {} can publish", site.name), &stored.endpoint);
+    Ok(with_file(about(&ctx, &site, form).await?, &site, Ok)
         .introduction(html! { p.soft { "Its connector can publish resources from a blueprint file, \
         and from the labels of Docker containers." } })
-        .fields([
-            Field::lines("blueprints.domains", "Domains")
-                .placeholder("apps.example.com")
-                .hint("One on each line. All names below them are included. Empty: the site can't publish."),
-            Field::check("blueprints.withoutLogin", "Allow resources that need no sign-in"),
-            Field::lines("blueprints.ports", "Ports").placeholder("2222/tcp").hint("One on each line."),
-            Field::lines("blueprints.roles", "Roles")
-                .hint("The roles to which it can grant access, one on each line."),
-            Field::number("blueprints.graceSeconds", "Seconds for a restart")
-                .required()
-                .hint("If a container is missing for longer, its resource is disabled."),
-        ])
-        .filled_from(&json!({ "blueprints": allowed }))
+        .settings(&stored, |setting| setting.group == "blueprints")
         .warning("Anyone who controls its connector or its containers can publish these names.")
         .consequence("The resources that it has created outside of these limits are deleted.")
         .button("Save the site")
-        .notice("Site saved");
-    let form = with_file(form, &site, |body| Ok(json!({ "blueprints": file::renamed(&body["blueprints"]) })));
-    Ok(about(&ctx, &site, form).await?.command(move |command| {
-        let is_off = command.value("blueprints.domains").as_array().is_none_or(Vec::is_empty);
-        let grace = format!("{}s", command.value("blueprints.graceSeconds"));
-        let command = run(command, "site blueprints", &site);
-        if is_off {
-            return command.word("--off");
-        }
-        command
-            .option("--allow", "blueprints.domains")
-            .flag("--without-login", "blueprints.withoutLogin", true)
-            .option("--port", "blueprints.ports")
-            .option("--role", "blueprints.roles")
-            .with("--grace", grace)
-    }))
+        .notice("Site saved"))
 }
 
 async fn remove(ctx: PageContext) -> Prepared {

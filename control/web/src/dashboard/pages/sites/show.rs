@@ -1,7 +1,7 @@
 //! The page of a site.
 
 use maud::{Markup, html};
-use pangolin_core::values::list_in_words;
+use pangolin_core::{model::Key, values::list_in_words};
 use pangolin_wire::{
     Problem, SitePathList, SiteSummary, SiteTarget, TargetCondition, TunnelNode,
     endpoints::{GetSite, GetSitePaths, GetSiteTargets, PageQuery, UsageQuery},
@@ -14,7 +14,7 @@ use crate::dashboard::{
     },
     content::{Content, PageError, Shown},
     context::PageContext,
-    pages::{events, overview},
+    pages::{all_settings, events, overview},
     routes::Routes,
     text,
 };
@@ -51,6 +51,7 @@ async fn show(ctx: PageContext) -> Shown {
     let buttons = html! {
         @if can_change {
             a.button href={ (here) "/edit" } { "Edit" }
+            (all_settings::link(Key::Site(site.site_id)))
             span.row #live-actions {
                 @if site.enabled { a.button href={ (here) "/disable" } { "Disable" } }
                 @else { a.button.primary href={ (here) "/enable" } { "Enable" } }

@@ -1,11 +1,23 @@
 //! Settings in requests and responses. Their fields come from the types in [`pangolin_core::model`], so none is listed here.
 
+mod description;
+mod input;
+mod object;
+mod updates;
+
 use std::{borrow::Cow, marker::PhantomData};
 
-use pangolin_core::model::{OfKind, Spec};
+use pangolin_core::model::OfKind;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+
+pub use self::{
+    description::{Setting, Writer, set_value, value_at},
+    input::{Input, InvalidInput, duration, time_text},
+    object::{ObjectName, kind_word},
+    updates::*,
+};
 
 /// All settings of an object, without its secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,13 +30,10 @@ pub struct SettingsOf<T> {
 }
 
 impl<T> SettingsOf<T> {
-    /// Returns what clients can see of settings.
+    /// Returns the settings in a JSON object.
     #[must_use]
-    pub fn new(spec: &Spec) -> Self {
-        let Value::Object(fields) = spec.without_secrets() else {
-            return Self { fields: Map::new(), kind: PhantomData };
-        };
-        Self { fields, kind: PhantomData }
+    pub fn new(settings: Value) -> Self {
+        Self { fields: into_fields(settings), kind: PhantomData }
     }
 }
 
@@ -52,17 +61,10 @@ pub struct SettingsChange<T> {
 }
 
 impl<T> SettingsChange<T> {
-    /// Returns the change of the fields that have a value. `None` if there are none.
+    /// Returns the change that a JSON object describes.
     #[must_use]
-    pub fn of<'a>(fields: impl IntoIterator<Item = (&'a str, Option<Value>)>) -> Option<Self> {
-        let fields = fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
-        Some(Self { fields, kind: PhantomData }).filter(|change| !change.is_empty())
-    }
-
-    /// Returns whether it names no field.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.fields.is_empty()
+    pub fn new(patch: Value) -> Self {
+        Self { fields: into_fields(patch), kind: PhantomData }
     }
 
     /// Returns the JSON object.
@@ -88,6 +90,10 @@ impl<T: OfKind> JsonSchema for SettingsChange<T> {
     }
 }
 
+fn into_fields(object: Value) -> Map<String, Value> {
+    if let Value::Object(fields) = object { fields } else { Map::new() }
+}
+
 /// Removes requirements and defaults from the objects that are merged.
 fn make_optional(schema: &mut Value) {
     let Value::Object(keywords) = schema else { return };
@@ -98,3 +104,17 @@ fn make_optional(schema: &mut Value) {
     }
     keywords.get_mut("additionalProperties").into_iter().for_each(make_optional);
 }
+
+/// Settings of any kind, or changes of them. docs/settings.md lists the fields of each kind.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(transparent)]
+pub struct AnySettings(#[serde(deserialize_with = "crate::unique_keys::object")] pub Map<String, Value>);
+
+impl From<Value> for AnySettings {
+    fn from(object: Value) -> Self {
+        Self(into_fields(object))
+    }
+}
+
+#[cfg(test)]
+mod tests;

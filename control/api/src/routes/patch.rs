@@ -1,0 +1,220 @@
+//! Changes settings with a client's patch. The checks, rights and warnings of a setting are the same in every route.
+
+use std::sync::Arc;
+
+use pangolin_core::{
+    ClusterState, ResourceId,
+    model::{InvalidSetting, Key, MaintenanceSpec, OfKind, Spec},
+    values::shortened,
+};
+use pangolin_identity::mail::check_sender;
+use pangolin_wire::{Code, Setting, Update, Writer, value_at};
+use serde_json::{Value, json};
+
+use super::{
+    access,
+    access_warnings::{kept_credentials, unprotected_ports},
+    account, now, role, target, user,
+};
+use crate::{
+    call::{AppliedChange, Call},
+    failure::ApiFailure,
+    judging::Findings,
+    permission,
+};
+
+/// Refuses a patch without a field, which often comes from a mistake in a script.
+pub(super) fn not_empty(patch: Value) -> Result<Value, ApiFailure> {
+    if patch == json!({}) {
+        Err(ApiFailure::invalid("nothing to change: set at least one field"))
+    } else {
+        Ok(patch)
+    }
+}
+
+/// Returns the patch in a body. It can be empty if the request has Pangolin's fields.
+pub(super) fn patch_of<T>(body: impl Update, of_pangolin: Option<&T>) -> Result<Value, ApiFailure> {
+    let patch = body.into_patch()?;
+    if of_pangolin.is_some() { Ok(patch) } else { not_empty(patch) }
+}
+
+/// Names the field of an error as the body `U` does.
+pub(super) fn with_field_of<U: Update>(failure: ApiFailure) -> ApiFailure {
+    match failure.field.as_deref().and_then(|path| U::FIELDS.name_of(path)) {
+        Some(name) => failure.field(name),
+        None => failure,
+    }
+}
+
+impl Call {
+    /// Changes an object with the body of one of its routes.
+    pub(super) async fn patch_with<U: Update>(
+        &self,
+        key: &Key,
+        body: U,
+    ) -> Result<AppliedChange, ApiFailure> {
+        self.patch(key, &not_empty(body.into_patch()?)?).await.map_err(with_field_of::<U>)
+    }
+
+    /// Changes an object.
+    pub(super) async fn patch(&self, key: &Key, patch: &Value) -> Result<AppliedChange, ApiFailure> {
+        let changed = self.change_settings(key, |before| self.patched(before, patch)).await?;
+        self.warn_about(&changed, key, patch);
+        Ok(changed)
+    }
+
+    /// Returns the settings with a patch, if the caller can make each of its changes. It can repeat any current value.
+    pub(super) fn patched(&self, before: &Spec, patch: &Value) -> Result<Spec, ApiFailure> {
+        let mut after = self.merged(before, patch)?;
+        if let (Spec::Resource(old), Spec::Resource(new)) = (before, &mut after) {
+            replace_times(&old.maintenance, &mut Arc::make_mut(new).maintenance, &patch["maintenance"])?;
+        }
+        let (old, new) = (before.to_json(), after.to_json());
+        let differs = |Setting { path, writer, .. }: &&Setting| {
+            // The cluster can update its own fields together with others.
+            let wanted = if *writer == Writer::Cluster && !path.contains('.') {
+                patch.get(path)
+            } else {
+                Some(value_at(&new, path))
+            };
+            wanted.is_some_and(|wanted| wanted != value_at(&old, path))
+        };
+        Setting::all(before.kind())
+            .iter()
+            .filter(differs)
+            .try_for_each(|setting| self.check_writer(setting))?;
+        Ok(after)
+    }
+
+    /// Like [`Self::patched`], for settings of one kind.
+    pub(super) fn patch_spec<T: OfKind>(&self, spec: &mut T, patch: &Value) -> Result<(), ApiFailure> {
+        let after = self.patched(&spec.clone().into(), patch)?;
+        T::of(&after).into_iter().for_each(|after| spec.clone_from(after));
+        Ok(())
+    }
+
+    /// Like [`Self::patched`], without the check of the writers.
+    pub(super) fn merged(&self, before: &Spec, patch: &Value) -> Result<Spec, ApiFailure> {
+        let with_place = |error: InvalidSetting| InvalidSetting {
+            reason: format!("invalid request at {}: {error}", error.field),
+            ..error
+        };
+        let mut after = before.merged(patch).map_err(with_place)?;
+        check_users(self, before, &after)?;
+        match (before, &mut after) {
+            (_, Spec::Resource(new)) if patch["enabled"] == false => Arc::make_mut(new).set_enabled(false),
+            (Spec::Role(old), Spec::Role(new)) if old.name != new.name => role::check_name(new)?,
+            // The second setting only extends the first one.
+            (_, Spec::Provider(new)) if patch["emailsVerified"] == false => {
+                Arc::make_mut(new).unverified_emails = false
+            }
+            (_, Spec::Issuer(new)) => {
+                let addresses =
+                    Arc::make_mut(new).contacts.iter_mut().filter(|contact| !contact.starts_with("mailto:"));
+                addresses.for_each(|address| address.insert_str(0, "mailto:"));
+            }
+            (_, Spec::Mail(new)) => {
+                check_sender(&new.from).map_err(|reason| ApiFailure::invalid(reason).field("from"))?
+            }
+            _ => {}
+        }
+        Ok(after)
+    }
+
+    fn check_writer(&self, Setting { path, writer, needs_sign_in, .. }: &Setting) -> Result<(), ApiFailure> {
+        let failure = match writer {
+            Writer::Administrator if !self.principal.is_administrator() => ApiFailure::new(
+                Code::Forbidden,
+                format!("only administrators of the cluster can change {path}"),
+            ),
+            Writer::Creation => {
+                ApiFailure::invalid(format!("{path} can't be changed: create a new object instead"))
+            }
+            Writer::Cluster => ApiFailure::invalid(format!("only the cluster sets {path}: omit the field")),
+            Writer::Secret => {
+                ApiFailure::invalid(format!("this request can't change the secret {path}: use its own route"))
+            }
+            Writer::Command(command) => ApiFailure::invalid(format!(
+                "this request can't change {path}: use `pangolinctl {command}` or its route"
+            )),
+            _ if *needs_sign_in && !permission::is_recent(self) => {
+                return Err(permission::needs_recent_sign_in(&format!("a change of {path}")));
+            }
+            Writer::Owner | Writer::Administrator => return Ok(()),
+        };
+        Err(failure.field(path))
+    }
+
+    /// Adds warnings to the response about effects of a patch that might be unexpected.
+    pub(super) fn warn_about(&self, changed: &AppliedChange, key: &Key, patch: &Value) {
+        let state = &*changed.state;
+        let has = |names: &[&str]| names.iter().any(|name| patch.get(name).is_some());
+        let notes = match key {
+            Key::Resource(id) => {
+                [resource_warnings(self, changed, *id), Vec::from_iter(missing_provider(state, *id))].concat()
+            }
+            Key::Target(id) => Vec::from_iter(target::check_warning(state, *id)),
+            Key::User(id) => user::warnings(&self.state, state, *id, patch),
+            Key::Org(org) if has(&["secondFactor", "sessionLimitSeconds"]) => {
+                account::blocked_methods(state, org)
+            }
+            Key::Cluster
+                if has(&["requestLogDays", "requestLogRows"]) && state.spec(&Key::Postgres).is_none() =>
+            {
+                vec!["the cluster is not connected to Postgres: until then, nodes keep only their newest requests".to_owned()]
+            }
+            Key::Provider(id) if patch["unverifiedEmails"] == true && patch["emailsVerified"] != false => {
+                vec![super::identity::unverified_warning(id)]
+            }
+            _ => Vec::new(),
+        };
+        self.findings.add(Findings { openings: Vec::new(), notes: shortened(notes) });
+    }
+}
+
+/// Lets a patch that starts or ends maintenance remove the times that contradict it, unless it names them.
+fn replace_times(old: &MaintenanceSpec, new: &mut MaintenanceSpec, patch: &Value) -> Result<(), ApiFailure> {
+    if let Some(end) = new.end.filter(|end| end.0 <= now() && new.end != old.end) {
+        return Err(ApiFailure::invalid(format!("invalid end {end}: use a time in the future"))
+            .field("maintenance.end"));
+    }
+    let [has_enabled, has_start, has_end] = ["enabled", "start", "end"].map(|name| patch.get(name).is_some());
+    if has_enabled || has_start {
+        new.enabled &= has_enabled || new.start.is_none();
+        new.start.take_if(|_| !has_start);
+        let is_off = !new.enabled && new.start.is_none();
+        new.end.take_if(|end| !has_end && (is_off || end.0 <= now()));
+    }
+    Ok(())
+}
+
+/// An organisation can only give access to its own members. Administrators of the cluster can name all users.
+fn check_users(call: &Call, before: &Spec, after: &Spec) -> Result<(), ApiFailure> {
+    let Some(org) = after.org().filter(|_| !call.principal.is_administrator()) else { return Ok(()) };
+    let known = before.references();
+    for (field, key) in after.references().into_iter().filter(|reference| !known.contains(reference)) {
+        let Key::User(id) = key else { continue };
+        if !call.state.users().get(&id).is_some_and(|user| user.memberships.contains_key(org)) {
+            return Err(ApiFailure::invalid(format!("org {org} has no {key}")).field(field));
+        }
+    }
+    Ok(())
+}
+
+/// Warns about changed access settings and ports that probably have another effect than expected.
+pub(super) fn resource_warnings(call: &Call, changed: &AppliedChange, id: ResourceId) -> Vec<String> {
+    let (before, after) = (&*call.state, &*changed.state);
+    let Some(resource) = after.resources().get(&id) else { return Vec::new() };
+    if before.access_of(id) == after.access_of(id) {
+        return unprotected_ports(after, resource, |port| {
+            before.port_spec(id, port) != after.port_spec(id, port)
+        });
+    }
+    kept_credentials(before, after, resource).into_iter().chain(access::warnings(after, resource)).collect()
+}
+
+fn missing_provider(state: &ClusterState, id: ResourceId) -> Option<String> {
+    let name =
+        state.resource_spec(id)?.sign_in_provider.as_ref().filter(|_| state.direct_provider(id).is_none())?;
+    Some(format!("there is no identity provider {name}, so visitors choose how to sign in"))
+}
