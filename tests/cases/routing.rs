@@ -201,3 +201,29 @@ async fn paths_lead_to_their_own_targets() {
         assert!(!refused.success && refused.stderr.contains(reason), "{refused:?}");
     }
 }
+
+#[tokio::test]
+async fn a_hidden_resource_answers_crawlers_itself() {
+    let cluster = shared().await;
+    let mut site = Site::publish(cluster, "routing-robots", "routing-robots", Some(1)).await.expect("a site");
+    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let https = cluster.https_client().await.expect("the authority");
+    let (host, to) = (format!("routing-hidden.{}", cluster.options.zone), echo("web").await.to_string());
+    ctl_ok(cluster, &["publish", &host, "--site", "routing-robots", "--to", &to, "--public", "--no-wait"]);
+    wait_for_page(cluster, &https, &host, "/robots.txt", &["get /robots.txt"]).await;
+    let get =
+        async |path| https.get(cluster.nodes[0].https(), &host, path, TIMEOUT).await.expect("a response");
+    assert_eq!(get("/").await.header("x-robots-tag"), None);
+
+    ctl_ok(
+        cluster,
+        &["access", "set", &host, "--rule", "10 deny path /robots.txt", "--rule", "20 deny path /a"],
+    );
+    ctl_ok(cluster, &["resource", "update", &host, "--hide-from-search"]);
+    wait_for_page(cluster, &https, &host, "/robots.txt", &["User-agent: *\nDisallow: /\n"]).await;
+    for (path, status) in [("/", 200), ("/a", 403)] {
+        let page = get(path).await;
+        assert!(page.status == status && page.header("x-robots-tag") == Some("noindex"), "{path}");
+    }
+    assert!(ctl(cluster, &["export"]).stdout.contains("hide_from_search: true"));
+}

@@ -80,6 +80,8 @@ pub struct Route {
     pub headers: HeaderFields,
     /// Whether the edge compresses responses. False in routes for paths.
     pub compression: bool,
+    /// Whether the edge asks search engines to stay away. False in routes for paths.
+    pub hide_from_search: bool,
     /// Redirects all requests, instead of sending them to a target.
     pub redirect: Option<Redirect>,
     /// Routes for certain paths, the most specific first.
@@ -388,6 +390,7 @@ fn route_by_path(state: &ClusterState, resource: &Resource) -> Route {
     Route {
         headers,
         compression: spec.compression,
+        hide_from_search: spec.hide_from_search,
         paths: rules.into_iter().map(of_path).collect(),
         ..of(None)
     }
@@ -430,6 +433,7 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
             .collect(),
         headers: HeaderFields::default(),
         compression: false,
+        hide_from_search: false,
         redirect: None,
         paths: Vec::new(),
         access: None,

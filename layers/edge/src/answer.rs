@@ -29,6 +29,7 @@ use crate::{
     request::{Host, host_of, is_multiplexed},
     request_body::RequestBody,
     request_log::Trace,
+    robots,
     snapshot::{Route, Snapshot},
     traefik::{self, Origin},
 };
@@ -143,8 +144,8 @@ impl ClientConnection {
         if let Some(response) = proof.or_else(|| logo::respond(&self.context, &request)) {
             return finish(response);
         }
-        let mut trace = None;
-        let response = match self.respond(request, &host, number, &id, &mut trace).await {
+        let (mut trace, mut is_hidden) = (None, false);
+        let mut response = match self.respond(request, &host, number, &id, &mut trace, &mut is_hidden).await {
             Ok(response) => response,
             Err(FailedRequest { page, reason }) => {
                 let (request, status) = (id.to_str().unwrap_or_default(), page.status.as_u16());
@@ -158,6 +159,9 @@ impl ClientConnection {
                 self.page(&page, &host, &method, &id)
             }
         };
+        if is_hidden {
+            robots::add_noindex(&mut response);
+        }
         trace.iter().for_each(|trace| trace.responded(response.status()));
         finish(response).map(|body| body.traced(trace))
     }
@@ -171,7 +175,7 @@ impl ClientConnection {
         page::response_with(&self.context, page, id, info)
     }
 
-    /// Sets `traced`, unless the request is for the control host.
+    /// Sets `traced`, and whether the resource is hidden from search engines, unless the request is for the control host.
     async fn respond(
         &self,
         request: Request<RequestBody>,
@@ -179,6 +183,7 @@ impl ClientConnection {
         number: EdgeRequestId,
         id: &HeaderValue,
         traced: &mut Option<Arc<Trace>>,
+        is_hidden: &mut bool,
     ) -> Result<Response<EdgeBody>, FailedRequest> {
         let forwarded;
         let route = {
@@ -205,6 +210,11 @@ impl ClientConnection {
             let client = forwarded.map_or(self.peer, |client| SocketAddr::new(client, self.peer.port()));
             return Ok(Box::pin(self.local(request, client, host, id)).await);
         };
+        *is_hidden = route.hide_from_search;
+        // Before the access check, because crawlers don't sign in.
+        if *is_hidden && let Some(response) = robots::respond(&request) {
+            return Ok(response);
+        }
         let source = forwarded.map_or_else(|| self.permit.source(), client_network);
         let (routed, version) =
             (Routed { route: &route, host, id, trace, forwarded, source }, request.version());

@@ -59,6 +59,7 @@ mod request_body;
 mod request_log;
 mod resolver;
 mod retry;
+mod robots;
 mod routing;
 mod service;
 mod signal;

@@ -46,6 +46,7 @@ pub(crate) struct Route {
     pub(crate) request_fields: SetFields,
     pub(crate) response_fields: SetFields,
     pub(crate) compression: bool,
+    pub(crate) hide_from_search: bool,
     pub(crate) redirect: Option<Redirect>,
     /// Routes for certain paths, the most specific first.
     pub(crate) paths: Box<[(PathRule, Arc<Self>)]>,
@@ -74,6 +75,7 @@ impl Route {
             request_fields: SetFields::of(&planned.headers.request),
             response_fields: SetFields::of(&planned.headers.response),
             compression: planned.compression,
+            hide_from_search: planned.hide_from_search,
             redirect: planned.redirect.clone(),
             paths: paths.collect(),
             resource: planned.resource,

@@ -99,6 +99,10 @@ pub struct ResourceSpec {
     #[serde(default)]
     #[schemars(title = "Compress its responses", extend("x-level" = 3, "x-restore" = "earlier"))]
     pub compression: bool,
+    /// Nodes answer `/robots.txt` themselves, and ask search engines not to list any page. This protects nothing.
+    #[serde(default)]
+    #[schemars(title = "Hide it from search engines", extend("x-level" = 5, "x-restore" = "earlier"))]
+    pub hide_from_search: bool,
     /// When visitors get a maintenance page.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-group" = "maintenance"))]
@@ -193,6 +197,7 @@ impl ResourceSpec {
             redirects: Vec::new(),
             request_log: true,
             compression: false,
+            hide_from_search: false,
             maintenance: MaintenanceSpec::default(),
             middlewares: Vec::new(),
             origin: None,
