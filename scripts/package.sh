@@ -13,13 +13,9 @@
 #     --all               also write the other two packages and the archives (the default with other profiles)
 #     --no-build          use the programs that are already built
 #
-# The last lines are the paths of the files. Needs Debian's dpkg-dev and ca-certificates, and installs cargo-deb into a cache if
-# it is missing.
+# The last lines are the paths of the files. Needs Debian's ca-certificates.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-
-CACHE="${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}"
-CARGO_DEB_VERSION=3.8.0
 
 build="$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)"
 host="$(rustc -vV | sed -n 's/^host: //p')"
@@ -32,7 +28,7 @@ while [[ $# -gt 0 ]]; do
         --minimal) is_minimal=true; shift ;;
         --all) is_minimal=false; shift ;;
         --no-build) is_built=true; shift ;;
-        -h | --help) sed -n '2,17s/^# \{0,1\}//p' "$0"; exit 0 ;;
+        -h | --help) sed -n '2,16s/^# \{0,1\}//p' "$0"; exit 0 ;;
         *) echo "error: unknown option $1; see --help" >&2; exit 2 ;;
     esac
 done
@@ -57,33 +53,20 @@ fi
 # Some ARM hosts have memory pages of 16 or 64 KiB, with which jemalloc only works if it was built for them.
 [[ $target != aarch64-* ]] || export JEMALLOC_SYS_WITH_LG_PAGE=16
 
-PATH="$CACHE/bin:$PATH"
-if [[ $(cargo-deb --version 2> /dev/null) != "cargo-deb $CARGO_DEB_VERSION" ]]; then
-    echo "--- installing cargo-deb $CARGO_DEB_VERSION into $CACHE"
-    # Debian's xz compresses the packages.
-    CARGO_PROFILE_DEV_DEBUG=0 cargo install --debug --locked --no-default-features --root "$CACHE" \
-        cargo-deb --version "$CARGO_DEB_VERSION"
-fi
-
 programs="$build/${foreign[1]:+$target/}${profile/#dev/debug}"
-connector="$programs/pangolin-connector" compression=()
+connector="$programs/pangolin-connector" compression=(-Zxz)
 if [[ $profile == dev ]]; then
-    compression=(--fast --compress-type gz)
+    compression=(-Zgzip -z1)
     # Like the tests, which use the same programs.
     $is_built || cargo build --locked "${foreign[@]}" --workspace --bins
 else
     connector="$build/static/$target/pangolin-connector"
-    # Messages of panics name source files, without the directories of this host.
-    export RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
-    $is_built || cargo build --locked "${foreign[@]}" --profile "$profile" --bins --package pangolin-node --package pangolinctl \
-        "${others[@]/#/--package=}"
-    $is_built || ./scripts/packaging/static.sh --profile "$profile" --target "$target" --out "$connector"
+    $is_built || ./scripts/packaging/static.sh --profile "$profile" --target "$target" --out "$connector" \
+        --with=pangolin-node --with=pangolinctl "${others[@]/#/--with=}"
 fi
 
-# cargo-deb expects all files in the directory of release builds.
-stage="$(mktemp -d "$build/package.XXXXXX")"
-trap 'rm -rf "$stage"' EXIT
-files="$stage/$target/release"
+files="$(mktemp -d "$build/package.XXXXXX")"
+trap 'rm -rf "$files"' EXIT
 mkdir -p "$files/man" "$files/completions" "$out"
 with_manual=("$programs/pangolind" "$programs/pangolinctl" "$connector")
 $is_minimal || with_manual+=("$programs/pangolin-agent")
@@ -104,9 +87,10 @@ mapfile -t libraries <<< "$libraries"
 (cd "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*crates.io* && find "${libraries[@]}" -maxdepth 1 -type f \
     -iregex '.*/\(licen[cs]e\|copying\|notice\)[^/]*' -exec tail -v -n +1 {} +) | gzip -9n > "$files/third-party-licences.gz"
 
-for package in pangolin-node pangolin-connector "${others[@]}"; do
-    path="$(CARGO_TARGET_DIR="$stage" cargo deb --quiet --locked --no-build --no-strip --target "$target" --package "$package" \
-        --compress-system "${compression[@]}" --output "$out")"
+version="$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)"
+case "$target" in x86_64-*) architecture=amd64 ;; aarch64-*) architecture=arm64 ;; *) architecture="$(dpkg --print-architecture)" ;; esac
+for package in pangolin-cluster pangolin-connector "${others[@]}"; do
+    path="$(./scripts/packaging/deb.sh "${package#pangolin-}" "$version" "$architecture" "$files" "$out" "${compression[@]}")"
     echo "$path"
     $is_minimal || [[ $package == pangolin-chaos ]] || ./scripts/packaging/archive.sh "$path" "$cc"
 done

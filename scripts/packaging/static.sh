@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Builds pangolin-connector as one file that needs no libraries on its host, and tests it in an empty directory.
 #
-#     static.sh [--profile PROFILE] [--target TARGET] [--out FILE]
+#     static.sh [--profile PROFILE] [--target TARGET] [--out FILE] [--with=PACKAGE...]
 #
 #     --profile PROFILE   release (the default), or dist: slightly faster, but needs several times as long to build
 #     --target TARGET     x86_64-unknown-linux-gnu or aarch64-unknown-linux-gnu (default: that of this host)
 #     --out FILE          path of the program (default: target/static/pangolin-connector)
+#     --with=PACKAGE      also build the programs of this Cargo package, from the same libraries. They are not static
 #
 # Needs a C compiler with the static C library of glibc 2.34 or later (Debian: libc6-dev), which resolves names without
 # modules. A test that can't run here prints a line `skipped: REASON`. The last line is one JSON object. Its "ok" is true if
@@ -16,38 +17,36 @@ cd "$(dirname "$0")/../.."
 PROGRAM=pangolin-connector
 # A name that only the DNS server of this test knows.
 NAME=names.static.test
-# A separate directory, because other builds use different flags and would be repeated.
-build="${CARGO_TARGET_DIR:-target}/static"
+build="${CARGO_TARGET_DIR:-target}"
 host="$(rustc -vV | sed -n 's/^host: //p')"
-profile=release target="$host" out="$build/$PROGRAM"
+profile=release target="$host" out="$build/static/$PROGRAM" packages=("$PROGRAM")
 while [[ $# -gt 0 ]]; do
     case "$1" in
         --profile) profile="$2"; shift 2 ;;
         --target) target="$2"; shift 2 ;;
         --out) out="$2"; shift 2 ;;
-        -h | --help) sed -n '2,12s/^# \{0,1\}//p' "$0"; exit 0 ;;
+        --with=*) packages+=("${1#*=}"); shift ;;
+        -h | --help) sed -n '2,13s/^# \{0,1\}//p' "$0"; exit 0 ;;
         *) echo "error: unknown option $1; see --help" >&2; exit 2 ;;
     esac
 done
-cc=cc strip=strip
+strip=strip foreign=()
 if [[ $target != "$host" ]]; then
     tools="${target%%-*}-linux-gnu"
-    cc="$tools-gcc" strip="$tools-strip"
-    export "CARGO_TARGET_$(tr a-z- A-Z_ <<< "$target")_LINKER=$cc"
+    strip="$tools-strip" foreign=(--target "$target")
+    export "CARGO_TARGET_$(tr a-z- A-Z_ <<< "$target")_LINKER=$tools-gcc"
 fi
 
-mkdir -p "$build"
-build="$(cd "$build" && pwd)"
-"$cc" -O2 -c scripts/packaging/static/names.c -o "$build/names-$target.o"
 # Random numbers come directly from the system call. By default, the program would search for it in shared libraries, and then use
 # /dev. Both are missing in an empty directory.
-flags="${RUSTFLAGS:-} -C target-feature=+crt-static -C link-arg=$build/names-$target.o --cfg=getrandom_backend=\"linux_getrandom\""
-# With --target, cargo uses these flags only for the program, and not for build scripts.
-RUSTFLAGS="$flags" CARGO_TARGET_DIR="$build" \
-    cargo build --locked --profile "$profile" --target "$target" -p "$PROGRAM" --bin "$PROGRAM"
+flags='--cfg=getrandom_backend="linux_getrandom"'
+# Messages of panics name source files, without the directories of this host.
+flags+=" --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
+RUSTFLAGS="${RUSTFLAGS:-} $flags" RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/packaging/static/rustc.sh" \
+    cargo build --locked --timings --profile "$profile" "${foreign[@]}" --bins "${packages[@]/#/--package=}"
 mkdir -p "$(dirname "$out")"
 # Removes debug data, except the names of functions, which messages of panics contain.
-"$strip" --strip-debug -o "$out.new" "$build/$target/${profile/#dev/debug}/$PROGRAM"
+"$strip" --strip-debug -o "$out.new" "$build/${foreign[1]:+$target/}${profile/#dev/debug}/$PROGRAM"
 mv "$out.new" "$out"
 
 failed=()
