@@ -33,6 +33,7 @@ use tracing::info;
 use tracing_subscriber::{EnvFilter, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 /// Each change causes many small allocations on every node. For measurements, see docs/development/decisions/0020-allocator.md.
+#[cfg(feature = "tikv-jemallocator")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -9,7 +9,8 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 
 /// The crates of the workspace that each crate can use. The node can use all, and all but `core` can use `host`.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("pangolin-core", &[]),
+    ("pangolin-suffixes", &[]),
+    ("pangolin-core", &["pangolin-suffixes"]),
     ("pangolin-host", &["pangolin-core"]),
     ("pangolin-http", &["pangolin-core"]),
     ("pangolin-wire", &["pangolin-core", "pangolin-http"]),
@@ -76,7 +77,7 @@ const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("quinn", "pangolin-edge"),
     ("h3", "pangolin-edge"),
     ("zstd", "pangolin-edge"),
-    ("psl", "pangolin-core"),
+    ("psl", "pangolin-suffixes"),
     ("yamux", "pangolin-peer"),
     ("rcgen", "pangolin-peer"),
     ("x509-parser", "pangolin-peer"),

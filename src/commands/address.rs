@@ -1,7 +1,7 @@
 //! `set-address`: writes new public addresses into the configuration, and restarts the node.
 
 use std::{
-    fs::{self},
+    fs,
     io::{self, Write as _},
     net::IpAddr,
     os::unix::fs::{MetadataExt as _, fchown},

@@ -4,7 +4,7 @@
 //! is synced. After a crash, the previous or the new snapshot exists. A checksum covers the whole file.
 
 use std::{
-    fs::{self},
+    fs,
     io::{self, Write},
     path::{Path, PathBuf},
     sync::Arc,

@@ -56,10 +56,6 @@ pub(crate) fn reject_empty(body: &[u8]) -> Result<(), ApiFailure> {
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiFailure> {
     let body = without_mark(body);
     let body: &[u8] = if body.is_empty() { b"{}" } else { body };
-    // The position of an error is only determined if there is one, because tracking positions is slower than parsing.
-    if let Ok(JsonObject(value)) = serde_json::from_slice(body) {
-        return Ok(value);
-    }
     let json = &mut serde_json::Deserializer::from_slice(body);
     let JsonObject(value) = serde_path_to_error::deserialize(&mut *json).map_err(invalid_json)?;
     json.end().map_err(|error| {

@@ -14,6 +14,9 @@ use crate::{failure::ApiFailure, judging::SharedFindings, tags};
 /// Seconds until clients should try again if there is no leader. An election is faster.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
+/// The start of an [`Envelope`] as JSON.
+const BEFORE_DATA: &[u8] = br#"{"data":"#;
+
 /// The successful response of a handler. The endpoint declares its status.
 #[derive(Debug)]
 pub(crate) struct ApiResponse<T> {
@@ -69,12 +72,25 @@ impl<T: Serialize> ApiResponse<T> {
     /// Encodes the response in its envelope.
     pub(crate) fn encode(self, status: u16) -> Result<EncodedResponse, ApiFailure> {
         let Self { revision, message, data, warnings, tag } = self;
-        let body =
-            serde_json::to_vec(&Envelope { warnings, ..Envelope::success(status, message, Some(data)) });
-        let body =
-            body.map_err(|error| ApiFailure::internal(format!("can't write the response as JSON: {error}")))?;
-        Ok(EncodedResponse { status, body: body.into(), revision, tag })
+        let mut body = Vec::with_capacity(1024);
+        body.extend_from_slice(BEFORE_DATA);
+        let written = serde_json::to_writer(&mut body, &data);
+        let body = close_envelope(
+            written.map(|()| body),
+            &Envelope { warnings, ..Envelope::success(status, message, None) },
+        )?;
+        Ok(EncodedResponse { status, body, revision, tag })
     }
+}
+
+/// Appends the fields that follow the data. This way, the envelope is not compiled for each type of data.
+fn close_envelope(start: serde_json::Result<Vec<u8>>, envelope: &Envelope<()>) -> Result<Bytes, ApiFailure> {
+    let failed = |error| ApiFailure::internal(format!("can't write the response as JSON: {error}"));
+    let mut body = start.map_err(failed)?;
+    body.extend_from_slice(
+        &serde_json::to_vec(envelope).map_err(failed)?[BEFORE_DATA.len() + "null".len()..],
+    );
+    Ok(body.into())
 }
 
 /// A successful response as JSON.

@@ -121,9 +121,12 @@ impl Routes {
     }
 
     fn push<E: Endpoint>(&mut self, handler: Handler) {
-        let mut parameters = E::Query::describe().into_iter().map(|parameter| parameter.name);
+        self.push_route(E::DECLARATION, Shape::of::<E>(), handler);
+    }
+
+    fn push_route(&mut self, declaration: Declaration, shape: Shape, handler: Handler) {
+        let mut parameters = (shape.query)().into_iter().map(|parameter| parameter.name);
         let preview_parameter = parameters.find(|name| ["dryRun", "inactive"].contains(name));
-        let (declaration, shape) = (E::DECLARATION, Shape::of::<E>());
         self.all.push(Arc::new(Route { declaration, handler, preview_parameter, shape }));
     }
 }

@@ -110,7 +110,7 @@ impl Call {
     pub(crate) async fn update<T: OfKind>(
         &self,
         key: Key,
-        change: impl Fn(&mut T) -> Result<(), ApiFailure>,
+        change: impl Fn(&mut T) -> Result<(), ApiFailure> + Sync,
     ) -> Result<AppliedChange, ApiFailure> {
         self.change_settings(&key, |before| {
             let mut spec = T::of(before).cloned().ok_or_else(|| ApiFailure::missing(&key))?;
@@ -124,7 +124,7 @@ impl Call {
     pub(crate) async fn set<T: OfKind>(
         &self,
         key: Key,
-        change: impl Fn(&mut T),
+        change: impl Fn(&mut T) + Sync,
     ) -> Result<AppliedChange, ApiFailure> {
         self.update(key, |spec| {
             change(spec);
@@ -137,7 +137,7 @@ impl Call {
     pub(crate) async fn change_settings(
         &self,
         key: &Key,
-        change: impl Fn(&Spec) -> Result<Spec, ApiFailure>,
+        change: impl Fn(&Spec) -> Result<Spec, ApiFailure> + Sync,
     ) -> Result<AppliedChange, ApiFailure> {
         let missing = || ApiFailure::missing(key);
         self.replace(key, |state| change(state.spec(key).ok_or_else(missing)?).map(Some)).await
@@ -153,7 +153,7 @@ impl Call {
     pub(crate) async fn delete_with(
         &self,
         key: &Key,
-        others: impl Fn(&ClusterState) -> BTreeSet<Key>,
+        others: impl Fn(&ClusterState) -> BTreeSet<Key> + Sync,
     ) -> Result<AppliedChange, ApiFailure> {
         self.propose_from_latest(key, |state| {
             state.spec(key).ok_or_else(|| ApiFailure::missing(key))?;
@@ -170,15 +170,9 @@ impl Call {
     pub(crate) async fn replace(
         &self,
         key: &Key,
-        wanted: impl Fn(&ClusterState) -> Result<Option<Spec>, ApiFailure>,
+        wanted: impl Fn(&ClusterState) -> Result<Option<Spec>, ApiFailure> + Sync,
     ) -> Result<AppliedChange, ApiFailure> {
-        self.propose_from_latest(key, |state| {
-            let (mut batch, mut spec) = (Batch::default(), wanted(state)?);
-            spec.iter_mut().try_for_each(|spec| spec.prepare(key, state.spec(key)))?;
-            batch.set(state, key.clone(), spec.as_ref());
-            Ok(batch)
-        })
-        .await
+        self.propose_from_latest(key, |state| batch_for(state, key, wanted(state)?)).await
     }
 
     /// Proposes the batch that `edit` returns for the current state. After a concurrent change, this is repeated with the new
@@ -186,7 +180,16 @@ impl Call {
     pub(crate) async fn propose_from_latest(
         &self,
         key: &Key,
-        edit: impl Fn(&ClusterState) -> Result<Batch, ApiFailure>,
+        edit: impl Fn(&ClusterState) -> Result<Batch, ApiFailure> + Sync,
+    ) -> Result<AppliedChange, ApiFailure> {
+        Box::pin(self.propose_repeatedly(key, &edit)).await
+    }
+
+    /// The part of [`Self::propose_from_latest`] that is compiled only once.
+    async fn propose_repeatedly(
+        &self,
+        key: &Key,
+        edit: &(dyn Fn(&ClusterState) -> Result<Batch, ApiFailure> + Sync),
     ) -> Result<AppliedChange, ApiFailure> {
         self.condition()?;
         let (mut request, mut state) = (self.request_id(), self.state.clone());
@@ -211,6 +214,13 @@ impl Call {
             state = self.latest().await;
         }
     }
+}
+
+fn batch_for(state: &ClusterState, key: &Key, mut spec: Option<Spec>) -> Result<Batch, ApiFailure> {
+    spec.iter_mut().try_for_each(|spec| spec.prepare(key, state.spec(key)))?;
+    let mut batch = Batch::default();
+    batch.set(state, key.clone(), spec.as_ref());
+    Ok(batch)
 }
 
 /// Refuses a request with `upgrade_unfinished` below a feature level.

@@ -177,5 +177,7 @@ pub fn zone_for(state: &ClusterState, host: &HostName) -> Option<HostName> {
     let parent = host.parent().filter(|_| host.as_str().parse::<std::net::IpAddr>().is_err())?;
     let zones = state.own_zones().chain(state.domains().values().map(|domain| &domain.name));
     let closest = zones.filter(|zone| parent.is_within(zone)).max_by_key(|zone| zone.as_str().len());
-    closest.cloned().or_else(|| psl::domain_str(parent.as_str()).is_some().then_some(parent))
+    closest
+        .cloned()
+        .or_else(|| pangolin_suffixes::registered_domain(parent.as_str()).is_some().then_some(parent))
 }

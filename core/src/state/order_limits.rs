@@ -32,7 +32,7 @@ pub(crate) fn domains(
 /// suffix itself counts as its own domain.
 fn registered_domain(name: &HostName) -> HostName {
     let name = validated_name(name);
-    psl::domain_str(name.as_str()).and_then(|domain| domain.parse().ok()).unwrap_or(name)
+    pangolin_suffixes::registered_domain(name.as_str()).and_then(|domain| domain.parse().ok()).unwrap_or(name)
 }
 
 /// Returns the zones of the cluster that contain these names.

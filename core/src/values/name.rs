@@ -249,7 +249,7 @@ impl HostName {
     #[must_use]
     pub fn looks_complete(&self) -> bool {
         let Some((rest, top)) = self.as_str().rsplit_once('.') else { return false };
-        let is_known = psl::suffix(self.as_str().as_bytes()).is_some_and(|suffix| suffix.is_known());
+        let is_known = pangolin_suffixes::has_known_suffix(self.as_str());
         is_known && (rest.contains('.') || ["com", "net", "org"].contains(&top))
     }
 

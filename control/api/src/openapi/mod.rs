@@ -16,7 +16,7 @@ use crate::tags;
 /// The types of an endpoint.
 pub(crate) struct Shape {
     path: fn() -> Vec<ParameterInfo>,
-    query: fn() -> Vec<ParameterInfo>,
+    pub(crate) query: fn() -> Vec<ParameterInfo>,
     body: fn(&mut SchemaGenerator) -> Schema,
     response: fn(&mut SchemaGenerator) -> Schema,
 }

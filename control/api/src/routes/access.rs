@@ -110,7 +110,7 @@ pub(super) fn respond(
 async fn change(
     call: &Call,
     id: ResourceId,
-    settings: impl Fn(AccessSpec) -> AccessSpec,
+    settings: impl Fn(AccessSpec) -> AccessSpec + Sync,
 ) -> Result<AppliedChange, ApiFailure> {
     let change = |resource: &mut ResourceSpec| {
         let before = resource.clone();

@@ -101,7 +101,7 @@ impl Call {
     async fn change_records(
         &self,
         (name, kind): (&DnsName, RecordKind),
-        change: impl Fn(&mut record::RecordSet) -> Result<(), ApiFailure>,
+        change: impl Fn(&mut record::RecordSet) -> Result<(), ApiFailure> + Sync,
     ) -> Result<AppliedChange, ApiFailure> {
         let key = Key::RecordSet(name.clone(), kind);
         let wanted = |state: &ClusterState| {

@@ -86,7 +86,7 @@ fn rule(path: Option<&str>, kind: Option<PathMatch>) -> Result<PathRule, ApiFail
 async fn change_resource(
     call: &Call,
     id: ResourceId,
-    change: impl Fn(&mut ResourceSpec) -> Result<(), ApiFailure>,
+    change: impl Fn(&mut ResourceSpec) -> Result<(), ApiFailure> + Sync,
     message: &str,
 ) -> Result<ApiResponse<Resource>, ApiFailure> {
     let changed = call.update(Key::Resource(id), change).await?;

@@ -113,7 +113,7 @@ async fn change_port(
     call: &Call,
     id: ResourceId,
     kind: PortKind,
-    change: impl Fn(Result<PortSpec, ApiFailure>) -> Result<Option<PortSpec>, ApiFailure>,
+    change: impl Fn(Result<PortSpec, ApiFailure>) -> Result<Option<PortSpec>, ApiFailure> + Sync,
 ) -> Result<AppliedChange, ApiFailure> {
     let change = |resource: &mut ResourceSpec| {
         let before = resource.ports.remove(&PortName(kind)).ok_or_else(|| not_open(id, kind));

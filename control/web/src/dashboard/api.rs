@@ -54,17 +54,17 @@ impl ApiReply {
         self.header(REVISION_HEADER)?.parse().ok()
     }
 
-    fn envelope<T: DeserializeOwned>(&self) -> Result<Envelope<T>, Failure> {
+    fn envelope(&self) -> Result<Envelope<serde_json::Value>, Failure> {
         serde_json::from_slice(self.response.body()).map_err(unreadable)
     }
 
     pub(super) fn data<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        self.envelope()?.data.map_or_else(|| serde_json::from_str("null").map_err(unreadable), Ok)
+        T::deserialize(&self.envelope()?.data.unwrap_or_default()).map_err(unreadable)
     }
 
     /// Effects on access that the request did not name.
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.envelope::<serde::de::IgnoredAny>().map(|envelope| envelope.warnings).unwrap_or_default()
+        self.envelope().map(|envelope| envelope.warnings).unwrap_or_default()
     }
 }
 
@@ -141,6 +141,6 @@ pub(super) async fn send(
     if reply.response.status().is_success() {
         return Ok(reply);
     }
-    let Envelope::<()> { status, code, reason, field, message, hint, request_id, .. } = reply.envelope()?;
+    let Envelope { status, code, reason, field, message, hint, request_id, .. } = reply.envelope()?;
     Err(Failure { status, code: code.unwrap_or(Code::Unknown), reason, field, message, hint, request_id })
 }

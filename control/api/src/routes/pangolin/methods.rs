@@ -35,7 +35,7 @@ pub(super) async fn change(
     call: &Call,
     id: ResourceId,
     named: &SetAccess,
-    edit: impl Fn(&mut AccessSpec) -> Result<(), ApiFailure>,
+    edit: impl Fn(&mut AccessSpec) -> Result<(), ApiFailure> + Sync,
 ) -> AccessReply {
     access::respond(call, &update(call, id, |resource| edit(&mut resource.access)).await?, id, named)
 }
@@ -44,7 +44,7 @@ pub(super) async fn change(
 pub(super) async fn update(
     call: &Call,
     id: ResourceId,
-    edit: impl Fn(&mut ResourceSpec) -> Result<(), ApiFailure>,
+    edit: impl Fn(&mut ResourceSpec) -> Result<(), ApiFailure> + Sync,
 ) -> Result<AppliedChange, ApiFailure> {
     call.update(Key::Resource(id), edit).await.map_err(|failure| failure.inside("access"))
 }

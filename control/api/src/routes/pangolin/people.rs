@@ -167,7 +167,7 @@ async fn remove_guest(call: CallTo<PostResourceGuestRemove>) -> Reply<PostResour
 async fn change_users(
     call: &Call,
     id: ResourceId,
-    edit: impl Fn(&mut UsersSpec) -> Result<(), ApiFailure>,
+    edit: impl Fn(&mut UsersSpec) -> Result<(), ApiFailure> + Sync,
 ) -> AccessReply {
     let edit = |access: &mut AccessSpec| {
         let mut unused = UsersSpec::default();
@@ -184,7 +184,7 @@ async fn change_users(
 async fn change_guests(
     call: &Call,
     id: ResourceId,
-    edit: impl Fn(&mut BTreeSet<String>) -> Result<(), ApiFailure>,
+    edit: impl Fn(&mut BTreeSet<String>) -> Result<(), ApiFailure> + Sync,
 ) -> AccessReply {
     let edit = |access: &mut AccessSpec| {
         if access.guests.is_empty() {

@@ -70,7 +70,10 @@ pub(super) struct ChangeForm {
 impl ChangeForm {
     /// Returns a form that sends its fields to an endpoint. The title is also the text of the button.
     pub(super) fn new<E: Endpoint<Query: Default>>(title: impl Into<String>, endpoint: &E) -> Self {
-        let title = title.into();
+        Self::for_route(title.into(), E::DECLARATION, endpoint.uri(&Default::default()))
+    }
+
+    fn for_route(title: String, declaration: Declaration, uri: String) -> Self {
         Self {
             button: title.clone(),
             title,
@@ -80,8 +83,8 @@ impl ChangeForm {
             fields: Vec::new(),
             consequences: Vec::new(),
             confirmation: None,
-            declaration: E::DECLARATION,
-            uri: endpoint.uri(&Default::default()),
+            declaration,
+            uri,
             fixed: Value::Object(serde_json::Map::new()),
             tag: None,
             shown: Value::Null,
