@@ -10,14 +10,11 @@ use http::{
 use http_body_util::{BodyExt as _, Full};
 use pangolin_api::{Api, Caller, Credentials};
 use pangolin_core::HostName;
+use pangolin_dashboard::{CallApi, Dashboard};
 use pangolin_edge::{EdgeBody, LocalService, RequestBody};
 use pangolin_raft::Cluster;
 use pangolin_tunnel::control::{ControlService, RemoteAddress};
-use pangolin_web::{
-    accounts::AccountPages,
-    dashboard::{CallApi, Dashboard},
-    gate::NodeGate,
-};
+use pangolin_web::{accounts::AccountPages, gate::NodeGate};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeContext;

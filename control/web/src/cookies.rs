@@ -11,21 +11,21 @@ pub(crate) const BROWSER: &str = "__Host-pangolin_browser";
 /// A part of a long path, followed by its number. The next long path in the same browser replaces all parts.
 pub(crate) const PATH: &str = "__Host-pangolin_path";
 /// The result of a form of the dashboard, for the next page.
-pub(crate) const NOTICE: &str = "__Host-pangolin_notice";
+pub const NOTICE: &str = "__Host-pangolin_notice";
 
 /// Returns the value of the first cookie with this name.
-pub(crate) fn read<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub fn read<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     pangolin_edge::cookie_values(headers, name).next()
 }
 
 /// Returns a value of `Set-Cookie`. With 0 seconds, it removes the cookie. With none, the cookie ends with the browser.
-pub(crate) fn write(name: &str, value: &str, seconds: Option<u64>) -> String {
+pub fn write(name: &str, value: &str, seconds: Option<u64>) -> String {
     let age = seconds.map(|seconds| format!(" Max-Age={seconds};")).unwrap_or_default();
     format!("{name}={value}; Path=/;{age} Secure; HttpOnly; SameSite=Lax")
 }
 
 /// Returns the value of the browser cookie. If there is none, also returns a new cookie.
-pub(crate) fn browser(headers: &HeaderMap) -> (String, Option<String>) {
+pub fn browser(headers: &HeaderMap) -> (String, Option<String>) {
     if let Some(browser) = read(headers, BROWSER) {
         return (browser.to_owned(), None);
     }

@@ -5,34 +5,34 @@ use std::collections::BTreeMap;
 use http::{HeaderMap, Uri, header};
 
 /// The fields of a form, or of a query. Of several with the same name, the last one counts.
-pub(crate) struct Form(BTreeMap<String, String>);
+pub struct Form(BTreeMap<String, String>);
 
 impl Form {
-    pub(crate) fn read(text: &[u8]) -> Self {
+    pub fn read(text: &[u8]) -> Self {
         Self(form_urlencoded::parse(text).into_owned().collect())
     }
 
-    pub(crate) fn of_query(uri: &Uri) -> Self {
+    pub fn of_query(uri: &Uri) -> Self {
         Self::read(uri.query().unwrap_or_default().as_bytes())
     }
 
     /// Returns a field, if it was sent.
-    pub(crate) fn find(&self, name: &str) -> Option<&str> {
+    pub fn find(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
     /// Returns a field. Missing fields are empty.
-    pub(crate) fn get(&self, name: &str) -> &str {
+    pub fn get(&self, name: &str) -> &str {
         self.find(name).unwrap_or_default()
     }
 
     /// Returns the names and values of all fields.
-    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// Returns the fields as a query, with one more.
-    pub(crate) fn query_with(&self, name: &str, value: &str) -> String {
+    pub fn query_with(&self, name: &str, value: &str) -> String {
         form_urlencoded::Serializer::new(String::new())
             .extend_pairs(&self.0)
             .append_pair(name, value)
@@ -41,7 +41,7 @@ impl Form {
 }
 
 /// Whether a form was sent by a page of the same host.
-pub(crate) fn is_same_origin(authority: &str, headers: &HeaderMap) -> bool {
+pub fn is_same_origin(authority: &str, headers: &HeaderMap) -> bool {
     match headers.get(header::ORIGIN) {
         Some(origin) => {
             let host = origin.as_bytes().strip_prefix(b"https://");

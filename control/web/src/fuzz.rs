@@ -4,7 +4,6 @@
 pub fn visitor(bytes: &[u8]) {
     crate::gate::fuzz(bytes);
     crate::accounts::fuzz(bytes);
-    crate::dashboard::fuzz(bytes);
 }
 
 #[cfg(test)]

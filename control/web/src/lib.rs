@@ -1,10 +1,8 @@
-//! Every HTML page: the [`gate`] on the hosts of services, and the [`dashboard`] and the pages for [`accounts`] on the
-//! control host.
+//! The pages for visitors: the [`gate`] on the hosts of services, and the pages for [`accounts`] on the control host.
 
 pub mod accounts;
-mod cookies;
-pub mod dashboard;
-mod form;
+pub mod cookies;
+pub mod form;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod gate;
@@ -18,4 +16,4 @@ pub mod templates;
 use pangolin_host::clock;
 
 /// How long a change can take to show on this node.
-const APPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+pub const APPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);

@@ -2,7 +2,7 @@
 const fs = require('node:fs');
 const path = require('node:path');
 
-const SOURCES = path.join(__dirname, '../../../control/web/src/dashboard');
+const SOURCES = path.join(__dirname, '../../../control/dashboard/src');
 
 /** Paths that the tests don't use, each with the reason. */
 const EXCEPTIONS = {};

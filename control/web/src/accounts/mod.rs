@@ -56,13 +56,13 @@ use crate::{
 /// The first page: the applications of the user.
 const HOME: &str = "/";
 /// The same page for users whose first page is the dashboard.
-pub(crate) const APPLICATIONS: &str = "/applications";
-pub(crate) const SIGN_IN: &str = "/sign-in";
+pub const APPLICATIONS: &str = "/applications";
+pub const SIGN_IN: &str = "/sign-in";
 const SIGN_IN_CODE: &str = "/sign-in/code";
 /// Sends a link for a new password by mail.
 const RESET: &str = "/sign-in/reset";
-pub(crate) const SIGN_OUT: &str = "/sign-out";
-pub(crate) const ACCOUNT: &str = "/account";
+pub const SIGN_OUT: &str = "/sign-out";
+pub const ACCOUNT: &str = "/account";
 const SECOND_FACTOR: &str = "/account/second-factor";
 /// The page of the dashboard at which the first administrator continues.
 const FIRST_RUN: &str = "/setup";
@@ -264,7 +264,7 @@ fn json(text: String) -> Response<String> {
     response
 }
 
-pub(crate) fn message(status: StatusCode, title: &str, text: &str) -> Response<String> {
+pub fn message(status: StatusCode, title: &str, text: &str) -> Response<String> {
     html(status, Message { title, text, ..Message::default() }.page())
 }
 

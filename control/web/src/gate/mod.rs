@@ -10,12 +10,12 @@ mod guests;
 mod links;
 pub(crate) mod passwords;
 pub(crate) mod records;
-pub(crate) mod response;
+pub mod response;
 mod sign_in;
 mod sign_out;
 #[cfg(test)]
 mod tests;
-pub(crate) mod users;
+pub mod users;
 pub(crate) mod visit;
 
 use std::{

@@ -13,7 +13,7 @@ use crate::templates::{Way, add_operator, security_policy, visitor::Message};
 pub(crate) const PATH_MAX: usize = 16 * 1024;
 
 /// Returns a page.
-pub(crate) fn html(status: StatusCode, page: String) -> Response<String> {
+pub fn html(status: StatusCode, page: String) -> Response<String> {
     let mut response = Response::new(page);
     *response.status_mut() = status;
     let headers = response.headers_mut();
@@ -34,7 +34,7 @@ pub(crate) fn with_operator(response: Response<String>, state: &ClusterState) ->
 }
 
 /// Does the same, and returns the response for the edge.
-pub(crate) fn finish(response: Response<String>, state: &ClusterState) -> Response<EdgeBody> {
+pub fn finish(response: Response<String>, state: &ClusterState) -> Response<EdgeBody> {
     with_operator(response, state).map(EdgeBody::full)
 }
 
@@ -117,7 +117,7 @@ pub(super) fn redirect(visitor: &Visitor<'_>, path: &str, cookie: Option<&str>) 
 }
 
 /// Redirects to an address, with GET.
-pub(crate) fn see_other(location: &str, cookie: Option<&str>) -> Response<String> {
+pub fn see_other(location: &str, cookie: Option<&str>) -> Response<String> {
     let mut response = Response::new(String::new());
     *response.status_mut() = StatusCode::SEE_OTHER;
     let headers = response.headers_mut();
@@ -129,7 +129,7 @@ pub(crate) fn see_other(location: &str, cookie: Option<&str>) -> Response<String
 }
 
 /// Adds values of `Set-Cookie` to a response.
-pub(crate) fn with_cookies(
+pub fn with_cookies(
     mut response: Response<String>,
     cookies: impl IntoIterator<Item = String>,
 ) -> Response<String> {

@@ -79,7 +79,7 @@ fn open(state: &ClusterState, user: &User, org: &Slug, (factors, until): (u8, Ti
 }
 
 /// Returns the port of an authority with its colon, or nothing.
-pub(crate) fn port_of(authority: &str) -> &str {
+pub fn port_of(authority: &str) -> &str {
     authority.find(':').map_or("", |at| &authority[at..])
 }
 

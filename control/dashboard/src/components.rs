@@ -1,0 +1,232 @@
+//! The parts from which pages are built.
+
+use maud::{Markup, Render, html};
+use pangolin_wire::Moment;
+
+use super::{context::PageContext, text};
+
+/// Number of rows on a page of a list.
+pub(super) const PAGE_SIZE: u64 = 50;
+
+/// The shape and colour of a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tone {
+    Good,
+    /// Works, but a part is down.
+    Partial,
+    /// Works now, but fails if nobody acts.
+    Warning,
+    Bad,
+    /// Pending, unused or not checked.
+    Waiting,
+    /// Turned off on purpose.
+    Off,
+}
+
+/// A state: a shape and a word. With `why`, it links to the explanation of this name.
+pub(super) fn state(tone: Tone, word: &str, why: Option<&str>) -> Markup {
+    let class = match tone {
+        Tone::Good => "state",
+        Tone::Partial => "state part",
+        Tone::Warning => "state warn",
+        Tone::Bad => "state bad",
+        Tone::Waiting => "state wait",
+        Tone::Off => "state off",
+    };
+    html! {
+        @if let Some(name) = why { a class=(class) href=(text::address("/why", &[("name", name)])) { (word) } }
+        @else { span class=(class) { (word) } }
+    }
+}
+
+/// The name of a node. It is a link for users who can see nodes.
+pub(super) fn node(ctx: &PageContext, name: &str, is_down: bool) -> Markup {
+    html! {
+        @if ctx.sees_cluster() { a.node.down[is_down] href={ "/nodes/" (text::segment(name)) } { (name) } }
+        @else { span.node.down[is_down] { (name) } }
+    }
+}
+
+/// A time. Its title has the complete value.
+pub(super) fn time(at: Moment) -> Markup {
+    html! { time datetime=(at) title=(at) { (text::time(at.0, pangolin_host::clock::now())) } }
+}
+
+/// Text in which commands are between backticks, as in messages of the API.
+pub(super) fn with_code(text: &str) -> Markup {
+    let is_balanced = text.matches('`').count().is_multiple_of(2);
+    html! {
+        @if is_balanced {
+            @for (position, part) in text.split('`').enumerate() { @if position % 2 == 1 { code { (part) } } @else { (part) } }
+        } @else { (text) }
+    }
+}
+
+/// Links to the pages above this one, as names and addresses.
+pub(super) fn crumbs(pages: &[(impl AsRef<str>, impl AsRef<str>)]) -> Markup {
+    html! {
+        @if !pages.is_empty() {
+            p.crumbs {
+                @for (position, (name, address)) in pages.iter().enumerate() {
+                    @if position > 0 { " / " }
+                    a href=(address.as_ref()) { (name.as_ref()) }
+                }
+            }
+        }
+    }
+}
+
+/// The heading of a page, with a summary that is kept up to date, and buttons.
+pub(super) fn title(heading: &str, summary: impl Render, buttons: impl Render) -> Markup {
+    html! { .title { div { h1 { (heading) } p #live-summary { (summary) } } .row { (buttons) } } }
+}
+
+/// A section with a heading. `aside` is a note or a link beside the heading.
+pub(super) fn section(heading: &str, aside: impl Render, content: impl Render) -> Markup {
+    html! { section { .head { h2 { (heading) } span { (aside) } } (content) } }
+}
+
+/// Links to the pages about one thing, as names and paths.
+pub(super) fn tabs(ctx: &PageContext, label: &str, pages: &[(&str, impl AsRef<str>)]) -> Markup {
+    html! {
+        nav.tabs aria-label=(label) {
+            @for (name, path) in pages {
+                a href=(path.as_ref()) aria-current=[(ctx.path() == path.as_ref()).then_some("page")] { (name) }
+            }
+        }
+    }
+}
+
+/// Links that set one field of the query, as names and values.
+pub(super) fn picks(
+    ctx: &PageContext,
+    label: &str,
+    field: &str,
+    choices: &[(impl AsRef<str>, &str)],
+) -> Markup {
+    html! {
+        nav.picks id={ "live-picks-" (field) } aria-label=(label) {
+            @for (name, value) in choices {
+                a href=(ctx.address_with(&[(field, value), ("offset", "")]))
+                    aria-current=[(ctx.query.get(field) == *value).then_some("true")] { (name.as_ref()) }
+            }
+        }
+    }
+}
+
+/// The search of a list, in the field `q`. It keeps the fields `kept` of the query. `more` are further inputs.
+pub(super) fn search(ctx: &PageContext, label: &str, kept: &[&str], more: impl Render) -> Markup {
+    html! {
+        form action=(ctx.path()) {
+            input type="search" name="q" value=(ctx.query.get("q")) aria-label=(label) placeholder=(label);
+            @for name in kept { @if let Some(value) = ctx.filter(name) { input type="hidden" name=(name) value=(value); } }
+            (more)
+            button { "Filter" }
+        }
+    }
+}
+
+/// Returns the number of rows before this page of a list.
+pub(super) fn offset(ctx: &PageContext) -> u64 {
+    ctx.query.get("offset").parse().unwrap_or(0)
+}
+
+/// Links to the previous and the next page of a list with `total` rows.
+pub(super) fn pager(ctx: &PageContext, total: usize) -> Markup {
+    let (offset, total) = (offset(ctx), total as u64);
+    let end = offset.saturating_add(PAGE_SIZE).min(total);
+    let link = |offset: u64| ctx.address_with(&[("offset", &offset.to_string())]);
+    html! {
+        #live-pages {
+            @if offset > 0 || end < total {
+                nav.row.pages aria-label="Pages" {
+                    span { (text::number(offset.saturating_add(1).min(end))) " to " (text::number(end)) " of " (text::number(total)) }
+                    @if offset > 0 { a.button rel="prev" href=(link(offset.min(total).saturating_sub(PAGE_SIZE))) { "Previous" } }
+                    @if end < total { a.button rel="next" href=(link(end)) { "Next" } }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the rows of this page that contain the text of the search, and the number of all such rows. For lists that the API
+/// returns completely.
+pub(super) fn search_in<T>(
+    ctx: &PageContext,
+    rows: impl IntoIterator<Item = T>,
+    text: impl Fn(&T) -> String,
+) -> (Vec<T>, usize) {
+    let wanted = ctx.filter("q").unwrap_or_default().to_lowercase();
+    let found: Vec<T> = rows.into_iter().filter(|row| text(row).to_lowercase().contains(&wanted)).collect();
+    let (total, skipped) = (found.len(), usize::try_from(offset(ctx)).unwrap_or(usize::MAX));
+    (found.into_iter().skip(skipped).take(PAGE_SIZE as usize).collect(), total)
+}
+
+/// A list that is kept up to date, or the text `empty`. The first cell names the row. A column is a heading, optionally followed
+/// by `|` and classes: `num`, `wide`, `whole`, `extra` (omitted on small screens), or `actions` (without a visible heading).
+pub(super) fn table<const N: usize>(
+    id: &str,
+    columns: [&str; N],
+    rows: impl IntoIterator<Item = [Markup; N]>,
+    empty: &str,
+) -> Markup {
+    table_of(id, &columns, rows.into_iter().map(Vec::from).collect(), empty)
+}
+
+// Small screens show rows as blocks, which removes the roles that tables have by default.
+fn table_of(id: &str, columns: &[&str], rows: Vec<Vec<Markup>>, empty: &str) -> Markup {
+    let columns: Vec<_> = columns
+        .iter()
+        .map(|column| column.split_once('|').map_or((*column, None), |(name, class)| (name, Some(class))))
+        .collect();
+    html! {
+        div id={ "live-" (id) } {
+            @if rows.is_empty() { p.soft { (empty) } } @else {
+                table.table.rows role="table" {
+                    thead role="rowgroup" { tr role="row" {
+                        @for (name, class) in &columns {
+                            th role="columnheader" scope="col" class=[class] {
+                                @if *class == Some("actions") { span.hidden { (name) } } @else { (name) }
+                            }
+                        }
+                    } }
+                    tbody role="rowgroup" { @for row in rows { tr role="row" {
+                        @for (position, (cell, (name, class))) in row.into_iter().zip(&columns).enumerate() {
+                            @if position == 0 { th role="rowheader" scope="row" { (cell) } }
+                            @else if cell.0.is_empty() { td.nil.(class.unwrap_or_default()) role="cell" {} }
+                            @else { td role="cell" class=[class] data-label=[(*class != Some("actions")).then_some(name)] { (cell) } }
+                        }
+                    } } }
+                }
+            }
+        }
+    }
+}
+
+/// Properties of one thing, which are kept up to date. Those without a value are omitted.
+pub(super) fn facts<'a>(id: &str, facts: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
+    html! {
+        dl.facts id={ "live-" (id) } {
+            @for (name, value) in facts { @if !value.0.is_empty() { dt { (name) } dd { (value) } } }
+        }
+    }
+}
+
+/// A command, a key or an ID to copy.
+pub(super) fn copy(text: &str) -> Markup {
+    html! { .copy { pre { code { (text) } } button type="button" data-copy hidden { "Copy" } } }
+}
+
+/// Values to enter somewhere else, each with its name.
+pub(super) fn record(fields: &[(&str, &str)]) -> Markup {
+    html! {
+        dl.record {
+            @for (name, value) in fields {
+                div {
+                    dt { (name) }
+                    dd { code { (value) } button type="button" data-copy hidden { "Copy" span.hidden { " " (name) } } }
+                }
+            }
+        }
+    }
+}

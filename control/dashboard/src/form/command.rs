@@ -1,0 +1,116 @@
+//! Writes the change of a form as commands for a shell.
+
+use std::{collections::BTreeSet, fmt::Display};
+
+use pangolin_wire::value_at;
+use serde_json::Value;
+
+use super::field::text_of;
+
+/// Commands of `pangolinctl`. Fields are named by their paths. Secrets and files have only a placeholder as their value.
+pub(crate) struct CommandLine {
+    lines: Vec<String>,
+    body: Value,
+    /// The fields that the user has changed.
+    changed: BTreeSet<String>,
+}
+
+/// Returns a text as one word of a shell.
+pub(crate) fn quote(text: &str) -> String {
+    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@,=+%".contains(c)) {
+        return text.to_owned();
+    }
+    // A terminal would act on control characters.
+    format!("'{}'", text.replace(char::is_control, " ").replace('\'', r"'\''"))
+}
+
+impl CommandLine {
+    pub(super) fn new(body: Value, changed: BTreeSet<String>) -> Self {
+        Self { lines: Vec::new(), body, changed }
+    }
+
+    /// Starts a command, such as `site create`.
+    pub(crate) fn run(mut self, words: &str) -> Self {
+        self.lines.push(format!("pangolinctl {words}"));
+        self
+    }
+
+    /// Adds one word.
+    pub(crate) fn word(mut self, word: impl Display) -> Self {
+        if let Some(line) = self.lines.last_mut() {
+            line.push(' ');
+            line.push_str(&quote(&word.to_string()));
+        }
+        self
+    }
+
+    /// Adds an option with a value.
+    pub(crate) fn with(self, option: &str, value: impl Display) -> Self {
+        match value.to_string() {
+            value if value.starts_with('-') && value.len() > 1 => self.word(format!("{option}={value}")),
+            value => self.word(option).word(value),
+        }
+    }
+
+    /// Appends the value of an environment variable to the last word. The shell refuses the command if it is not set.
+    pub(crate) fn variable(mut self, name: &str) -> Self {
+        if let Some(line) = self.lines.last_mut() {
+            line.extend(["\"${", name, ":?}\""]);
+        }
+        self
+    }
+
+    /// Adds the value of a field as arguments.
+    pub(crate) fn argument(self, field: &str) -> Self {
+        self.texts(field).into_iter().fold(self, Self::word)
+    }
+
+    /// Adds an option if a field has a value, once for each entry of a list.
+    pub(crate) fn option(self, option: &str, field: &str) -> Self {
+        self.texts(field).into_iter().fold(self, |command, text| command.with(option, text))
+    }
+
+    /// Adds a flag if a field has this value.
+    pub(crate) fn flag(self, flag: &str, field: &str, value: impl Into<Value>) -> Self {
+        if *self.value(field) == value.into() { self.word(flag) } else { self }
+    }
+
+    /// Adds more if the user has changed any of these fields.
+    pub(crate) fn if_changed(self, fields: &[&str], add: impl FnOnce(Self) -> Self) -> Self {
+        if fields.iter().any(|field| self.changed.contains(*field)) { add(self) } else { self }
+    }
+
+    pub(crate) fn value(&self, field: &str) -> &Value {
+        value_at(&self.body, field)
+    }
+
+    /// Returns the values of all fields.
+    pub(crate) fn values(&self) -> &Value {
+        &self.body
+    }
+
+    fn texts(&self, field: &str) -> Vec<String> {
+        match self.value(field) {
+            Value::Null => Vec::new(),
+            Value::Array(entries) => entries.iter().map(text_of).collect(),
+            value => vec![text_of(value)],
+        }
+    }
+
+    pub(super) fn finish(self) -> String {
+        self.lines.join("\n")
+    }
+}
+
+#[test]
+fn values_stay_single_words() {
+    let body = serde_json::json!({ "name": "it's $(id)", "roles": ["a b", "-x"], "on": false });
+    let command = CommandLine::new(body, BTreeSet::from(["roles".to_owned()]))
+        .run("site create")
+        .argument("name")
+        .option("--region", "region")
+        .flag("--off", "on", false)
+        .if_changed(&["name"], |command| command.word("never"))
+        .if_changed(&["roles"], |command| command.option("--role", "roles"));
+    assert_eq!(command.finish(), r"pangolinctl site create 'it'\''s $(id)' --off --role 'a b' --role=-x");
+}

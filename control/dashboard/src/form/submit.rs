@@ -1,0 +1,261 @@
+//! Handles a form that a browser has sent.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use http::{HeaderMap, Method, StatusCode};
+use maud::html;
+use pangolin_core::Revision;
+use pangolin_edge::RequestBody;
+use pangolin_web::gate::response::see_other;
+use pangolin_wire::{BASE_PATH, Code, Failure, endpoints::Endpoint, set_value, value_at};
+use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{
+    ChangeForm, CommandLine, Values,
+    command::quote,
+    conflict::request_id,
+    field::text_of,
+    view::{Attempt, Equivalents},
+};
+use crate::{
+    api::{ApiCall, failure},
+    components::with_code,
+    content::{Content, PageError, Shown},
+    context::PageContext,
+    notice::Notice,
+    routes::Handler,
+    text,
+};
+
+/// Hidden field: the ID of the request, so that a form that is sent twice makes its change once.
+pub(super) const REQUEST: &str = "_request";
+/// Hidden field: digests of what the user has seen.
+pub(super) const SEEN: &str = "_seen";
+/// Hidden field: the outcome of the last attempt is unknown, so the object might already contain this change.
+pub(super) const AGAIN: &str = "_again";
+/// The button that shows the command instead of making the change.
+pub(super) const PREVIEW: &str = "_preview";
+/// Hidden field: the question that the user has seen, and has answered by sending the form again.
+pub(super) const ANSWERED: &str = "_answered";
+pub(super) const CONFIRMATION: &str = "_confirmation";
+
+/// What follows a change.
+pub(crate) enum Done {
+    /// The page above the form, with the notice of the form.
+    Back,
+    /// Another page, with the notice of the form.
+    Go(String),
+    /// A result that is shown only once.
+    Show(Content),
+}
+
+/// The valid values of a form, and the calls of the API that make its change.
+pub(crate) struct Submission {
+    pub(crate) ctx: PageContext,
+    /// The values of the fields, at their paths.
+    pub(crate) body: Value,
+    id: Uuid,
+    call: (Method, String, bool),
+    /// Only the first call has the condition, because it changes the object.
+    tag: Mutex<Option<String>>,
+    /// The revision of the last change, and the warnings of all calls.
+    results: Mutex<(Option<Revision>, Vec<String>)>,
+}
+
+impl Submission {
+    /// Returns the value of a field as text.
+    pub(crate) fn text(&self, field: &str) -> String {
+        text_of(value_at(&self.body, field))
+    }
+
+    /// Sends the values to the endpoint of the form.
+    pub(crate) async fn send<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        self.send_body(&self.body).await
+    }
+
+    /// Sends changes of settings to the endpoint of the form, if there are any.
+    pub(crate) async fn send_patch(&self, patch: &Value) -> Result<Done, Failure> {
+        if patch.as_object().is_some_and(|fields| !fields.is_empty()) {
+            self.send_body::<Value>(patch).await?;
+        }
+        Ok(Done::Back)
+    }
+
+    /// Sends another body to the endpoint of the form.
+    pub(crate) async fn send_body<T: DeserializeOwned>(&self, body: &Value) -> Result<T, Failure> {
+        let (method, uri, has_body) = self.call.clone();
+        let body = if has_body { body.to_string().into_bytes() } else { Vec::new() };
+        self.change(ApiCall { method, uri, body, id: None, if_match: None }).await
+    }
+
+    /// Makes a change with any endpoint. For a dry run, use [`PageContext::call`].
+    pub(crate) async fn send_to<E: Endpoint>(
+        &self,
+        endpoint: E,
+        query: E::Query,
+        body: &(impl Serialize + Sync),
+    ) -> Result<E::Response, Failure> {
+        let body = serde_json::to_vec(body).map_err(|error| failure(Code::Internal, error.to_string()))?;
+        let call = ApiCall {
+            body: if E::DECLARATION.has_body { body } else { Vec::new() },
+            ..ApiCall::to(&endpoint, &query)
+        };
+        self.change(call).await
+    }
+
+    /// Makes a change. The API combines the ID with the method and the path, so all calls can have the same one.
+    pub(crate) async fn change<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T, Failure> {
+        let if_match = self.tag.lock().take();
+        let reply = self.ctx.call(ApiCall { id: Some(self.id), if_match, ..call }).await?;
+        let mut results = self.results.lock();
+        results.0 = results.0.max(reply.revision());
+        results.1.extend(reply.warnings());
+        reply.data()
+    }
+}
+
+/// Makes the change of a form, or shows the form again with what was typed.
+pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: RequestBody) -> Shown {
+    let received = Values::receive(ctx, body).await?;
+    let values = Values::parse(headers, &received).await?;
+    let Some(Handler::Form(prepare)) = &ctx.handler else { return Err(PageError::NotFound) };
+    let form = prepare(ctx.clone()).await?;
+    let mut attempt =
+        Attempt { values: Some(&values), status: StatusCode::BAD_REQUEST, ..Attempt::default() };
+    let (body, errors) = form.read(&values);
+    let is_preview = !values.bytes(PREVIEW).is_empty();
+    attempt.errors = errors;
+    if is_preview {
+        attempt.errors.retain(|name, _| {
+            form.fields.iter().any(|field| field.name == *name && !field.is_confidential())
+        });
+    }
+    if !attempt.errors.is_empty() {
+        return Ok(form.show_attempt(ctx, &attempt));
+    }
+    if is_preview {
+        let equivalents = Some(form.equivalents(ctx, &values, body).await);
+        return Ok(form.show_attempt(ctx, &Attempt { equivalents, status: StatusCode::OK, ..attempt }));
+    }
+    if values.text(SEEN) != form.seen() {
+        return Ok(form.show_conflict(ctx, &values));
+    }
+    let question = form.question.as_ref().and_then(|ask| ask(&body));
+    if question.as_ref().is_some_and(|question| *question != values.text(ANSWERED)) {
+        return Ok(form.show_attempt(ctx, &Attempt { question, status: StatusCode::OK, ..attempt }));
+    }
+    let submission = Arc::new(Submission {
+        ctx: ctx.clone(),
+        id: request_id(&values, &body),
+        body,
+        call: (form.declaration.method.clone(), form.uri.clone(), form.declaration.has_body),
+        tag: Mutex::new(form.tag.clone()),
+        results: Mutex::default(),
+    });
+    let result = match &form.action {
+        Some(action) => action(submission.clone()).await,
+        None => submission.send::<Value>().await.map(|_| Done::Back),
+    };
+    match result {
+        Ok(done) => form.finish(done, std::mem::take(&mut *submission.results.lock())),
+        Err(failure) if failure.code == Code::PreconditionFailed => {
+            Ok(prepare(ctx.clone()).await?.show_conflict(ctx, &values))
+        }
+        Err(failure) => {
+            attempt.status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST);
+            // Errors without an ID come from the page, for example if a repeated request has returned no secret.
+            attempt.is_partly_saved = submission.results.lock().0.is_some() && failure.request_id.is_some();
+            let field =
+                failure.field.as_ref().and_then(|path| form.fields.iter().find(|field| field.is_named(path)));
+            match field {
+                Some(field) => drop(attempt.errors.insert(field.name.clone(), text::failure(&failure))),
+                None => attempt.failure = Some(failure),
+            }
+            Ok(form.show_attempt(ctx, &attempt))
+        }
+    }
+}
+
+impl ChangeForm {
+    /// Returns the body of the request, and the errors by field.
+    fn read(&self, values: &Values) -> (Value, BTreeMap<String, String>) {
+        let (mut body, mut errors) = (self.fixed.clone(), BTreeMap::new());
+        for field in self.fields.iter().filter(|field| field.setting.is_none() || field.differs(values)) {
+            match (field.read(values), field.setting) {
+                // If the user has switched off what the value needs, the value no longer applies.
+                (Ok(Some(value)), Some(setting)) => _ = setting.set(&mut body, value),
+                (Ok(Some(value)), None) => set_value(&mut body, &field.name, value),
+                (Ok(None), _) => {}
+                (Err(error), _) => drop(errors.insert(field.name.clone(), error)),
+            }
+        }
+        if let Some(name) =
+            self.confirmation.as_ref().filter(|name| values.text(CONFIRMATION).trim() != name.trim())
+        {
+            errors.insert(CONFIRMATION.to_owned(), format!("Enter {name}"));
+        }
+        (body, errors)
+    }
+
+    fn show_conflict(&self, ctx: &PageContext, sent: &Values) -> Content {
+        let values = Some(&self.merge(sent));
+        self.show_attempt(
+            ctx,
+            &Attempt { values, has_conflict: true, status: StatusCode::CONFLICT, ..Attempt::default() },
+        )
+    }
+
+    async fn equivalents(&self, ctx: &PageContext, values: &Values, mut body: Value) -> Equivalents {
+        let changed = self.fields.iter().filter(|field| field.differs(values));
+        for field in self
+            .fields
+            .iter()
+            .filter(|field| field.is_confidential() && (field.is_required || field.differs(values)))
+        {
+            set_value(&mut body, &field.name, field.label.to_uppercase().replace(' ', "_").into());
+        }
+        let command = match &self.command {
+            Some(write) => {
+                write(CommandLine::new(body.clone(), changed.map(|field| field.name.clone()).collect()))
+                    .finish()
+            }
+            None => self.curl(ctx, &body),
+        };
+        let file = match &self.file {
+            Some(write) => Some(write(ctx.clone(), body).await),
+            None => None,
+        };
+        Equivalents { command, file }
+    }
+
+    fn curl(&self, ctx: &PageContext, body: &Value) -> String {
+        let url =
+            quote(&format!("https://{}{}{BASE_PATH}{}", ctx.dashboard.control_host(), ctx.port, self.uri));
+        let body = if self.declaration.has_body {
+            format!(" --json {}", quote(&body.to_string()))
+        } else {
+            String::new()
+        };
+        format!("curl --request {} --header @authorization.txt {url}{body}", self.declaration.method)
+    }
+
+    fn finish(&self, done: Done, (revision, warnings): (Option<Revision>, Vec<String>)) -> Shown {
+        let notes =
+            html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(warning))) } } };
+        let next = match done {
+            Done::Back => self.back().to_owned(),
+            Done::Go(address) => address,
+            Done::Show(content) => return Ok(Content { main: html! { (content.main) (notes) }, ..content }),
+        };
+        if warnings.is_empty() {
+            let redirect = see_other(&next, Some(&Notice::new(&self.notice, revision).cookie()));
+            return Err(PageError::Response(Box::new(redirect.map(Bytes::from))));
+        }
+        let main = html! { h1 { (self.notice) } (notes) p.section.thin { a.button.primary href=(next) { "Continue" } } };
+        Ok((self.frame)(Content::new(&self.notice, main)))
+    }
+}

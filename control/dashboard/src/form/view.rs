@@ -1,0 +1,287 @@
+//! The HTML of forms.
+
+use std::collections::BTreeMap;
+
+use http::StatusCode;
+use maud::{Markup, html};
+use pangolin_wire::{Code, Failure, endpoints::Permission};
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{
+    ChangeForm, Field, Values,
+    field::{Input, text_of},
+    submit::{AGAIN, ANSWERED, CONFIRMATION, PREVIEW, REQUEST, SEEN},
+};
+use crate::{
+    components::{copy, crumbs, section, with_code},
+    content::Content,
+    context::PageContext,
+    text,
+};
+
+/// What a user has sent, and why the form is shown again.
+#[derive(Default)]
+pub(super) struct Attempt<'a> {
+    pub(super) values: Option<&'a Values>,
+    pub(super) status: StatusCode,
+    /// By field.
+    pub(super) errors: BTreeMap<String, String>,
+    /// An error that belongs to no field.
+    pub(super) failure: Option<Failure>,
+    /// Someone else has changed the object.
+    pub(super) has_conflict: bool,
+    /// The form needs several calls, and a later one has failed.
+    pub(super) is_partly_saved: bool,
+    pub(super) equivalents: Option<Equivalents>,
+    /// A consequence that the user must accept.
+    pub(super) question: Option<String>,
+}
+
+/// The same change without the dashboard.
+pub(super) struct Equivalents {
+    pub(super) command: String,
+    /// None: files can't describe it.
+    pub(super) file: Option<Result<String, Failure>>,
+}
+
+impl ChangeForm {
+    /// Returns the page of the form.
+    pub(crate) fn show(&self, ctx: &PageContext) -> Content {
+        self.show_attempt(ctx, &Attempt::default())
+    }
+
+    /// Returns the form for another page. `address` is that of its own page, which shows errors.
+    pub(crate) fn embed(&self, ctx: &PageContext, address: &str) -> Markup {
+        html! { @if self.is_allowed(ctx) { (self.markup(ctx, address, true, &Attempt::default())) } }
+    }
+
+    /// Returns the form for the result of an earlier step, with the values in the body of that step.
+    pub(crate) fn show_filled(&self, ctx: &PageContext, address: &str, body: &Value) -> Markup {
+        let given = self.fields.iter().map(|field| (field.name.clone(), &body[&field.name]));
+        let pairs = given.filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)));
+        let values = Values::of(pairs.map(|(name, value)| (name, text_of(value).into())).collect())
+            .unwrap_or_default();
+        self.markup(ctx, address, false, &Attempt { values: Some(&values), ..Attempt::default() })
+    }
+
+    pub(super) fn show_attempt(&self, ctx: &PageContext, attempt: &Attempt<'_>) -> Content {
+        let main = html! {
+            (crumbs(&self.parents))
+            h1 { (self.title) }
+            (self.introduction)
+            (self.markup(ctx, &ctx.address, false, attempt))
+            @if let Some(equivalents) = &attempt.equivalents { (show_equivalents(equivalents)) }
+        };
+        let prefix = if attempt.status.is_success() { "" } else { "Error: " };
+        (self.frame)(Content {
+            status: attempt.status,
+            ..Content::new(format!("{prefix}{}", self.title), main)
+        })
+    }
+
+    /// Whether the change can succeed. The API has the last word.
+    fn is_allowed(&self, ctx: &PageContext) -> bool {
+        match self.declaration.permission {
+            Permission::Administrator | Permission::AdministratorAfterLookup => ctx.can_change(None),
+            _ => ctx.can_change_anything(),
+        }
+    }
+
+    fn markup(&self, ctx: &PageContext, address: &str, is_embedded: bool, attempt: &Attempt<'_>) -> Markup {
+        let sent = |name| attempt.values.map(|values| values.text(name)).filter(|text| !text.is_empty());
+        let code = attempt.failure.as_ref().map(|failure| failure.code);
+        let is_unknown = matches!(code, Some(Code::OutcomeUnknown | Code::NotVisibleYet))
+            || (code.is_none_or(|code| code.is_temporary() || code == Code::Forbidden)
+                && sent(AGAIN).is_some());
+        // The API repeats its refusal for a known ID, so only an attempt with an unknown outcome keeps it.
+        let request = sent(REQUEST).filter(|_| is_unknown).unwrap_or_else(|| Uuid::new_v4().to_string());
+        let seen = sent(SEEN).filter(|_| !attempt.has_conflict).unwrap_or_else(|| self.seen());
+        let has_file = self.fields.iter().any(|field| matches!(field.input, Input::File));
+        let prefix = if is_embedded {
+            address.replace(|c: char| !c.is_ascii_alphanumeric(), "-")
+        } else {
+            String::new()
+        };
+        let show = |field: &Field| show_field(field, &format!("f{prefix}-{}", field.name), attempt);
+        let advanced: Vec<_> = self.fields.iter().filter(|field| field.is_advanced).collect();
+        let is_open = advanced.iter().any(|field| {
+            attempt.errors.contains_key(&field.name)
+                || attempt.values.is_some_and(|values| field.differs(values))
+        });
+        html! {
+            form.change.fields method="post" action=(address) enctype=[has_file.then_some("multipart/form-data")] {
+                (self.notes(ctx, address, is_embedded, attempt))
+                @for field in self.fields.iter().filter(|field| !field.is_advanced) { (show(field)) }
+                @if !advanced.is_empty() {
+                    details open[is_open] { summary { "More settings" } .fields { @for field in advanced { (show(field)) } } }
+                }
+                @if !self.consequences.is_empty() {
+                    ul.outcome { @for (is_warning, text) in &self.consequences { li.warn[*is_warning] { (text) } } }
+                }
+                @if let Some(name) = &self.confirmation { (show(&Field::text(CONFIRMATION, &format!("Type {name} to confirm")))) }
+                @if let Some(question) = &attempt.question {
+                    p.note.bad role="alert" tabindex="-1" autofocus { b { "Nothing was saved yet. " } (with_code(question)) }
+                    input type="hidden" name=(ANSWERED) value=(question);
+                }
+                p.row {
+                    button.primary[!is_embedded].danger[self.is_dangerous || attempt.question.is_some()] disabled[!self.is_allowed(ctx)] {
+                        (self.button) @if attempt.question.is_some() { " anyway" }
+                    }
+                    @if !is_embedded { a.button href=(self.back()) { "Cancel" } }
+                    button.plain name=(PREVIEW) value="1" formnovalidate { "Show as command" @if self.file.is_some() { " and file" } }
+                }
+                input type="hidden" name=(REQUEST) value=(request);
+                input type="hidden" name=(SEEN) value=(seen);
+                @if is_unknown { input type="hidden" name=(AGAIN) value="1"; }
+            }
+        }
+    }
+
+    /// Says why the change was not made, or can't be made.
+    fn notes(&self, ctx: &PageContext, address: &str, is_embedded: bool, attempt: &Attempt<'_>) -> Markup {
+        let is_recent = ctx
+            .caller
+            .session
+            .as_ref()
+            .is_some_and(|session| session.recent_until.0 > pangolin_host::clock::now());
+        let is_retry = attempt.values.is_some_and(|values| !values.bytes(AGAIN).is_empty());
+        let was_refused = attempt
+            .failure
+            .as_ref()
+            .is_some_and(|failure| failure.reason.as_deref() == Some("needs_sign_in"));
+        html! {
+            @if is_retry && !attempt.errors.is_empty() {
+                p.note.warn { "Your last attempt might have succeeded. " a href=(self.back()) { "Check the result" } " first." }
+            }
+            @if attempt.is_partly_saved { p.note.warn { "A part of this change was saved before the error." } }
+            @if !self.is_allowed(ctx) {
+                p.note { "You can read this page, but only an administrator can make the change." }
+            } @else if was_refused {
+                p.note.bad role="alert" {
+                    @if attempt.is_partly_saved { "The rest needs" } @else { "Nothing was changed, because this needs" }
+                    " a recent sign-in. "
+                    a href=(ctx.dashboard.sign_in_address("/", true)) target="_blank" { "Sign in again in a new tab" }
+                    ", then send this form again."
+                }
+            } @else if let Some(failure) = &attempt.failure {
+                p.note.bad role="alert" {
+                    (with_code(&text::failure(failure)))
+                    @if let Some(id) = failure.request_id.filter(|_| failure.status >= 500) { br; small { "Request " (id) } }
+                }
+            } @else if attempt.has_conflict && is_retry {
+                p.note.warn role="alert" {
+                    b { "This has changed, probably through your last attempt." }
+                    " Nothing else was saved. " a href=(self.back()) { "Check the result" } " before you send the form again."
+                }
+            } @else if attempt.has_conflict {
+                p.note.warn role="alert" {
+                    b { "Someone else has changed this while the form was open." }
+                    " Nothing was saved. The form now has the current values, except where you have typed. Check it, and send it again."
+                }
+            } @else if self.declaration.options.recent_sign_in && !is_recent {
+                p.note.warn {
+                    "This change needs a recent sign-in. "
+                    a href=(ctx.dashboard.sign_in_address(if is_embedded { &ctx.address } else { address }, true)) { "Sign in again" }
+                    " before you fill in the form."
+                }
+            }
+        }
+    }
+}
+
+fn show_equivalents(Equivalents { command, file }: &Equivalents) -> Markup {
+    let command = html! {
+        @if command.is_empty() { p.soft { "The form contains no change." } } @else { (copy(command)) }
+        @if command.starts_with("curl") {
+            p.soft { (with_code("The file `authorization.txt` must contain `Authorization: Bearer` and an API key.")) }
+        }
+    };
+    let file = html! {
+        @match file {
+            Some(Ok(text)) => (copy(text)),
+            Some(Err(failure)) => p.soft { (with_code(&text::failure(failure))) },
+            None => p.soft { "Files describe only domains, DNS records, sites and resources. They can't make this change." },
+        }
+    };
+    html! {
+        #equivalents tabindex="-1" autofocus {
+            (section("As a command", "nothing was changed", command))
+            (section("As a file for apply", "", file))
+        }
+    }
+}
+
+fn show_field(field: &Field, id: &str, attempt: &Attempt<'_>) -> Markup {
+    let texts = attempt.values.map_or_else(|| field.initial(), |values| values.all(&field.name));
+    let text = texts.first().filter(|_| !field.is_confidential()).map_or("", String::as_str);
+    let is_chosen = |value: &Value| texts.contains(&text_of(value));
+    let error = attempt.errors.get(&field.name);
+    let differs = attempt.values.is_some_and(|values| field.differs(values));
+    let notes = html! {
+        @if let Some(error) = error { span.error { (with_code(error)) " " } }
+        @if differs && field.is_confidential() { b { "This field was emptied. " } }
+        @else if differs && attempt.has_conflict { b { "Current value: " (current_value(field)) ". " } }
+        (with_code(&field.hint))
+    };
+    let notes_id = (!notes.0.is_empty()).then(|| format!("{id}-notes"));
+    let notes = html! { @if let Some(id) = &notes_id { small id=(id) { (notes) } } };
+    let (name, required, invalid) = (&field.name, field.is_required, error.map(|_| "true"));
+    let placeholder = Some(&field.placeholder).filter(|text| !text.is_empty());
+    let line = |kind: &str| {
+        html! {
+            input id=(id) name=(name) type=(kind) value=[(kind == "text").then_some(text)] placeholder=[placeholder]
+                inputmode=[matches!(field.input, Input::Number).then_some("numeric")]
+                autocomplete=[(kind != "file").then_some(if kind == "password" { "new-password" } else { "off" })]
+                spellcheck="false" autocapitalize="none"
+                required[required] autofocus[error.is_some()] aria-invalid=[invalid] aria-describedby=[&notes_id];
+        }
+    };
+    let input = match &field.input {
+        Input::Text | Input::Number => line("text"),
+        Input::Secret => line("password"),
+        Input::File => line("file"),
+        Input::Area | Input::Lines => html! {
+            textarea id=(id) name=(name) rows=((text.lines().count() + 1).clamp(3, 20)) placeholder=[placeholder] spellcheck="false"
+                required[required] autofocus[error.is_some()] aria-invalid=[invalid] aria-describedby=[&notes_id] { (text) }
+        },
+        Input::Select(choices) => html! {
+            select id=(id) name=(name) autofocus[error.is_some()] aria-invalid=[invalid] aria-describedby=[&notes_id] {
+                @for (value, label) in choices { option value=(text_of(value)) selected[is_chosen(value)] { (label) } }
+            }
+        },
+        Input::Check => {
+            return html! { div {
+                label.check {
+                    input type="checkbox" name=(name) value="true" checked[!texts.is_empty()] aria-describedby=[&notes_id];
+                    span { (field.label) }
+                }
+                (notes)
+            } };
+        }
+        Input::Radios(choices) | Input::Checks(choices) => {
+            let kind = if matches!(field.input, Input::Radios(_)) { "radio" } else { "checkbox" };
+            return html! { fieldset aria-describedby=[&notes_id] {
+                legend { (field.label) }
+                @for (value, label) in choices {
+                    label.check { input type=(kind) name=(name) value=(text_of(value)) checked[is_chosen(value)]; span { (label) } }
+                }
+                (notes)
+            } };
+        }
+    };
+    html! { .field { label for=(id) { (field.label) } (input) (notes) } }
+}
+
+fn current_value(field: &Field) -> String {
+    let texts = field.initial();
+    let shown = match &field.input {
+        Input::Check => if texts.is_empty() { "off" } else { "on" }.to_owned(),
+        Input::Select(choices) | Input::Radios(choices) | Input::Checks(choices) => {
+            let chosen = choices.iter().filter(|(value, _)| texts.contains(&text_of(value)));
+            chosen.map(|(_, label)| label.as_str()).collect::<Vec<_>>().join(", ")
+        }
+        _ => texts.join(", ").replace('\n', ", "),
+    };
+    if shown.is_empty() { "empty".to_owned() } else { shown }
+}

@@ -1,0 +1,50 @@
+//! Carries the result of a form to the next page, in a cookie. Other hosts can't set it, unlike a field of the query.
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use http::HeaderMap;
+use pangolin_core::Revision;
+use pangolin_web::cookies::{self, NOTICE};
+use serde::{Deserialize, Serialize};
+
+/// How long the browser can take to request the next page.
+const LIFETIME_SECONDS: u64 = 30;
+/// Most characters of a notice. Browsers drop cookies above 4 KiB.
+const TEXT_MAX: usize = 400;
+
+/// Confirms a change.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Notice {
+    pub(super) text: String,
+    revision: Option<String>,
+}
+
+impl Notice {
+    pub(super) fn new(text: &str, revision: Option<Revision>) -> Self {
+        Self {
+            text: text.chars().take(TEXT_MAX).collect(),
+            revision: revision.map(|revision| revision.to_string()),
+        }
+    }
+
+    pub(super) fn read(headers: &HeaderMap) -> Option<Self> {
+        Self::decode(cookies::read(headers, NOTICE)?)
+    }
+
+    pub(super) fn decode(value: &str) -> Option<Self> {
+        serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(value).ok()?).ok()
+    }
+
+    /// The revision of the change.
+    pub(super) fn revision(&self) -> Option<Revision> {
+        self.revision.as_ref()?.parse().ok()
+    }
+
+    pub(super) fn cookie(&self) -> String {
+        let value = BASE64_URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default());
+        cookies::write(NOTICE, &value, Some(LIFETIME_SECONDS))
+    }
+
+    pub(super) fn removal() -> String {
+        cookies::write(NOTICE, "", Some(0))
+    }
+}

@@ -1,0 +1,148 @@
+//! Share links and access tokens.
+
+use maud::{Markup, html};
+use pangolin_core::model::access::AccessKeyKind;
+use pangolin_wire::{
+    AccessKey, CreatedAccessKey,
+    endpoints::{DeleteAccessKey, GetAccessKey, PutAccessKey},
+};
+use serde_json::json;
+
+use super::Access;
+use crate::{
+    components::{section, table, time, with_code},
+    content::PageError,
+    context::PageContext,
+    form::{ChangeForm, CommandLine, Field, Prepared},
+    pages::people::{
+        expiry,
+        lifetime::{self, DAY, HOUR, Unlimited},
+        show_once,
+    },
+    routes::Routes,
+    text,
+};
+
+const LIFETIMES: [u64; 6] = [HOUR, DAY, 7 * DAY, 30 * DAY, 90 * DAY, 365 * DAY];
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.form("/resources/{org}/{name}/access/links/new", create_link);
+    routes.form("/resources/{org}/{name}/access/tokens/new", create_token);
+    routes.form("/resources/{org}/{name}/access/keys/{id}/revoke", revoke);
+}
+
+pub(super) fn label(kind: AccessKeyKind) -> &'static str {
+    match kind {
+        AccessKeyKind::Link => "share link",
+        AccessKeyKind::Token => "access token",
+        AccessKeyKind::Address => "token in an address",
+    }
+}
+
+/// The section with the links and tokens, the newest first.
+pub(super) fn show(access: &Access, keys: &[AccessKey]) -> Markup {
+    let mut keys: Vec<_> = keys.iter().collect();
+    keys.sort_by_key(|key| std::cmp::Reverse(key.created_at));
+    let rows = keys.into_iter().map(|key| {
+        [
+            html! { (key.name) br; span.small.code { (key.access_key_id) } },
+            html! { (label(key.kind)) @if let Some(uses) = key.uses_left { ", " (text::count(uses, "use", "uses")) " left" } },
+            time(key.created_at),
+            expiry(key.expires_at),
+            access.action(&format!("keys/{}/revoke", text::segment(&key.access_key_id)), "Revoke", &key.name),
+        ]
+    });
+    let links = html! { span.links #live-new-keys {
+        @if !access.is_public() { (access.action("links/new", "Create a link", "")) (access.action("tokens/new", "Create a token", "")) }
+    } };
+    let empty = match access.is_public() {
+        true => "A public resource needs none.",
+        false => {
+            "None. A link gives a person access without an account, and a token does the same for a program."
+        }
+    };
+    let columns = ["Name", "Kind", "Created|whole", "Expires|whole", "Actions|actions"];
+    section("Share links and access tokens", links, table("keys", columns, rows, empty))
+}
+
+/// Returns a form that creates a link or token. `options` adds to the command with these words.
+fn create(
+    access: &Access,
+    noun: &'static str,
+    words: &'static str,
+    options: fn(CommandLine) -> CommandLine,
+) -> ChangeForm {
+    let (org, name, path) =
+        (access.resource.org_id.clone(), access.resource.nice_id.clone(), access.path.clone());
+    access
+        .form(format!("Create a {noun} for {}", access.host()), &PutAccessKey(access.resource.resource_id))
+        .warning(format!("Anyone who has the {noun} can open {} without signing in.", access.host()))
+        .button(format!("Create the {noun}"))
+        .action(move |form| {
+            let path = path.clone();
+            async move {
+                let CreatedAccessKey { access_key, key, url } = form.send().await?;
+                let advice = match (access_key.kind, &url) {
+                    (AccessKeyKind::Link, Some(_)) => "Send this link to the people who should have access.",
+                    (AccessKeyKind::Link, None) => "This resource has many host names. Append this to `https://HOST/.pangolin/link/`.",
+                    (AccessKeyKind::Address, Some(_)) => "Use this instead of the address of the application.",
+                    _ => "Programs send it as the password of Basic credentials, or in the header `Pangolin-Access-Token`.",
+                };
+                let heading = format!("Your new {}", label(access_key.kind));
+                Ok(show_once(&heading, ("Access", &path), &url.or(key).unwrap_or_default(), html! { p { (with_code(advice)) } }))
+            }
+        })
+        .command(move |command| {
+            let command = command.run(words).word(&name).with("--org", &org).option("--name", "name");
+            options(lifetime::option(command, "--for", "lifetimeSeconds"))
+        })
+}
+
+async fn create_link(ctx: PageContext) -> Prepared {
+    let access = Access::find(&ctx).await?;
+    Ok(create(&access, "link", "access link create", |command| command.option("--uses", "uses"))
+        .fixed(json!({ "kind": AccessKeyKind::Link }))
+        .fields([
+            Field::text("name", "Name").hint("Who the link is for."),
+            lifetime::field("lifetimeSeconds", "Valid for", &LIFETIMES, Some(7 * DAY), Unlimited::Zero),
+            Field::number("uses", "Number of browsers")
+                .hint("How many can open the link. Empty: any number."),
+        ]))
+}
+
+async fn create_token(ctx: PageContext) -> Prepared {
+    let access = Access::find(&ctx).await?;
+    let kinds = [
+        (AccessKeyKind::Token, "In a header or as a password"),
+        (AccessKeyKind::Address, "In the address, for players and TVs"),
+    ];
+    Ok(create(&access, "token", "access token create", |command| {
+        command.flag("--in-address", "kind", "address")
+    })
+    .fields([
+        Field::text("name", "Name").hint("The program that uses it."),
+        lifetime::field("lifetimeSeconds", "Valid for", &LIFETIMES, Some(365 * DAY), Unlimited::Zero),
+        Field::radios("kind", "How the program sends it", kinds).value(AccessKeyKind::Token).required(),
+    ]))
+}
+
+async fn revoke(ctx: PageContext) -> Prepared {
+    let (access, key) = (Access::find(&ctx).await?, ctx.get(GetAccessKey(ctx.parameter("id")?)).await?);
+    if key.resource_id != access.resource.resource_id {
+        return Err(PageError::NotFound);
+    }
+    let (kind, org) = (label(key.kind), access.resource.org_id.clone());
+    Ok(access
+        .form(format!("Revoke \"{}\"", key.name), &DeleteAccessKey(key.access_key_id.clone()))
+        .dangerous()
+        .consequence(format!(
+            "Within a second, this {kind} no longer opens {}. Its open connections end.",
+            access.host()
+        ))
+        .warning("It can't be restored.")
+        .button(format!("Revoke the {kind}"))
+        .notice(format!("\"{}\" revoked", key.name))
+        .command(move |command| {
+            command.run("access key delete").word(&key.access_key_id).with("--org", &org)
+        }))
+}

@@ -1,0 +1,230 @@
+//! The tab of a resource that shows and changes who has access.
+
+mod change;
+mod explain;
+mod keys;
+mod methods;
+mod rules;
+pub(super) mod summary;
+
+use maud::{Markup, html};
+use pangolin_core::{ResourceId, model::ResourceSpec};
+use pangolin_wire::{
+    AccessKey, AccessMode, Failure, Resource, ResourceAccess,
+    endpoints::{Endpoint, GetAccess, GetAccessKeys, GetOrgSignIn, PageQuery},
+};
+
+use super::{
+    people::{action, lifetime},
+    resources, sites,
+};
+use crate::{
+    components::{facts, section, table, with_code},
+    content::{Content, PageError, Shown},
+    context::PageContext,
+    form::ChangeForm,
+    routes::Routes,
+    text,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/resources/{org}/{name}/access", show);
+    methods::routes(routes);
+    rules::routes(routes);
+    keys::routes(routes);
+}
+
+/// A resource with its access settings.
+struct Access {
+    resource: Resource,
+    settings: ResourceAccess,
+    tag: Option<String>,
+    spec: ResourceSpec,
+    /// Unlike the field of `settings`, this is also set while the resource is public.
+    org_needs_second_factor: bool,
+    /// The path of the tab.
+    path: String,
+    can_change: bool,
+}
+
+impl Access {
+    /// Reads the resource that the path names.
+    async fn find(ctx: &PageContext) -> Result<Self, PageError> {
+        let resource = resources::find(ctx).await?;
+        let (settings, tag) = ctx.get_tagged(GetAccess(resource.resource_id)).await?;
+        let (spec, _) = resources::spec_of(ctx, resource.resource_id).await?;
+        let org_needs_second_factor = ctx.get(GetOrgSignIn(resource.org_id.clone())).await?.second_factor;
+        let path = format!("{}/access", resources::path(&resource));
+        Ok(Self {
+            can_change: ctx.can_change(Some(&resource.org_id)),
+            resource,
+            settings,
+            tag,
+            spec,
+            org_needs_second_factor,
+            path,
+        })
+    }
+
+    fn host(&self) -> &str {
+        self.resource.full_domain.as_str()
+    }
+
+    fn is_public(&self) -> bool {
+        self.settings.access == AccessMode::Public
+    }
+
+    fn passes_tls(&self) -> bool {
+        resources::passes_tls(&self.resource)
+    }
+
+    /// Returns a form below the tab.
+    fn form(&self, title: impl Into<String>, endpoint: &impl Endpoint<Query = ()>) -> ChangeForm {
+        ChangeForm::new(title, endpoint)
+            .below("Resources", "/resources")
+            .below(self.host(), resources::path(&self.resource))
+            .below("Access", &self.path)
+    }
+
+    /// A link to such a form.
+    fn action(&self, form: &str, verb: &str, object: &str) -> Markup {
+        action(self.can_change, &format!("{}/{form}", self.path), verb, object)
+    }
+}
+
+/// Returns the share links and access tokens of a resource.
+pub(super) async fn all_keys(ctx: &PageContext, id: ResourceId) -> Result<Vec<AccessKey>, Failure> {
+    let (mut keys, mut cursor) = (Vec::new(), None);
+    loop {
+        let page = ctx.get_with(GetAccessKeys(id), PageQuery { cursor, ..PageQuery::default() }).await?;
+        keys.extend(page.access_keys);
+        cursor = page.pagination.next;
+        if cursor.is_none() {
+            return Ok(keys);
+        }
+    }
+}
+
+pub(super) fn has_valid_key(keys: &[AccessKey]) -> bool {
+    let now = pangolin_host::clock::now();
+    keys.iter().any(|key| key.expires_at.is_none_or(|at| at.0 > now))
+}
+
+async fn show(ctx: PageContext) -> Shown {
+    let access = Access::find(&ctx).await?;
+    let keys = all_keys(&ctx, access.resource.resource_id).await?;
+    let sentence = match access.passes_tls() {
+        true => "These settings don't apply to HTTPS while the port tls is open.".to_owned(),
+        false => summary::sentence(&access.settings, access.resource.org_id.as_str(), has_valid_key(&keys)),
+    };
+    let main = html! {
+        (resources::heading(&ctx, &access.resource))
+        #live-access {
+            .title.verdict {
+                p { (sentence) }
+                @if access.can_change && access.is_public() { a.button href={ (access.path) "/people" } { "Protect" } }
+                @else if access.can_change { a.button href={ (access.path) "/public" } { "Make public" } }
+            }
+            (manager(&access))
+            @for warning in &access.settings.warnings { p.note.warn { (with_code(&text::sentence(warning))) } }
+        }
+        .two {
+            div {
+                (section("Who has access", if access.is_public() { "adding one protects the resource" } else { "one of these is enough" }, methods(&access)))
+                (rules::show(&access))
+                (keys::show(&access, &keys))
+            }
+            div {
+                (explain::show(&ctx, &access, &keys).await)
+                (section("Devices and limits", access.action("settings", "Edit", "devices and limits"), limits(&access.settings)))
+            }
+        }
+    };
+    Ok(Content::new(format!("Access to {}", access.host()), main))
+}
+
+fn manager(access: &Access) -> Markup {
+    let (ResourceAccess { managed_by, restrictions, .. }, resource) = (&access.settings, &access.resource);
+    let lift = sites::blueprints::lift_path(&resource.org_id, &resource.full_domain);
+    html! {
+        @if let Some(manager) = managed_by {
+            p.soft {
+                "Managed by " (manager) ". "
+                @if !restrictions.is_empty() {
+                    "The site can't change these restrictions: " (restrictions.join(", ")) ". "
+                    (action(access.can_change, &lift, "Lift", "restrictions"))
+                }
+            }
+        }
+    }
+}
+
+fn methods(access: &Access) -> Markup {
+    let ResourceAccess { sign_in, guests, pin, password, basic, needs_second_factor, .. } = &access.settings;
+    let unused = html! {
+        @if access.is_public() { " " span.tag { "unused while public" } }
+        @else if *needs_second_factor { " " span.tag { "blocked: needs a second factor" } }
+    };
+    let row = |name: &str, form: &str, value: Option<Markup>| {
+        let actions = html! {
+            (access.action(form, if value.is_some() { "Change" } else { "Add" }, name))
+            @if value.is_some() { (access.action(&format!("{form}/remove"), "Remove", name)) }
+        };
+        [html! { (name) }, value.unwrap_or_else(|| html! { span.soft { "not used" } }), actions]
+    };
+    let accounts = sign_in.as_ref().map(|sign_in| {
+        let count = sign_in.people.names.len() + sign_in.people.more;
+        html! {
+            (summary::accounts(sign_in, access.resource.org_id.as_str()).join(", "))
+            @if *needs_second_factor { " " span.tag { "with a second factor" } }
+            @if count > 0 { details { summary { (text::count(count, "person", "people")) } p.small { (sign_in.people) } } }
+        }
+    });
+    let users = basic.iter().map(|user| {
+        let remove = text::address("basic/remove", &[("user", user)]);
+        let change = text::address("basic", &[("user", user)]);
+        let name = format!("Basic user {user}");
+        let actions =
+            html! { (access.action(&change, "Change", &name)) (access.action(&remove, "Remove", &name)) };
+        [html! { "Basic user" }, html! { (user) (unused) }, actions]
+    });
+    let rows = [
+        row("People with an account", "people", accounts),
+        row(
+            "Guests with an email code",
+            "guests",
+            (!guests.is_empty()).then(|| html! { (guests.join(", ")) (unused) }),
+        ),
+        row("PIN", "pin", pin.then(|| html! { "set" (unused) })),
+        row("Shared password", "password", password.then(|| html! { "set" (unused) })),
+    ];
+    let new_user = match basic.is_empty() {
+        true => Some(row("Basic users", "basic", None)),
+        false => access
+            .can_change
+            .then(|| [html! { "Another Basic user" }, html! {}, access.action("basic", "Add", "Basic user")]),
+    };
+    table(
+        "methods",
+        ["Method", "Setting", "Actions|actions"],
+        rows.into_iter().chain(users).chain(new_user),
+        "",
+    )
+}
+
+fn limits(settings: &ResourceAccess) -> Markup {
+    let rate = |limit: Option<u32>| html! { @if let Some(limit) = limit { (text::number(limit)) " requests a minute" } @else { "no limit" } };
+    let grace = settings
+        .isolated_grace_seconds
+        .map_or_else(|| "without a limit".to_owned(), |seconds| format!("for {}", lifetime::words(seconds)));
+    facts(
+        "limits",
+        [
+            ("Known device", html! { @if settings.device { "required" } @else { "not required" } }),
+            ("Client at a node", rate(settings.requests_per_minute)),
+            ("Client in total", rate(settings.cluster_requests_per_minute)),
+            ("Other origins", html! { (settings.origins.join(", ")) }),
+            ("Isolated nodes", html! { "accept credentials " (grace) }),
+        ],
+    )
+}

@@ -1,0 +1,175 @@
+//! The connection to the DNS provider of a zone.
+
+use std::sync::Arc;
+
+use maud::{Markup, html};
+use pangolin_core::{HostName, model::DnsApi};
+use pangolin_wire::{
+    DnsProviderChanges, DomainStatus, Failure,
+    endpoints::{DeleteDnsProvider, Endpoint, GetDnsProviders, PostDnsProviderResume, PutDnsProvider},
+};
+
+use super::path;
+use crate::{
+    components::{Tone, crumbs, state, time, title},
+    content::Content,
+    context::PageContext,
+    form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission},
+    pages::setup,
+    routes::Routes,
+    text,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.form("/dns/{zone}/provider/connect", connect);
+    routes.form("/dns/{zone}/provider/resume", resume);
+    routes.form("/dns/{zone}/provider/disconnect", disconnect);
+}
+
+/// Shows the connection of a domain, or offers one.
+pub(super) async fn show(ctx: &PageContext, domain: &DomainStatus) -> Markup {
+    let (zone, found) = (&domain.delegated_name, &domain.delegation);
+    let all = if ctx.sees_cluster() { ctx.get(GetDnsProviders).await.ok() } else { None };
+    let own = all
+        .into_iter()
+        .flat_map(|all| all.providers)
+        .filter(|one| domain.name.is_within(&one.zone))
+        .max_by_key(|one| one.zone.as_str().len());
+    let from = if ctx.path() == setup::RECORDS { "?from=setup" } else { "" };
+    let link = |zone: &HostName, form: &str, name: &str| {
+        html! { @if ctx.can_change(None) { a.button href={ (path(zone)) "/provider/" (form) (from) } { (name) span.hidden { ": " (zone) } } " " } }
+    };
+    let is_delegated = !found.uses_addresses && ["correct", "differs"].contains(&found.state.as_str());
+    html! {
+        @if found.needs_person {
+            p.note.warn { "Failover needs a person: a lost node stays in DNS until you remove it. Connect the DNS provider, or delegate the zone." }
+        }
+        @if let Some(own) = own {
+            @let is_stopped = ["paused", "failing"].contains(&own.state.as_str());
+            p {
+                (state(if is_stopped { Tone::Warning } else { Tone::Good }, &own.state, None))
+                " · The cluster keeps the records at " b { (own.provider) } "."
+                @if let Some(seconds) = own.failover_seconds { " Failover takes up to " (seconds) " s." }
+                @if let Some(at) = own.written_at { " Last write: " (time(at)) "." }
+            }
+            @if let Some(error) = &own.error { p.note.bad { (text::sentence(error)) } }
+            details { summary { "Records at the provider" } (lines(&own.records)) }
+            p {
+                @if is_stopped { (link(&own.zone, "resume", "Resume")) }
+                (link(&own.zone, "connect", "Connect again")) (link(&own.zone, "disconnect", "Disconnect"))
+            }
+        } @else if !is_delegated && ctx.can_change(None) {
+            p { (link(zone, "connect", "Connect the DNS provider")) span.soft { "The cluster then writes the records, and removes a lost node." } }
+        }
+    }
+}
+
+fn lines(texts: &[String]) -> Markup {
+    html! { ul { @for text in texts { li { span.code { (text) } } } } }
+}
+
+/// Returns the page from which a form was opened.
+fn back(ctx: &PageContext, zone: &HostName) -> String {
+    if ctx.filter("from").is_some() { setup::RECORDS.to_owned() } else { path(zone) }
+}
+
+/// Returns a form that starts the connection, and then lists the changes.
+fn start_form<E: Endpoint<Query: Default>>(
+    ctx: &PageContext,
+    zone: &HostName,
+    verb: &str,
+    endpoint: &E,
+    fields: Vec<Field>,
+) -> ChangeForm {
+    let (name, back) = (zone.to_string(), back(ctx, zone));
+    let form = ChangeForm::new(format!("{verb} the DNS provider of {zone}"), endpoint).below(&name, &back);
+    form.fields(fields)
+        .fields([
+            Field::lines("replace", "Names to replace")
+                .hint("The cluster deletes their other addresses or aliases. One on each line.")
+                .advanced(),
+            Field::check("dryRun", "Only test the access, and list the changes"),
+        ])
+        .consequence(format!(
+            "The cluster writes the addresses of {zone} and *.{zone}, and TXT records for certificates."
+        ))
+        .button(verb)
+        .action(move |submission| list_changes(submission, name.clone(), back.clone()))
+}
+
+async fn list_changes(submission: Arc<Submission>, zone: String, back: String) -> Result<Done, Failure> {
+    let DnsProviderChanges { changes } = submission.send().await?;
+    let heading =
+        if submission.body["dryRun"] == true { "Nothing was changed yet" } else { "DNS provider connected" };
+    let main = html! {
+        (crumbs(&[(zone.as_str(), back.as_str())]))
+        (title(heading, "The changes at the provider:", html! { a.button.primary href=(back) { "Continue" } }))
+        (lines(&changes))
+    };
+    Ok(Done::Show(Content::new(heading, main)))
+}
+
+fn start_options(command: CommandLine) -> CommandLine {
+    command.option("--replace", "replace").flag("--dry-run", "dryRun", true)
+}
+
+async fn connect(ctx: PageContext) -> Prepared {
+    let zone: HostName = ctx.parameter("zone")?;
+    let name = |api| match api {
+        DnsApi::Cloudflare => "Cloudflare",
+        DnsApi::Rfc2136 => "Your own name server (RFC 2136)",
+        DnsApi::Route53 => "Amazon Route 53",
+        DnsApi::Hetzner => "Hetzner",
+        DnsApi::Desec => "deSEC",
+        DnsApi::Webhook => "A webhook for external-dns",
+    };
+    let fields = vec![
+        Field::select("provider", "Provider", DnsApi::ALL.map(|api| (api, name(api)))).required(),
+        Field::secret("token", "Token").hint(
+            "For Route 53: `KEY_ID:SECRET`. For RFC 2136: `hmac-sha256:NAME:SECRET`. A webhook has none.",
+        ),
+        Field::text("server", "Primary name server").hint("Only for RFC 2136.").placeholder("192.0.2.53"),
+        Field::text("url", "Address of the API").hint("Only if it is not the usual one.").advanced(),
+        Field::area("roots", "Certificates to trust for the API").advanced(),
+        Field::number("ttl", "TTL in seconds").placeholder("60").advanced(),
+        Field::lines("keep", "Names to leave as they are")
+            .hint("The zone or its wildcard. One on each line.")
+            .advanced(),
+    ];
+    Ok(start_form(&ctx, &zone, "Connect", &PutDnsProvider(zone.clone()), fields).command(move |command| {
+        let command = command.run("dns provider connect").word(&zone).argument("provider");
+        let command =
+            if command.value("roots").is_string() { command.with("--roots", "FILE") } else { command };
+        start_options(
+            command
+                .option("--server", "server")
+                .option("--url", "url")
+                .option("--ttl", "ttl")
+                .option("--keep", "keep"),
+        )
+    }))
+}
+
+async fn resume(ctx: PageContext) -> Prepared {
+    let zone: HostName = ctx.parameter("zone")?;
+    let form = start_form(&ctx, &zone, "Resume", &PostDnsProviderResume(zone.clone()), Vec::new());
+    Ok(form
+        .warning(
+            "Visitors then come to this cluster. Another cluster that writes these records stops doing so.",
+        )
+        .command(move |command| start_options(command.run("dns provider resume").word(&zone))))
+}
+
+async fn disconnect(ctx: PageContext) -> Prepared {
+    let zone: HostName = ctx.parameter("zone")?;
+    let form =
+        ChangeForm::new(format!("Disconnect the DNS provider of {zone}"), &DeleteDnsProvider(zone.clone()));
+    Ok(form
+        .below(zone.as_str(), back(&ctx, &zone))
+        .warning("Failover then needs a person, and each name needs its own certificate.")
+        .consequence("The provider keeps the addresses of all data nodes. The cluster deletes the token.")
+        .button("Disconnect")
+        .dangerous()
+        .notice("DNS provider disconnected")
+        .command(move |command| command.run("dns provider disconnect").word(&zone)))
+}

@@ -1,0 +1,61 @@
+//! The form that undoes one change, and keeps the later ones.
+
+use maud::{Markup, html};
+use pangolin_core::Revision;
+use pangolin_wire::{
+    Failure, RevertedChanges,
+    endpoints::{PostUndo, PostUndoPreview},
+};
+use serde_json::json;
+
+use super::{entry, find};
+use crate::{
+    api::ApiCall,
+    components::{crumbs, with_code},
+    content::Content,
+    context::PageContext,
+    form::{ChangeForm, Prepared},
+    text,
+};
+
+pub(super) async fn form(ctx: PageContext) -> Prepared {
+    let revision: Revision = ctx.parameter("revision")?;
+    let (body, heading) = (json!({ "revision": revision.to_string() }), format!("Undo event {revision}"));
+    let preview = ApiCall { body: body.to_string().into_bytes(), ..ApiCall::to(&PostUndoPreview, &()) };
+    let (event, preview) = tokio::join!(find(&ctx, revision), ctx.call(preview));
+    let event =
+        html! { @if let Ok(Some(event)) = event { ol.log.section.thin { (entry::short(&ctx, &event)) } } };
+    let form = ChangeForm::new(&heading, &PostUndo)
+        .below("Events", "/events")
+        .introduction(event.clone())
+        .fixed(body)
+        .button("Undo this change")
+        .notice(format!("Event {revision} was undone"))
+        .command(move |command| command.run("undo").word(revision));
+    let preview = match preview {
+        Ok(preview) => preview,
+        Err(failure) if matches!(failure.status, 401 | 403) => return Err(failure.into()),
+        Err(failure) => {
+            let main = refusal(&heading, &event, &failure);
+            return Ok(form.framed(move |content| Content { main: main.clone(), ..content }));
+        }
+    };
+    let RevertedChanges { changes, withheld, .. } = preview.data()?;
+    let sentence = |text: &str| with_code(&text::sentence(text));
+    let form = changes.iter().fold(form, |form, change| form.consequence(sentence(change)));
+    let form = preview.warnings().iter().fold(form, |form, warning| form.warning(sentence(warning)));
+    let form =
+        withheld.iter().fold(form, |form, change| form.warning(html! { "Not undone: " (with_code(change)) }));
+    Ok(form.consequence("All later changes remain."))
+}
+
+/// Replaces the form if the undo is not possible.
+fn refusal(heading: &str, event: &Markup, failure: &Failure) -> Markup {
+    html! {
+        (crumbs(&[("Events", "/events")]))
+        h1 { (heading) }
+        (event)
+        p.note.warn { (with_code(&text::failure(failure))) }
+        p.row.after { a.button href="/events" { "Back to the events" } a.button href="/backups" { "Restore a backup" } }
+    }
+}

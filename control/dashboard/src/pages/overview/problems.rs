@@ -1,0 +1,234 @@
+//! Problems, each with its cause and its remedy.
+
+use maud::{Markup, html};
+use pangolin_core::{HostName, model::problems::Severity};
+use pangolin_wire::{
+    Problem, ProblemList,
+    endpoints::{GetProblems, ProblemsQuery},
+};
+
+use super::remedies;
+use crate::{
+    components::{pager, picks, search, search_in, time, title, with_code},
+    content::{Content, Shown},
+    context::PageContext,
+    pages::events::subject_address,
+    text,
+};
+
+/// Most entries on the first page.
+const SHOWN_MAX: usize = 5;
+/// Most names that an entry lists.
+const NAMES_MAX: usize = 3;
+
+pub(super) async fn list(ctx: PageContext) -> Shown {
+    let with_ended;
+    let list = if ctx.query.get("state") == "ended" {
+        with_ended = ctx
+            .get_with(GetProblems, ProblemsQuery { ended: Some(true), ..ProblemsQuery::default() })
+            .await?;
+        &with_ended
+    } else {
+        ctx.problems().await?
+    };
+    let kind = ctx.filter("kind");
+    let all = list.ended.as_ref().unwrap_or(&list.problems);
+    let of_kind = all.iter().filter(|problem| kind.as_ref().is_none_or(|kind| problem.kind == *kind));
+    let (found, total) = search_in(&ctx, of_kind, |problem| {
+        let hosts: Vec<_> = problem.fails.iter().chain(&problem.degrades).map(HostName::as_str).collect();
+        format!("{} {} {}", problem.summary, problem.cause, hosts.join(" "))
+    });
+    let summary = html! {
+        @match (&list.ended, list.problem_count) {
+            (Some(_), _) => "Problems that have ended in the last 7 days, newest first.",
+            (None, 0) => "Nothing needs attention.",
+            (None, count) => {
+                (text::count(count, "problem needs", "problems need")) " attention."
+                @if count > all.len() { " This page has the most urgent " (text::number(all.len())) "." }
+            },
+        }
+    };
+    let main = html! {
+        (title("Problems", summary, html! { @if ctx.sees_cluster() { a.button href="/what-if" { "What if a node fails?" } } }))
+        .filters {
+            (picks(&ctx, "State", "state", &[("Current", ""), ("Ended", "ended")]))
+            @if let Some(kind) = &kind {
+                span { span.tag { (kind) } " " a href=(ctx.address_with(&[("kind", ""), ("offset", "")])) { "Show all kinds" } }
+            }
+            (search(&ctx, "Name or cause", &["state", "kind"], ""))
+        }
+        #live-problems {
+            (partial_note(list.partial.as_deref()))
+            @if !found.is_empty() { ul.signs { @for problem in found { (sign(&ctx, problem)) } } }
+            @else if !all.is_empty() { p.soft { "No problem matches." } }
+            @else if list.ended.is_some() { p.soft { "No problem has ended in this time." } }
+            @else { p.soft { "The cluster watches nodes, sites, targets, certificates, delegations and backups. Their problems appear here." } }
+        }
+        (pager(&ctx, total))
+    };
+    Ok(Content::new("Problems", main))
+}
+
+/// Says why the problems don't come from the leader.
+pub(in crate::pages) fn partial_note(reason: Option<&str>) -> Markup {
+    html! { @if let Some(reason) = reason { p.note data-key="partial" { "This is the view of one node only: " (reason) "." } } }
+}
+
+/// Shows problems, each below an `h2`. Without problems, it is empty.
+pub(crate) fn signs(ctx: &PageContext, problems: &[Problem]) -> Markup {
+    html! { @if !problems.is_empty() { ul.signs data-key="signs" { @for problem in problems { (sign(ctx, problem)) } } } }
+}
+
+/// Shows the first problems. If they don't all fit, those of one kind and severity share an entry.
+pub(super) fn most_urgent(ctx: &PageContext, list: &ProblemList) -> Markup {
+    let must_group = list.problems.len() > SHOWN_MAX;
+    let groups = list.problems.chunk_by(|a, b| must_group && (&a.kind, a.severity) == (&b.kind, b.severity));
+    let groups: Vec<&[Problem]> = groups.take(SHOWN_MAX).collect();
+    let more = list.problem_count.saturating_sub(groups.iter().map(|group| group.len()).sum());
+    html! {
+        @if !groups.is_empty() {
+            ul.signs data-key="signs" {
+                @for group in groups {
+                    @match group {
+                        [only] => (sign(ctx, only)),
+                        [first, ..] => (group_sign(ctx, first, group)),
+                        [] => {},
+                    }
+                }
+            }
+        }
+        @if more > 0 { p.after { a href="/problems" { "and " (text::count(more, "more problem", "more problems")) } } }
+    }
+}
+
+fn sign(ctx: &PageContext, problem: &Problem) -> Markup {
+    let subject = &problem.subject;
+    let has_explanation = ["node", "site", "resource", "certificate"].contains(&subject.kind.as_str());
+    let why = text::address(
+        "/why",
+        &[("name", &subject.name), ("kind", &subject.kind.replace("resource", "host"))],
+    );
+    html! {
+        li.warn[problem.severity == Severity::Warning].ended[problem.until.is_some()] data-key=(problem.id) {
+            h2 { (severity(problem)) (heading(&problem.summary)) }
+            div {
+                p {
+                    (with_code(&text::sentence(&problem.cause)))
+                    @if let Some(until) = problem.until {
+                        " It lasted " (text::duration(until.0.since(problem.since.0))) ", until " (time(until)) "."
+                    } @else { " Since " (time(problem.since)) "." }
+                    // The summary of a resource's own problem names it.
+                    @if subject.kind != "resource" {
+                        (affected("Unreachable", &problem.fails, Some(problem.fail_count)))
+                        (affected("At risk", &problem.degrades, None))
+                    }
+                }
+                @if problem.until.is_none() { (remedy(&problem.remedy)) }
+            }
+            .row {
+                @if problem.until.is_none() && ctx.can_change(subject.org_id.as_ref()) {
+                    @for (name, address) in remedies::forms(&problem.remedy, subject) {
+                        a.button href=(address) { (name) span.hidden { " " (subject.name) } }
+                    }
+                }
+                @if has_explanation && ctx.path() != "/why" { a.button href=(why) { "Why?" span.hidden { " " (subject.name) } } }
+                @if let Some((name, address)) = place(ctx, problem).filter(|(_, address)| address != ctx.path()) {
+                    a.button href=(address) { (name) span.hidden { " " (subject.name) } }
+                }
+            }
+        }
+    }
+}
+
+fn group_sign(ctx: &PageContext, first: &Problem, group: &[Problem]) -> Markup {
+    let (count, is_critical) = (text::number(group.len()), first.severity == Severity::Critical);
+    let summary = match first.kind.as_str() {
+        "site" if is_critical => format!("{count} sites are offline, and resources depend on them"),
+        "site" => format!("{count} sites are offline"),
+        "node" => format!("{count} nodes don't respond"),
+        "application" if is_critical => format!("{count} resources fail"),
+        "application" => format!("{count} resources have lost targets"),
+        "missing_target" => format!("{count} resources or ports have no target"),
+        "rule" => format!("{count} resources refuse visitors from the internet"),
+        "certificate" => format!("{count} certificates need attention"),
+        _ => format!(
+            "{}, and {}",
+            heading(&first.summary),
+            text::count(group.len() - 1, "similar problem", "similar problems")
+        ),
+    };
+    html! {
+        li.warn[!is_critical] data-key={ (first.kind) " " (first.severity) } {
+            h2 { (severity(first)) (summary) }
+            div {
+                @for problem in group.iter().take(NAMES_MAX) {
+                    p {
+                        @if let Some((_, address)) = place(ctx, problem) { a href=(address) { (heading(&problem.summary)) } }
+                        @else { (heading(&problem.summary)) }
+                        ": " (with_code(problem.cause.trim_end_matches('.'))) "."
+                    }
+                }
+                @if group.iter().all(|problem| problem.remedy == first.remedy) { (remedy(&first.remedy)) }
+            }
+            .row { a.button href=(text::address("/problems", &[("kind", &first.kind)])) { "Show all" span.hidden { ": " (summary) } } }
+        }
+    }
+}
+
+/// Says in words what the shape of the sign shows.
+fn severity(problem: &Problem) -> Markup {
+    html! { span.hidden { @if problem.severity == Severity::Critical { "Critical: " } @else { "Warning: " } } }
+}
+
+fn heading(summary: &str) -> String {
+    text::sentence(summary).trim_end_matches('.').to_owned()
+}
+
+/// Names the first resources that a problem affects. The API does not count those that are only at risk.
+fn affected(effect: &str, hosts: &[HostName], count: Option<usize>) -> Markup {
+    html! {
+        @if !hosts.is_empty() {
+            " " (effect) ": "
+            @for (position, host) in hosts.iter().take(NAMES_MAX).enumerate() {
+                @if position > 0 { ", " }
+                a href=(text::address("/why", &[("name", host.as_str())])) { (host) }
+            }
+            @if hosts.len() > NAMES_MAX {
+                " and " @if let Some(count) = count { (text::number(count.saturating_sub(NAMES_MAX))) " " } "more"
+            }
+            "."
+        }
+    }
+}
+
+/// Shows a remedy. Its commands and DNS records can be copied.
+pub(in crate::pages) fn remedy(text: &str) -> Markup {
+    html! {
+        p.remedy {
+            @if text.matches('`').count().is_multiple_of(2) {
+                @for (position, part) in text.split('`').enumerate() {
+                    @if position % 2 == 0 { (part) } @else {
+                        code { (part) }
+                        @if part.contains(' ') { button type="button" data-copy hidden { "Copy" span.hidden { " " (part) } } }
+                    }
+                }
+            } @else { (text) }
+        }
+    }
+}
+
+/// Returns the page on which the user can solve a problem, with the text of its button.
+fn place(ctx: &PageContext, problem: &Problem) -> Option<(String, String)> {
+    let (name, address) = match problem.kind.as_str() {
+        "quorum" => ("nodes", "/nodes".to_owned()),
+        "delegation" => ("DNS", "/dns".to_owned()),
+        "backup" => ("backups", "/backups".to_owned()),
+        "mail" | "provider" => ("sign-in settings", "/identity".to_owned()),
+        "postgres" | "valkey" | "alert" => ("settings", "/settings".to_owned()),
+        "certificate" if problem.subject.kind != "certificate" => {
+            ("certificates", "/certificates".to_owned())
+        }
+        _ => (problem.subject.kind.as_str(), subject_address(ctx, &problem.subject)?),
+    };
+    Some((format!("Open {name}"), address))
+}

@@ -1,0 +1,164 @@
+//! The list of people, and the unused one-time links.
+
+use maud::{Markup, html};
+use pangolin_wire::{
+    Failure, NamedMembership, RoleSummary, UserSummary,
+    endpoints::{DeleteAccountLink, GetAccountLinks, GetRoleSummaries, GetUserSummaries, UserSummariesQuery},
+};
+
+use super::{action, expiry, heading, person, roles};
+use crate::{
+    components::{PAGE_SIZE, Tone, offset, pager, picks, search, section, state, table, time},
+    content::{Content, PageError, Shown},
+    context::PageContext,
+    form::{ChangeForm, Prepared},
+    routes::Routes,
+    text,
+};
+
+const NEW_ADMINISTRATOR: &str = "a new administrator";
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/people", show);
+    routes.form("/people/links/{id}/revoke", revoke_link);
+}
+
+/// Returns the number of users that match a query.
+pub(super) async fn count(ctx: &PageContext, query: UserSummariesQuery) -> Result<usize, Failure> {
+    let query = UserSummariesQuery { limit: Some(1), ..query };
+    Ok(ctx.get_with(GetUserSummaries, query).await?.pagination.total)
+}
+
+/// Returns the filter for one of the links above the list.
+fn only(kind: &str) -> UserSummariesQuery {
+    UserSummariesQuery {
+        administrator: (kind == "administrators").then_some(true),
+        suspended: (kind == "suspended").then_some(true),
+        ..UserSummariesQuery::default()
+    }
+}
+
+async fn show(ctx: PageContext) -> Shown {
+    let query = UserSummariesQuery {
+        search: ctx.filter("q"),
+        role: ctx.query.get("role").parse().ok(),
+        limit: Some(PAGE_SIZE),
+        offset: Some(offset(&ctx)),
+        ..only(ctx.query.get("only"))
+    };
+    let list = ctx.get_with(GetUserSummaries, query).await?;
+    let roles = ctx.get(GetRoleSummaries).await?.roles;
+    let all = count(&ctx, only("")).await?;
+    let mut choices = vec![(format!("All {}", text::number(all)), "")];
+    for (name, kind) in [("Cluster administrators", "administrators"), ("Suspended", "suspended")] {
+        choices.push((format!("{name} {}", text::number(count(&ctx, only(kind)).await?)), kind));
+    }
+    let summary = match ctx.sees_cluster() {
+        true => format!("{} an account.", text::count(all, "person has", "people have")),
+        false => format!(
+            "{}. Administrators of the cluster add people, and assign their roles.",
+            text::count(all, "member", "members")
+        ),
+    };
+    let button =
+        html! { @if ctx.can_change(None) { a.button.primary href="/people/invite" { "Invite a person" } } };
+    let main = html! {
+        (heading(&ctx, "People", summary, button))
+        .filters {
+            (picks(&ctx, "State", "only", &choices))
+            (search(&ctx, "Part of a name or email", &["only"], role_filter(&ctx, &roles)))
+        }
+        (people(&ctx, &list.users, roles::has_several_orgs(&roles)))
+        (pager(&ctx, list.pagination.total))
+        @if ctx.sees_cluster() { (links(&ctx).await?) }
+    };
+    Ok(Content::new("People", main))
+}
+
+fn role_filter(ctx: &PageContext, roles: &[RoleSummary]) -> Markup {
+    let with_org = roles::has_several_orgs(roles);
+    html! {
+        select name="role" aria-label="Role" {
+            option value="" { "All roles" }
+            @for RoleSummary { role, .. } in roles {
+                option value=(role.role_id) selected[ctx.query.get("role") == role.role_id.to_string()] {
+                    @if with_org { (role.org_id) "/" } (role.name)
+                }
+            }
+        }
+    }
+}
+
+fn people(ctx: &PageContext, users: &[UserSummary], with_org: bool) -> Markup {
+    let cells = |user: &UserSummary| {
+        let name = html! {
+            @if ctx.sees_cluster() { a href=(person::path(user.user_id)) { (user.email) } } @else { (user.email) }
+            @if ctx.caller.user_id == Some(user.user_id) { " " span.tag { "you" } }
+            @if user.name != user.email { br; span.small { (user.name) } }
+        };
+        let can_sign_in = user.sign_in_methods.as_ref().is_none_or(|methods| !methods.is_empty());
+        let rights = person::cluster_right(user.administrator, user.viewer).map(str::to_owned);
+        let roles: Vec<_> =
+            rights.into_iter().chain(user.memberships.iter().map(|own| roles_text(own, with_org))).collect();
+        [name, person::status(user.suspended, can_sign_in), html! { (roles.join("; ")) }]
+    };
+    let empty = "No one matches this filter.";
+    if !ctx.sees_cluster() {
+        return table("people", ["Person", "State", "Roles|wide"], users.iter().map(cells), empty);
+    }
+    let rows = users.iter().map(|user| {
+        let [name, status, roles] = cells(user);
+        let last = html! { @if let Some(last) = &user.last_sign_in { (time(last.at)) } };
+        [name, status, roles, second_factor(user), last]
+    });
+    table("people", ["Person", "State", "Roles|wide", "Second factor", "Last sign-in|whole"], rows, empty)
+}
+
+fn roles_text(own: &NamedMembership, with_org: bool) -> String {
+    let roles = if own.roles.is_empty() { "member".to_owned() } else { own.roles.join(", ") };
+    if with_org { format!("{}: {roles}", own.org_id) } else { roles }
+}
+
+fn second_factor(user: &UserSummary) -> Markup {
+    let has = |kind: &str| user.sign_in_methods.iter().flatten().any(|method| method == kind);
+    match (has("passkey"), has("authenticator"), has("provider")) {
+        (true, ..) => state(Tone::Good, "passkey", None),
+        (_, true, _) => state(Tone::Good, "authenticator app", None),
+        (.., true) => html! { span.soft { "depends on the provider" } },
+        _ => state(Tone::Waiting, "not set up", None),
+    }
+}
+
+async fn links(ctx: &PageContext) -> Result<Markup, Failure> {
+    let mut links = ctx.get(GetAccountLinks).await?.links;
+    links.sort_by_key(|link| std::cmp::Reverse(link.expires_at));
+    let more = links.len().saturating_sub(PAGE_SIZE as usize);
+    let rows = links.iter().take(PAGE_SIZE as usize).map(|link| {
+        let name = link.email.as_deref().unwrap_or(NEW_ADMINISTRATOR);
+        let revoke = format!("/people/links/{}/revoke", text::segment(&link.link_id));
+        [
+            html! { @if let Some(id) = link.user_id { a href=(person::path(id)) { (name) } } @else { (name) } },
+            expiry(Some(link.expires_at)),
+            action(ctx.can_change(None), &revoke, "Revoke", &format!("the link for {name}")),
+        ]
+    });
+    let content = html! {
+        (table("links", ["For", "Expires", "Actions|actions"], rows, "There are no unused links."))
+        p.soft #live-more-links { @if more > 0 { "The pages of the people list " (text::number(more)) " older ones." } }
+    };
+    Ok(section("Open invitations", "links that set a password once, within 24 hours", content))
+}
+
+async fn revoke_link(ctx: PageContext) -> Prepared {
+    let id: String = ctx.parameter("id")?;
+    let links = ctx.get(GetAccountLinks).await?.links;
+    let link = links.into_iter().find(|link| link.link_id == id).ok_or(PageError::NotFound)?;
+    let name = link.email.as_deref().unwrap_or(NEW_ADMINISTRATOR);
+    Ok(ChangeForm::new(format!("Revoke the link for {name}"), &DeleteAccountLink(id.clone()))
+        .below("People", "/people")
+        .dangerous()
+        .consequence("The link stops working. No account is removed or changed.")
+        .button("Revoke the link")
+        .notice("Link revoked")
+        .command(move |command| command.run("user link delete").word(&id)))
+}

@@ -1,0 +1,135 @@
+//! People, and the other tabs of their page: roles, API keys, devices, and sign-in.
+
+mod change;
+mod credentials;
+mod devices;
+mod identity;
+mod invite;
+mod keys;
+pub(super) mod lifetime;
+mod list;
+mod mail;
+mod person;
+mod providers;
+mod roles;
+
+use maud::{Markup, Render, html};
+use pangolin_core::{HostName, values::pem};
+use pangolin_wire::{Issuer, Moment, NameList};
+use serde_json::Value;
+
+use crate::{
+    components::{self, copy, crumbs, tabs, title},
+    content::Content,
+    context::PageContext,
+    form::Done,
+    routes::Routes,
+    text,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    list::routes(routes);
+    invite::routes(routes);
+    person::routes(routes);
+    change::routes(routes);
+    credentials::routes(routes);
+    roles::routes(routes);
+    keys::routes(routes);
+    devices::routes(routes);
+    identity::routes(routes);
+    providers::routes(routes);
+    mail::routes(routes);
+}
+
+/// The title of one of the five tabs, and the links to the others.
+fn heading(ctx: &PageContext, name: &str, summary: impl Render, buttons: impl Render) -> Markup {
+    let pages = [
+        ("People", "/people"),
+        ("Roles", "/roles"),
+        ("API keys", "/keys"),
+        ("Devices", "/devices"),
+        (identity::name(ctx), "/identity"),
+    ];
+    html! { (title(name, summary, buttons)) (tabs(ctx, "People and access", &pages)) }
+}
+
+/// A link to a form in a row or beside a heading, if the user can make the change. Screen readers also get the object.
+pub(super) fn action(is_allowed: bool, address: &str, verb: &str, object: &str) -> Markup {
+    html! { @if is_allowed { a href=(address) { (verb) @if !object.is_empty() { span.hidden { " " (object) } } } } }
+}
+
+/// The page after a change that has created a secret.
+pub(super) fn show_once(heading: &str, back: (&str, &str), secret: &str, advice: impl Render) -> Done {
+    let main = html! {
+        (crumbs(&[back]))
+        h1 { (heading) }
+        .stack.once {
+            p { "Copy this now. It is shown only once." }
+            (copy(secret))
+            (advice)
+            p { a.button href=(back.1) { "Done" } }
+        }
+    };
+    Done::Show(Content::new(heading, main))
+}
+
+/// A time of expiry.
+pub(super) fn expiry(at: Option<Moment>) -> Markup {
+    let now = pangolin_host::clock::now();
+    html! {
+        @match at {
+            Some(at) if at.0 > now => time datetime=(at) title=(at) { "in " (text::duration(at.0.since(now))) },
+            Some(_) => (components::state(components::Tone::Off, "expired", None)),
+            None => "never",
+        }
+    }
+}
+
+/// Links to the first names of a list. `address` returns the page of a name.
+fn linked_names(list: &NameList, address: impl Fn(&str) -> String, empty: &str) -> Markup {
+    html! {
+        @if list.names.is_empty() { p.soft { (empty) } } @else {
+            ul.names {
+                @for name in &list.names { li { a href=(address(name)) { (name) } } }
+                @if list.more > 0 { li.soft { "and " (text::number(list.more)) " more" } }
+            }
+        }
+    }
+}
+
+/// Links to the first of `count` resources.
+fn linked_hosts(hosts: &[HostName], count: usize, empty: &str) -> Markup {
+    let NameList { names, .. } = hosts.iter().collect();
+    let list = NameList { more: count.saturating_sub(names.len()), names };
+    linked_names(&list, resource_search, empty)
+}
+
+fn resource_search(host: &str) -> String {
+    text::address("/resources", &[("q", host)])
+}
+
+/// Returns the certificates of a file as PEM. A private key in the same file is dropped.
+fn certificates(file: &[u8]) -> Result<String, String> {
+    let all = pem::certificates(file).map_err(|error| text::sentence(&error.to_string()))?;
+    Ok(all.iter().map(|der| Issuer::new(der).pem).collect())
+}
+
+/// Returns the fields of a request that differ from those of the object. Some settings have effects when they are only repeated.
+pub(super) fn differences(request: &Value, object: &Value) -> serde_json::Map<String, Value> {
+    let fields = request.as_object().into_iter().flatten();
+    let changed = fields.filter(|(name, value)| object[name] != **value);
+    changed.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+#[test]
+fn only_differences_are_sent() {
+    use serde_json::json;
+    let object = json!({ "name": "Ada", "viewer": true, "orgId": "lab" });
+    for (request, expected) in [
+        (json!({ "name": "Ada", "viewer": true }), json!({})),
+        (json!({ "name": "Ada", "viewer": false, "secret": "s" }), json!({ "viewer": false, "secret": "s" })),
+        (json!({ "orgId": null }), json!({ "orgId": null })),
+    ] {
+        assert_eq!(Value::Object(differences(&request, &object)), expected);
+    }
+}

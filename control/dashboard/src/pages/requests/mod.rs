@@ -1,0 +1,233 @@
+//! The request log of all nodes.
+
+mod usage;
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use pangolin_core::{ResourceId, values::EdgeRequestId};
+use pangolin_wire::{
+    Code, Failure, RequestPage, VisitorRequest, bytes_text,
+    endpoints::{GetRequests, GetUsage, RequestsQuery, UsageQuery},
+    micros_text,
+};
+pub(crate) use usage::traffic;
+
+use super::{
+    events::{held, older_pages},
+    overview::{missing_part, optional},
+};
+use crate::{
+    api::invalid,
+    components::{PAGE_SIZE, Tone, node, search, state, table, tabs, title},
+    content::{Content, PageError, Shown},
+    context::PageContext,
+    routes::Routes,
+    text,
+};
+
+/// Number of requests on other pages.
+const RECENT: u64 = 5;
+/// Most resources in the filter. They are the busiest ones of the last day.
+const RESOURCES_MAX: u64 = 100;
+
+const STATUSES: [(&str, &str); 9] = [
+    ("Any status", ""),
+    ("2xx success", "2xx"),
+    ("3xx redirect", "3xx"),
+    ("4xx client error", "4xx"),
+    ("5xx server error", "5xx"),
+    ("Answered", "answered"),
+    ("Refused", "refused"),
+    ("Failed", "failed"),
+    ("Aborted", "aborted"),
+];
+const DURATIONS: [(&str, &str); 4] =
+    [("Any duration", ""), ("Over 100 ms", "100"), ("Over 1 s", "1000"), ("Over 10 s", "10000")];
+const AGES: [(&str, &str); 4] =
+    [("Any time", ""), ("Last 5 minutes", "300"), ("Last hour", "3600"), ("Last day", "86400")];
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/requests", show);
+    routes.page("/usage", usage::show);
+}
+
+fn heading(ctx: &PageContext, name: &str, summary: &str) -> Markup {
+    html! { (title(name, summary, "")) (tabs(ctx, "Traffic", &[("Requests", "/requests"), ("Usage", "/usage")])) }
+}
+
+/// Returns a field of the query as a value.
+fn parsed<T: std::str::FromStr>(ctx: &PageContext, name: &str) -> Result<Option<T>, Failure> {
+    let parse = |text: String| {
+        text.parse()
+            .map_err(|_| invalid(name, format!("invalid {name} {text:?}: remove it from the address")))
+    };
+    ctx.filter(name).map(parse).transpose()
+}
+
+async fn show(ctx: PageContext) -> Shown {
+    let resource: Option<ResourceId> = parsed(&ctx, "resource")?;
+    let busiest =
+        UsageQuery { since: Some("86400".to_owned()), limit: Some(RESOURCES_MAX), ..UsageQuery::default() };
+    let (usage, rows) =
+        tokio::join!(optional(ctx.get_with(GetUsage, busiest)), Box::pin(log(&ctx, resource)));
+    let groups = usage.into_iter().flat_map(|usage| usage.groups);
+    let mut resources: Vec<_> =
+        groups.filter_map(|group| Some((group.name?, group.id?.to_string()))).collect();
+    resources.sort();
+    resources.insert(0, ("All resources".to_owned(), String::new()));
+    let main = html! {
+        (heading(&ctx, "Requests", "Requests to all nodes, newest first. Bodies and queries are not stored."))
+        (filters(&ctx, select(&ctx, "Resource", "resource", &resources)))
+        (rows?)
+    };
+    let content = Content::new("Requests", main);
+    Ok(if ctx.filter("before").is_some() { content.not_live() } else { content })
+}
+
+/// Shows the requests to one resource, with filters and older pages.
+pub(crate) async fn list(ctx: &PageContext, resource: ResourceId) -> Result<Markup, PageError> {
+    let rows = log(ctx, Some(resource)).await?;
+    Ok(html! { (filters(ctx, html! {})) (rows) })
+}
+
+/// Shows the newest requests that match a query.
+pub(crate) async fn recent(ctx: &PageContext, query: RequestsQuery) -> Markup {
+    let query = RequestsQuery { limit: query.limit.or(Some(RECENT)), ..query };
+    let Some(page) = optional(ctx.get_with(GetRequests, query)).await else {
+        return missing_part("requests");
+    };
+    let row = |request: &VisitorRequest| {
+        let [what, status, _, _, duration, _, _, at] = row(ctx, request);
+        [what, status, duration, at]
+    };
+    let columns = ["Request", "Status", "Duration|num", "Time|num"];
+    table("requests", columns, page.requests.iter().map(row), "No request is stored.")
+}
+
+fn filters(ctx: &PageContext, resources: Markup) -> Markup {
+    let inputs = html! {
+        (resources)
+        (select(ctx, "Status", "status", &STATUSES))
+        (select(ctx, "Duration", "slower", &DURATIONS))
+        (select(ctx, "Time", "since", &AGES))
+    };
+    html! { .filters.many { (search(ctx, "Address, user, status or ID", &["org"], inputs)) } }
+}
+
+/// A filter with names and values. It keeps a value from the address that is not among them.
+fn select(
+    ctx: &PageContext,
+    label: &str,
+    field: &str,
+    choices: &[(impl AsRef<str>, impl AsRef<str>)],
+) -> Markup {
+    let current = ctx.query.get(field);
+    html! {
+        select name=(field) aria-label=(label) {
+            @for (name, value) in choices { option value=(value.as_ref()) selected[value.as_ref() == current] { (name.as_ref()) } }
+            @if choices.iter().all(|(_, value)| value.as_ref() != current) { option value=(current) selected { (label) " " (current) } }
+        }
+    }
+}
+
+/// Adds the text of the search to the filter that it fits.
+fn with_search(query: RequestsQuery, text: String) -> RequestsQuery {
+    let is_status = text.len() == 3 && text.starts_with(['1', '2', '3', '4', '5']);
+    match text.parse() {
+        Ok(client) => RequestsQuery { client: Some(client), ..query },
+        Err(_) if text.parse::<EdgeRequestId>().is_ok() => RequestsQuery { id: Some(text), ..query },
+        Err(_) if is_status => RequestsQuery { status: Some(text), ..query },
+        Err(_) => RequestsQuery { user: Some(text), ..query },
+    }
+}
+
+async fn log(ctx: &PageContext, resource: Option<ResourceId>) -> Result<Markup, Failure> {
+    let (status, outcome) = match ctx.filter("status") {
+        Some(word) if word.starts_with(char::is_alphabetic) => (None, Some(word)),
+        status => (status, None),
+    };
+    let query = RequestsQuery {
+        resource,
+        org: parsed(ctx, "org")?,
+        status,
+        outcome,
+        slower_than_ms: parsed(ctx, "slower")?,
+        since: ctx.filter("since"),
+        before: ctx.filter("before"),
+        limit: Some(PAGE_SIZE),
+        ..RequestsQuery::default()
+    };
+    let query = ctx.filter("q").into_iter().fold(query, with_search);
+    let RequestPage { requests, before, history, unavailable, .. } =
+        match ctx.get_with(GetRequests, query).await {
+            Err(failure) if failure.code == Code::Invalid => {
+                return Ok(html! { p.note.bad { (text::failure(&failure)) } });
+            }
+            page => page?,
+        };
+    let columns = [
+        "Request",
+        "Status",
+        "Host",
+        "Route|whole extra",
+        "Duration|num",
+        "Size|num extra",
+        "Visitor",
+        "Time|num",
+    ];
+    let empty =
+        "No request matches. A request appears when it has ended, unless its resource has no request log.";
+    let list = html! {
+        (missing_nodes(&unavailable))
+        (table("requests", columns, requests.iter().map(|request| row(ctx, request)), empty))
+        (older_pages(ctx, "requests", before, Some(&history)))
+    };
+    Ok(held("request", list))
+}
+
+fn missing_nodes(unavailable: &BTreeMap<String, String>) -> Markup {
+    html! { @for (node, reason) in unavailable { p.note.warn { "The requests to node " (node) " are missing: " (reason) "." } } }
+}
+
+fn row(ctx: &PageContext, request: &VisitorRequest) -> [Markup; 8] {
+    let tone = match (request.outcome.as_str(), request.status) {
+        ("failed", _) | (_, Some(500..)) => Tone::Bad,
+        ("refused", _) => Tone::Warning,
+        ("aborted", _) | (_, Some(400..)) => Tone::Off,
+        _ => Tone::Good,
+    };
+    let status = request.status.map_or_else(|| request.outcome.clone(), |status| status.to_string());
+    let method =
+        if request.method.is_empty() { request.protocol.to_uppercase() } else { request.method.clone() };
+    let at = request.at.to_string();
+    let day = text::time(request.at.0, pangolin_host::clock::now());
+    [
+        html! {
+            a.code href=(text::address("/why", &[("name", &request.id)])) data-row=(request.id) { (method) " " (request.path) }
+            @if let Some(reason) = &request.reason { .small { (reason) } }
+        },
+        state(tone, &status, None),
+        html! { @if let Some(id) = request.resource_id { a href={ "/resources/id/" (id) } { (request.host) } } @else { (request.host) } },
+        html! { (node(ctx, &request.node, false)) " " (request.site.as_deref().unwrap_or_default()) },
+        html! { (micros_text(request.latency_us.unwrap_or(request.duration_us))) },
+        html! { (bytes_text(request.bytes_out)) },
+        html! { @if let Some(user) = &request.user { (user) .small { (request.client) } } @else { (request.client) } },
+        html! { time datetime=(at) title=(at) { @if !day.contains(':') { (day) " " } (at.get(11..19).unwrap_or_default()) } },
+    ]
+}
+
+#[test]
+fn the_search_selects_the_filter_that_fits() {
+    use pangolin_wire::endpoints::Endpoint as _;
+    for (text, field) in [
+        ("192.0.2.1", "client"),
+        ("0123456789abcdef0123456789abcdef", "id"),
+        ("404", "status"),
+        ("5xx", "status"),
+        ("ada", "user"),
+    ] {
+        let query = with_search(RequestsQuery::default(), text.to_owned());
+        assert_eq!(GetRequests.uri(&query), format!("/requests?{field}={text}"));
+    }
+}

@@ -1,0 +1,147 @@
+//! The maintenance page of a resource.
+
+use maud::{Markup, html};
+use pangolin_wire::{Failure, Maintenance, Moment, endpoints::PostMaintenance};
+use serde_json::{Value, json};
+
+use super::editing::Edited;
+use crate::{
+    api::invalid,
+    context::PageContext,
+    form::{Done, Field, Prepared, file},
+};
+
+/// Says whether visitors get the maintenance page now, or will get it.
+pub(super) fn note(maintenance: &Maintenance) -> Markup {
+    let until = maintenance.end.map(|end| format!(" until {} UTC", minute(end))).unwrap_or_default();
+    html! {
+        @if maintenance.active {
+            p.note.warn { b { "Visitors get the maintenance page" (until) "." } " " (maintenance.text) }
+        } @else if let Some(start) = maintenance.start.filter(|start| start.0 > pangolin_host::clock::now()) {
+            p.note { "Maintenance is planned from " (minute(start)) @if until.is_empty() { " UTC" } (until) "." }
+        }
+    }
+}
+
+/// Returns a time as people type it: `2026-11-21 22:00`.
+fn minute(at: Moment) -> String {
+    at.to_string().chars().take(16).collect::<String>().replace('T', " ")
+}
+
+/// Parses a time. Without an offset, it is UTC. The current value keeps its seconds.
+fn read_time(text: &str, current: Option<Moment>) -> Result<Moment, String> {
+    let typed = text.trim_end_matches("UTC").trim().replacen(' ', "T", 1);
+    let parsed = || ["", "Z", ":00Z"].iter().find_map(|rest| format!("{typed}{rest}").parse().ok());
+    let kept = current.filter(|current| minute(*current) == text);
+    kept.or_else(parsed).ok_or_else(|| "Enter a time such as 2027-01-09 22:00".to_owned())
+}
+
+/// Returns the request for the values of the fields. Times that the state does not use are dropped.
+fn request<'a>(value: impl Fn(&str) -> &'a Value) -> Value {
+    let state = value("state");
+    json!({
+        "enabled": state == "on",
+        "start": (state == "planned").then(|| value("start")),
+        "end": (state != "off").then(|| value("end")),
+        "automatic": value("automatic"),
+        "text": value("text").as_str().unwrap_or_default(),
+    })
+}
+
+/// Refuses new times that would have no effect.
+fn check(body: &Value, current: &Maintenance) -> Result<(), Failure> {
+    let is_new = |field: &str, known: Option<Moment>| !body[field].is_null() && body[field] != json!(known);
+    match body["state"].as_str() {
+        Some("planned") if body["start"].is_null() => {
+            Err(invalid("start", "enter the start of the planned maintenance"))
+        }
+        Some("on" | "off") if is_new("start", current.start) => {
+            Err(invalid("state", "you entered a start: choose planned maintenance"))
+        }
+        Some("off") if is_new("end", current.end) => {
+            Err(invalid("state", "you entered an end: choose when the maintenance starts"))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) async fn form(ctx: PageContext) -> Prepared {
+    let edited = Edited::find(&ctx).await?;
+    let mut current = edited.resource.maintenance.clone();
+    if current.end.is_some_and(|end| end.0 <= pangolin_host::clock::now()) {
+        (current.enabled, current.start, current.end) = (false, None, None);
+    }
+    let state = match (current.enabled, current.start) {
+        (true, _) => "on",
+        (false, Some(_)) => "planned",
+        (false, None) => "off",
+    };
+    let states = [("off", "Off"), ("on", "On, starting now"), ("planned", "Planned, at the start below")];
+    let time = |name, label, known: Option<Moment>| {
+        Field::text(name, label).value(known.map(minute)).parsed(move |text| read_time(text, known))
+    };
+    let (host, endpoint) = (&edited.resource.full_domain, PostMaintenance(edited.resource.resource_id));
+    Ok(edited
+        .form(format!("Maintenance of {host}"), &endpoint, |entry, body| {
+            entry["maintenance"] = file::renamed(&request(|name| &body[name]));
+        })
+        .fields([
+            Field::radios("state", "Maintenance", states).value(state).required().errors_of("enabled"),
+            time("start", "Start (UTC)", current.start).hint(format!(
+                "Only for planned maintenance. Now it is {}.",
+                minute(pangolin_host::clock::now().into())
+            )),
+            time("end", "End (UTC)", current.end).hint("Empty: it lasts until you switch it off."),
+            Field::area("text", "Text for visitors")
+                .value(&current.text)
+                .hint("Plain text, at most 500 characters."),
+            Field::check("automatic", "Also show the page whenever no target works").value(current.automatic),
+        ])
+        .consequence(format!(
+            "During maintenance, visitors of {host} get a maintenance page instead of the application."
+        ))
+        .consequence("Its targets cause no problems or alerts in this time.")
+        .button("Save the maintenance settings")
+        .notice("Maintenance saved")
+        .action(move |submission| {
+            let checked = check(&submission.body, &current);
+            async move {
+                checked?;
+                submission
+                    .send_body::<Value>(&request(|name| &submission.body[name]))
+                    .await
+                    .map(|_| Done::Back)
+            }
+        })
+        .command(move |command| {
+            let request = request(|name| command.value(name));
+            let command = edited
+                .run(command, "resource maintenance")
+                .flag("--on", "state", "on")
+                .flag("--off", "state", "off");
+            let times = [("--start", "start"), ("--end", "end")]
+                .into_iter()
+                .filter(|(_, field)| !request[field].is_null());
+            times
+                .fold(command, |command, (option, field)| command.option(option, field))
+                .if_changed(&["automatic"], |command| command.option("--automatic", "automatic"))
+                .if_changed(&["text"], |command| {
+                    command.with("--text", request["text"].as_str().unwrap_or_default())
+                })
+        }))
+}
+
+#[test]
+fn times_are_read_as_people_type_them() {
+    let at = |text: &str| text.parse::<Moment>().ok();
+    let current = at("2027-01-09T08:00:30Z");
+    for (text, expected) in [
+        ("2027-01-09 22:00", at("2027-01-09T22:00:00Z")),
+        ("2027-01-09 22:00:05 UTC", at("2027-01-09T22:00:05Z")),
+        ("2027-01-09T22:00:00+01:00", at("2027-01-09T21:00:00Z")),
+        ("2027-01-09 08:00", current),
+        ("tomorrow", None),
+    ] {
+        assert_eq!(read_time(text, current).ok(), expected, "{text}");
+    }
+}

@@ -1,0 +1,124 @@
+//! Resources: the list, the page of each one, and the forms that change them.
+
+mod choices;
+mod editing;
+mod list;
+mod maintenance;
+mod manifests;
+mod moving;
+mod page;
+mod ports;
+mod publish;
+mod redirects;
+mod route;
+mod settings;
+mod targets;
+
+use std::future::ready;
+
+pub(crate) use choices::readable_orgs;
+pub(crate) use editing::manager_note;
+use maud::{Markup, html};
+use pangolin_core::{ResourceId, model::ResourceSpec};
+use pangolin_wire::{
+    Code, Failure, Resource, SettingsOf,
+    endpoints::{GetResource, GetResourceByName, GetResourceSettings},
+};
+pub(crate) use publish::publish_form;
+use serde::de::DeserializeOwned;
+
+use crate::{
+    api::failure,
+    components::{Tone, crumbs, state, tabs, title},
+    content::PageError,
+    context::PageContext,
+    routes::Routes,
+    text,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/resources", list::show);
+    routes.page("/resources/export", manifests::export);
+    routes.page("/resources/{org}/{name}", page::show);
+    routes.page("/resources/{org}/{name}/requests", page::show_requests);
+    routes.form("/resources/new", publish_form);
+    routes.form("/resources/create", publish::create_form);
+    routes.form("/resources/apply", |ctx| {
+        ready(manifests::form(ctx.filter("plan").is_some()).map_err(PageError::Api))
+    });
+    routes.form("/resources/manifests/{org}/{name}/release", |ctx| manifests::end(ctx, true));
+    routes.form("/resources/manifests/{org}/{name}/delete", |ctx| manifests::end(ctx, false));
+    routes.form("/resources/{org}/{name}/edit", settings::edit);
+    routes.form("/resources/{org}/{name}/rename", moving::rename);
+    routes.form("/resources/{org}/{name}/enable", |ctx| settings::switch(ctx, true));
+    routes.form("/resources/{org}/{name}/disable", |ctx| settings::switch(ctx, false));
+    routes.form("/resources/{org}/{name}/remove", settings::remove);
+    routes.form("/resources/{org}/{name}/headers", settings::headers);
+    routes.form("/resources/{org}/{name}/maintenance", maintenance::form);
+    routes.form("/resources/{org}/{name}/targets/new", targets::add);
+    routes.form("/resources/{org}/{name}/targets/{target}/edit", targets::edit);
+    routes.form("/resources/{org}/{name}/targets/{target}/move", moving::move_target);
+    routes.form("/resources/{org}/{name}/targets/{target}/remove", targets::remove);
+    routes.form("/resources/{org}/{name}/redirects/new", |ctx| redirects::set(ctx, true));
+    routes.form("/resources/{org}/{name}/redirects/edit", |ctx| redirects::set(ctx, false));
+    routes.form("/resources/{org}/{name}/redirects/remove", redirects::remove);
+    routes.form("/resources/{org}/{name}/ports/new", |ctx| ports::set(ctx, true));
+    routes.form("/resources/{org}/{name}/ports/{port}/edit", |ctx| ports::set(ctx, false));
+    routes.form("/resources/{org}/{name}/ports/{port}/close", ports::close);
+}
+
+/// Returns the resource that `{org}` and `{name}` in the path name, or `id` and its ID.
+pub(crate) async fn find(ctx: &PageContext) -> Result<Resource, PageError> {
+    // Short names are never numbers, so an organisation can have the name `id`.
+    if let (true, Ok(id)) = (ctx.path().starts_with("/resources/id/"), ctx.parameter("name")) {
+        return Ok(ctx.get(GetResource(id)).await?);
+    }
+    Ok(ctx.get(GetResourceByName(ctx.parameter("org")?, ctx.parameter("name")?)).await?)
+}
+
+/// Returns all settings of a resource, and their `ETag`.
+pub(super) async fn spec_of(
+    ctx: &PageContext,
+    id: ResourceId,
+) -> Result<(ResourceSpec, Option<String>), Failure> {
+    let (settings, tag) = ctx.get_tagged(GetResourceSettings(id)).await?;
+    Ok((typed(settings)?, tag))
+}
+
+/// Returns whether nodes forward TLS connections without decrypting them. Access settings then don't apply to HTTPS.
+pub(super) fn passes_tls(resource: &Resource) -> bool {
+    resource.ports.iter().any(|port| port == "tls")
+}
+
+fn typed<T: DeserializeOwned>(settings: SettingsOf<T>) -> Result<T, Failure> {
+    serde_json::from_value(settings.fields.into()).map_err(|error| failure(Code::Internal, error.to_string()))
+}
+
+/// Returns the path of the page of a resource.
+pub(crate) fn path(resource: &Resource) -> String {
+    format!("/resources/{}/{}", resource.org_id, resource.nice_id)
+}
+
+/// Returns the top of the pages of a resource: links to the pages above, title and tabs.
+pub(crate) fn heading(ctx: &PageContext, resource: &Resource) -> Markup {
+    let state = html! {
+        @if !resource.enabled { (state(Tone::Off, "disabled", None)) }
+        @else if resource.maintenance.active { (state(Tone::Off, "in maintenance", None)) }
+    };
+    heading_with(ctx, resource, &state, &html! {})
+}
+
+fn heading_with(ctx: &PageContext, resource: &Resource, summary: &Markup, buttons: &Markup) -> Markup {
+    let (host, base) = (resource.full_domain.as_str(), path(resource));
+    let buttons = html! {
+        @if !resource.full_domain.is_wildcard() { a.button href={ "https://" (host) (ctx.port) "/" } rel="noreferrer" { "Open" } }
+        (buttons)
+    };
+    let pages = [
+        ("Overview", base.clone()),
+        ("Access", format!("{base}/access")),
+        ("Requests", format!("{base}/requests")),
+        ("Why", text::address("/why", &[("name", host), ("kind", "host")])),
+    ];
+    html! { (crumbs(&[("Resources", "/resources")])) (title(host, summary, buttons)) (tabs(ctx, host, &pages)) }
+}

@@ -1,0 +1,90 @@
+//! The forms that rename a resource, and move a target to another site.
+
+use pangolin_core::values::typed::host_name;
+use pangolin_wire::{
+    Address,
+    endpoints::{GetSite, GetTarget, PostResourceRename, PostTargetSettings},
+};
+use serde_json::{Value, json};
+
+use super::{
+    choices::{chosen_site, site_field, split_site},
+    editing::Edited,
+    targets::selected,
+};
+use crate::{
+    content::PageError,
+    context::PageContext,
+    form::{Done, Field, Prepared, file::Object},
+    text,
+};
+
+pub(super) async fn rename(ctx: PageContext) -> Prepared {
+    let edited = Edited::find(&ctx).await?;
+    let (resource, org) = (&edited.resource, &edited.resource.org_id);
+    let (host, object) = (&resource.full_domain, Object::resource(org, &resource.nice_id));
+    let (in_action, in_command) = (org.clone(), edited.clone());
+    Ok(edited
+        .form(format!("Rename {host}"), &PostResourceRename(resource.resource_id), |_, _| {})
+        .fields([
+            Field::text("fullDomain", "Host name")
+                .hint("The name that visitors open. It must be in a domain of the same organisation.")
+                .errors_of("domainId")
+                .required()
+                .parsed(|text| host_name(text).map_err(|error| error.to_string())),
+            Field::check("redirect", "Redirect the old name"),
+            Field::text("name", "Name").hint("Shown in lists.").required(),
+            Field::text("niceId", "Short name").hint("For commands, files and the address of its page.").required(),
+        ])
+        .filled_from(&edited.spec)
+        .if_match(edited.tag.clone())
+        .warning(format!("Without a redirect, links to {host} stop working. Share links always do."))
+        .consequence("The cluster adds a new host name to DNS, and provides a certificate. Targets and access settings are kept.")
+        .button("Rename the resource")
+        .notice("Resource renamed")
+        .action(move |submission| {
+            let org = in_action.clone();
+            async move {
+                let settings: Value = submission.send().await?;
+                Ok(Done::Go(format!("/resources/{org}/{}", text::segment(settings["niceId"].as_str().unwrap_or_default()))))
+            }
+        })
+        .command(move |command| {
+            let command = in_command.run(command, "resource rename").argument("fullDomain");
+            command.flag("--redirect", "redirect", true).option("--name", "name").option("--nice-id", "niceId")
+        })
+        .file(move |ctx, body| {
+            let object = object.clone().renamed_to(body["niceId"].as_str().unwrap_or_default());
+            let edit = move |entry: &mut Value| {
+                let name = if body["name"] == entry["host"] { &body["fullDomain"] } else { &body["name"] };
+                (entry["host"], entry["name"]) = (body["fullDomain"].clone(), name.clone());
+            };
+            async move { object.change(&ctx, edit).await }
+        }))
+}
+
+pub(super) async fn move_target(ctx: PageContext) -> Prepared {
+    let edited = Edited::find(&ctx).await?;
+    let (id, position) = selected(&ctx, &edited)?;
+    let (target, tag) = ctx.get_tagged(GetTarget(id)).await?;
+    let (address, site) = (Address::from(&target), ctx.get(GetSite(target.site_id)).await?);
+    let field = site_field(&ctx, std::slice::from_ref(&site.org_id)).await?.ok_or(PageError::NotFound)?;
+    Ok(edited
+        .form(format!("Move the target {address}"), &PostTargetSettings(id), move |entry, body| {
+            if let Some(target) = entry["targets"].get_mut(position) {
+                target["site"] = split_site(&body["site"]).1.into();
+            }
+        })
+        .fields([field.value(format!("{}/{}", site.org_id, site.nice_id))])
+        .if_match(tag)
+        .consequence(format!(
+            "New requests go to {address} in the chosen site. The other settings of the target are kept."
+        ))
+        .button("Move the target")
+        .notice("Target moved")
+        .action(|submission| async move {
+            let site = chosen_site(&submission.ctx, &submission.body["site"]).await?;
+            submission.send_patch(&json!({ "siteId": site.site_id })).await
+        })
+        .command(move |command| command.run("target update").word(id).option("--site", "site")))
+}

@@ -1,0 +1,183 @@
+//! The TCP and UDP ports of a resource.
+
+use maud::{Markup, html};
+use pangolin_core::{
+    model::{PortName, PortSpec, ResourceSpec, record::Method, traffic::PortKind},
+    values::typed::network,
+};
+use pangolin_wire::{
+    OpenPort, Resource,
+    endpoints::{GetTargets, PostPortClose, PutPort},
+};
+use serde_json::{Value, json};
+
+use super::{editing::Edited, passes_tls, path};
+use crate::{
+    components::table,
+    content::PageError,
+    context::PageContext,
+    form::{Field, Prepared, file},
+    text,
+};
+
+/// Most networks that a row names.
+const NETWORKS_SHOWN: usize = 3;
+
+pub(super) fn list(resource: &Resource, spec: &ResourceSpec, can_change: bool) -> Markup {
+    let rows = spec.ports.iter().map(|(name, port)| {
+        let link = |form: &str, text: &str| html! {
+            a href={ (path(resource)) "/ports/" (name.to_string().replace('/', "-")) "/" (form) } { (text) span.hidden { " " (name) } }
+        };
+        let clients = match port.allow.len() {
+            0 => "everyone".to_owned(),
+            1..=NETWORKS_SHOWN => port.allow.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+            count => format!("{count} networks"),
+        };
+        [
+            html! { (name) },
+            html! { (clients) @if !port.deny.is_empty() { ", except " (text::count(port.deny.len(), "network", "networks")) } },
+            html! { @if can_change { (link("edit", "Edit")) (link("close", "Close")) } },
+        ]
+    });
+    table("ports", ["Port", "Allowed clients", "Actions|actions"], rows, "No port is open.")
+}
+
+/// Parses a port as people type it. Without a protocol, it is TCP.
+fn port_name(text: &str) -> Result<PortName, String> {
+    let text = text.to_lowercase().replace(' ', "").replace('-', "/");
+    let kind = text.parse().or_else(|_| format!("{text}/tcp").parse());
+    let kind = kind.ok().filter(|kind| !matches!(kind, PortKind::Tcp(0) | PortKind::Udp(0)));
+    kind.map(PortName)
+        .ok_or_else(|| "Enter a port from 1 to 65535, such as 2222/tcp or 53/udp, or tls".to_owned())
+}
+
+/// Returns the open port in the path.
+fn selected(ctx: &PageContext, edited: &Edited) -> Result<(PortName, PortSpec), PageError> {
+    let name = port_name(&ctx.parameter::<String>("port")?).map_err(|_| PageError::NotFound)?;
+    Ok((name, edited.spec.ports.get(&name).cloned().ok_or(PageError::NotFound)?))
+}
+
+fn networks(text: &str) -> Result<Vec<String>, String> {
+    let words = text.split([',', ' ', '\n']).filter(|word| !word.is_empty());
+    words
+        .map(|word| {
+            network(word).map(|found| found.to_string()).map_err(|error| text::sentence(&error.to_string()))
+        })
+        .collect()
+}
+
+/// Replaces the port of a request in the entry of a resource. Requests have other defaults than files.
+fn set_entry(entry: &mut Value, body: &Value) {
+    let Ok(request) = serde_json::from_value::<OpenPort>(body.clone()) else { return };
+    let Ok(kind) = request.port.parse::<PortKind>() else { return };
+    entry["ports"][kind.to_string()] = file::renamed(&json!(PortSpec::of(kind, &request.rules(kind))));
+}
+
+/// Opens a port, or edits the one in the path.
+pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
+    let edited = Edited::find(&ctx).await?;
+    let id = edited.resource.resource_id;
+    let current = if is_new { None } else { Some(selected(&ctx, &edited)?) };
+    let form = match &current {
+        Some((name, _)) => edited
+            .form(format!("Edit the port {name}"), &PutPort(id), set_entry)
+            .fixed(json!({ "port": name }))
+            .button("Save the port")
+            .notice("Port saved"),
+        None => {
+            // The request would replace the rules of an open port.
+            let open = edited.spec.ports.clone();
+            let port = Field::text("port", "Port")
+                .placeholder("2222/tcp")
+                .hint("Such as `2222/tcp` or `53/udp`. `tls` forwards TLS connections for the name without decrypting them.")
+                .required()
+                .parsed(move |text| match port_name(text)? {
+                    name if open.contains_key(&name) => Err(format!("{name} is already open. Edit it on the page of the resource")),
+                    name => Ok(name),
+                });
+            let targets = ctx.get(GetTargets(id)).await?.targets;
+            let form = edited
+                .form("Open a port", &PutPort(id), set_entry)
+                .fields([port])
+                .button("Open the port")
+                .notice("Port opened");
+            let form = match targets.iter().any(|target| matches!(target.method, Method::Tcp | Method::Udp)) {
+                true => {
+                    form.consequence("Every node forwards the port to the targets with tcp:// or udp://.")
+                }
+                false => form.warning("The port only works after you add a target with tcp:// or udp://."),
+            };
+            let access = &edited.spec.access;
+            let is_restricted = !access.public || access.device || access.has_rules();
+            let form = match is_restricted && !passes_tls(&edited.resource) {
+                true => form.warning(format!(
+                    "If you open the port tls, HTTPS connections to {} skip its sign-in, device check and access rules.",
+                    edited.resource.full_domain
+                )),
+                false => form,
+            };
+            form.consequence("You must allow the port in the firewalls of all nodes.")
+        }
+    };
+    let versions = [(None, "Off"), (Some("v1"), "Version 1"), (Some("v2"), "Version 2")];
+    Ok(form
+        .fields([
+            Field::lines("allow", "Allowed networks")
+                .hint("One per line, such as `198.51.100.0/24`. Empty: everyone.")
+                .parsed(networks),
+            Field::lines("deny", "Denied networks")
+                .hint("These are denied even if they are in an allowed network.")
+                .parsed(networks)
+                .advanced(),
+            Field::select("proxyProtocol", "PROXY protocol", versions)
+                .hint("Sends the address of the client. The target must expect it.")
+                .advanced(),
+            Field::number("connections", "Most connections on each node").placeholder("1000").advanced(),
+            Field::number("perSource", "Most connections from one address").placeholder("100").advanced(),
+            Field::number("idleSeconds", "Seconds until an idle connection is closed")
+                .hint("Empty: 3600, or 60 for UDP.")
+                .advanced(),
+        ])
+        .filled_from(&current.map(|(_, port)| port))
+        .warning("Ports have no sign-in: anyone in an allowed network can connect.")
+        .command(move |command| {
+            edited
+                .options(command.run("port open").argument("port"))
+                .option("--allow", "allow")
+                .option("--deny", "deny")
+                .option("--proxy-protocol", "proxyProtocol")
+                .option("--connections", "connections")
+                .option("--per-source", "perSource")
+                .option("--idle", "idleSeconds")
+        }))
+}
+
+pub(super) async fn close(ctx: PageContext) -> Prepared {
+    let edited = Edited::find(&ctx).await?;
+    let (name, _) = selected(&ctx, &edited)?;
+    let edit = move |entry: &mut Value, _: &Value| {
+        file::merge(entry, &json!({ "ports": { name.to_string(): null } }))
+    };
+    Ok(edited
+        .form(format!("Close the port {name}"), &PostPortClose(edited.resource.resource_id), edit)
+        .fixed(json!({ "port": name }))
+        .dangerous()
+        .warning("All connections to this port end.")
+        .consequence("Its allowed networks and limits are removed. The targets are kept.")
+        .notice("Port closed")
+        .command(move |command| edited.options(command.run("port close").word(name))))
+}
+
+#[test]
+fn ports_are_read_as_people_type_them() {
+    for (text, expected) in [
+        ("2222", Some("2222/tcp")),
+        ("53 / UDP", Some("53/udp")),
+        ("53-udp", Some("53/udp")),
+        ("TLS", Some("tls")),
+        ("0", None),
+        ("ssh", None),
+    ] {
+        assert_eq!(port_name(text).ok().map(String::from).as_deref(), expected, "{text}");
+    }
+}

@@ -1,0 +1,183 @@
+//! The forms that create a resource.
+
+use std::sync::Arc;
+
+use maud::{Markup, html};
+use pangolin_core::Slug;
+use pangolin_wire::{
+    Address, Code, Failure, Resource,
+    endpoints::{GetOrgSignIn, PutApplication, PutResource},
+};
+use serde_json::{Value, json};
+
+use super::{
+    choices::{chosen_site, host_field, own_orgs, site_field, split_site},
+    path,
+};
+use crate::{
+    api::{failure, invalid},
+    content::PageError,
+    context::PageContext,
+    form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission, file::Object},
+    text,
+};
+
+/// Returns the organisations that the user can change, or the one in `?org=`. Forms need the first one for their endpoint.
+async fn orgs_with_first(ctx: &PageContext) -> Result<(Vec<Slug>, Slug), PageError> {
+    let mut orgs = own_orgs(ctx).await?;
+    if let Some(chosen) = orgs.iter().find(|org| org.as_str() == ctx.query.get("org")) {
+        orgs = vec![chosen.clone()];
+    }
+    match orgs.first().cloned() {
+        Some(first) => Ok((orgs, first)),
+        None if ctx.can_change(None) => Err(PageError::redirect("/setup")),
+        None => Err(failure(Code::Forbidden, "only administrators can publish").into()),
+    }
+}
+
+fn missing(what: &str, list: &str) -> Markup {
+    html! { p.note.warn { "You need a " (what) " first. " a href=(list) { "Add a " (what) } } }
+}
+
+/// Publishes a web application. With `?setup=1`, the first run continues afterwards.
+pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
+    let (orgs, first) = orgs_with_first(&ctx).await?;
+    let (host, site) = (host_field(&ctx, &orgs).await?, site_field(&ctx, &orgs).await?);
+    let is_setup = ctx.filter("setup").is_some() || ctx.path().starts_with("/setup");
+    let introduction = html! {
+        p.soft {
+            "Publish a web application in one of your sites under a name with HTTPS."
+            @if !is_setup { " For redirects, TCP and UDP, " a href="/resources/create" { "start without a target" } "." }
+        }
+        @if host.is_none() { (missing("domain", "/dns")) }
+        @if site.is_none() { (missing("site", "/sites/new")) }
+    };
+    let access = [
+        ("members", "Members of the organisation, after they sign in"),
+        ("pin", "Anyone with a PIN"),
+        ("public", "Everyone on the internet"),
+    ];
+    let form = ChangeForm::new("Publish a resource", &PutApplication(first))
+        .giving_access()
+        .introduction(introduction)
+        .fields([
+            host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required()),
+            site.unwrap_or_else(|| Field::select("site", "Site", [("", "No site yet")]).required()),
+            Field::text("address", "Address of the service")
+                .placeholder("http://10.0.0.5:8080")
+                .hint("As the connector of the site reaches it. `localhost` is the host of the connector.")
+                .errors_of("ip")
+                .required()
+                .parsed(|text| text.parse::<Address>().map(|address| address.to_string())),
+            Field::radios("access", "Who has access?", access).value("members").required(),
+            Field::secret("pin", "PIN").placeholder("6 to 12 digits").hint("Only for access with a PIN."),
+        ])
+        .consequence("The cluster adds the name to DNS, and provides a certificate.")
+        .consequence("You can add targets and change the access later.")
+        .button("Publish the resource")
+        .notice("Resource published")
+        .action(move |submission| publish(submission, is_setup))
+        .command(publish_command)
+        .file(publish_file);
+    Ok(if is_setup { form } else { form.below("Resources", "/resources") })
+}
+
+async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Failure> {
+    let (body, host) = (&submission.body, submission.text("fullDomain"));
+    let to: Address =
+        submission.text("address").parse().map_err(|reason: String| invalid("address", reason))?;
+    if to.host.eq_ignore_ascii_case(&host) {
+        return Err(invalid(
+            "address",
+            format!("{host} can't lead to itself: enter the address in the network of the site"),
+        ));
+    }
+    match (body["access"] == "pin", body["pin"].is_null()) {
+        (true, true) => return Err(invalid("pin", "enter a PIN of 6 to 12 digits")),
+        (false, false) => {
+            return Err(invalid("access", "you entered a PIN: choose access with a PIN, or leave it empty"));
+        }
+        _ => {}
+    }
+    let site = chosen_site(&submission.ctx, &body["site"]).await?;
+    if !site.enabled {
+        return Err(invalid("site", format!("the site {} is disabled: enable it first", site.name)));
+    }
+    if body["access"] == "pin" && submission.ctx.get(GetOrgSignIn(site.org_id.clone())).await?.second_factor {
+        let reason =
+            format!("{} requires a second factor, so a PIN gives no access: choose its members", site.org_id);
+        return Err(invalid("access", reason));
+    }
+    let request = json!({
+        "fullDomain": host,
+        "target": { "siteId": site.site_id, "method": to.method, "ip": to.host, "port": to.port },
+        "public": body["access"] == "public",
+        "members": body["access"] == "members",
+        "pin": body["pin"],
+    });
+    let resource = submission.send_to(PutApplication(site.org_id), (), &request).await?;
+    let id = resource.resource_id.to_string();
+    Ok(Done::Go(if is_setup { text::address("/setup/done", &[("resource", &id)]) } else { path(&resource) }))
+}
+
+fn publish_command(command: CommandLine) -> CommandLine {
+    let site = command.value("site").clone();
+    let (org, site) = split_site(&site);
+    let command = command.run("publish").argument("fullDomain").with("--org", org).with("--site", site);
+    let command = command.option("--to", "address").flag("--public", "access", "public");
+    if command.value("access") == "pin" { command.with("--pin-file", "pin.txt") } else { command }
+}
+
+async fn publish_file(ctx: PageContext, body: Value) -> Result<String, Failure> {
+    let site = chosen_site(&ctx, &body["site"]).await?;
+    let access = match body["access"].as_str() {
+        Some("public") => json!("public"),
+        Some("pin") => json!({ "pin": { "env": "PIN" } }),
+        _ => json!({ "sign_in": { "members": true } }),
+    };
+    let targets = json!([{ "site": site.nice_id, "url": body["address"] }]);
+    new_file(&ctx, &site.org_id, &body, json!({ "access": access, "targets": targets })).await
+}
+
+/// Returns the file for a new resource, with the names that the API derives from its host name.
+async fn new_file(ctx: &PageContext, org: &Slug, body: &Value, mut entry: Value) -> Result<String, Failure> {
+    let host = body["fullDomain"].as_str().unwrap_or_default();
+    let name = Slug::from_title(host).ok_or_else(|| invalid("fullDomain", "enter a host name"))?;
+    (entry["host"], entry["name"]) = (host.into(), host.into());
+    Object::resource(org, name).create(ctx, entry).await
+}
+
+/// Creates a resource for redirects or ports.
+pub(super) async fn create_form(ctx: PageContext) -> Prepared {
+    let (orgs, first) = orgs_with_first(&ctx).await?;
+    let host = host_field(&ctx, &orgs).await?;
+    let introduction = html! {
+        p.soft { "Start with the name. Then add redirects, or targets and ports for TCP and UDP." }
+        @if host.is_none() { (missing("domain", "/dns")) }
+    };
+    let choices = orgs.iter().map(|org| (org, org.as_str()));
+    let org_of = |body: &Value| {
+        serde_json::from_value::<Slug>(body["org"].clone())
+            .map_err(|_| invalid("org", "choose an organisation"))
+    };
+    Ok(ChangeForm::new("Create a resource without a target", &PutResource(first.clone()))
+        .giving_access()
+        .below("Resources", "/resources")
+        .introduction(introduction)
+        .fixed(json!({ "org": first }))
+        .fields((orgs.len() > 1).then(|| Field::select("org", "Organisation", choices).required()))
+        .fields([host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required())])
+        .warning("The resource is public. To protect it, change its access before you add a web target.")
+        .button("Create the resource")
+        .notice("Resource created")
+        .action(move |submission| async move {
+            let request = json!({ "fullDomain": submission.body["fullDomain"] });
+            let resource: Resource =
+                submission.send_to(PutResource(org_of(&submission.body)?), (), &request).await?;
+            Ok(Done::Go(path(&resource)))
+        })
+        .command(|command| command.run("resource create").argument("fullDomain").option("--org", "org"))
+        .file(move |ctx, body| async move {
+            new_file(&ctx, &org_of(&body)?, &body, json!({ "access": "public" })).await
+        }))
+}

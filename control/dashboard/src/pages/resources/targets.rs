@@ -1,0 +1,180 @@
+//! The forms that add, edit and remove targets.
+
+use pangolin_core::{
+    ResourceId, SiteId, TargetId,
+    model::{Key, Kind, Spec, TargetSpec, record::Method},
+};
+use pangolin_wire::{
+    Address, Failure, Setting, Target, TargetCondition,
+    endpoints::{DeleteTarget, GetTarget, GetTargets, PutTarget},
+};
+use serde_json::{Value, json};
+
+use super::{
+    choices::{chosen_site, site_field, split_site},
+    editing::Edited,
+};
+use crate::{
+    content::PageError,
+    context::PageContext,
+    form::{Done, Field, Prepared, Stored, file},
+    pages::people::differences,
+    text,
+};
+
+/// Whether a setting has its own field in these forms.
+fn has_field(setting: &Setting) -> bool {
+    setting.is_main() && setting.group != "address"
+}
+
+fn address_field(current: Option<&Address>) -> Field {
+    Field::text("address", "Address of the service")
+        .value(current.map(ToString::to_string))
+        .placeholder("http://10.0.0.5:8080")
+        .hint(
+            "As the connector of the site reaches it. For a port of the resource, use `tcp://` or `udp://`.",
+        )
+        .errors_of("ip")
+        .required()
+        .parsed(|text| Address::with_any_method(text).map(|address| address.to_string()))
+}
+
+/// Returns the changes of the settings `before` for the values of a form.
+fn patch(body: &Value, before: &Value) -> Value {
+    let mut patch = body.as_object().cloned().unwrap_or_default();
+    patch.retain(|name, _| name != "site" && name != "address");
+    if let Ok(Address { method, host, port }) =
+        Address::with_any_method(body["address"].as_str().unwrap_or_default())
+    {
+        patch.extend(differences(&json!({ "method": method, "ip": host, "port": port }), before));
+    }
+    patch.into()
+}
+
+/// Returns a target as an entry of a file. `before` is null for a new one.
+fn file_entry(site: &Value, body: &Value, before: &Value) -> Value {
+    let known = Spec::from_json(Kind::Target, before).ok();
+    let usual = || TargetSpec::new(ResourceId(0), SiteId(0), String::new(), 0).into();
+    let Ok(mut spec) = known.clone().unwrap_or_else(usual).merged(&patch(body, before)) else {
+        return Value::Null;
+    };
+    // This removes the settings that no longer apply. The API reports the invalid ones.
+    let _ = spec.prepare(&Key::Target(TargetId(0)), known.as_ref());
+    let mut entry = file::renamed(&spec.without_defaults());
+    let others =
+        ["resourceId", "siteId", "method", "ip", "port", "sentValues"].map(|name| (name, Value::Null));
+    file::merge(&mut entry, &others.into_iter().collect());
+    (entry["site"], entry["url"]) = (site.clone(), body["address"].clone());
+    entry
+}
+
+pub(super) async fn add(ctx: PageContext) -> Prepared {
+    let edited = Edited::find(&ctx).await?;
+    let (id, host) = (edited.resource.resource_id, &edited.resource.full_domain);
+    let site = site_field(&ctx, std::slice::from_ref(&edited.resource.org_id)).await?;
+    let form = edited
+        .form("Add a target", &PutTarget(id), |entry, body| {
+            file::push(
+                &mut entry["targets"],
+                file_entry(&split_site(&body["site"]).1.into(), body, &Value::Null),
+            );
+        })
+        .giving_access();
+    let form = match edited.spec.access.public {
+        true => form.warning(format!("{host} is public, so anyone can use this service.")),
+        false => form.consequence(format!("Visitors with access to {host} can use this service.")),
+    };
+    Ok(form
+        .fields([site.unwrap_or_else(|| Field::select("site", "Site", [("", "No site yet")]).required())])
+        .fields([address_field(None)])
+        .fields(Setting::all(Kind::Target).iter().filter(|one| has_field(one)).map(|one| Field::of(one, &Value::Null)))
+        .button("Add the target")
+        .notice("Target added")
+        .action(|submission| async move {
+            let site = chosen_site(&submission.ctx, &submission.body["site"]).await?;
+            let settings = patch(&submission.body, &Value::Null);
+            let request = json!({ "siteId": site.site_id, "ip": settings["ip"], "port": settings["port"], "settings": settings });
+            let without_prefix = |failure: Failure| Failure { field: failure.field.as_deref().map(|field| field.trim_start_matches("settings.").to_owned()), ..failure };
+            submission.send_body::<Value>(&request).await.map(|_| Done::Back).map_err(without_prefix)
+        })
+        .command(move |command| {
+            let site = split_site(command.value("site")).1.to_owned();
+            let settings = patch(command.values(), &Value::Null);
+            edited.options(command.run("target create")).with("--site", site).settings(Kind::Target, &settings)
+        }))
+}
+
+/// Returns the target in the path, and its position among those of the resource.
+pub(super) fn selected(ctx: &PageContext, edited: &Edited) -> Result<(TargetId, usize), PageError> {
+    let id = ctx.parameter("target")?;
+    Ok((id, edited.resource.target_ids.iter().position(|known| *known == id).ok_or(PageError::NotFound)?))
+}
+
+pub(super) async fn edit(ctx: PageContext) -> Prepared {
+    let edited = Edited::find(&ctx).await?;
+    let (id, position) = selected(&ctx, &edited)?;
+    let stored = Stored::read(&ctx, Key::Target(id)).await?;
+    let (in_file, in_action) = (stored.values.clone(), stored.values.clone());
+    let address = Address::from(&ctx.get(GetTarget(id)).await?);
+    Ok(edited
+        .form(format!("Edit the target {address}"), &stored.endpoint, move |entry, body| {
+            if let Some(target) = entry["targets"].get_mut(position) {
+                *target = file_entry(&target["site"], body, &in_file);
+            }
+        })
+        .fields([address_field(Some(&address))])
+        .settings(&stored, has_field)
+        .button("Save the target")
+        .notice("Target saved")
+        .action(move |submission| {
+            let patch = patch(&submission.body, &in_action);
+            async move { submission.send_patch(&patch).await }
+        })
+        .command(move |command| {
+            let patch = patch(command.values(), &stored.values);
+            stored.command(command, &patch)
+        }))
+}
+
+pub(super) async fn remove(ctx: PageContext) -> Prepared {
+    let edited = Edited::find(&ctx).await?;
+    let (id, position) = selected(&ctx, &edited)?;
+    let (target, tag) = ctx.get_tagged(GetTarget(id)).await?;
+    let is_web = |target: &Target| !matches!(target.method, Method::Tcp | Method::Udp);
+    let replaces_it = |other: &&Target| {
+        other.target_id != id
+            && other.enabled
+            && other.state.as_ref().is_none_or(|state| state.standing <= TargetCondition::Unknown)
+            && (other.method == target.method || is_web(other) && is_web(&target))
+            && other.public_port == target.public_port
+            && (other.path.is_none() || other.path == target.path)
+    };
+    let others =
+        ctx.get(GetTargets(edited.resource.resource_id)).await?.targets.iter().filter(replaces_it).count();
+    let form = edited.form(
+        format!("Remove the target {}", Address::from(&target)),
+        &DeleteTarget(id),
+        move |entry, _| {
+            if let Some(targets) = entry["targets"].as_array_mut().filter(|targets| position < targets.len())
+            {
+                targets.remove(position);
+            }
+        },
+    );
+    let form = match others {
+        0 => form.warning(format!(
+            "No other available target of {} can take its traffic.",
+            edited.resource.full_domain
+        )),
+        _ => form.consequence(format!(
+            "{} can take its traffic.",
+            text::count(others, "other target", "other targets")
+        )),
+    };
+    Ok(form
+        .dangerous()
+        .if_match(tag)
+        .button("Remove the target")
+        .notice("Target removed")
+        .command(move |command| command.run("target delete").word(id).with("--org", &edited.resource.org_id)))
+}

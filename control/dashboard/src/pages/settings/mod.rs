@@ -1,0 +1,89 @@
+//! Settings of the cluster and of organisations.
+
+mod alerts;
+mod branding;
+mod cluster;
+mod control_host;
+mod failover;
+mod orgs;
+mod services;
+
+use maud::{Markup, html};
+use pangolin_core::model::ServiceKind::{Postgres, Valkey};
+
+use super::nodes::problems;
+use crate::{
+    components::{tabs, title},
+    content::Content,
+    context::PageContext,
+    routes::Routes,
+};
+
+const TABS: [(&str, &str); 6] = [
+    ("Organisations", "/settings"),
+    ("Alerts", "/settings/alerts"),
+    ("Postgres", "/settings/postgres"),
+    ("Valkey", "/settings/valkey"),
+    ("Name and logo", "/settings/branding"),
+    ("Cluster", "/settings/cluster"),
+];
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/settings", orgs::list);
+    routes.form("/settings/all/{object}", super::all_settings::form);
+    routes.form("/settings/new-org", |_| std::future::ready(Ok(orgs::create())));
+    routes.page("/settings/orgs/{org}", orgs::show);
+    routes.form("/settings/orgs/{org}/rename", orgs::rename);
+    routes.form("/settings/orgs/{org}/limits", orgs::limits);
+    routes.form("/settings/orgs/{org}/remove", orgs::remove);
+    routes.page("/settings/alerts", alerts::list);
+    routes.form("/settings/alerts/new-mail", |_| std::future::ready(Ok(alerts::mail_form(None))));
+    routes.form("/settings/alerts/new-webhook", |_| std::future::ready(Ok(alerts::webhook_form(None))));
+    routes.form("/settings/alerts/{channel}/edit", alerts::edit);
+    routes.form("/settings/alerts/{channel}/test", alerts::test);
+    routes.form("/settings/alerts/{channel}/remove", alerts::remove);
+    routes.page("/settings/postgres", |ctx| services::show(ctx, Postgres));
+    routes.form("/settings/postgres/connect", |ctx| services::connect(ctx, Postgres));
+    routes.form("/settings/postgres/disconnect", |ctx| services::disconnect(ctx, Postgres));
+    routes.form("/settings/postgres/retention", services::retention);
+    routes.page("/settings/valkey", |ctx| services::show(ctx, Valkey));
+    routes.form("/settings/valkey/connect", |ctx| services::connect(ctx, Valkey));
+    routes.form("/settings/valkey/disconnect", |ctx| services::disconnect(ctx, Valkey));
+    routes.form("/settings/switchover/{database}/{node}", failover::switchover);
+    routes.page("/settings/branding", branding::show);
+    routes.form("/settings/branding/edit", branding::edit);
+    routes.page("/settings/cluster", cluster::show);
+    routes.form("/settings/cluster/autopilot", cluster::autopilot);
+    routes.form("/settings/cluster/nearest", cluster::nearest);
+    control_host::routes(routes);
+    routes.form("/settings/cluster/add-alias", |_| std::future::ready(Ok(cluster::add_alias())));
+    routes.form("/settings/cluster/remove-alias", cluster::remove_alias);
+    routes.form("/settings/cluster/trust-proxy", |_| std::future::ready(Ok(cluster::trust_proxy())));
+    routes.form("/settings/cluster/remove-proxy", cluster::remove_proxy);
+}
+
+/// Returns a tab with the problems of these kinds. Only administrators of the cluster see the buttons.
+async fn tab(ctx: &PageContext, name: &str, kinds: &[&str], buttons: Markup, content: Markup) -> Content {
+    let problems = problems(ctx, |problem| {
+        let is_of_database = |kind: &&str| problem.id.starts_with(&format!("database:{kind}:"));
+        kinds.contains(&problem.kind.as_str()) || kinds.iter().any(is_of_database)
+    })
+    .await;
+    let summary = if ctx.sees_cluster() {
+        "These settings apply to all nodes."
+    } else {
+        "Your organisations, and their limits."
+    };
+    let main = html! {
+        (title("Settings", summary, html! { @if ctx.can_change(None) { .row #live-actions { (buttons) } } }))
+        @if ctx.sees_cluster() { (tabs(ctx, "Settings", &TABS)) }
+        (problems)
+        (content)
+    };
+    Content::new(name, main)
+}
+
+/// A link to a form, for administrators of the cluster. `object` completes its name for screen readers.
+fn action(ctx: &PageContext, label: &str, object: &str, address: &str) -> Markup {
+    html! { @if ctx.can_change(None) { a href=(address) { (label) span.hidden { " " (object) } } " " } }
+}

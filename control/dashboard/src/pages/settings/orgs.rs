@@ -1,0 +1,176 @@
+//! Organisations, with their limits.
+
+use maud::{Markup, html};
+use pangolin_core::{Slug, model::Key, values::typed::short_name};
+use pangolin_wire::{
+    Org, OrgLimits, Setting,
+    endpoints::{DeleteOrg, Endpoint, GetOrg, GetOrgLimits, PutOrg},
+};
+
+use super::tab;
+use crate::{
+    charts::meter,
+    components::{crumbs, pager, search, search_in, section, table, time, title},
+    content::{Content, PageError, Shown},
+    context::PageContext,
+    form::{ChangeForm, Done, Field, Prepared, Stored},
+    text,
+};
+
+/// Most organisations whose usage the list shows. Counting it reads all resources.
+const WITH_USAGE_MAX: usize = 3;
+
+fn path(org: &Slug) -> String {
+    format!("/settings/orgs/{org}")
+}
+
+pub(super) async fn list(ctx: PageContext) -> Shown {
+    let orgs = ctx.orgs().await?;
+    let content = if !ctx.sees_cluster() && orgs.len() <= WITH_USAGE_MAX {
+        let mut sections = Vec::new();
+        for org in &orgs {
+            let limits = ctx.get(GetOrgLimits(org.org_id.clone())).await?;
+            sections.push(section(&org.name, traffic_link(&org.org_id), usage(&org.org_id, &limits)));
+        }
+        html! { @for section in sections { (section) } }
+    } else {
+        let empty = if orgs.is_empty() {
+            "There are no organisations. Each site and resource belongs to one."
+        } else {
+            "No organisation matches."
+        };
+        let (found, total) = search_in(&ctx, &orgs, |org| format!("{} {}", org.name, org.org_id));
+        let rows = found.into_iter().map(|org| {
+            [
+                html! { a href=(path(&org.org_id)) { (org.name) } },
+                html! { span.code { (org.org_id) } },
+                time(org.created_at),
+            ]
+        });
+        html! {
+            .filters {
+                p.soft { "Each organisation has its own sites, domains, resources and roles." }
+                (search(&ctx, "Search organisations", &[], ""))
+            }
+            (table("orgs", ["Organisation", "Short name", "Created|num"], rows, empty))
+            (pager(&ctx, total))
+        }
+    };
+    let buttons = html! { a.button.primary href="/settings/new-org" { "Create an organisation" } };
+    // The menu counts these problems for this page.
+    Ok(tab(&ctx, "Organisations", &["postgres", "valkey", "alert"], buttons, content).await)
+}
+
+fn traffic_link(org: &Slug) -> Markup {
+    html! { a href=(text::address("/usage", &[("org", org.as_str())])) { "Traffic" span.hidden { " of " (org) } } }
+}
+
+fn usage(org: &Slug, limits: &OrgLimits) -> Markup {
+    let rows = [
+        ("Objects", limits.used.objects, limits.objects),
+        ("Open ports", limits.used.ports, limits.ports),
+        ("Provisioning keys", limits.used.provisioning_keys, limits.provisioning_keys),
+        ("Certificates", limits.used.certificates, limits.certificates),
+    ];
+    let rows = rows.map(|(name, used, limit)| {
+        let percent =
+            used.saturating_mul(100).checked_div(limit.into()).map_or(100, |percent| percent.min(100));
+        [
+            html! { (name) },
+            html! { (text::number(used)) " of " (text::number(limit)) },
+            html! { (meter(percent, &format!("{percent}% of the limit is used"))) " " (percent) "%" },
+        ]
+    });
+    html! {
+        (table(&format!("usage-{org}"), ["Limit", "Used", "Share|whole"], rows, ""))
+        p.small.soft.section.thin {
+            "Objects are sites, domains, resources, targets, roles, API keys, DNS records and their settings. Resources can open ports "
+            (limits.first_port) " to " (limits.last_port) ". Only administrators of the cluster can change the limits."
+        }
+    }
+}
+
+async fn find(ctx: &PageContext) -> Result<Org, PageError> {
+    Ok(ctx.get(GetOrg(ctx.parameter("org")?)).await?)
+}
+
+pub(super) async fn show(ctx: PageContext) -> Shown {
+    let org = find(&ctx).await?;
+    let (limits, path) = (ctx.get(GetOrgLimits(org.org_id.clone())).await?, path(&org.org_id));
+    let summary = html! { "Short name " span.code { (org.org_id) } ", created " (time(org.created_at)) };
+    let buttons = html! {
+        @if ctx.can_change(None) {
+            a.button href={ (path) "/rename" } { "Rename" }
+            a.button href={ (path) "/limits" } { "Change the limits" }
+            a.button.danger href={ (path) "/remove" } { "Remove" }
+        }
+    };
+    let main = html! {
+        (crumbs(&[("Settings", "/settings")]))
+        (title(&org.name, summary, buttons))
+        (section("Limits and usage", traffic_link(&org.org_id), usage(&org.org_id, &limits)))
+    };
+    Ok(Content::new(org.name, main))
+}
+
+pub(super) fn create() -> ChangeForm {
+    ChangeForm::new("Create an organisation", &PutOrg)
+        .below("Settings", "/settings")
+        .fields([
+            Field::text("orgId", "Short name")
+                .required()
+                .placeholder("acme")
+                .parsed(|text| short_name(text).map_err(|error| text::sentence(&error.to_string())))
+                .hint("Letters, digits and hyphens. It is used in addresses and commands, and can't be changed."),
+            Field::text("name", "Name").hint("Empty: the short name."),
+        ])
+        .consequence("The organisation starts without sites, domains and members. Its administrators see nothing of other organisations.")
+        .button("Create the organisation")
+        .notice("Organisation created")
+        .action(|submission| async move { Ok(Done::Go(path(&submission.send::<Org>().await?.org_id))) })
+        .command(|command| command.run("org create").argument("orgId").option("--name", "name"))
+}
+
+fn form<E: Endpoint<Query = ()>>(title: &str, org: &Org, endpoint: &E) -> ChangeForm {
+    ChangeForm::new(format!("{title} {}", org.name), endpoint)
+        .below("Settings", "/settings")
+        .below(&org.name, path(&org.org_id))
+}
+
+pub(super) async fn rename(ctx: PageContext) -> Prepared {
+    let org = find(&ctx).await?;
+    let stored = Stored::read(&ctx, Key::Org(org.org_id.clone())).await?;
+    Ok(form("Rename", &org, &stored.endpoint)
+        .settings(&stored, Setting::is_main)
+        .consequence(format!("The short name stays {}, so addresses and commands don't change.", org.org_id))
+        .button("Rename the organisation")
+        .notice("Organisation renamed"))
+}
+
+pub(super) async fn limits(ctx: PageContext) -> Prepared {
+    let org = find(&ctx).await?;
+    let limits = ctx.get(GetOrgLimits(org.org_id.clone())).await?;
+    let stored = Stored::read(&ctx, Key::Org(org.org_id.clone())).await?;
+    Ok(form("Limits of", &org, &stored.endpoint)
+        .introduction(usage(&org.org_id, &limits))
+        .settings(&stored, |setting| setting.group == "limits")
+        .consequence("A lower limit removes nothing. The organisation can't add more while it is at or above the limit.")
+        .button("Save the limits")
+        .notice("Limits saved"))
+}
+
+pub(super) async fn remove(ctx: PageContext) -> Prepared {
+    let org = find(&ctx).await?;
+    Ok(form("Remove", &org, &DeleteOrg(org.org_id.clone()))
+        .consequence(
+            "Only an empty organisation can be removed. Remove its resources, sites and domains first.",
+        )
+        .warning(format!("The roles and API keys of {} are deleted with it.", org.name))
+        .dangerous()
+        .confirmed_by(org.org_id.as_str())
+        .notice("Organisation removed")
+        .action(|submission| async move {
+            submission.send::<()>().await.map(|()| Done::Go("/settings".to_owned()))
+        })
+        .command(move |command| command.run("org delete").word(&org.org_id)))
+}
