@@ -62,8 +62,8 @@ fn packages(dir: &Path) -> [PathBuf; 2] {
 
 #[test]
 fn packages_are_complete_and_create_the_user_of_the_node() {
-    if !is_installed("dpkg-shlibdeps") {
-        println!("skipped: dpkg-shlibdeps is not installed (Debian package dpkg-dev)");
+    if !is_installed("dpkg-deb") {
+        println!("skipped: dpkg-deb is not installed");
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");

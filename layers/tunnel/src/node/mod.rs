@@ -16,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::BoxFuture;
 use ipnet::Ipv4Net;
 use pangolin_core::{
     Revision, SiteId,
@@ -117,7 +118,17 @@ impl TunnelLayer {
     /// # Errors
     /// The port is in use, or the configured backend is not available. [`BackendChoice::Auto`] falls back to another
     /// backend and logs the reason.
-    pub async fn open(
+    #[inline(never)]
+    pub fn open(
+        config: TunnelConfig,
+        address: Ipv4Addr,
+        network: Ipv4Net,
+    ) -> BoxFuture<'static, Result<(Self, TunnelTask), TunnelError>> {
+        // Without the box, the code for packets is compiled with the caller, which can be optimised for size.
+        Box::pin(Self::start(config, address, network))
+    }
+
+    async fn start(
         config: TunnelConfig,
         address: Ipv4Addr,
         network: Ipv4Net,
