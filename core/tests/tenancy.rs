@@ -192,6 +192,24 @@ fn during_an_upgrade_the_previous_rules_apply() {
 }
 
 #[test]
+fn names_count_once_in_nested_domains() {
+    let mut state = cluster(feature::SECOND);
+    for (body, objects, certificates) in [
+        (resource("example.org"), 8, 2),
+        (resource("a.example.org"), 9, 2),
+        (resource("b.a.example.org"), 10, 3),
+        (resource("c.a.example.org"), 11, 4),
+        (record("d.a.example.org", address()), 12, 4),
+        (domain("a.example.org"), 13, 3),
+        (record("a.example.org", text()), 14, 3),
+    ] {
+        assert!(matches!(apply(&mut state, &command_of_acme(body.clone())), Outcome::Done(_)), "{body:?}");
+        let used = usage(&state, &slug("acme"));
+        assert_eq!((used.objects, used.certificates), (objects, certificates), "{body:?}");
+    }
+}
+
+#[test]
 fn organisations_have_limits() {
     let mut state = cluster(feature::SECOND);
     let used = usage(&state, &slug("acme"));

@@ -90,7 +90,8 @@ impl Call {
         let preview = move || {
             let mut notes = record_changes(&before, &mut batch)?;
             check_sizes(&before, &Body::Batch(Box::new(batch.clone())), &actor)?;
-            let after = before.preview(&batch, actor).map_err(|refusal| refused(&before, refusal))?;
+            let after =
+                before.preview_settings(&batch, actor).map_err(|refusal| refused(&before, refusal))?;
             notes.extend(shortened(site_warnings(&before, &after)));
             let judgement = judge(&before, &after);
             judgement.add_conditions(&before, &mut batch);

@@ -15,7 +15,7 @@ use http::{HeaderValue, Method, Request, Uri};
 use http_body_util::Empty;
 use pangolin_wire::{
     BASE_PATH, Code, REQUEST_BODY_MAX,
-    endpoints::{Declaration, Endpoint, GetOpenApi, Query as _},
+    endpoints::{Declaration, Endpoint, GetOpenApi},
 };
 use tokio::{runtime::Handle, sync::oneshot};
 use tower::Service as _;

@@ -61,6 +61,7 @@ impl ClusterState {
             index: _,
             unusual: _,
             long_objects: _,
+            counters: _,
             // Plans do not read these.
             time: _,
             sequence: _,

@@ -42,10 +42,9 @@ impl ClusterState {
         batch.ok_or_else(|| Refusal::Batch(BatchRefusal::new(&Key::Cluster, "", Fault::Malformed)))
     }
 
-    pub(super) fn apply_batch(&mut self, batch: &Batch) -> Applied {
-        let before = self.clone();
+    pub(super) fn apply_batch(&mut self, before: &Self, batch: &Batch) -> Applied {
         let ids = self.assign_ids(batch).map_err(Refusal::Batch)?;
-        let changed = self.resolve(batch, &ids).and_then(|resolved| self.change_objects(&before, &resolved));
+        let changed = self.resolve(batch, &ids).and_then(|resolved| self.change_objects(before, &resolved));
         changed.map_err(|problem| Refusal::Batch(with_temporary_ids(problem, &ids)))?;
         let created = batch.main_changes().find(|operation| operation.expected.is_none());
         Ok(created.map(|operation| ids.get(&operation.key).unwrap_or(&operation.key).object()))
@@ -84,12 +83,14 @@ impl ClusterState {
                 continue;
             };
             let mut json: Value = serde_json::from_str(settings).unwrap_or_default();
-            key.kind().shape().visit_references(&mut json, &mut |_, other, id| {
-                if let Some(assigned) = ids.get(&other).and_then(Key::id) {
-                    *id = assigned.into();
-                }
-                true
-            });
+            if !ids.is_empty() {
+                key.kind().shape().visit_references(&mut json, &mut |_, other, id| {
+                    if let Some(assigned) = ids.get(&other).and_then(Key::id) {
+                        *id = assigned.into();
+                    }
+                    true
+                });
+            }
             let spec = Spec::from_json(key.kind(), &json)
                 .map_err(|_| BatchRefusal::new(&key, "", Fault::Malformed))?;
             resolved.puts.insert(key, (spec, *created));

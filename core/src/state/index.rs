@@ -224,7 +224,11 @@ impl ClusterState {
 
     /// Returns the targets of a resource, sorted by ID.
     pub fn targets_of(&self, resource: ResourceId) -> impl Iterator<Item = &Target> {
-        self.index.of_resource.range(of(resource)).filter_map(|(_, id)| self.targets.get(id))
+        self.target_ids_of(resource).filter_map(|id| self.targets.get(&id))
+    }
+
+    pub(super) fn target_ids_of(&self, resource: ResourceId) -> impl Iterator<Item = TargetId> {
+        self.index.of_resource.range(of(resource)).map(|(_, id)| *id)
     }
 
     /// Returns the targets in a site, sorted by ID.

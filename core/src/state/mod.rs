@@ -98,7 +98,7 @@ use crate::{
     state::{
         legacy::restriction::Restrictions,
         tables::Traffic,
-        tenancy::{Tenancy, sizes::LongObjects},
+        tenancy::{Tenancy, counting::Counters, sizes::LongObjects},
     },
     values::{
         CertificateId, DnsName, DomainId, Epoch, HostName, NodeId, RequestId, ResourceId, Revision, RoleId,
@@ -181,6 +181,8 @@ pub struct ClusterState {
     pub(crate) unusual: UnusualResources,
     /// Derived from `specs`.
     pub(crate) long_objects: LongObjects,
+    /// Derived from `specs`.
+    pub(crate) counters: Counters,
     /// Derived from the records.
     pub(crate) index: Index,
 }
@@ -391,10 +393,7 @@ impl ClusterState {
                 return Outcome::Refused(Refusal::Forgotten { serial: request.serial });
             }
         }
-        let outcome = Outcome::from(self.changed_by(command).map(|(next, made)| {
-            *self = next;
-            made
-        }));
+        let outcome = Outcome::from(self.execute(command));
         if let Some(request) = command.request {
             let least = if self.feature_level >= feature::FIFTH { requests::REQUESTS_MIN } else { 0 };
             self.requests.remember(request, self.time, self.revision, outcome.clone(), least);
@@ -402,9 +401,10 @@ impl ClusterState {
         outcome
     }
 
-    /// Returns a changed copy of the state, so that a refused command has no partial effect. The copy is cheap.
-    fn changed_by(&self, command: &Command) -> Result<(Self, Option<crate::model::Object>), Refusal> {
+    /// Makes the changes of a command, and records them as a decision.
+    fn execute(&mut self, command: &Command) -> Applied {
         self.check(command.fence)?;
+        // A refused command must have no partial effect. The copy is cheap.
         let mut next = self.clone();
         let unstaged;
         let command = match command.body {
@@ -416,15 +416,41 @@ impl ClusterState {
             }
             _ => command,
         };
-        let made = next.change(command)?;
-        next.update_specs(self);
-        next.follow_site_secrets(self, command)?;
-        next.follow_origins(self, command)?;
-        next.follow_earlier_restrictions(self, command)?;
-        next.follow_restrictions(self, command)?;
-        tenancy::check(self, &next, command)?;
-        next.add_decision(command, self.changes_to(&next, &command.body));
-        Ok((next, made))
+        let made = next.change_and_follow(self, command)?;
+        let changes = self.changes_to(&next, &command.body);
+        // The former state is dropped first, so that the list of decisions is not copied.
+        *self = next;
+        self.add_decision(command, changes);
+        Ok(made)
+    }
+
+    /// Changes a copy of `before`, together with all that follows from the change.
+    fn change_and_follow(&mut self, before: &Self, command: &Command) -> Applied {
+        let made = match &command.body {
+            Body::Batch(batch) if self.cluster.is_some() => self.apply_batch(before, batch)?,
+            _ => self.change(command)?,
+        };
+        let mut changed = self.update_specs(before);
+        self.follow_site_secrets(before, command, &changed)?;
+        self.follow_origins(before, command, &mut changed)?;
+        self.follow_earlier_restrictions(before, command)?;
+        self.follow_restrictions(before, command, &changed)?;
+        tenancy::check(before, self, command)?;
+        Ok(made)
+    }
+
+    /// Like [`Self::preview`], but faster, because it records no decision.
+    ///
+    /// # Errors
+    /// The batch would be refused.
+    pub fn preview_settings(&self, batch: &Batch, actor: Actor) -> Result<Self, Refusal> {
+        let mut next = self.clone();
+        next.change_and_follow(self, &self.unproposed(Body::Batch(Box::new(batch.clone())), actor))?;
+        Ok(next)
+    }
+
+    fn unproposed(&self, body: Body, actor: Actor) -> Command {
+        Command { request: None, at: self.time, cause: Cause::new(actor, ""), fence: Fence::None, body }
     }
 
     /// Returns the state after a batch of an actor, without proposing it.
@@ -446,9 +472,9 @@ impl ClusterState {
     /// # Errors
     /// The command would be refused.
     pub fn after(&self, body: Body, actor: Actor) -> Result<Self, Refusal> {
-        let cause = Cause::new(actor, "");
-        let command = Command { request: None, at: self.time, cause, fence: Fence::None, body };
-        self.changed_by(&command).map(|(next, _)| next)
+        let mut next = self.clone();
+        next.execute(&self.unproposed(body, actor))?;
+        Ok(next)
     }
 
     fn check(&self, fence: Fence) -> Result<(), Refusal> {
@@ -541,8 +567,8 @@ impl ClusterState {
             Body::ControlHost(change) => self.change_control_host(change),
             Body::Alerts(change) => self.change_alerts(change),
             Body::Database(change) => self.change_database(change),
-            Body::Batch(batch) => self.apply_batch(batch),
-            Body::StagedBatch { digest, .. } => self.apply_batch(&self.staged_batch(*digest)?),
+            Body::Batch(batch) => self.apply_batch(&self.clone(), batch),
+            Body::StagedBatch { digest, .. } => self.apply_batch(&self.clone(), &self.staged_batch(*digest)?),
         }
     }
 

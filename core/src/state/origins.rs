@@ -39,7 +39,12 @@ impl ClusterState {
     ///
     /// # Errors
     /// The command gives a suspended user an API key.
-    pub(super) fn follow_origins(&mut self, before: &Self, command: &Command) -> Result<(), Refusal> {
+    pub(super) fn follow_origins(
+        &mut self,
+        before: &Self,
+        command: &Command,
+        keys: &mut BTreeSet<Key>,
+    ) -> Result<(), Refusal> {
         if self.feature_level < feature::THIRD {
             return Ok(());
         }
@@ -55,12 +60,12 @@ impl ClusterState {
             Key::Resource(_) => after.is_none(),
             _ => false,
         };
-        if before.spec_changes(self).any(|change| matters(change.key, change.after)) {
+        if before.changes_among(self, keys).any(|change| matters(change.key, change.after)) {
             let applied = self.clone();
             self.follow_settings(before, &applied, command)?;
-            self.update_specs(&applied);
+            keys.extend(self.update_specs(&applied));
         }
-        self.follow_credentials(before, command);
+        self.follow_credentials(before, command, keys);
         self.record_origins(before, command);
         Ok(())
     }
@@ -184,13 +189,13 @@ impl ClusterState {
     }
 
     /// Ends the one-time links, proofs and challenges of users whose credentials have changed, or whose sessions have ended.
-    fn follow_credentials(&mut self, before: &Self, command: &Command) {
+    fn follow_credentials(&mut self, before: &Self, command: &Command, keys: &BTreeSet<Key>) {
         let mut changed = self.record_links(&before.identity.subjects);
         let credentials = differences(&before.accounts.credentials, &self.accounts.credentials);
         changed.extend(credentials.filter(|one| secrets(one.old) != secrets(one.new)).map(|one| *one.key));
         let passkeys = added_or_removed(&before.identity.passkeys, &self.identity.passkeys);
         changed.extend(passkeys.map(|(_, passkey, _)| passkey.user));
-        changed.extend(before.spec_changes(self).filter_map(|change| match change.key {
+        changed.extend(before.changes_among(self, keys).filter_map(|change| match change.key {
             Key::User(id) if sign_in_settings(change.before) != sign_in_settings(change.after) => Some(*id),
             _ => None,
         }));

@@ -311,7 +311,7 @@ impl ClusterState {
     }
 
     fn count_paths(&self, resource: ResourceId) -> usize {
-        let paths = self.targets_of(resource).filter_map(|target| self.routing.path(target.id));
+        let paths = self.target_ids_of(resource).filter_map(|id| self.routing.path(id));
         paths.chain(self.routing.redirects_of(resource).map(|(path, _)| path)).collect::<BTreeSet<_>>().len()
     }
 }

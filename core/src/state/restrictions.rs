@@ -96,7 +96,12 @@ impl ClusterState {
     ///
     /// # Errors
     /// The restrictions of an organisation would exceed their limit.
-    pub(super) fn follow_restrictions(&mut self, before: &Self, command: &Command) -> Result<(), Refusal> {
+    pub(super) fn follow_restrictions(
+        &mut self,
+        before: &Self,
+        command: &Command,
+        changed: &BTreeSet<Key>,
+    ) -> Result<(), Refusal> {
         if before.feature_level < feature::FIFTH {
             if self.feature_level >= feature::FIFTH {
                 self.convert_restrictions(before);
@@ -104,7 +109,7 @@ impl ClusterState {
             return Ok(());
         }
         let (mut keys, mut orgs, mut reads_all) = (BTreeSet::new(), BTreeSet::new(), false);
-        for SpecChange { key, before: old, after: new } in before.spec_changes(self) {
+        for SpecChange { key, before: old, after: new } in before.changes_among(self, changed) {
             match (key, old) {
                 (_, Some(Spec::Resource(old))) if old.origin.is_some() => {
                     keys.extend([old.restriction_key()])

@@ -1,5 +1,7 @@
 //! Makes the replacement of a site's secret final, after each command.
 
+use std::collections::BTreeSet;
+
 use imbl::OrdMap;
 
 use super::ClusterState;
@@ -19,12 +21,18 @@ impl ClusterState {
     ///
     /// # Errors
     /// A site would get a secret that was replaced.
-    pub(super) fn follow_site_secrets(&mut self, before: &Self, command: &Command) -> Result<(), Refusal> {
-        if self.feature_level < feature::FOURTH || self.sites.ptr_eq(&before.sites) {
+    pub(super) fn follow_site_secrets(
+        &mut self,
+        before: &Self,
+        command: &Command,
+        keys: &BTreeSet<Key>,
+    ) -> Result<(), Refusal> {
+        let is_changed = |key: &Key| matches!(key, Key::Site(_)) && before.spec(key) != self.spec(key);
+        if self.feature_level < feature::FOURTH || !keys.iter().any(is_changed) {
             return Ok(());
         }
         let applied = self.clone();
-        for change in before.spec_changes(&applied) {
+        for change in before.changes_among(&applied, keys) {
             let (Key::Site(id), Some(Spec::Site(old))) = (change.key, change.before) else { continue };
             let Some(Spec::Site(new)) = change.after else {
                 self.replaced_secrets.remove(id);

@@ -13,7 +13,7 @@ use crate::{
         AccessSpec, CapacitySpec, ClusterSpec, Key, OfKind, OrgSpec, PortName, PortSpec, ResourceSpec,
         SiteSpec, Spec, TargetSpec, traffic::PortKind,
     },
-    state::tenancy::sizes,
+    state::tenancy::{counting, sizes},
     values::{NodeId, ResourceId, SiteId, Slug, TargetId, Timestamp},
 };
 
@@ -162,6 +162,16 @@ impl ClusterState {
         })
     }
 
+    /// Like [`Self::spec_changes`], but faster if the objects that might differ are known.
+    pub(super) fn changes_among<'a>(
+        &'a self,
+        after: &'a Self,
+        keys: &'a BTreeSet<Key>,
+    ) -> impl Iterator<Item = SpecChange<'a>> {
+        let all = keys.iter().map(|key| SpecChange { key, before: self.spec(key), after: after.spec(key) });
+        all.filter(|change| change.before != change.after)
+    }
+
     /// Returns the organisation to which an object belongs. `None`: it belongs to the cluster.
     #[must_use]
     pub fn owner<'a>(&'a self, key: &'a Key) -> Option<&'a Slug> {
@@ -211,15 +221,15 @@ impl ClusterState {
         };
     }
 
-    /// Derives the settings of the objects that have changed since `before`.
-    pub(super) fn update_specs(&mut self, before: &Self) {
+    /// Derives the settings of the objects that have changed since `before`. Returns all that might differ.
+    pub(super) fn update_specs(&mut self, before: &Self) -> BTreeSet<Key> {
         let mut keys: BTreeSet<Key> = self.changed_in_tables(before);
         for item in before.named_fields.diff(&self.named_fields) {
             let (DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { new: (key, _), .. }) =
                 item;
             keys.insert(key.clone());
         }
-        for key in keys {
+        for key in keys.iter().cloned() {
             let spec = self.read_spec(&key);
             if spec.is_some() && spec.as_ref() == self.specs.get(&key) {
                 continue;
@@ -240,6 +250,8 @@ impl ClusterState {
                 }
             }
         }
+        self.counters = counting::updated(before, self, &keys);
+        keys
     }
 
     fn read_spec(&self, key: &Key) -> Option<Spec> {

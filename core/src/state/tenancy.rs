@@ -5,7 +5,7 @@
 
 mod actors;
 mod claims;
-mod counting;
+pub(crate) mod counting;
 mod room;
 pub(crate) mod sizes;
 
@@ -17,7 +17,7 @@ pub use self::{
 };
 use crate::{
     model::{
-        Actor, BatchRefusal, Body, Cause, Command, Fault, Fence, Key, Limits, Refusal,
+        Actor, BatchRefusal, Body, Command, Fault, Key, Limits, Refusal,
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
         dns::DnsChange,
@@ -72,9 +72,7 @@ pub fn check_sizes(state: &ClusterState, body: &Body, actor: &Actor) -> Result<(
         return Ok(());
     }
     let Ok(after) = state.after(body.clone(), actor.clone()) else { return Ok(()) };
-    let cause = Cause::new(actor.clone(), "");
-    let command = Command { request: None, at: state.time(), cause, fence: Fence::None, body: body.clone() };
-    check_counting((state, &after), &command, true)
+    check_counting((state, &after), &state.unproposed(body.clone(), actor.clone()), true)
 }
 
 fn check_counting(
@@ -96,7 +94,7 @@ fn check_counting(
         let keys = batch.changes().map(|operation| &operation.key);
         self::claims::check((before, after), &org, keys).map_err(Refusal::Batch)?;
     }
-    if !(counting::might_grow(before, after, &org) || (with_sizes && sizes::might_grow(before, after))) {
+    if !(counting::might_grow(before, after) || (with_sizes && sizes::might_grow(before, after))) {
         return Ok(());
     }
     // Returns the usage, and the number of objects without their sizes.

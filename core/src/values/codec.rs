@@ -75,7 +75,8 @@ fn config() -> Configuration<LittleEndian, Varint, Limit<DECODE_MAX>> {
 /// # Errors
 /// The value can't be encoded, or is longer than [`DECODE_MAX`].
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = vec![FORMAT];
+    let mut bytes = Vec::with_capacity(256);
+    bytes.push(FORMAT);
     bincode_serde::encode_into_std_write(value, &mut bytes, config())?;
     if bytes.len() > DECODE_MAX {
         return Err(CodecError::TooLarge { size: bytes.len(), limit: DECODE_MAX });

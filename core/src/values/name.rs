@@ -2,7 +2,7 @@
 
 mod dns;
 
-use std::{borrow::Cow, fmt, str::FromStr};
+use std::{borrow::Cow, fmt, str::FromStr, sync::Arc};
 
 pub use dns::{DnsName, unescape};
 use serde::{Deserialize, Serialize};
@@ -145,7 +145,7 @@ macro_rules! text_type {
 
         impl From<$name> for String {
             fn from(name: $name) -> Self {
-                name.0.into()
+                name.as_str().to_owned()
             }
         }
     };
@@ -154,7 +154,7 @@ macro_rules! text_type {
 /// A short name for URLs and commands: 1 to 32 characters `a-z`, `0-9` and `-`, with `-` only between others.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Slug(Box<str>);
+pub struct Slug(Arc<str>);
 
 text_type!(Slug);
 
@@ -210,7 +210,7 @@ impl Slug {
 /// §11). The first label can be `*`: a wildcard.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct HostName(Box<str>);
+pub struct HostName(Arc<str>);
 
 text_type!(HostName);
 

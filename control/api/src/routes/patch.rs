@@ -69,15 +69,14 @@ impl Call {
         if let (Spec::Resource(old), Spec::Resource(new)) = (before, &mut after) {
             replace_times(&old.maintenance, &mut Arc::make_mut(new).maintenance, &patch["maintenance"])?;
         }
-        let (old, new) = (before.to_json(), after.to_json());
+        let [old, new] = before.differences(&after);
         let differs = |Setting { path, writer, .. }: &&Setting| {
             // The cluster can update its own fields together with others.
-            let wanted = if *writer == Writer::Cluster && !path.contains('.') {
-                patch.get(path)
+            if *writer == Writer::Cluster && !path.contains('.') {
+                patch.get(path).is_some_and(|wanted| *wanted != before.to_json()[path])
             } else {
-                Some(value_at(&new, path))
-            };
-            wanted.is_some_and(|wanted| wanted != value_at(&old, path))
+                value_at(&new, path) != value_at(&old, path)
+            }
         };
         Setting::all(before.kind())
             .iter()

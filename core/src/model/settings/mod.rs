@@ -19,6 +19,7 @@ mod cluster;
 pub mod dns;
 mod dns_provider;
 mod domain;
+mod fields;
 mod grant;
 mod health;
 mod invalid;

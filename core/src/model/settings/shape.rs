@@ -16,6 +16,8 @@ const NAME_MAX: usize = 64;
 pub struct Shape {
     /// The value of a missing field. `None`: it is required.
     pub default: Option<Value>,
+    /// The same without the defaults of its own fields.
+    pub(super) short_default: Option<Value>,
     /// Whether null is a value.
     pub is_nullable: bool,
     /// The feature level that introduced the field (`x-level`). `None` for the fields of version 0.2.
@@ -92,7 +94,10 @@ impl Shape {
         let default = schema.get("default").cloned().or(is_nullable.then_some(Value::Null));
         let restore = Restore::deserialize(&schema["x-restore"]).ok();
         let stricter = Order::deserialize(&schema["x-stricter"]).ok();
-        Self { default, is_nullable, level, restore, stricter, form }
+        let mut short_default = default.clone();
+        let shape = Self { default, short_default: None, is_nullable, level, restore, stricter, form };
+        short_default.iter_mut().for_each(|value| shape.remove_defaults(value));
+        Self { short_default, ..shape }
     }
 
     /// Returns the structure of a field, or of an entry of a map.

@@ -11,6 +11,7 @@ use super::{
     AlertChannelSpec, ApiKeySpec, CapacitySpec, ClusterSpec, DnsProviderSpec, DomainSpec, FieldChange,
     InvalidSetting, IssuerSpec, Key, Kind, MailSpec, OrgSpec, PostgresSpec, ProviderSpec, RecordSetSpec,
     ResourceSpec, RestrictionSpec, RoleSpec, Shape, SiteSpec, TargetSpec, UserSpec, ValkeySpec, ZoneSpec,
+    fields::{self, Part},
 };
 use crate::{
     model::record::Digest,
@@ -103,12 +104,9 @@ macro_rules! specs {
                 }
             }
 
-            /// Returns all fields, including secrets.
-            #[must_use]
-            pub fn to_json(&self) -> Value {
-                // All keys of maps are texts, so this can't fail.
+            fn as_part(&self) -> &dyn Part {
                 match self {
-                    $(Self::$kind(settings) => serde_json::to_value(settings).unwrap_or_default(),)*
+                    $(Self::$kind(settings) => &**settings,)*
                 }
             }
 
@@ -158,6 +156,13 @@ specs! {
     DnsProvider(DnsProviderSpec),
 }
 
+fn text(json: &Value) -> Vec<u8> {
+    let mut text = Vec::with_capacity(1024);
+    // Writing a value to memory can't fail.
+    let _ = serde_json::to_writer(&mut text, json);
+    text
+}
+
 fn read<T: DeserializeOwned>(json: &Value) -> Result<T, InvalidSetting> {
     serde_path_to_error::deserialize(json).map_err(|error| {
         let field = error.path().to_string();
@@ -166,11 +171,16 @@ fn read<T: DeserializeOwned>(json: &Value) -> Result<T, InvalidSetting> {
 }
 
 impl Spec {
+    /// Returns all fields, including secrets.
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        self.as_part().to_json()
+    }
+
     /// Returns the fields that differ from their defaults.
     #[must_use]
     pub fn without_defaults(&self) -> Value {
-        let mut json = self.to_json();
-        self.kind().shape().remove_defaults(&mut json);
+        let mut json = fields::without_defaults(self.as_part(), self.kind().shape());
         json.sort_all_objects();
         json
     }
@@ -186,7 +196,13 @@ impl Spec {
     /// Returns a value that changes with each setting. It is the same in every version, because it ignores defaults.
     #[must_use]
     pub fn tag(&self) -> Digest {
-        Digest(Sha256::digest(self.without_defaults().to_string()).into())
+        let json = self.without_defaults();
+        if cfg!(debug_assertions) {
+            let mut expected = self.to_json();
+            self.kind().shape().remove_defaults(&mut expected);
+            assert_eq!(json, expected, "the tag differs from that of earlier versions");
+        }
+        Digest(Sha256::digest(text(&json)).into())
     }
 
     /// Returns the feature level that the fields in use need.
@@ -206,7 +222,12 @@ impl Spec {
     /// # Errors
     /// A field is unknown or secret, or has another type.
     pub fn merged(&self, changes: &Value) -> Result<Self, InvalidSetting> {
-        let mut json = self.to_json();
+        let mut json = self.without_defaults();
+        self.as_part().visit_fields(&mut |name, field| {
+            if changes.get(name).is_some() {
+                json[name] = field.to_json();
+            }
+        });
         self.kind().shape().merge(&mut json, changes)?;
         let mut merged = Self::from_json(self.kind(), &json)?;
         merged.keep_sent_values(Some(self));
@@ -216,14 +237,26 @@ impl Spec {
     /// Returns the fields that differ in `after`, which has the same kind.
     #[must_use]
     pub fn changes_to(&self, after: &Self) -> Vec<FieldChange<'static>> {
-        self.kind().shape().changes(&self.to_json(), &after.to_json())
+        let [before, after] = self.differences(after);
+        self.kind().shape().changes(&before, &after)
+    }
+
+    /// Returns these settings and `after`, which has the same kind, each with only the outermost fields that differ.
+    #[must_use]
+    pub fn differences(&self, after: &Self) -> [Value; 2] {
+        fields::differences(self.as_part(), after.as_part())
+    }
+
+    /// Returns the length of the settings without defaults, as JSON.
+    pub(crate) fn size(&self) -> usize {
+        text(&self.without_defaults()).len()
     }
 
     /// Returns the objects to which fields refer by ID, with these fields.
     #[must_use]
     pub fn references(&self) -> Vec<(String, Key)> {
         let mut found = Vec::new();
-        self.kind().shape().visit_references(&mut self.to_json(), &mut |field, key, _| {
+        self.kind().shape().visit_references(&mut self.without_defaults(), &mut |field, key, _| {
             found.push((field.to_owned(), key));
             true
         });

@@ -48,6 +48,13 @@ fn combine(then: &Spec, now: &Spec, state: &ClusterState, is_restore: bool) -> S
         }
         _ => {}
     }
+    // Usually, no field that differs gives access.
+    let [changed, current] = spec.differences(now);
+    let mut narrowed = changed.clone();
+    spec.kind().shape().narrow(&mut narrowed, &current, is_restore);
+    if narrowed == changed {
+        return spec;
+    }
     let mut json = spec.to_json();
     spec.kind().shape().narrow(&mut json, &now.to_json(), is_restore);
     Spec::from_json(spec.kind(), &json).unwrap_or_else(|_| now.clone())

@@ -351,14 +351,17 @@ impl ClusterState {
             && spec.health_check.is_some()
             && self.target_spec(id).map(request) != Some(request(spec));
         if has_new_check || known.as_ref() != Some(&target) {
+            let place = |target: &Target| (target.resource, target.site, target.tunnel_port);
+            if known.as_ref().map(place) != Some(place(&target)) {
+                known.iter().for_each(|known| self.index.remove_target(known));
+                self.index.add_target(&target);
+            }
             if let Some(known) = known {
                 if (known.site, &known.host, known.port) != (target.site, &target.host, target.port) {
                     self.former_targets.remove(&id);
                 }
-                self.index.remove_target(&known);
                 self.touch_site(known.site);
             }
-            self.index.add_target(&target);
             self.touch_site(target.site);
             self.targets.insert(id, target);
         }

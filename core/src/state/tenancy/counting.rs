@@ -1,111 +1,137 @@
 //! Counts the objects of an organisation and their parts. Earlier versions count the same, so this must not change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::Usage;
 use crate::{
     model::{
         AccessSpec, Key, ResourceSpec, Spec,
-        record::{KeyScope, RecordData, Resource},
+        record::{RecordData, Resource},
     },
-    state::{ClusterState, TargetsByResource},
-    values::{HostName, ResourceId, Slug, feature},
+    state::{ClusterState, relations::with_parents},
+    values::{HostName, Slug, feature},
 };
 
 /// Number of bytes that count as one object.
 pub(super) const UNIT: usize = 512;
 
-/// A resource, its settings, and the number of its targets.
-type CountedResource<'a> = (&'a Resource, Option<&'a ResourceSpec>, usize);
+/// A sum that each change updates, so that no write has to read all objects.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Counter {
+    /// The sites, roles, API keys, resources and targets of an organisation, with their parts.
+    Objects(Slug),
+    Ports(Slug),
+    Resources(Slug),
+    /// The resources of an organisation that are directly below a name.
+    Children(Slug, Box<str>),
+    /// The DNS records at and below a name.
+    Records(Box<str>),
+}
+
+/// The counters that are not zero.
+pub(crate) type Counters = OrdMap<Counter, u64>;
+
+/// Calls `add` for each counter to which an object adds.
+fn count(state: &ClusterState, key: &Key, add: &mut dyn FnMut(Counter, u64)) {
+    match key {
+        Key::Resource(id) => {
+            let Some(spec) = state.resource_spec(*id) else { return };
+            let org = || spec.org_id.clone();
+            add(Counter::Objects(org()), 1 + resource_weight(spec));
+            add(Counter::Ports(org()), spec.ports.len() as u64);
+            add(Counter::Resources(org()), 1);
+            add(Counter::Children(org(), parent(&spec.full_domain).into()), 1);
+        }
+        Key::Site(_) | Key::Role(_) | Key::ApiKey(_) | Key::Target(_) => {
+            state.owner(key).into_iter().for_each(|org| add(Counter::Objects(org.clone()), 1));
+        }
+        Key::RecordSet(name, kind) => {
+            let Some(set) = state.record_sets().get(&(name.clone(), *kind)) else { return };
+            let records = set.data.iter().map(weight).sum();
+            with_parents(name.as_str()).for_each(|name| add(Counter::Records(name.into()), records));
+        }
+        _ => {}
+    }
+}
+
+fn parent(host: &HostName) -> &str {
+    host.as_str().split_once('.').map_or("", |(_, parent)| parent)
+}
+
+/// Returns the counters of `after`, which differs from `before` only in these objects.
+pub(crate) fn updated(before: &ClusterState, after: &ClusterState, changed: &BTreeSet<Key>) -> Counters {
+    let mut differences = BTreeMap::<Counter, i64>::new();
+    let mut compare = |key: &Key| {
+        for (state, sign) in [(before, -1), (after, 1)] {
+            count(state, key, &mut |counter, by| {
+                *differences.entry(counter).or_default() += sign * by.cast_signed()
+            });
+        }
+    };
+    for key in changed {
+        compare(key);
+        // Targets change their owner with their resource.
+        if let Key::Resource(id) = key
+            && before.owner(key) != after.owner(key)
+        {
+            let targets = before.targets_of(*id).map(|target| Key::Target(target.id));
+            targets.filter(|target| !changed.contains(target)).for_each(|target| compare(&target));
+        }
+    }
+    let mut counters = before.counters.clone();
+    for (counter, by) in differences.into_iter().filter(|(_, by)| *by != 0) {
+        match counters.get(&counter).unwrap_or(&0).saturating_add_signed(by) {
+            0 => counters.remove(&counter),
+            sum => counters.insert(counter, sum),
+        };
+    }
+    counters
+}
 
 /// Returns the number of objects of an organisation, without their [sizes](super::sizes).
 pub(super) fn usage(state: &ClusterState, org: &Slug) -> Usage {
-    // Each resource has settings, and both are sorted by ID.
-    let (targets, mut specs) = (TargetsByResource::new(state), state.resource_specs());
-    let own = state.resources().values().filter(|resource| resource.org == *org).map(|resource| {
-        let spec = specs.find(|(id, _)| *id == resource.id).map(|(_, spec)| spec);
-        (resource, spec, targets.of(resource.id).count())
-    });
-    let (counted, domains) = (count(state, org, own), domains_of(state, org));
-    let of_org = |name: &str| {
-        let parents = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
-        std::iter::once(name).chain(parents).any(|name| domains.contains(name))
-    };
-    let sets =
-        state.record_sets().iter().filter(|((name, _), _)| !domains.is_empty() && of_org(name.as_str()));
-    let records: u64 = sets.flat_map(|(_, set)| &set.data).map(weight).sum();
-    Usage { objects: counted.objects + records, ..counted }
-}
-
-/// Returns false if it is certain that no number of [`usage`] is higher in `after`. It only reads the changed resources.
-pub(super) fn might_grow(before: &ClusterState, after: &ClusterState, org: &Slug) -> bool {
-    if !before.domains().ptr_eq(after.domains()) || !before.record_sets().ptr_eq(after.record_sets()) {
-        return true;
-    }
-    let mut changed = BTreeSet::<ResourceId>::new();
-    for change in before.spec_changes(after) {
-        if let Key::Resource(id) = change.key {
-            changed.insert(*id);
+    let get = |counter| state.counters.get(&counter).copied().unwrap_or(0);
+    let own = state.domains().values().filter(|domain| domain.org == *org);
+    let domains: BTreeMap<&str, &HostName> = own.map(|domain| (domain.name.as_str(), &domain.name)).collect();
+    // Each domain has a certificate with a wildcard. Resources more than one level below it need their own certificates.
+    let (mut covered, mut records) = (0, 0);
+    for (&name, host) in &domains {
+        let is_published = state.resource_at(host).is_some_and(|resource| resource.org == *org);
+        covered += get(Counter::Children(org.clone(), name.into()));
+        covered += u64::from(is_published && !domains.contains_key(parent(host)));
+        if !with_parents(name).skip(1).any(|above| domains.contains_key(above)) {
+            records += get(Counter::Records(name.into()));
         }
-    }
-    for item in before.targets().diff(after.targets()) {
-        match item {
-            DiffItem::Add(_, target) | DiffItem::Remove(_, target) => changed.extend([target.resource]),
-            DiffItem::Update { old: (_, old), new: (_, new) } => changed.extend([old.resource, new.resource]),
-        }
-    }
-    let [was, now] = [before, after].map(|state| {
-        let own = changed.iter().filter_map(|id| state.resources().get(id)).filter(|one| one.org == *org);
-        count(state, org, own.map(|one| (one, state.resource_spec(one.id), state.targets_of(one.id).count())))
-    });
-    now.objects > was.objects
-        || now.ports > was.ports
-        || now.provisioning_keys > was.provisioning_keys
-        || now.certificates > was.certificates
-}
-
-fn domains_of<'a>(state: &'a ClusterState, org: &Slug) -> BTreeSet<&'a str> {
-    state.domains().values().filter(|domain| domain.org == *org).map(|domain| domain.name.as_str()).collect()
-}
-
-/// Counts these resources, and all other objects of the organisation except DNS records.
-fn count<'a>(
-    state: &ClusterState,
-    org: &Slug,
-    resources: impl Iterator<Item = CountedResource<'a>>,
-) -> Usage {
-    let domains = domains_of(state, org);
-    // Each domain has a certificate with a wildcard. Resources more than one level below it need their own
-    // certificates.
-    let below =
-        |host: &HostName| host.as_str().split_once('.').is_some_and(|(_, parent)| domains.contains(parent));
-    let (mut objects, mut ports, mut apart) = (0, 0, 0);
-    for (resource, spec, targets) in resources {
-        objects += 1 + targets as u64;
-        if let Some(spec) = spec {
-            ports += spec.ports.len() as u64;
-            objects += resource_weight(spec);
-        }
-        apart += u64::from(!below(&resource.host) && !domains.contains(resource.host.as_str()));
     }
     let is_own = |id| state.resources().get(id).is_some_and(|resource| resource.org == *org);
     let access_keys = state.accesses().keys.values().filter(|key| is_own(&key.resource)).count();
-    let scope = KeyScope::Org(org.clone());
-    let sites = state.sites().values().filter(|site| site.org == *org).count();
-    let roles = state.roles().values().filter(|role| role.org == *org).count();
-    let api_keys = state.api_keys().values().filter(|key| key.scope == scope).count();
     let provisioning_keys = state.tunnels().provisioning_keys.values().filter(|key| key.org == *org).count();
     // Nodes with an earlier version do not count them.
     let subjects =
         if state.feature_level() >= feature::THIRD { state.identity().subjects_of(org) } else { 0 };
     Usage {
-        objects: objects + (access_keys + sites + roles + api_keys + subjects + domains.len()) as u64,
-        ports,
+        objects: get(Counter::Objects(org.clone()))
+            + records
+            + (access_keys + subjects + domains.len()) as u64,
+        ports: get(Counter::Ports(org.clone())),
         provisioning_keys: provisioning_keys as u64,
-        certificates: apart + domains.len() as u64,
+        certificates: get(Counter::Resources(org.clone())).saturating_sub(covered) + domains.len() as u64,
     }
+}
+
+/// Returns false if it is certain that no number of [`usage`] is higher in `after`.
+pub(super) fn might_grow(before: &ClusterState, after: &ClusterState) -> bool {
+    let is_renamed = |item: DiffItem<'_, '_, _, Resource>| !matches!(item, DiffItem::Update { old: (_, old), new: (_, new) } if old.host == new.host);
+    !(before.counters.ptr_eq(&after.counters)
+        && before.domains.ptr_eq(&after.domains)
+        && before.record_sets.ptr_eq(&after.record_sets)
+        && before.accesses.keys.ptr_eq(&after.accesses.keys)
+        && before.tunnels.provisioning_keys.ptr_eq(&after.tunnels.provisioning_keys)
+        && before.identity.providers.ptr_eq(&after.identity.providers)
+        && before.identity.subjects.ptr_eq(&after.identity.subjects))
+        || before.resources.diff(&after.resources).any(is_renamed)
 }
 
 /// Returns how much an object counts at least, with its parts.

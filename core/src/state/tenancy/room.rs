@@ -59,9 +59,7 @@ pub fn state_limit(state: &ClusterState, body: &Body) -> Option<usize> {
     let Body::Batch(batch) = body else { return None };
     let growth =
         batch.main_changes().map(|operation| match (&operation.action, state.spec(&operation.key)) {
-            (model::Action::Put { settings, .. }, Some(known)) => {
-                settings.len().saturating_sub(known.without_defaults().to_string().len())
-            }
+            (model::Action::Put { settings, .. }, Some(known)) => settings.len().saturating_sub(known.size()),
             _ => 0,
         });
     match growth.fold((0, 0), |(most, sum), one| (one.max(most), sum + one)) {

@@ -18,7 +18,7 @@ pub(crate) type LongObjects = OrdMap<Key, u64>;
 /// every version.
 pub(crate) fn measure(long: &mut LongObjects, key: &Key, spec: Option<&Spec>) {
     let excess = |spec: &Spec| {
-        let units = (spec.without_defaults().to_string().len() / UNIT) as u64;
+        let units = (spec.size() / UNIT) as u64;
         units.saturating_sub(parts(spec).saturating_sub(1))
     };
     // Restrictions have their own limit.
