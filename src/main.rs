@@ -1,5 +1,6 @@
 //! `pangolind`: a node of the cluster.
 
+mod allocator;
 mod commands;
 
 use std::{
@@ -31,11 +32,6 @@ use pangolin_node::node::{
 };
 use tracing::info;
 use tracing_subscriber::{EnvFilter, layer::SubscriberExt as _, util::SubscriberInitExt as _};
-
-/// Each change causes many small allocations on every node. For measurements, see docs/development/decisions/0020-allocator.md.
-#[cfg(feature = "tikv-jemallocator")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// A node of Pangolin Cluster: a tunnelled reverse proxy that is highly available by construction.
 #[derive(Debug, Parser)]
@@ -130,6 +126,8 @@ fn run(verb: Verb) -> anyhow::Result<()> {
                     "this host does not have its public address: a router has to forward the ports"
                 );
             }
+            #[cfg(debug_assertions)]
+            allocator::counting::serve()?;
             let (traffic, control) = (runtime()?, control_runtime()?);
             let reason_file = pangolin_wire::client::stop_reason_file(&config.socket());
             // There is usually none.

@@ -204,8 +204,18 @@ impl Node {
     /// # Errors
     /// The program can't be started.
     pub fn start(&mut self) -> Result<()> {
+        self.start_with(&[])
+    }
+
+    /// Like [`Self::start`], with environment variables.
+    ///
+    /// # Errors
+    /// The program can't be started.
+    pub fn start_with(&mut self, variables: &[(&str, &Path)]) -> Result<()> {
+        let mut command = self.command("run");
+        command.envs(variables.iter().copied());
         ensure!(self.process.is_none(), "node {} is already running", self.name);
-        self.process = Some(Process::spawn(&self.name, self.command("run"), &self.log())?);
+        self.process = Some(Process::spawn(&self.name, command, &self.log())?);
         Ok(())
     }
 

@@ -31,4 +31,6 @@ pub(crate) mod tenants;
 mod used_ports;
 mod widening;
 mod withdrawals;
+#[cfg(debug_assertions)]
+mod work;
 mod zones;
