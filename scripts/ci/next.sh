@@ -10,8 +10,9 @@ mkdir -p "$target/next"
 target="$(cd "$target" && pwd)"
 ./scripts/ci/patched.sh scripts/ci/next.patch "$target/next/source"
 # This small test has the effect that dependencies have the same features as in scripts/test.sh, so that they are not compiled
-# again. Without debug data, Cargo keeps the patched crates apart from those of the demo.
+# again. With other debug data, Cargo keeps the patched crates apart from those of the demo.
 (cd "$target/next/source" && cargo build --workspace --locked --config .cargo/quick.toml \
+    --config 'profile.dev.debug="line-directives-only"' \
     --bin pangolind --test client --target-dir "$target")
 # Only this program has the same path in both versions.
 cp "$target/debug/pangolind" "$target/next/pangolind.new"
