@@ -39,10 +39,11 @@ fi
 
 # Random numbers come directly from the system call. By default, the program would search for it in shared libraries, and then use
 # /dev. Both are missing in an empty directory.
-flags='--cfg=getrandom_backend="linux_getrandom"'
+read -ra flags <<< "${RUSTFLAGS:-}"
+flags+=('--cfg=getrandom_backend="linux_getrandom"')
 # Messages of panics name source files, without the directories of this host.
-flags+=" --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
-RUSTFLAGS="${RUSTFLAGS:-} $flags" RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/packaging/static/rustc.sh" \
+flags+=("--remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo")
+CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f'; echo "${flags[*]}")" RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/packaging/static/rustc.sh" \
     cargo build --locked --timings --profile "$profile" "${foreign[@]}" --bins "${packages[@]/#/--package=}"
 mkdir -p "$(dirname "$out")"
 # Removes debug data, except the names of functions, which messages of panics contain.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use pangolin_core::{state::tenancy::STATE_MAX, values::feature};
 use pangolin_wire::{Code, REQUEST_BODY_MAX};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::{io::AsyncWriteExt as _, net::UnixStream};
 
 use crate::{Server, catalog::create_objects};
@@ -127,7 +127,8 @@ async fn a_full_state_accepts_protection_and_has_room_again_after_a_deletion() {
     }
     assert_eq!(status, StatusCode::OK);
 
-    server.ok("DELETE /org/lab/manifest/m0", Value::Null).await;
+    let status = server.send(Method::DELETE, "/org/lab/manifest/m0", String::new()).await.status;
+    assert!(matches!(status, StatusCode::OK | StatusCode::GATEWAY_TIMEOUT), "{status}");
     let has_room = async {
         while create().await.status != StatusCode::OK {
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -1,6 +1,9 @@
 //! Counts the objects of an organisation and their parts. Earlier versions count the same, so this must not change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
@@ -8,7 +11,7 @@ use super::Usage;
 use crate::{
     model::{
         AccessSpec, Key, ResourceSpec, Spec,
-        record::{RecordData, Resource},
+        record::{RecordData, RecordSet, Resource},
     },
     state::{ClusterState, relations::with_parents},
     values::{HostName, Slug, feature},
@@ -26,7 +29,7 @@ pub(crate) enum Counter {
     Resources(Slug),
     /// The resources of an organisation that are directly below a name.
     Children(Slug, Box<str>),
-    /// The DNS records at and below a name.
+    /// The DNS records at and below the name of a domain.
     Records(Box<str>),
 }
 
@@ -47,12 +50,28 @@ fn count(state: &ClusterState, key: &Key, add: &mut dyn FnMut(Counter, u64)) {
         Key::Site(_) | Key::Role(_) | Key::ApiKey(_) | Key::Target(_) => {
             state.owner(key).into_iter().for_each(|org| add(Counter::Objects(org.clone()), 1));
         }
-        Key::RecordSet(name, kind) => {
-            let Some(set) = state.record_sets().get(&(name.clone(), *kind)) else { return };
-            let records = set.data.iter().map(weight).sum();
-            with_parents(name.as_str()).for_each(|name| add(Counter::Records(name.into()), records));
-        }
         _ => {}
+    }
+}
+
+/// Like [`count`], for the record sets among `changed`. If a domain has changed, all of them are counted.
+fn count_records(state: &ClusterState, changed: &BTreeSet<Key>, add: &mut dyn FnMut(Counter, u64)) {
+    let domains =
+        LazyCell::new(|| BTreeSet::from_iter(state.domains().values().map(|domain| domain.name.as_str())));
+    let mut count = |name: &str, set: &RecordSet| {
+        for domain in with_parents(name).filter(|name| domains.contains(name)) {
+            add(Counter::Records(domain.into()), set.data.iter().map(weight).sum());
+        }
+    };
+    if changed.iter().any(|key| matches!(key, Key::Domain(_))) {
+        return state.record_sets().iter().for_each(|((name, _), set)| count(name.as_str(), set));
+    }
+    for key in changed {
+        if let Key::RecordSet(name, kind) = key
+            && let Some(set) = state.record_sets().get(&(name.clone(), *kind))
+        {
+            count(name.as_str(), set);
+        }
     }
 }
 
@@ -62,23 +81,18 @@ fn parent(host: &HostName) -> &str {
 
 /// Returns the counters of `after`, which differs from `before` only in these objects.
 pub(crate) fn updated(before: &ClusterState, after: &ClusterState, changed: &BTreeSet<Key>) -> Counters {
+    // Targets change their owner with their resource.
+    let moved = changed.iter().filter_map(|key| match key {
+        Key::Resource(id) if before.owner(key) != after.owner(key) => Some(before.targets_of(*id)),
+        _ => None,
+    });
+    let moved: Vec<Key> =
+        moved.flatten().map(|target| Key::Target(target.id)).filter(|key| !changed.contains(key)).collect();
     let mut differences = BTreeMap::<Counter, i64>::new();
-    let mut compare = |key: &Key| {
-        for (state, sign) in [(before, -1), (after, 1)] {
-            count(state, key, &mut |counter, by| {
-                *differences.entry(counter).or_default() += sign * by.cast_signed()
-            });
-        }
-    };
-    for key in changed {
-        compare(key);
-        // Targets change their owner with their resource.
-        if let Key::Resource(id) = key
-            && before.owner(key) != after.owner(key)
-        {
-            let targets = before.targets_of(*id).map(|target| Key::Target(target.id));
-            targets.filter(|target| !changed.contains(target)).for_each(|target| compare(&target));
-        }
+    for (state, sign) in [(before, -1), (after, 1)] {
+        let mut add = |counter, by: u64| *differences.entry(counter).or_default() += sign * by.cast_signed();
+        changed.iter().chain(&moved).for_each(|key| count(state, key, &mut add));
+        count_records(state, changed, &mut add);
     }
     let mut counters = before.counters.clone();
     for (counter, by) in differences.into_iter().filter(|(_, by)| *by != 0) {
