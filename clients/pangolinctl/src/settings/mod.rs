@@ -109,7 +109,9 @@ pub(crate) async fn run(session: &Session, Verb { kind, name, options }: Verb) -
 
 fn row(setting: &'static Setting, settings: &Value) -> Option<(&'static str, String)> {
     let text = escape::line(&cut(&setting.summary(setting.get(settings)?), SHOWN_MAX));
-    Some((&setting.label, print::or_dash(Some(text).filter(|text| !["", "[]", "{}"].contains(&&**text)))))
+    // Where null is possible, an empty list means something else.
+    let is_empty = text.is_empty() || (!setting.is_nullable && ["[]", "{}"].contains(&&*text));
+    Some((&setting.label, print::or_dash((!is_empty).then_some(text))))
 }
 
 /// Returns the output of `show`: the rows `facts`, with the main settings of the response before the last one. It omits those
