@@ -147,6 +147,8 @@ async fn one_undo_reverts_a_publication() {
         assert!(output.success, "{line}: {output:?}");
         output.stdout
     };
+    // An undo starts from a backup, and the first automatic one might not exist yet.
+    back_up(&client).await;
     let settings =
         || ok("export").lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n");
     for options in [

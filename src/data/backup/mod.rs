@@ -219,6 +219,7 @@ impl Backups {
         let mut states = self.inner.cluster.watch();
         let mut not_before = Timestamp::default();
         loop {
+            let key = self.inner.cluster.state().recovery_key();
             if self.inner.cluster.state().cluster().is_some() && clock::steady() >= not_before {
                 let error = self.keep_up().await.err().map(|error| error.to_string());
                 if let Some(error) = &error {
@@ -231,8 +232,10 @@ impl Backups {
             }
             let archived = self.inner.archive.lock().await.next_index();
             let many = async {
+                // The first backup waits for the key, and no change before it can be undone.
                 let much = |state: &Arc<ClusterState>| {
-                    archived.is_some_and(|next| state.revision().index >= next + ARCHIVE_ENTRIES)
+                    (archived.is_none() && state.recovery_key() != key)
+                        || archived.is_some_and(|next| state.revision().index >= next + ARCHIVE_ENTRIES)
                 };
                 // `self.cluster` keeps the sender alive, so this can't fail.
                 drop(states.wait_for(much).await);
