@@ -88,7 +88,6 @@ const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("imbl", "pangolin-edge"),
     ("quinn", "pangolin-edge"),
     ("h3", "pangolin-edge"),
-    ("zstd", "pangolin-edge"),
     ("psl", "pangolin-suffixes"),
     ("yamux", "pangolin-peer"),
     ("rcgen", "pangolin-peer"),

@@ -10,7 +10,7 @@ use pangolin_core::{
     Timestamp,
     explain::problems::{
         Situation, problems,
-        summary::{ApplicationState, Effects, sentence},
+        summary::{ApplicationState, Doubts, Effects, sentence},
         tracker::{Now, Tracker},
         what_if::{Dependencies, Loss},
     },
@@ -513,9 +513,12 @@ fn only_a_resource_that_an_operator_has_paused_has_no_problems() {
 #[test]
 fn the_summary_is_one_sentence() {
     use ApplicationState::{Disabled, Fails, Maintenance, Works};
-    assert_eq!(sentence(&[], &[Maintenance], None), "All is well: 1 application in maintenance.");
     assert_eq!(
-        sentence(&[], &[Works, Maintenance], None),
+        sentence(&[], &[Maintenance], Doubts::default(), None),
+        "All is well: 1 application in maintenance."
+    );
+    assert_eq!(
+        sentence(&[], &[Works, Maintenance], Doubts::default(), None),
         "All is well: 1 application works, 1 in maintenance."
     );
     let mut lab = Lab::new();
@@ -523,14 +526,24 @@ fn the_summary_is_one_sentence() {
     lab.report(1).disk = Some(DiskWarning::Low(1));
     let found = lab.problems();
     let found: Vec<&ClusterProblem> = found.iter().collect();
-    assert_eq!(sentence(&[], &[], None), "All is well: no application is published.");
+    for (unchecked, is_blocked, expected) in [
+        (1, false, "All is well, as far as checked: 1 application works, 1 not checked."),
+        (2, false, "All is well, as far as checked: 2 applications not checked."),
+        (0, true, "The cluster has a problem: 2 applications might be unreachable."),
+    ] {
+        assert_eq!(sentence(&[], &[Works, Works], Doubts { unchecked, is_blocked }, None), expected);
+    }
+    assert_eq!(sentence(&[], &[], Doubts::default(), None), "All is well: no application is published.");
     assert_eq!(
-        sentence(&[], &[Works, Disabled], Some("3 nodes")),
+        sentence(&[], &[Works, Disabled], Doubts::default(), Some("3 nodes")),
         "All is well: 1 application works; 3 nodes."
     );
-    assert_eq!(sentence(&found[1..], &[Works, Works], None), "1 warning: 2 applications work.");
     assert_eq!(
-        sentence(&found, &[Works, Fails], None),
+        sentence(&found[1..], &[Works, Works], Doubts::default(), None),
+        "1 warning: 2 applications work."
+    );
+    assert_eq!(
+        sentence(&found, &[Works, Fails], Doubts::default(), None),
         "1 critical problem and 1 warning: 1 of 2 applications fails."
     );
 }

@@ -17,7 +17,10 @@ use crate::{
     data::failover::Trackers,
     node::clock,
     serving::relay::dropped::DropCounts,
-    watching::reports::{Reports, findings::Findings},
+    watching::{
+        reports::{Reports, findings::Findings},
+        uptime::{TargetChecks, Uptime},
+    },
 };
 
 /// This node and its connections to the cluster. Cheap to clone.
@@ -37,6 +40,10 @@ pub struct NodeContext {
     pub sign_in_health: SignInHealth,
     /// Results of its checks, for its next report.
     pub findings: Findings,
+    /// The last check of each target, by any node.
+    pub target_checks: TargetChecks,
+    /// When the applications were up and down.
+    pub uptime: Uptime,
     /// The checks of joining hosts that it has handled.
     pub join_checks: JoinChecks,
     /// What it knows about the agents of databases, as the leader.

@@ -124,6 +124,7 @@ use crate::{
             reporter::{ReportSources, Reporter},
         },
         traffic::Traffic,
+        uptime::Exchange,
     },
 };
 
@@ -322,6 +323,8 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         findings: Default::default(),
         join_checks: Default::default(),
         trackers: Default::default(),
+        target_checks: Default::default(),
+        uptime: Default::default(),
     };
     let connections =
         Connections::new(&config, cluster.clone(), journal.clone(), keyring.clone(), tasks.traffic().clone());
@@ -371,6 +374,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     tasks.spawn("agents", databases::socket::run(agents, databases.clone(), shutdown.clone()));
     let (left_tx, left) = watch::channel(false);
     let stopping = CancellationToken::new();
+    let zones = Zones::new(&ctx, keyring.clone(), config.dns_resolvers.clone());
     let backend = ApiBackend {
         ctx: ctx.clone(),
         keyring: keyring.clone(),
@@ -382,8 +386,8 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         databases,
         bus: Arc::default(),
         edge,
-        zones: Zones::new(&ctx, keyring.clone(), config.dns_resolvers.clone()),
-        traffic: Traffic::new(ctx.clone(), backups, config.metrics.per_resource),
+        zones: zones.clone(),
+        traffic: Traffic::new(ctx.clone(), backups, zones, &config),
         problems: ProblemWatch::new(ctx.clone()),
         shared_problems: SharedProblems::default(),
         probes: Arc::default(),
@@ -405,6 +409,10 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     peers.serve(Service::Status, Arc::new(AdminHandler(backend.clone())));
     peers.serve(Service::Admin, Arc::new(AdminHandler(backend.clone())));
     peers.serve(Service::Traffic, Arc::new(backend.traffic.clone()));
+    peers.serve(Service::Checks, Arc::new(Exchange(ctx.clone())));
+    if role == NodeRole::Data {
+        tasks.spawn_traffic("uptime", Exchange(ctx.clone()).run(shutdown.clone()));
+    }
     peers.serve(Service::Txt, Arc::new(own_proofs));
     peers.serve(Service::Journal, Arc::new(backend.journal.clone()));
     if let Some(keyring) = keyring.clone() {
@@ -629,7 +637,7 @@ async fn start_layers(
         core.ctx.findings.public_ports.send_replace(public_ports(&core.config));
     }
     tasks.spawn("unreached leader", transfer_if_unreached(core.ctx.clone(), shutdown.clone()));
-    tasks.spawn("ports", check_ports(core.ctx.clone(), shutdown.clone()));
+    tasks.spawn("ports", check_ports(core.ctx.clone(), edge.clone(), shutdown.clone()));
     let updates = LiveUpdates {
         ctx: core.ctx.clone(),
         tunnel,

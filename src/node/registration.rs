@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use pangolin_core::{Actor, Body, Cause, ClusterState, Fence, NodeId};
+use pangolin_core::{
+    Actor, Body, Cause, ClusterState, Fence, NodeId,
+    model::{Batch, ClusterSpec, Key},
+    values::feature,
+};
 use pangolin_raft::{Cluster, Proposal};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -59,6 +63,16 @@ pub(super) async fn register_node(
     }
 }
 
+/// Switches on what upgraded clusters have only after an operator's decision.
+fn settings_of_new_cluster(state: &ClusterState) -> Option<Body> {
+    let current =
+        state.cluster_spec().filter(|spec| !spec.watch_targets && state.feature_level() >= feature::FIFTH)?;
+    let (mut batch, wanted) =
+        (Batch::default(), ClusterSpec { watch_targets: true, requests_on_disk: true, ..current.clone() });
+    batch.put(state, Key::Cluster, &wanted.into());
+    batch.into_bodies().ok()?.pop()
+}
+
 /// The next change, and its reason. None if the state contains everything.
 fn next_change(
     state: &ClusterState,
@@ -71,6 +85,10 @@ fn next_change(
         return Some(("`pangolind init` was run on this host", Body::ClusterCreated(Box::new(created))));
     }
     if let (None, Some(key)) = (state.recovery_key(), initial.recovery) {
+        // The key is recorded last, so this never repeats after an operator's change.
+        if let Some(body) = initial.created.as_ref().and_then(|_| settings_of_new_cluster(state)) {
+            return Some(("`pangolind init` was run on this host", body));
+        }
         let body = match initial.proof.filter(|_| state.recovery_proof(key).is_none()) {
             Some(proof) => Body::RecoveryKeyCreated { key, proof },
             None => Body::RecoveryKeyChanged(key),

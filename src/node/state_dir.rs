@@ -8,6 +8,7 @@
 //! recovery.pub    public half of the recovery key      backups/     encrypted copies of the state
 //! endpoints       last known addresses of Newts
 //! connections     Postgres and Valkey from `init`, until the cluster has stored them
+//! history/        requests, visits, usage and outages
 //! first-settings  other settings from `init`, until the cluster has stored them
 //! begun           this node has taken part in the cluster: without raft/, it must not start
 //! diverged        the state of this node differed from that of the majority: it must not start
@@ -40,7 +41,7 @@ use pangolin_tunnel::SecretKey;
 use zeroize::Zeroizing;
 
 /// Name of the directory for the state of a node that has left.
-const LEFT_BEHIND: [&str; 16] = [
+const LEFT_BEHIND: [&str; 17] = [
     "identity.json",
     "begun",
     "node.key",
@@ -50,6 +51,7 @@ const LEFT_BEHIND: [&str; 16] = [
     "recovery.pub",
     "raft",
     "journal",
+    "history",
     "backups",
     "endpoints",
     "connections",

@@ -7,3 +7,4 @@ pub mod metrics;
 pub mod problems;
 pub mod reports;
 pub mod traffic;
+pub mod uptime;

@@ -14,10 +14,11 @@ pub fn snapshot(bytes: &[u8]) {
     let _ = snapshot::parse(bytes);
 }
 
-/// Parses a record of the journal: 8 bytes are the key, the rest is the value.
+/// Parses a record of the journal: 8 bytes are the key, the rest is the value. Also parses a file of the history.
 pub fn journal_record(bytes: &[u8]) {
     let (key, value) = bytes.split_at(bytes.len().min(8));
     let _ = journal::parse(key, value);
+    crate::history::fuzz(bytes);
 }
 
 /// Parses a backup file and its content, and an event from Postgres.

@@ -97,7 +97,25 @@ impl Journal {
     }
 
     fn open_within(state_dir: &Path, retention: Retention, wait: Duration) -> Result<Self, StorageError> {
-        let dir = StateDir::journal_of(state_dir);
+        Self::open_in(StateDir::journal_of(state_dir), retention, wait)
+    }
+
+    /// Opens a store in any directory, whose caller numbers and deletes the records.
+    pub(crate) fn open_numbered(dir: PathBuf) -> Result<Self, StorageError> {
+        Self::open_in(dir, Retention { records: u64::MAX, age: Duration::MAX }, OPEN_TIMEOUT)
+    }
+
+    /// Adds, replaces or deletes a record of such a store.
+    pub(crate) fn set(&self, serial: u64, body: Option<&[u8]>) -> Result<(), StorageError> {
+        self.guard(|open| match body {
+            Some(body) => {
+                open.records.insert(serial.to_be_bytes(), [&now().to_be_bytes(), body].concat()).map(drop)
+            }
+            None => open.records.remove(serial.to_be_bytes()).map(drop),
+        })
+    }
+
+    fn open_in(dir: PathBuf, retention: Retention, wait: Duration) -> Result<Self, StorageError> {
         create(&dir)?;
         let open = open_or_replace(&dir, wait)?;
         let journal = Self { dir, retention, slot: Mutex::new(Slot::Open(open)) };

@@ -5,6 +5,7 @@
 //! - `lock`: locked while a process uses the directory ([`StateDir`])
 //! - `raft/`: log, vote, watermark and snapshot, opened together by [`RaftStore::open`]
 //! - `journal/`: the node's journal with audit and request records ([`Journal`])
+//! - `history/`: requests, visits, usage and outages ([`history`])
 //! - `backups/`: encrypted copies of the state and of log segments ([`backup`])
 //!
 //! Optional external services of the operator: [`postgres`], [`valkey`].
@@ -17,6 +18,7 @@ mod connection;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+pub mod history;
 mod journal;
 pub mod log;
 pub mod postgres;

@@ -1,6 +1,6 @@
 //! Alerts reach webhooks and mail servers, also when these and the leader fail.
 
-mod receiver;
+pub(crate) mod receiver;
 
 use std::{process::Command, time::Instant};
 

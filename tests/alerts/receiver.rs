@@ -15,35 +15,35 @@ use tokio::net::TcpListener;
 use crate::hosts::{external_services::self_signed, wait_for};
 
 /// The secret part of each URL.
-pub(super) const SECRET_PATH: &str = "/hooks/s3cr3t-path";
+pub(crate) const SECRET_PATH: &str = "/hooks/s3cr3t-path";
 /// Most bytes of a body that is accepted although the status is 413.
 const SHORT_MAX: usize = 300;
 
 /// A request, with the status of its response.
 #[derive(Clone, Debug)]
-pub(super) struct Received {
-    pub(super) headers: HeaderMap,
-    pub(super) body: String,
-    pub(super) status: u16,
+pub(crate) struct Received {
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: String,
+    pub(crate) status: u16,
 }
 
 impl Received {
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.body).expect("JSON")
     }
 }
 
-pub(super) struct Receiver {
-    pub(super) url: String,
+pub(crate) struct Receiver {
+    pub(crate) url: String,
     /// Its certificate, PEM.
-    pub(super) roots: String,
+    pub(crate) roots: String,
     /// The status of its responses, and the requests so far.
     state: Arc<Mutex<(u16, Vec<Received>)>>,
 }
 
 impl Receiver {
     /// `scheme` is `http` or `https`.
-    pub(super) async fn start(scheme: &'static str) -> Self {
+    pub(crate) async fn start(scheme: &'static str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let ((acceptor, roots), state) = (self_signed(), Arc::new(Mutex::new((200, Vec::new()))));
@@ -64,19 +64,19 @@ impl Receiver {
         Self { url: format!("{scheme}://localhost:{port}{SECRET_PATH}"), roots, state }
     }
 
-    pub(super) fn respond_with(&self, status: u16) {
+    pub(crate) fn respond_with(&self, status: u16) {
         self.state.lock().0 = status;
     }
 
     /// Returns the requests whose bodies contain all of these texts.
-    pub(super) fn with(&self, parts: &[&str]) -> Vec<Received> {
+    pub(crate) fn with(&self, parts: &[&str]) -> Vec<Received> {
         let mut requests = self.state.lock().1.clone();
         requests.retain(|request| parts.iter().all(|part| request.body.contains(part)));
         requests
     }
 
     /// Waits for a request with these texts, which has got this status.
-    pub(super) async fn wait(&self, status: u16, parts: &[&str]) -> Received {
+    pub(crate) async fn wait(&self, status: u16, parts: &[&str]) -> Received {
         let found = || async { self.with(parts).into_iter().find(|request| request.status == status) };
         wait_for(&format!("an alert with {parts:?}"), found).await
     }

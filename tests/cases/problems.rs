@@ -22,8 +22,8 @@ use tokio::{
 use super::tenants::org_client;
 use crate::hosts::{TIMEOUT, pangolinctl, stable_leader_options, wait_for};
 
-const WORKING: &str = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
-const BUSY: &str = "HTTP/1.1 503 Busy\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+pub(super) const WORKING: &str = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+pub(super) const BUSY: &str = "HTTP/1.1 503 Busy\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 const BROKEN: &str = "HTTP/1.1 500 Oops\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 
 type Response = Arc<Mutex<&'static str>>;
@@ -46,18 +46,18 @@ fn serve(listener: TcpListener, text: &'static str) -> Response {
     response
 }
 
-async fn start_application(text: &'static str) -> (SocketAddr, Response) {
+pub(super) async fn start_application(text: &'static str) -> (SocketAddr, Response) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     (listener.local_addr().expect("an address"), serve(listener, text))
 }
 
-fn ctl(cluster: &Cluster, node: usize, line: &str) -> String {
+pub(super) fn ctl(cluster: &Cluster, node: usize, line: &str) -> String {
     let words: Vec<&str> = ["--org", ORG].into_iter().chain(line.split(' ')).collect();
     pangolinctl(cluster, node, &words).ok(line).expect("success").stdout
 }
 
 /// Publishes `LABEL.demo.test`. Returns the ID of its target.
-fn publish(cluster: &Cluster, label: &str, site: &str, at: SocketAddr, options: &str) -> Value {
+pub(super) fn publish(cluster: &Cluster, label: &str, site: &str, at: SocketAddr, options: &str) -> Value {
     ctl(cluster, 0, &format!("resource create {label}.demo.test"));
     let address = format!("--ip {} --port {}{options}", at.ip(), at.port());
     let target = ctl(
@@ -239,8 +239,14 @@ async fn everyday_faults_are_shown_on_every_node_until_they_are_repaired() {
     }
     std::fs::remove_file(&share).expect("removed");
     cluster.nodes[1].start_ready().await.expect("the node starts");
-    let list = expect(&cluster, &[0, 1, 2], &[]).await;
-    assert!(list.summary.starts_with("All is well: 8 applications work; 3 of 3 nodes up"), "{list:?}");
+    wait_for("all applications are checked", || async {
+        expect(&cluster, &[0, 1, 2], &[])
+            .await
+            .summary
+            .starts_with("All is well: 8 applications work; 3 of 3 nodes up")
+            .then_some(())
+    })
+    .await;
     wait_for("the ends are events", || async {
         let (events, ended) = (ctl(&cluster, 1, "events --since 0"), ctl(&cluster, 2, "problems --ended"));
         let has_ended = |(summary, _): &(&str, &str)| {

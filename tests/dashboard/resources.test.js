@@ -83,7 +83,7 @@ test('a target is tried when its resource is shown, without a visitor', async co
   const address = `127.0.0.1:${broken.address().port}`;
   const page = await open('org-administrator');
   await submit(page, '/resources/new', { 'Host name': 'typo.lab.test', Site: 'lab/office', address }, { preview: false });
-  assert.match(await page.innerText('#live-summary'), /^(not tried yet|unreachable)/);
+  assert.match(await page.innerText('#live-summary'), /^(not checked|unreachable)/);
   await page.getByRole('link', { name: `Edit http://${address}` }).click();
   await page.getByRole('heading', { name: `Edit the target http://${address}` }).waitFor();
   await submit(page, new URL(page.url()).pathname, { address: `127.0.0.1:${cluster.hello.port}` }, { here: true, preview: false });

@@ -99,6 +99,9 @@ async fn port_80_replaces_a_closed_port_443_and_a_delegation_brings_the_wildcard
     wait_for_own_certificate(&lab, CONTROL).await;
     let history = lab.ctl_ok(&["cert", "why", CONTROL, "--history"]);
     assert!(history.contains("HTTP-01") && lab.pebble.counts().orders == 2, "{history}");
+    let is_doubted =
+        || async { lab.ctl_ok(&["why", CONTROL]).starts_with("might be unreachable").then_some(()) };
+    hosts::wait_for("the closed port stays a warning", is_doubted).await;
 
     lab.pebble.use_resolver(nodes_resolver);
     drop(provider);

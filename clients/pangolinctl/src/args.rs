@@ -100,6 +100,10 @@ pub(crate) enum Command {
     Requests(crate::requests::Requests),
     /// Show requests, bytes, errors and latency by resource, site or node
     Usage(crate::usage::UsageArgs),
+    /// Show who has used which application
+    Visits(crate::history::VisitsArgs),
+    /// Show the uptime and the outages of applications
+    Uptime(crate::history::UptimeArgs),
     /// Create a cluster with this host as its first node (runs `pangolind init`)
     #[command(disable_help_flag = true)]
     Init(Rest),

@@ -21,6 +21,7 @@ mod domain;
 mod escape;
 mod events;
 mod failure;
+mod history;
 mod import;
 mod journal;
 mod key;
@@ -130,6 +131,8 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::WhatIf(args) => what_if::run(session, &args).await,
         Command::Events(args) => events::run(session, &args).await,
         Command::Requests(args) => requests::run(session, args).await,
+        Command::Visits(args) => history::visits(session, args).await,
+        Command::Uptime(args) => history::uptime(session, args).await,
         Command::Usage(args) => usage::run(session, args).await,
         Command::Token(verb) => token::run(session, verb).await,
         Command::Backup(verb) => backup::run(session, verb).await,

@@ -97,7 +97,10 @@ pub(crate) fn applications(list: &ProblemList) -> Option<String> {
     let rows = list.applications.iter().map(|application| {
         [
             cell(&application.host),
-            state(&application.state, matches!(&*application.state, "works" | "disabled" | "maintenance")),
+            match &*application.state {
+                "works" if application.unchecked => cell("not checked"),
+                word => state(word, matches!(word, "works" | "disabled" | "maintenance")),
+            },
             cell(or_dash(application.since.map(print::moment))),
         ]
     });

@@ -42,7 +42,7 @@ const HEADINGS: [&str; 9] = ["TIME", "ID", "NODE", "CLIENT", "USER", "STATUS", "
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "A request appears when it has ended. `pangolinctl why ID` explains one. With -o json, each line is one request.\n\n\
-                  Each node keeps its newest requests in memory. With Postgres, older ones are read from there."
+                  Older requests are read from the disks of the nodes, and from Postgres."
 )]
 pub(crate) struct Requests {
     #[command(subcommand)]
@@ -279,6 +279,7 @@ fn remarks(page: &RequestPage) -> BTreeSet<String> {
     });
     for log in &page.nodes {
         let (node, dropped, lost) = (&log.node, log.dropped, log.not_stored);
+        remarks.extend(log.disk_error.iter().map(|error| format!("{node} can't store its history: {error}")));
         remarks.extend(
             (dropped > 0).then(|| format!("{node} was overloaded, and has dropped {dropped} entries.")),
         );

@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   pangolinctl usage                              each resource in the last hour
-  pangolinctl usage --by site --since 30d        each site in the last 30 days (needs Postgres)
+  pangolinctl usage --by site --since 30d        each site in the last 30 days
   pangolinctl usage --resource wiki --by time    one resource, minute by minute
   pangolinctl usage --nodes                      CPU, memory, disk, clock and version of each node")]
 pub(crate) struct UsageArgs {
@@ -98,7 +98,7 @@ fn table(usage: &Usage, by: &str) -> String {
     print::table([&heading, "REQUESTS", "ERRORS", "REFUSED", "RECEIVED", "SENT", "MEDIAN", "P95"], rows)
 }
 
-fn missing(unavailable: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+pub(crate) fn missing(unavailable: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
     unavailable.iter().map(|(node, reason)| format!("Node {node} is missing: {reason}"))
 }
 

@@ -50,11 +50,13 @@ pub use certificates::{CertificatePort, CheckedCertificate, NewDevice};
 pub use failure::ApiFailure;
 pub use identity::{IdentityPort, ProviderTest};
 pub use keyring::KeyringPort;
-pub use node_port::{NewToken, NodePort};
+pub use node_port::{LastCheck, NewToken, NodePort};
 pub use routes::blocked_methods;
 pub use routes::manifest::planning::{check_manifest_secret, hash_to_store};
 pub use service::{Api, ResponseBody};
-pub use traffic::messages::{FoundRequests, FoundTunnel, FoundUsage, TrafficQuery, TrafficReply};
+pub use traffic::messages::{
+    FoundRequests, FoundTunnel, FoundUsage, FoundVisits, TrafficQuery, TrafficReply, VisitFilter,
+};
 pub use used_ports::PortFindings;
 pub use webhook::Webhook;
 pub use zones::{DnsPort, NewKey, ZoneRecords};

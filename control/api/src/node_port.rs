@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
+    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, Timestamp, UserId,
     decide::{
         database::{Reports, operation::Operation},
         dns_provider::{ProviderError, ProviderRecords},
@@ -21,6 +21,7 @@ use pangolin_core::{
         observation::ConnectorSeen,
         record::{NodeRole, Resource, Target},
         traffic::PortKind,
+        uptime::Recording,
     },
     values::SessionId,
 };
@@ -49,6 +50,15 @@ pub struct NewToken {
     pub replaces: Option<NodeId>,
 }
 
+/// The last probe, health check or request that has shown that a target works.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LastCheck {
+    /// Its time.
+    pub at: Option<Timestamp>,
+    /// Whether it still counts.
+    pub is_recent: bool,
+}
+
 /// What the API needs from the node, in addition to the state and the log of the cluster.
 pub trait NodePort: Send + Sync + 'static {
     /// Returns the status of the cluster. It is identical on every node, because the leader provides it. Fails only if
@@ -65,9 +75,17 @@ pub trait NodePort: Send + Sync + 'static {
         Box::pin(async { true })
     }
 
-    /// Returns whether a probe of this node has reached a target. If it was never probed, that follows in the background.
-    fn has_reached(&self, _target: &Target) -> bool {
-        true
+    /// Returns the last successful check of any target of a resource.
+    fn last_check(&self, _state: &ClusterState, _resource: ResourceId) -> LastCheck {
+        LastCheck { at: None, is_recent: true }
+    }
+
+    /// Probes the targets of a resource in the background, unless they were checked recently or must be left alone.
+    fn request_check(&self, _resource: ResourceId) {}
+
+    /// Returns when the applications were up and down, oldest first.
+    fn uptime(&self) -> Vec<Arc<Recording>> {
+        Vec::new()
     }
 
     /// The connectors of a site with a control socket on any node. The one with the site's tunnels is first.

@@ -216,7 +216,11 @@ impl Call {
     }
 }
 
-fn batch_for(state: &ClusterState, key: &Key, mut spec: Option<Spec>) -> Result<Batch, ApiFailure> {
+pub(crate) fn batch_for(
+    state: &ClusterState,
+    key: &Key,
+    mut spec: Option<Spec>,
+) -> Result<Batch, ApiFailure> {
     spec.iter_mut().try_for_each(|spec| spec.prepare(key, state.spec(key)))?;
     let mut batch = Batch::default();
     batch.set(state, key.clone(), spec.as_ref());

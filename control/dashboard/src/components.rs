@@ -86,6 +86,16 @@ pub(super) fn section(heading: &str, aside: impl Render, content: impl Render) -
     html! { section { .head { h2 { (heading) } span { (aside) } } (content) } }
 }
 
+/// Says whom a change of access would have refused or admitted.
+pub(super) fn access_preview(preview: &pangolin_wire::AccessPreview) -> Markup {
+    html! {
+        .note.warn[preview.refused + preview.admitted + preview.unknown > 0] {
+            p { b { "Not saved yet. " } (preview.summary) }
+            @for line in preview.details() { p.small.value { (line) } }
+        }
+    }
+}
+
 /// Links to the pages about one thing, as names and paths.
 pub(super) fn tabs(ctx: &PageContext, label: &str, pages: &[(&str, impl AsRef<str>)]) -> Markup {
     html! {

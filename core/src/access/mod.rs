@@ -4,6 +4,7 @@
 mod credentials;
 pub mod device;
 pub mod planned;
+pub mod preview;
 pub mod principal;
 mod review;
 mod rules;
@@ -119,7 +120,7 @@ impl AccessPolicy {
 }
 
 /// A user, or all users with a role.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Member {
     /// The user with this name.
     User(String),

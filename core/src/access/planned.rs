@@ -43,7 +43,7 @@ impl AccessSettings {
 }
 
 /// Data for the access check at the edge.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PlannedAccess {
     /// The settings.
     pub settings: Arc<AccessSettings>,

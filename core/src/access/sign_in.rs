@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Who can access a resource with an account, for the access check.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PlannedSignIn {
     /// Users and roles.
     pub users: Vec<Member>,

@@ -17,5 +17,6 @@ pub mod record;
 pub mod request_log;
 pub mod rules;
 mod settings;
+pub mod uptime;
 
 pub use self::{command::*, outcome::*, settings::*};

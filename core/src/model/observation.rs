@@ -196,6 +196,8 @@ pub struct Report {
     pub http3_ports: BTreeSet<SocketAddr>,
     /// Whether those of other nodes have responded to it.
     pub http3_checks: BTreeMap<SocketAddr, bool>,
+    /// Why a certificate authority could not connect to port 443 of the only node. No other host has done so since.
+    pub authority_error: Option<String>,
 }
 
 /// An address of an interface of a node's host.
@@ -292,6 +294,7 @@ impl Report {
             served_targets: BTreeSet::new(),
             http3_ports: BTreeSet::new(),
             http3_checks: BTreeMap::new(),
+            authority_error: None,
             public_ports: BTreeMap::new(),
             delegations: BTreeMap::new(),
             traefik: None,

@@ -44,6 +44,14 @@ pub(super) fn keys_of(
     keys
 }
 
+impl PlannedAccess {
+    /// Returns the settings of a resource without its share links and access tokens. `None` if it has none.
+    #[must_use]
+    pub fn without_keys(state: &ClusterState, resource: &Resource) -> Option<Self> {
+        plan(state, resource, AccessKeys::new(), &mut SharedAccess::default())
+    }
+}
+
 /// Returns the access settings of a resource. `None` if it has no settings and no keys.
 pub(super) fn plan(
     state: &ClusterState,

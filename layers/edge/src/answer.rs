@@ -52,6 +52,9 @@ pub(crate) struct ClientConnection {
     owner: Arc<Owner>,
 }
 
+/// Most addresses in [`EdgeContext::recent_peers`]: more than a node has itself.
+const RECENT_PEERS_MAX: usize = 16;
+
 /// Where a connection comes from.
 pub(crate) struct Accepted {
     pub(crate) peer: SocketAddr,
@@ -99,6 +102,11 @@ impl ClientConnection {
         tls: TlsSession<'_>,
         activity: &Arc<Activity>,
     ) -> Self {
+        if let Some(mut peers) =
+            context.recent_peers.try_lock().filter(|peers| peers.len() < RECENT_PEERS_MAX)
+        {
+            peers.insert(peer.ip().to_canonical());
+        }
         Self {
             context: Arc::clone(context),
             peer,

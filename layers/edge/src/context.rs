@@ -31,6 +31,8 @@ use crate::{
 pub(crate) struct EdgeContext {
     pub(crate) snapshot: Arc<ArcSwap<Snapshot>>,
     pub(crate) proofs: Proofs,
+    /// Some of the addresses that have connected to HTTPS since the node last asked.
+    pub(crate) recent_peers: parking_lot::Mutex<std::collections::BTreeSet<std::net::IpAddr>>,
     pub(crate) connector: Connector,
     pub(crate) local: Arc<dyn LocalService>,
     pub(crate) gate: Arc<dyn Gate>,

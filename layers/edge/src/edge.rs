@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::pin,
     sync::Arc,
     time::{Duration, Instant},
@@ -179,6 +179,7 @@ impl BoundEdge {
         let context = Arc::new(EdgeContext {
             snapshot: self.snapshot,
             proofs: Proofs::default(),
+            recent_peers: Mutex::default(),
             connector: Connector::new(dialer, self.upstream_tls, TaskTracker::new()),
             local,
             gate,
@@ -349,6 +350,28 @@ impl Edge {
     #[must_use]
     pub fn has_http3(&self) -> bool {
         self.0.context.http3.is_listening()
+    }
+
+    /// Returns some of the addresses that have connected to HTTPS since the last call.
+    #[must_use]
+    pub fn take_recent_peers(&self) -> BTreeSet<IpAddr> {
+        std::mem::take(&mut self.0.context.recent_peers.lock())
+    }
+
+    /// Returns when a request to a target has failed, unless a later one has succeeded.
+    #[must_use]
+    pub fn failed_at(&self, target: TargetId) -> Option<Instant> {
+        self.0.pools.lock().get(target)?.failed_at()
+    }
+
+    /// Returns the targets that have served a visitor within this time, and have not failed since.
+    #[must_use]
+    pub fn served_targets(&self, within: Duration) -> Vec<(TargetId, Instant)> {
+        let pools = self.0.pools.lock().used(None);
+        let working = pools.iter().filter(|pool| pool.failed_at().is_none());
+        working
+            .filter_map(|pool| Some((pool.target.id, pool.served_at().filter(|at| at.elapsed() < within)?)))
+            .collect()
     }
 
     /// Returns when a target has last served a visitor of this edge.

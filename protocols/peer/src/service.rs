@@ -46,11 +46,13 @@ pub enum Service {
     Presence = 17,
     /// Tests of the access to a DNS provider.
     DnsProvider = 18,
+    /// Results of checks of targets, and the record of outages.
+    Checks = 19,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -69,6 +71,7 @@ impl Service {
         Self::Comparison,
         Self::Presence,
         Self::DnsProvider,
+        Self::Checks,
     ];
 
     /// The service with this number.
@@ -104,13 +107,14 @@ impl Service {
             | Self::Connection
             | Self::Traffic
             | Self::DnsProvider
+            | Self::Checks
             | Self::Bus => false,
         }
     }
 
     /// Whether its requests are large and not urgent. They use the bulk lane.
     pub(crate) fn is_bulk(self) -> bool {
-        matches!(self, Self::Snapshot | Self::Relay | Self::Datagrams | Self::Traffic)
+        matches!(self, Self::Snapshot | Self::Relay | Self::Datagrams | Self::Traffic | Self::Checks)
     }
 }
 

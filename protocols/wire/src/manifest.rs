@@ -35,6 +35,9 @@ pub struct AppliedManifest {
     pub etag: String,
     /// The objects that change. The response to a repeated request does not list them again.
     pub changes: Vec<ManifestChange>,
+    /// With `dryRun`: whom the changes of access would have refused or admitted, for up to 50 resources.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub previews: Vec<crate::AccessPreview>,
 }
 
 /// An object that a manifest changes.

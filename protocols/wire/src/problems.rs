@@ -36,6 +36,9 @@ pub struct ProblemList {
     /// Number of the applications that are in maintenance.
     #[serde(default)]
     pub maintenance_count: usize,
+    /// Number of the applications that are `unchecked`.
+    #[serde(default)]
+    pub unchecked_count: usize,
     /// The state of the nodes. Only for callers with rights for the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<NodeSummary>,
@@ -116,6 +119,12 @@ pub struct ApplicationStatus {
     pub org_id: Slug,
     /// `works`, `degraded`, `fails`, `maintenance` or `disabled`.
     pub state: String,
+    /// When a probe, a health check or a request has last shown that one of its targets works.
+    #[serde(default)]
+    pub checked_at: Option<Moment>,
+    /// Whether the state is `works` or `degraded` without such a check in the last 90 seconds.
+    #[serde(default)]
+    pub unchecked: bool,
     /// When the decisive problem started.
     pub since: Option<Moment>,
     /// Why it fails, or is degraded.

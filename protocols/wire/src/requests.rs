@@ -64,7 +64,7 @@ response! {
     RequestPage {
         /// The requests, newest first.
         requests: Vec<VisitorRequest>,
-        /// To get older requests, send this as `before`. Null: there are none.
+        /// To get older requests, send this as `before`. Null: there are none. A long search can return an empty page with it.
         before: Option<String>,
         /// To get newer requests, send this as `after`. It is valid on every node.
         after: String,
@@ -85,7 +85,7 @@ response! {
     NodeRequestLog {
         /// Name of the node.
         node: String,
-        /// Its memory contains all requests since this time.
+        /// It has all requests since this time.
         complete_since: Moment,
         /// Requests since its start that it has neither logged nor counted, because it was overloaded.
         dropped: u64,
@@ -93,6 +93,9 @@ response! {
         not_stored: u64,
         /// Why its last write to Postgres has failed.
         postgres_error: Option<String>,
+        /// Why its last write of the history to its disk has failed.
+        #[serde(default)]
+        disk_error: Option<String>,
     }
 
     /// How long Postgres keeps requests.

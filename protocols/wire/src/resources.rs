@@ -37,8 +37,11 @@ response! {
         targets: usize,
         /// Number of those that are enabled, and not known to fail.
         available_targets: usize,
-        /// No problem affects it, but no health check or probe has reached a target yet. This request starts the probes.
+        /// No problem affects it, but no check has reached a target in the last 90 seconds. This request starts probes.
         untried: bool,
+        /// When a probe, a health check or a request has last shown that one of its targets works.
+        #[serde(default)]
+        checked_at: Option<Moment>,
         /// The sites of its targets.
         sites: Vec<SiteReference>,
         /// Whether visitors need permission.

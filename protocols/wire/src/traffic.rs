@@ -39,6 +39,9 @@ response! {
         standing: TargetCondition,
         /// The reason.
         reason: String,
+        /// When a probe, a health check or a request has shown that it works. Null: not in the last 90 seconds.
+        #[serde(default)]
+        checked_at: Option<crate::Moment>,
     }
 
     /// An open port of a resource.

@@ -10,8 +10,8 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_api::{
-    ApiFailure, BackupPort, CertificatePort, DnsPort, IdentityPort, KeyringPort, NewToken, NodePort,
-    PortFindings, TrafficQuery, TrafficReply, blocked_methods,
+    ApiFailure, BackupPort, CertificatePort, DnsPort, IdentityPort, KeyringPort, LastCheck, NewToken,
+    NodePort, PortFindings, TrafficQuery, TrafficReply, blocked_methods,
 };
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
@@ -30,6 +30,7 @@ use pangolin_core::{
         problems::{ClusterProblem, ProblemKind},
         record::{Resource, Target},
         traffic::PortKind,
+        uptime::Recording,
     },
     values::SessionId,
 };
@@ -248,8 +249,16 @@ impl NodePort for ApiBackend {
         })
     }
 
-    fn has_reached(&self, target: &Target) -> bool {
-        self.probes.get().is_none_or(|probes| probes.has_reached(target))
+    fn last_check(&self, state: &ClusterState, resource: ResourceId) -> LastCheck {
+        self.ctx.target_checks.of_resource(state, resource)
+    }
+
+    fn request_check(&self, resource: ResourceId) {
+        self.ctx.target_checks.request(resource);
+    }
+
+    fn uptime(&self) -> Vec<Arc<Recording>> {
+        self.ctx.uptime.recordings()
     }
 
     fn connectors(&self, site: SiteId) -> Vec<ConnectorSeen> {
@@ -400,11 +409,12 @@ impl NodePort for ApiBackend {
     }
 
     fn target_state(&self, state: &ClusterState, target: &Target) -> Option<TargetState> {
-        let own = self.targets.state(state, target)?;
+        let checked_at = self.ctx.target_checks.of_target(state, target).map(Into::into);
+        let own = TargetState { checked_at, ..self.targets.state(state, target)? };
         // Another node might have got the visitor.
         let is_unaware = matches!(own.standing, TargetCondition::Unknown | TargetCondition::Healthy);
         Some(match self.ctx.reports.failure_of(target.id).filter(|_| is_unaware) {
-            Some(reason) => TargetState { standing: TargetCondition::Unhealthy, reason },
+            Some(reason) => TargetState { standing: TargetCondition::Unhealthy, reason, checked_at: None },
             None => own,
         })
     }

@@ -75,7 +75,7 @@ impl Zones {
 
     /// Returns the country and the number of the autonomous system of an address. None if the database of this node does not
     /// contain the `wanted` ones.
-    pub(super) fn location(
+    pub(crate) fn location(
         &self,
         address: IpAddr,
         wanted: (bool, bool),

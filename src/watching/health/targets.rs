@@ -34,7 +34,7 @@ impl TargetStates {
         let (edge, results) = self.edge.get()?;
         let (seen, found) = (edge.target_state(target.id), results.of(target.id));
         let (standing, reason) = state_and_reason(target, state.sites().get(&target.site), seen, found);
-        Some(TargetState { standing, reason })
+        Some(TargetState { standing, reason, checked_at: None })
     }
 }
 

@@ -138,6 +138,10 @@ impl ProblemWatch {
                     let (this, began) = (self.clone(), Instant::now());
                     let due = spawn_blocking(move || {
                         this.look(|tracker, situation, found, now| {
+                            // A node without a majority might be cut off, and would record its own failure.
+                            if situation.has_leader && !this.ctx.is_witness(situation.node) {
+                                this.ctx.uptime.observe(&situation, &found, &this.ctx.target_checks);
+                            }
                             tracker.due(&found, situation.state.problems(), now)
                         })
                     });

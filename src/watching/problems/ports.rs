@@ -1,9 +1,15 @@
 //! Connects to the public ports of the other nodes, as visitors do. A node can't test its own firewall.
 
-use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use pangolin_core::{NodeId, Report};
+use pangolin_edge::Edge;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -24,12 +30,22 @@ pub(super) const PORTS_MAX: usize = 16;
 ///
 /// # Errors
 /// None. Errors of connections are the result.
-pub async fn check_ports(ctx: NodeContext, shutdown: CancellationToken) -> Result<(), Infallible> {
+pub async fn check_ports(
+    ctx: NodeContext,
+    edge: Edge,
+    shutdown: CancellationToken,
+) -> Result<(), Infallible> {
     let checking = async {
         loop {
             ctx.peers.beat(INTERVAL).await;
             let others: Vec<NodeId> =
                 ctx.cluster.state().nodes().keys().copied().filter(|id| *id != ctx.node).collect();
+            let is_own = |peer: &IpAddr| {
+                peer.is_loopback() || ctx.findings.public_ports.borrow().keys().any(|own| own.ip() == *peer)
+            };
+            if !edge.take_recent_peers().iter().all(is_own) || !others.is_empty() {
+                ctx.findings.authority_error.send_replace(None);
+            }
             let results = join_all(others.into_iter().map(|node| check_node(&ctx, node))).await;
             ctx.findings.port_checks.send_replace(results.into_iter().flatten().collect());
         }

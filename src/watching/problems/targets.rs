@@ -1,4 +1,4 @@
-//! Probes targets after a request to them has failed, until they recover, and once when their state is first shown.
+//! Probes targets after a request to them has failed, until they recover, and regularly if they are watched.
 //!
 //! A target counts as failing only if a probe fails too. So a single slow or broken request is not a problem.
 
@@ -9,12 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use pangolin_core::{
     ClusterState, NodeId, Object, Report, ResourceId, TargetId, Timestamp,
-    model::{TargetSpec, observation::TargetFailure, problems::ProblemKind, record::Target},
+    model::{observation::TargetFailure, problems::ProblemKind},
 };
-use pangolin_edge::{Edge, ProbeHistory, ProbeResult};
+use pangolin_edge::{Edge, ProbeHistory, ProbeResult, TargetCondition};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -31,6 +31,12 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_GAP: Duration = Duration::from_secs(3);
 /// Most probes at the same time. A refused connection takes one round trip.
 const RUNNING_MAX: usize = 256;
+/// The same for regular probes, so that targets which hang don't stop the watching of the others.
+const WATCHING_MAX: usize = 4 * RUNNING_MAX;
+/// Most regular probes that start together.
+const BURST: usize = 50;
+/// In a large cluster, the probes of all targets are spread over this number of intervals.
+const ROUND_INTERVALS: usize = 22;
 /// Most failing targets that a node reports, and the longest reason in bytes. Reports are sent every second.
 const FAILING_MAX: usize = 2000;
 const REASON_MAX: usize = 200;
@@ -56,20 +62,11 @@ impl LastProbe {
     }
 }
 
-/// The first probe of a target with its current settings.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum FirstProbe {
-    /// Requested at this time.
-    Wanted(Instant),
-    Done,
-}
-
 /// Probes targets from this node.
 pub struct TargetProbes {
     ctx: NodeContext,
     edge: Edge,
     last: Mutex<BTreeMap<TargetId, LastProbe>>,
-    first: Mutex<BTreeMap<TargetId, (TargetSpec, FirstProbe)>>,
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -77,7 +74,7 @@ impl TargetProbes {
     /// Probes nothing yet.
     #[must_use]
     pub fn new(ctx: NodeContext, edge: Edge) -> Arc<Self> {
-        Arc::new(Self { ctx, edge, last: Mutex::default(), first: Mutex::default(), tasks: Mutex::default() })
+        Arc::new(Self { ctx, edge, last: Mutex::default(), tasks: Mutex::default() })
     }
 
     /// Runs until shutdown.
@@ -86,9 +83,9 @@ impl TargetProbes {
     /// None. Errors of probes are the result.
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         let mut reporters = BTreeMap::new();
-        while shutdown.run_until_cancelled(sleep(INTERVAL)).await.is_some() {
+        while shutdown.run_until_cancelled(join(sleep(INTERVAL), self.watch())).await.is_some() {
             self.probe_failed_targets();
-            self.probe_untried_targets();
+            self.renew_checks();
             self.report_served_targets();
             self.confirm_recorded_problems(&mut reporters);
         }
@@ -96,30 +93,33 @@ impl TargetProbes {
         Ok(())
     }
 
-    /// Returns whether a probe has reached the target with its current settings. If it was never probed, that follows soon.
-    pub fn has_reached(&self, target: &Target) -> bool {
-        let state = self.ctx.cluster.state();
-        let Some(spec) = state.target_spec(target.id) else { return false };
-        let fails = self.ctx.findings.failing_targets.borrow().contains_key(&target.id);
-        let mut first = self.first.lock();
-        if let Some((_, probe)) = first.get(&target.id).filter(|(known, _)| known == spec) {
-            return *probe == FirstProbe::Done && !fails;
-        }
-        first.insert(target.id, (spec.clone(), FirstProbe::Wanted(Instant::now())));
-        false
+    /// Counts served visitors and passed health checks as checks.
+    fn renew_checks(&self) {
+        let served: BTreeMap<_, _> = self.edge.served_targets(PROBE_GAP).into_iter().collect();
+        self.ctx.target_checks.renew(|id, spec| {
+            let is_healthy =
+                || self.edge.target_state(id).is_some_and(|seen| seen.condition == TargetCondition::Healthy);
+            (spec.health_check.is_some() && is_healthy())
+                .then_some(Duration::ZERO)
+                .or_else(|| served.get(&id).map(Instant::elapsed))
+        });
     }
 
-    /// Waits one interval before a probe, so that the edge and the connector know a new target.
-    fn probe_untried_targets(self: &Arc<Self>) {
-        let (state, mut due) = (self.ctx.cluster.state(), Vec::new());
-        self.first.lock().retain(|id, (_, probe)| {
-            if matches!(probe, FirstProbe::Wanted(since) if since.elapsed() >= INTERVAL) {
-                due.push(*id);
-            }
-            state.targets().contains_key(id)
-        });
-        for id in due {
-            self.start(id);
+    /// Starts the regular probes of one interval, spread over it.
+    async fn watch(self: &Arc<Self>) {
+        let (state, raft) = (self.ctx.cluster.state(), self.ctx.cluster.status());
+        let leader = raft.leader.filter(|id| raft.has_leader_contact() && !self.ctx.is_witness(*id));
+        let can_watch = |id: &NodeId| {
+            *id == self.ctx.node || !(self.ctx.peers.is_suspect(*id) || self.ctx.is_witness(*id))
+        };
+        let watcher = leader.or_else(|| state.nodes().keys().copied().find(can_watch));
+        let limit = (state.targets().len() / ROUND_INTERVALS).max(BURST);
+        let due = self.ctx.target_checks.due(&state, watcher == Some(self.ctx.node), limit);
+        drop(state);
+        let pause = INTERVAL / u32::try_from(due.len().div_ceil(BURST)).unwrap_or(u32::MAX).max(1);
+        for burst in due.chunks(BURST) {
+            burst.iter().for_each(|id| drop(self.start_probe(*id, true)));
+            sleep(pause).await;
         }
     }
 
@@ -218,40 +218,59 @@ impl TargetProbes {
 
     /// Starts a probe unless one is running. Returns a channel that closes at its end. None: too many are running.
     fn start(self: &Arc<Self>, id: TargetId) -> Option<watch::Receiver<()>> {
+        self.start_probe(id, false)
+    }
+
+    fn start_probe(self: &Arc<Self>, id: TargetId, is_regular: bool) -> Option<watch::Receiver<()>> {
         let (mut last, mut tasks) = (self.last.lock(), self.tasks.lock());
         if let Some(probe) = last.get(&id).filter(|probe| probe.is_running()) {
             return Some(probe.running.clone());
         }
         while tasks.try_join_next().is_some() {}
-        if tasks.len() >= RUNNING_MAX {
+        if tasks.len() >= if is_regular { WATCHING_MAX } else { RUNNING_MAX } {
             return None;
         }
         let (end, running) = watch::channel(());
         last.insert(id, LastProbe { began: Instant::now(), running: running.clone() });
         let this = Arc::clone(self);
         tasks.spawn(async move {
-            this.probe(id).await;
+            this.probe(id, is_regular).await;
             drop(end);
         });
         Some(running)
     }
 
-    async fn probe(&self, id: TargetId) {
+    async fn probe(&self, id: TargetId, is_regular: bool) {
         let Some(spec) = self.ctx.cluster.state().target_spec(id).cloned() else { return };
         let Some((host, path)) = request_for(&self.ctx.cluster.state(), id) else { return };
         let failing = &self.ctx.findings.failing_targets;
         let has_failed = failing.borrow().contains_key(&id);
         // The failure begins with the request, so that a success at another node before this probe counts.
-        let request = (!has_failed).then(|| self.edge.failed_targets().remove(&id)).flatten();
+        let request = (!has_failed).then(|| self.edge.failed_at(id)).flatten();
         let began =
             clock::now() - request.map(|at| at.elapsed().min(PROBE_GAP + INTERVAL)).unwrap_or_default();
         let serves = |node: &NodeId| {
             self.ctx.reports.look_at(*node, |report| report.served_targets.contains(&id)) == Some(true)
         };
         let serves_elsewhere = has_failed && self.ctx.cluster.state().nodes().keys().any(serves);
-        let result =
-            self.edge.probe_target(id, (&host, &path), ProbeHistory { has_failed, serves_elsewhere }).await;
-        let has_result = !matches!(result, ProbeResult::Unknown);
+        let attempt = |has_failed| {
+            self.edge.probe_target(id, (&host, &path), ProbeHistory { has_failed, serves_elsewhere })
+        };
+        let (start, mut result) = (Instant::now(), attempt(has_failed).await);
+        // No request has failed before, so this needs a second failure. A connector might still be starting.
+        if is_regular && !has_failed && matches!(result, ProbeResult::Fails(_)) && start.elapsed() < PROBE_GAP
+        {
+            sleep(INTERVAL).await;
+            result = attempt(true).await;
+        }
+        if result != ProbeResult::Unknown {
+            self.ctx.target_checks.note_probe(
+                &self.ctx.cluster.state(),
+                id,
+                &spec,
+                result == ProbeResult::Works,
+            );
+        }
         failing.send_if_modified(|failing| match result {
             ProbeResult::Fails(mut reason) if failing.len() < FAILING_MAX || failing.contains_key(&id) => {
                 reason.truncate(reason.floor_char_boundary(REASON_MAX));
@@ -261,10 +280,6 @@ impl TargetProbes {
             }
             _ => failing.remove(&id).is_some(),
         });
-        match has_result {
-            true => self.first.lock().insert(id, (spec, FirstProbe::Done)),
-            false => self.first.lock().remove(&id),
-        };
     }
 }
 

@@ -26,6 +26,7 @@ pub struct Findings {
     pub served_targets: Sender<BTreeSet<TargetId>>,
     pub http3_ports: Sender<BTreeSet<SocketAddr>>,
     pub http3_checks: Sender<BTreeMap<SocketAddr, bool>>,
+    pub authority_error: Sender<Option<String>>,
     pub public_ports: Sender<BTreeMap<SocketAddr, String>>,
     pub port_checks: Sender<BTreeMap<NodeId, PortResults>>,
     pub backup_errors: Sender<BTreeMap<BackupStep, String>>,

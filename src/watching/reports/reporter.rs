@@ -107,6 +107,7 @@ impl Reporter {
                 failing_targets: failing_targets.borrow_and_update().clone(),
                 served_targets: self.ctx.findings.served_targets.borrow().clone(),
                 http3_ports: self.ctx.findings.http3_ports.borrow().clone(),
+                authority_error: self.ctx.findings.authority_error.borrow().clone(),
                 http3_checks: self.ctx.findings.http3_checks.borrow().clone(),
                 public_ports: self.ctx.findings.public_ports.borrow().clone(),
                 port_checks: self.ctx.findings.port_checks.borrow().clone(),

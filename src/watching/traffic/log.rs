@@ -1,4 +1,4 @@
-//! The newest requests of this node, in memory. They are also the buffer for Postgres.
+//! The newest requests of this node, in memory. They are also the buffer for Postgres and the disk.
 
 use std::{cmp::Reverse, collections::VecDeque};
 
@@ -8,10 +8,10 @@ use pangolin_core::{
     model::request_log::{LoggedRequest, RequestFilter},
 };
 
-/// Most entries. They need 16 MiB without their texts.
+/// Most entries. They need 17 MiB without their texts.
 const ENTRIES_MAX: usize = 65_536;
 /// Most bytes in the texts of all entries. Usual entries have less than 100, and the longest 1,100.
-const TEXT_MAX: usize = 16 << 20;
+const TEXT_MAX: usize = 15 << 20;
 
 /// A ring of entries. Each has a position, which also grows across restarts.
 #[derive(Debug)]
@@ -45,12 +45,18 @@ impl RequestLog {
         }
     }
 
-    fn end(&self) -> u64 {
+    /// Returns the time since which it has all entries.
+    pub(super) fn complete_since(&self) -> Timestamp {
+        self.complete_since
+    }
+
+    /// Returns the position of the next entry.
+    pub(super) fn end(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
 
     /// Returns the entries from a position on.
-    fn entries_from(&self, position: u64) -> impl Iterator<Item = &LoggedRequest> {
+    pub(super) fn entries_from(&self, position: u64) -> impl Iterator<Item = &LoggedRequest> {
         let index = usize::try_from(position.saturating_sub(self.first)).unwrap_or(usize::MAX);
         self.entries.range(index.min(self.entries.len())..)
     }
@@ -97,6 +103,13 @@ impl RequestLog {
         found
     }
 
+    /// Returns at most `limit` entries from a position on, and the position after them.
+    pub(super) fn batch(&self, from: u64, limit: usize) -> (Vec<LoggedRequest>, u64) {
+        let entries: Vec<_> = self.entries_from(from).take(limit).cloned().collect();
+        let end = from.max(self.first) + entries.len() as u64;
+        (entries, end)
+    }
+
     /// Starts again for another database, or for none. A database gets all entries.
     pub(super) fn set_connected(&mut self, is_connected: bool) {
         self.unstored = is_connected.then_some(self.first);
@@ -104,10 +117,7 @@ impl RequestLog {
 
     /// Returns at most `limit` entries that Postgres lacks, and the position after them.
     pub(super) fn unstored(&self, limit: usize) -> (Vec<LoggedRequest>, u64) {
-        let from = self.unstored.unwrap_or_else(|| self.end()).max(self.first);
-        let entries: Vec<_> = self.entries_from(from).take(limit).cloned().collect();
-        let end = from + entries.len() as u64;
-        (entries, end)
+        self.batch(self.unstored.unwrap_or_else(|| self.end()), limit)
     }
 
     /// Records that Postgres has stored the result of [`Self::unstored`]: `count` entries before `end`.

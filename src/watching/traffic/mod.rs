@@ -1,9 +1,11 @@
-//! The request log and the usage of this node. It collects them from the edge, keeps them in memory, copies them to Postgres,
-//! and answers the queries of all nodes.
+//! The request log and the usage of this node. It collects them from the edge, keeps them in memory, copies them to its disk
+//! and to Postgres, and answers the queries of all nodes.
 
 mod cleanup;
+mod disk;
 mod load;
 mod log;
+mod search;
 mod usage;
 mod writer;
 
@@ -14,13 +16,14 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use disk::Disk;
 use load::LoadSamples;
 use log::RequestLog;
-use pangolin_api::{FoundRequests, FoundTunnel, FoundUsage, TrafficQuery, TrafficReply};
+use pangolin_api::{FoundRequests, FoundTunnel, TrafficQuery, TrafficReply};
 use pangolin_core::{
     ClusterState, NodeId, ResourceId, SiteId, Timestamp,
     model::request_log::{Counts, LoggedRequest, Step},
@@ -42,14 +45,17 @@ use usage::{UsageTable, add_request};
 use writer::Writer;
 
 use crate::{
+    cluster::admin::zones::Zones,
     data::backup::Backups,
-    node::{NodeContext, clock},
+    node::{NodeContext, clock, config::Config},
 };
 
 /// Pause after the queue of the edge was emptied. During it, requests wake no task.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node can take to respond to a query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long it reads files for one. Then it returns what it has found.
+const SEARCH_TIME: Duration = Duration::from_millis(1500);
 /// How long the last requests are written to Postgres when the node stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -60,6 +66,8 @@ pub struct Traffic(Arc<Shared>);
 struct Shared {
     ctx: NodeContext,
     backups: Backups,
+    zones: Zones,
+    disk: Disk,
     load: Mutex<LoadSamples>,
     /// Wall-clock time of the start.
     started: Timestamp,
@@ -75,7 +83,7 @@ struct Shared {
     /// The sums since the start, if there are metrics per resource.
     totals: Option<Mutex<BTreeMap<ResourceId, Counts>>>,
     postgres_error: Mutex<Option<String>>,
-    /// One search runs at a time, so that searches occupy neither the locks nor many threads.
+    /// Two searches run at a time, so that they occupy few threads, and a long one does not delay the others.
     searches: Arc<Semaphore>,
 }
 
@@ -91,13 +99,15 @@ pub struct TrafficCounters {
 }
 
 impl Traffic {
-    /// Creates an empty log. `has_totals`: there are metrics per resource.
+    /// Creates an empty log, and lists the files of earlier runs.
     #[must_use]
-    pub fn new(ctx: NodeContext, backups: Backups, has_totals: bool) -> Self {
+    pub fn new(ctx: NodeContext, backups: Backups, zones: Zones, config: &Config) -> Self {
         let started = clock::now();
         Self(Arc::new(Shared {
             ctx,
             backups,
+            zones,
+            disk: Disk::new(config.state_dir.join("history")),
             load: Mutex::new(LoadSamples::start()),
             started,
             layers: OnceLock::new(),
@@ -105,9 +115,9 @@ impl Traffic {
             not_stored: AtomicU64::new(0),
             minutes: Mutex::new(UsageTable::new(Step::Minute, 60)),
             hours: Mutex::new(UsageTable::new(Step::Hour, 24)),
-            totals: has_totals.then(Mutex::default),
+            totals: config.metrics.per_resource.then(Mutex::default),
             postgres_error: Mutex::default(),
-            searches: Arc::new(Semaphore::new(1)),
+            searches: Arc::new(Semaphore::new(2)),
         }))
     }
 
@@ -155,12 +165,16 @@ impl Traffic {
         tokio::select! {
             () = collect => {}
             () = write => {}
+            () = self.keep_saving() => {}
         }
-        if let Some(mut writer) = writer {
-            self.add(timeout(Duration::ZERO, queue.receive()).await.unwrap_or_default()).await;
-            if !matches!(timeout(SHUTDOWN_TIMEOUT, Box::pin(writer.finish())).await, Ok(Ok(()))) {
-                warn!("failed to store the last requests in Postgres; they are lost");
-            }
+        self.add(timeout(Duration::ZERO, queue.receive()).await.unwrap_or_default()).await;
+        if timeout(QUERY_TIMEOUT, self.save(true)).await.is_err() {
+            warn!("the disk is too slow to store the last requests");
+        }
+        if let Some(mut writer) = writer
+            && !matches!(timeout(SHUTDOWN_TIMEOUT, Box::pin(writer.finish())).await, Ok(Ok(())))
+        {
+            warn!("failed to store the last requests in Postgres");
         }
         Ok(())
     }
@@ -206,6 +220,9 @@ impl Traffic {
             if is_logged && !is_open && !has_unlogged_name(&state, &entry) {
                 entry.node = self.0.ctx.node;
                 log.add(entry);
+                if log.end().is_multiple_of(disk::BATCH as u64) {
+                    self.0.disk.batch_is_ready.notify_one();
+                }
             }
         }
         self.0.not_stored.store(log.not_stored(), Relaxed);
@@ -243,22 +260,23 @@ impl Traffic {
     }
 
     async fn reply(&self, query: TrafficQuery) -> Result<TrafficReply, String> {
+        let deadline = Instant::now() + SEARCH_TIME;
         match query {
             TrafficQuery::Requests { filter, from, limit } => {
                 let search = move |this: &Self| {
-                    let found = this.0.log.blocking_lock().search(&filter, from, limit.min(PAGE_MAX + 1));
-                    let postgres_error = this.0.postgres_error.lock().clone();
-                    TrafficReply::Requests(FoundRequests { dropped: this.dropped(), postgres_error, ..found })
+                    let found = this.0.requests(&filter, from, limit.min(PAGE_MAX + 1), deadline);
+                    TrafficReply::Requests(FoundRequests { dropped: this.dropped(), ..found })
                 };
                 self.search(search).await
             }
             TrafficQuery::Usage(filter) => {
-                let sum = move |this: &Self| {
-                    let table = if filter.step == Step::Minute { &this.0.minutes } else { &this.0.hours };
-                    let (sums, kept_from) = table.lock().sum(this.0.ctx.node, &filter);
-                    TrafficReply::Usage(FoundUsage { sums, started: this.0.started, kept_from })
-                };
-                self.search(sum).await
+                self.search(move |this| TrafficReply::Usage(this.0.usage(&filter))).await
+            }
+            TrafficQuery::Visits(filter) => {
+                self.search(move |this| TrafficReply::Visits(this.0.visits(&filter, deadline))).await
+            }
+            TrafficQuery::Preview(changes, since) => {
+                self.search(move |this| this.0.preview(&changes, since, deadline)).await
             }
             TrafficQuery::Tunnel(site) => {
                 self.search(move |this| TrafficReply::Tunnel(this.tunnel(site))).await
@@ -271,7 +289,7 @@ impl Traffic {
         }
     }
 
-    /// Runs a search on a blocking thread, because it can take some milliseconds.
+    /// Runs a search on a blocking thread.
     async fn search(
         &self,
         search: impl FnOnce(&Self) -> TrafficReply + Send + 'static,
@@ -318,6 +336,7 @@ impl Handler for Traffic {
 /// See [`crate::fuzz`].
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz(bytes: &[u8]) {
+    super::uptime::fuzz(bytes);
     if let Ok(TrafficQuery::Requests { filter, from, limit }) = serde_json::from_slice(bytes) {
         let _ = RequestLog::new(Timestamp(1)).search(&filter, from, limit);
     }

@@ -22,6 +22,9 @@ pub(super) fn add_request(counts: &mut Counts, request: &FinishedRequest) {
     (counts.bytes_in, counts.bytes_out) = bytes;
 }
 
+/// The sums of one period.
+pub(super) type PeriodSums = Vec<(UsageKey, Counts)>;
+
 #[derive(Debug, Default)]
 struct Sum {
     counts: Counts,
@@ -81,6 +84,18 @@ impl UsageTable {
             period.iter().for_each(|(key, sum)| sums.add(filter, (node, *start, *key), &sum.counts));
         }
         (sums, self.kept_from)
+    }
+
+    /// Returns all sums of the periods that have changed after a version, and the current version.
+    pub(super) fn changed_periods(&self, version: u64) -> (Vec<(Timestamp, PeriodSums)>, u64) {
+        let periods = self
+            .sums
+            .iter()
+            .filter(|(_, period)| version < self.version && period.values().any(|sum| sum.version > version));
+        let copies = periods.map(|(start, period)| {
+            (*start, period.iter().map(|(key, sum)| (*key, sum.counts.clone())).collect())
+        });
+        (copies.collect(), self.version)
     }
 
     /// Returns the sums that have changed after a version, and the current version.

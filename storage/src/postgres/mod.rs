@@ -34,7 +34,7 @@ pub use events::{EventFilter, EventRow, EventSelection, FoundEvents};
 pub use journal::{JournalRow, LastRow};
 pub use requests::request_row;
 pub use rows::RowChanges;
-pub use usage::{HoursInMemory, usage_row};
+pub use usage::{HoursOnNode, usage_row};
 
 use self::tls::TlsOptions;
 use crate::{StorageError, connection::Credentials};

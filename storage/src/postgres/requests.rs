@@ -131,6 +131,8 @@ fn decode(row: &Row) -> Result<LoggedRequest, tokio_postgres::Error> {
         bytes_out: unsigned(row, 17)?,
         target: number(18)?.map(TargetId).zip(number(19)?.map(SiteId)),
         relay: number(20)?.map(NodeId),
+        credentials: None,
+        access_key: None,
     })
 }
 

@@ -22,9 +22,9 @@ const INDEXES: &str = "CREATE INDEX ON pangolin.usage (resource_id, hour)";
 
 const OLDEST: &str = "SELECT (extract(epoch FROM min(hour)) * 1000)::bigint FROM pangolin.usage";
 
-/// The hours that a running node has in its memory. They can be newer there.
+/// The hours of one run that a node still has. They can be newer there.
 #[derive(Clone, Copy, Debug)]
-pub struct HoursInMemory {
+pub struct HoursOnNode {
     /// The node.
     pub node: NodeId,
     /// When it was started.
@@ -141,13 +141,13 @@ impl Postgres {
         &self,
         own: &Head,
         filter: &UsageFilter,
-        skipped: &[HoursInMemory],
+        skipped: &[HoursOnNode],
     ) -> Result<(UsageSums, Option<Timestamp>), StorageError> {
         let (from, until) = (filter.from.to_string(), filter.until.to_string());
         let site = filter.site.map(|site| bigint(site.0));
         let resources: Option<Vec<i64>> =
             filter.resources.as_ref().map(|all| all.iter().map(|id| bigint(id.0)).collect());
-        let column = |of: fn(&HoursInMemory) -> u64| skipped.iter().map(of).map(bigint).collect::<Vec<_>>();
+        let column = |of: fn(&HoursOnNode) -> u64| skipped.iter().map(of).map(bigint).collect::<Vec<_>>();
         let (nodes, starts) = (column(|kept| kept.node.0), column(|kept| kept.started.0));
         let firsts = column(|kept| kept.from.0);
         let parameters: [Parameter<'_>; 7] = [

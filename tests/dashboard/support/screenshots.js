@@ -13,7 +13,7 @@ async function main() {
   const save = async (name, address) => {
     const file = path.join(options.out, `dashboard-${name}.png`);
     await page.goto(new URL(address, demo.link).href);
-    await page.getByText('not tried yet').first().waitFor({ state: 'hidden' });
+    await page.getByText('not checked').first().waitFor({ state: 'hidden' });
     await page.screenshot({ path: file, caret: 'initial' });
     console.log(file);
   };

@@ -9,13 +9,14 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess, User,
-    endpoints::{GetAccess, GetUser, PostAccess},
+    endpoints::{GetAccess, GetUser, PostAccess, PostAccessPreview},
 };
 use serde_json::Value;
 
 use super::Limit;
 use crate::{
     failure::Failure,
+    history::preview_text,
     names,
     print::{self, list, or_dash, yes},
     secret::{self, ChosenPin, Pin},
@@ -39,6 +40,9 @@ Conditions are net, country, asn, method, path, time and device, joined with `an
 pub(crate) struct Set {
     /// Resource: id, host or short name
     resource: String,
+    /// Change nothing, but show whom the change would have refused or admitted in the last day
+    #[arg(long)]
+    preview: bool,
     /// Give everyone access, unless a rule denies it. This removes all users, roles and guests
     #[arg(long, conflicts_with_all = ["pin", "pin_file", "password", "password_file", "basic", "sign_in", "user", "role", "guest"])]
     public: bool,
@@ -235,6 +239,10 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
     let (request, pin) = set.request(session, id).await?;
     if request == SetAccess::default() {
         return Err(Failure::usage("nothing to change").hint("See `pangolinctl access set --help`."));
+    }
+    if set.preview {
+        let answer = session.send(PostAccessPreview(id), &request).await?;
+        return session.show(&answer, |preview| format!("{}\n{}", preview_text(&preview), answer.message));
     }
     let mut answer = session.send(PostAccess(id), &request).await?;
     let ResourceAccess { warnings, rules, .. } = session.parse(&answer)?;

@@ -132,8 +132,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 }
 
 fn show(session: &Session, answer: &ClientResponse, with_tag: bool) -> Result<(), Failure> {
-    session.show(answer, |AppliedManifest { changed, etag, changes }| {
+    session.show(answer, |AppliedManifest { changed, etag, changes, previews }| {
         let mut lines: Vec<String> = changes.iter().flat_map(describe).collect();
+        lines.extend(previews.iter().map(crate::history::preview_text));
         let count = |action| changes.iter().filter(|change| change.action == action).count();
         let [create, update, delete] =
             [ManifestAction::Create, ManifestAction::Update, ManifestAction::Delete].map(count);

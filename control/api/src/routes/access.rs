@@ -3,6 +3,7 @@
 use pangolin_core::{
     ClusterState, ResourceId, Slug,
     access::sign_in::needs_second_factor,
+    edit::restriction::record_changes,
     model::{
         AccessSpec, Key, ResourceSpec, Secret, UsersSpec, access::BASIC_USERS_MAX, record, rules::print_rule,
     },
@@ -12,7 +13,7 @@ pub(crate) use pangolin_host::clock::now;
 use pangolin_identity::password::{self, Caller, HashError};
 use pangolin_wire::{
     AccessMode, ResourceAccess, SetAccess, SetSignIn,
-    endpoints::{DeleteAccess, GetAccess, PostAccess, PutAccess},
+    endpoints::{DeleteAccess, GetAccess, PostAccess, PostAccessPreview, PutAccess},
 };
 
 pub(super) use super::access_warnings::warnings;
@@ -23,7 +24,8 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::assign,
+    settings::{assign, batch_for},
+    traffic::preview::previews,
     view::View,
 };
 
@@ -36,6 +38,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(show);
     routes.add(replace);
     routes.add(update);
+    routes.add(preview);
     routes.add(remove);
 }
 
@@ -67,6 +70,19 @@ async fn update(call: CallTo<PostAccess>) -> Reply<PostAccess> {
     let users = sign_in(&call, id, &wanted)?;
     let changed = change(&call, id, |before| apply_changes(&wanted, &users, before)).await?;
     respond(&call, &changed, id, &wanted)
+}
+
+async fn preview(call: CallTo<PostAccessPreview>) -> Reply<PostAccessPreview> {
+    let (PostAccessPreview(id), state) = (call.path(), &*call.state);
+    let (wanted, key) = (prepare(&call, id, call.body()?, true).await?, Key::Resource(id));
+    let mut spec = state.resource_spec(id).ok_or_else(|| ApiFailure::missing(&key))?.clone();
+    spec.access = apply_changes(&wanted, &sign_in(&call, id, &wanted)?, spec.access);
+    let mut batch = batch_for(state, &key, Some(spec.into())).map_err(|failure| failure.inside("access"))?;
+    record_changes(state, &mut batch)?;
+    let after = state.preview_settings(&batch, call.actor())?;
+    let found = previews(&call, [state, &after], &[call.view().resource(id)?]).await.pop();
+    let message = "nothing was changed, because this is a preview";
+    Ok(ApiResponse::new(state.revision(), message, found.ok_or_else(|| ApiFailure::missing(&key))?))
 }
 
 async fn remove(call: CallTo<DeleteAccess>) -> Reply<DeleteAccess> {

@@ -49,9 +49,11 @@ mod time;
 mod token;
 mod traffic;
 mod tunnels;
+mod uptime;
 mod usage;
 mod user;
 mod visitor_pages;
+mod visits;
 mod what_if;
 mod whoami;
 mod why;
@@ -105,6 +107,8 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         traffic::routes,
         requests::routes,
         usage::routes,
+        uptime::routes,
+        visits::routes,
         tunnels::routes,
         routing::routes,
         access::routes,

@@ -160,7 +160,7 @@ impl Call {
             Key::Cluster
                 if has(&["requestLogDays", "requestLogRows"]) && state.spec(&Key::Postgres).is_none() =>
             {
-                vec!["the cluster is not connected to Postgres: until then, nodes keep only their newest requests".to_owned()]
+                vec!["the cluster is not connected to Postgres: these limits apply only there".to_owned()]
             }
             Key::Provider(id) if patch["unverifiedEmails"] == true && patch["emailsVerified"] != false => {
                 vec![super::identity::unverified_warning(id)]

@@ -6,7 +6,7 @@ use pangolin_core::{
     explain::{
         problems::{
             hidden_name_id,
-            summary::{ApplicationState, Effects, sentence},
+            summary::{ApplicationState, Doubts, Effects, sentence},
         },
         why::About,
     },
@@ -31,6 +31,9 @@ use crate::{
 
 /// Most problems, and most applications, in a response.
 const LIST_MAX: usize = 1000;
+/// The verdict for a resource whose targets could not be probed.
+const NOT_CHECKED: &str =
+    "is not checked: its targets use UDP, have no open port, or can't be tried from this node";
 /// Number of applications by default.
 const APPLICATIONS_DEFAULT: u64 = 50;
 
@@ -56,6 +59,13 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
     let mut applications: Vec<_> = resources.map(|resource| (effects.on(resource), resource)).collect();
     let states: Vec<ApplicationState> = applications.iter().map(|((state, _), _)| *state).collect();
     let count = |wanted| states.iter().filter(|state| **state == wanted).count();
+    let check = |resource: &Resource| call.app.node.last_check(state, resource.id);
+    let is_unchecked = |state, resource: &Resource| {
+        matches!(state, ApplicationState::Works | ApplicationState::Degraded) && !check(resource).is_recent
+    };
+    let unchecked =
+        applications.iter().filter(|((state, _), resource)| is_unchecked(*state, resource)).count();
+    let doubts = Doubts { unchecked, is_blocked: !effects.blocked().is_empty() };
     // Every page of the dashboard needs this response, so only the applications in it are sorted.
     if applications.len() > limit {
         applications.select_nth_unstable_by_key(limit, |((state, _), resource)| {
@@ -72,6 +82,8 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
             host: resource.host.clone(),
             org_id: resource.org.clone(),
             state: state.as_str().to_owned(),
+            checked_at: check(resource).at.map(Moment),
+            unchecked: is_unchecked(*state, resource),
             since: problems.first().and_then(|problem| problem.since).map(Moment),
             reason: problems.first().map(|problem| reason(&call, problem, Some(resource))),
         }
@@ -81,7 +93,7 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
         record.problem.is_visible_to(principal).then(|| Problem { until, ..shown(&call, &record.problem) })
     };
     let list = ProblemList {
-        summary: sentence(&visible, &states, principal.can_read_cluster().then_some(&overview.nodes)),
+        summary: sentence(&visible, &states, doubts, principal.can_read_cluster().then_some(&overview.nodes)),
         problems: visible.iter().take(LIST_MAX).map(|problem| shown(&call, problem)).collect(),
         problem_count: visible.len(),
         applications: applications.iter().map(status).collect(),
@@ -89,6 +101,7 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
         failing_count: count(ApplicationState::Fails),
         disabled_count: count(ApplicationState::Disabled),
         maintenance_count: count(ApplicationState::Maintenance),
+        unchecked_count: unchecked,
         nodes: overview.node_summary.clone().filter(|_| principal.can_read_cluster()),
         ended: (ended == Some(true)).then(|| state.problems().ended.iter().rev().filter_map(past).collect()),
         partial: partial_for(&call, partial),
@@ -171,15 +184,19 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
         None => true,
     };
     let (overview, partial) = call.app.node.problems().await;
+    let effects = Effects::of(&overview.problems);
     let of_object = |object: Object| {
         overview.problems.iter().filter(|problem| problem.subject.object == object).collect()
     };
     let (otherwise, mut problems): (&str, Vec<&ClusterProblem>) = match (about, resource) {
         (_, Some(resource)) if !resource.enabled => ("is disabled", Vec::new()),
         (_, Some(resource)) => {
-            let text =
-                if have_responded { "works" } else { "is slow, or fails: a target has not responded yet" };
-            (text, Effects::of(&overview.problems).on(resource).1)
+            let text = match have_responded {
+                false => "is slow, or fails: a target has not responded yet",
+                true if call.app.node.last_check(state, resource.id).is_recent => "works",
+                true => NOT_CHECKED,
+            };
+            (text, effects.on(resource).1)
         }
         (About::Site(id), _) => {
             let has_connector = state.local_nodes(*id).is_some() || state.connectors().contains_key(id);
@@ -213,24 +230,31 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
             let works =
                 matches!(about, About::Host(_)) || served_certificate(state, name).is_some_and(is_valid);
             let found = overview.problems.iter().filter(|problem| concerns_name(problem, name));
-            (if works { "works" } else { "is being ordered or renewed" }, found.collect())
+            let blocked = effects.blocked().iter().copied().filter(|_| matches!(about, About::Host(_)));
+            (if works { "works" } else { "is being ordered or renewed" }, found.chain(blocked).collect())
         }
     };
     // Without a leader, failed nodes stay in DNS answers, and sites keep their home nodes.
     if otherwise.starts_with("works") {
         problems.extend(overview.problems.iter().filter(|problem| problem.kind == ProblemKind::Quorum));
     }
+    let is_blocked = |problem| matches!(about, About::Host(_)) && effects.blocked().contains(problem);
     let text = problems.first().and_then(|first| {
         let fails = match resource {
             Some(resource) => first.fails.contains(&resource.id),
-            None if first.kind == ProblemKind::Quorum => false,
+            None if first.kind == ProblemKind::Quorum || is_blocked(first) => false,
             None => {
                 first.severity == Severity::Critical
                     || matches!(first.kind, ProblemKind::Node | ProblemKind::Site)
             }
         };
         let since = first.since.unwrap_or(state.time());
-        let verdict = if fails { "fails" } else { "works, but has a problem" };
+        let verdict = match otherwise {
+            _ if fails => "fails",
+            _ if problems.iter().any(is_blocked) => "might be unreachable",
+            NOT_CHECKED => "is not checked, and has a problem",
+            _ => "works, but has a problem",
+        };
         (fails || have_responded)
             .then(|| format!("{verdict} since {since}: {}", reason(call, first, resource)))
     });

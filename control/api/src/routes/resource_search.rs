@@ -7,7 +7,7 @@ use pangolin_core::{
     decide::certificates::certificate_status,
     explain::problems::summary::{ApplicationState, Effects},
     model::{
-        record::{Certificate, Method, Resource, Target},
+        record::{Certificate, Resource, Target},
         traffic::PortKind,
     },
 };
@@ -139,6 +139,8 @@ fn summary(
     let sites: BTreeSet<_> = targets.iter().map(|target| target.site).collect();
     let sites = sites.iter().filter_map(|id| state.sites().get(id));
     let visible = affecting.iter().filter(|problem| problem.is_visible_to(&call.principal));
+    let check = call.app.node.last_check(state, resource.id);
+    call.app.node.request_check(resource.id);
     ResourceSummary {
         resource_id: resource.id,
         org_id: resource.org.clone(),
@@ -151,7 +153,8 @@ fn summary(
         problem_ids: visible.map(|problem| problem.id.clone()).collect(),
         targets: targets.len(),
         available_targets: targets.iter().filter(|target| is_available(target)).count(),
-        untried: verdict == ApplicationState::Works && is_untried(call, &targets),
+        untried: verdict == ApplicationState::Works && !check.is_recent,
+        checked_at: check.at.map(Moment),
         sites: sites
             .map(|site| SiteReference {
                 site_id: site.id,
@@ -163,19 +166,6 @@ fn summary(
         access_settings: access_settings(state, resource),
         certificate: certificate(state, certificates, &resource.host),
     }
-}
-
-/// Asks about every target, because that starts its probe. Targets for UDP can't be probed.
-fn is_untried(call: &Call, targets: &[&Target]) -> bool {
-    let node = &call.app.node;
-    let is_reached = |target: &&Target| match target.health_check {
-        Some(_) => node
-            .target_state(&call.state, target)
-            .is_none_or(|health| health.standing == TargetCondition::Healthy),
-        None => node.has_reached(target),
-    };
-    let probed = targets.iter().filter(|target| target.enabled && target.method != Method::Udp);
-    probed.map(is_reached).max() == Some(false)
 }
 
 fn access_settings(state: &ClusterState, resource: &Resource) -> Vec<String> {

@@ -9,7 +9,7 @@ use pangolin_core::{
         request_log::{Counts, Grouping, Step, UsageFilter, UsageSums},
     },
 };
-use pangolin_storage::postgres::HoursInMemory;
+use pangolin_storage::postgres::HoursOnNode;
 use pangolin_wire::{
     HistoryRange, Moment, NodeLoadList, SitePath, SitePathList, Usage, UsageGroup, UsagePeriod,
     endpoints::{GetNodeLoads, GetSitePaths, GetUsage, UsageQuery},
@@ -72,16 +72,20 @@ async fn usage(call: CallTo<GetUsage>) -> Reply<GetUsage> {
     let found = |reply| if let TrafficReply::Usage(found) = reply { Some(found) } else { None };
     let (replies, unavailable) =
         call.ask_nodes(|node| has_edge(node).then(|| TrafficQuery::Usage(filter.clone())), found).await;
-    let (mut sums, mut in_memory) = (UsageSums::default(), Vec::new());
+    let (mut sums, mut on_nodes, mut starts) = (UsageSums::default(), Vec::new(), Vec::new());
     for (node, found) in replies {
         sums.merge(&found.sums);
-        in_memory.push(HoursInMemory { node, started: found.started, from: found.kept_from });
+        sums.merge(&found.stored);
+        let runs = found.stored_runs.into_iter().chain([(found.started, found.kept_from)]);
+        on_nodes.extend(runs.map(|(started, from)| HoursOnNode { node, started, from }));
+        let in_memory = found.started.max(found.kept_from);
+        starts.push(found.stored_since.map_or(in_memory, |stored| stored.min(in_memory)));
     }
-    let complete_since = in_memory.iter().map(|kept| kept.started.max(kept.from)).max().unwrap_or_else(now);
+    let complete_since = starts.into_iter().max().unwrap_or_else(now);
     let mut history =
         HistoryRange { complete_since: Some(Moment(complete_since)), ..HistoryRange::default() };
     if let Some((postgres, own)) = call.database().filter(|_| filter.step != Step::Minute) {
-        let search = postgres.sum_usage(&own, &filter, &in_memory);
+        let search = postgres.sum_usage(&own, &filter, &on_nodes);
         sums.merge(&call.search_database(&mut history, search).await.unwrap_or_default());
     }
     let mut total = Counts::default();
@@ -105,33 +109,21 @@ async fn usage(call: CallTo<GetUsage>) -> Reply<GetUsage> {
         history,
         unavailable,
     };
-    let response = ApiResponse::new(call.state.revision(), format!("usage by {}", filter.by.name()), usage);
-    Ok(response.with_warnings(restart_warning(&call, &filter, &in_memory)))
+    Ok(ApiResponse::new(call.state.revision(), format!("usage by {}", filter.by.name()), usage))
 }
 
-/// Returns the traffic of each site in the last day, as far as the nodes have it in memory.
+/// Returns the traffic of each site in the last day, as far as the nodes have it.
 pub(super) async fn by_site(call: &Call) -> BTreeMap<u64, Counts> {
     let (from, until) = (Step::Hour.start_of(now() - 24 * BY_MINUTE), Timestamp(u64::MAX));
     let filter =
         UsageFilter { resources: None, site: None, from, until, step: Step::Hour, by: Grouping::Site };
-    let found = |reply| if let TrafficReply::Usage(found) = reply { Some(found.sums) } else { None };
+    let found =
+        |reply| if let TrafficReply::Usage(found) = reply { Some([found.sums, found.stored]) } else { None };
     let (replies, _) =
         call.ask_nodes(|node| has_edge(node).then(|| TrafficQuery::Usage(filter.clone())), found).await;
     let mut sums = UsageSums::default();
-    replies.iter().for_each(|(_, found)| sums.merge(found));
+    replies.iter().flat_map(|(_, found)| found).for_each(|found| sums.merge(found));
     sums.groups
-}
-
-/// Names the nodes that have started within the selected minutes, which only their memory contains.
-fn restart_warning(call: &Call, filter: &UsageFilter, nodes: &[HoursInMemory]) -> Option<String> {
-    let started = nodes.iter().filter(|kept| filter.step == Step::Minute && kept.started > filter.from);
-    let names: Vec<String> = started.map(|kept| call.node_name(kept.node)).collect();
-    let advice = match call.database() {
-        Some(_) => "Postgres has them by hour: use --since 2h",
-        None => "Only with Postgres, the counts outlast a restart",
-    };
-    let names = Some(names.join(", ")).filter(|names| !names.is_empty())?;
-    Some(format!("requests before the last start of {names} are not counted. {advice}"))
 }
 
 fn name(state: &ClusterState, by: Grouping, id: u64) -> Option<String> {

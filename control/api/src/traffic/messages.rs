@@ -1,9 +1,15 @@
 //! What the API asks each node about its traffic, its load, and other data that only this node has.
 //! Names of variants and fields are part of the protocol between nodes.
 
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
 use pangolin_core::{
-    SiteId, Timestamp, TokenId,
-    model::request_log::{LoggedRequest, RequestFilter, UsageFilter, UsageSums},
+    ResourceId, SiteId, Timestamp, TokenId,
+    access::preview::{AccessChange, Tally},
+    model::request_log::{LoggedRequest, RequestFilter, UsageFilter, UsageSums, Visit},
 };
 use pangolin_wire::{BackupSummary, JoinCheck, NodeLoad};
 use serde::{Deserialize, Serialize};
@@ -30,6 +36,10 @@ pub enum TrafficQuery {
     Backups,
     /// Return the last check that it has handled for a join token.
     JoinCheck(TokenId),
+    /// Search its visits.
+    Visits(VisitFilter),
+    /// Compare settings for its requests since a time.
+    Preview(Vec<AccessChange>, Timestamp),
 }
 
 /// The response to the [`TrafficQuery`] with the same name.
@@ -47,6 +57,32 @@ pub enum TrafficReply {
     Backups(BackupSummary),
     /// The check, if there was one.
     JoinCheck(Option<JoinCheck>),
+    /// Visits.
+    Visits(FoundVisits),
+    /// The result for each resource, and the time since which it includes all requests.
+    Preview(BTreeMap<ResourceId, Tally>, Timestamp),
+}
+
+/// Conditions for visits. All of them must hold.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct VisitFilter {
+    /// Only these resources.
+    pub resources: Option<BTreeSet<ResourceId>>,
+    /// Only users whose name in lower case contains this.
+    pub user: Option<String>,
+    /// Only requests that ended in this time.
+    pub time: Range<Timestamp>,
+}
+
+/// The newest visits at one node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FoundVisits {
+    /// The visits.
+    pub visits: Vec<Visit>,
+    /// The node has all visits since this time.
+    pub complete_since: Timestamp,
+    /// Where the search has stopped, if the node has older visits.
+    pub stopped_at: Option<Timestamp>,
 }
 
 /// Entries of the request log of one node, and its state.
@@ -68,17 +104,29 @@ pub struct FoundRequests {
     pub not_stored: u64,
     /// Why the last write to Postgres has failed.
     pub postgres_error: Option<String>,
+    /// Why the last write to its disk has failed.
+    pub disk_error: Option<String>,
+    /// The search took too long, and has not read the entries before this time.
+    pub stopped_at: Option<Timestamp>,
 }
 
-/// The usage that one node has in its memory.
+/// The usage that one node has.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FoundUsage {
-    /// The sums.
+    /// The sums in its memory.
     pub sums: UsageSums,
     /// When the node began to count.
     pub started: Timestamp,
-    /// It no longer has the periods before this time.
+    /// Its memory no longer has the periods before this time.
     pub kept_from: Timestamp,
+    /// The sums that only its disk has. Earlier versions read those from Postgres, so they are separate.
+    #[serde(default)]
+    pub stored: UsageSums,
+    /// The first period in `stored`, by the start of the run that has counted it.
+    #[serde(default)]
+    pub stored_runs: BTreeMap<Timestamp, Timestamp>,
+    /// Its disk has all periods since this time.
+    pub stored_since: Option<Timestamp>,
 }
 
 /// The tunnel between one node and a site.

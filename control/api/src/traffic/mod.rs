@@ -2,6 +2,7 @@
 
 pub(crate) mod explanation;
 pub(crate) mod messages;
+pub(crate) mod preview;
 pub(crate) mod requests;
 
 use std::{
@@ -16,6 +17,7 @@ use pangolin_core::{
     model::{
         Key,
         record::{Node, NodeRole},
+        request_log::Visitor,
     },
 };
 use pangolin_storage::{
@@ -83,6 +85,21 @@ impl Call {
     /// Returns the name of a node, or its ID if it was removed.
     pub(crate) fn node_name(&self, node: NodeId) -> String {
         self.state.name_of(&Key::Node(node)).unwrap_or_else(|| node.to_string())
+    }
+
+    /// Returns a visitor in words.
+    pub(crate) fn visitor_name(&self, visitor: &Visitor) -> String {
+        match visitor {
+            Visitor::User(name) => name.to_string(),
+            Visitor::Address(address) => address.to_string(),
+            Visitor::Key(id) => self.view().access_key(id).map_or_else(
+                |_| format!("deleted link or token {id}"),
+                |key| {
+                    let kind = if key.kind.is_token() { "access token" } else { "share link" };
+                    format!("{kind} {}", if key.name.is_empty() { &**id } else { &key.name })
+                },
+            ),
+        }
     }
 
     /// Errors of nodes and of the database can contain their addresses, which organisations must not see.

@@ -58,7 +58,9 @@ pub(crate) async fn newest(call: &Call, filter: &RequestFilter, limit: usize) ->
     // One more entry shows whether there is another page.
     let query = TrafficQuery::Requests { filter: filter.clone(), from: None, limit: limit + 1 };
     let replies = call.ask_nodes(|node| has_edge(node).then(|| query.clone()), found).await;
+    let stopped_at = replies.0.iter().filter_map(|(_, found)| found.stopped_at).max();
     let (mut page, mut entries) = merge(call, replies, &mut Positions::new());
+    page.history.complete_since = page.history.complete_since.max(stopped_at.map(Moment));
     let reached = entries.get(limit).map_or(filter.since, |entry| entry.at);
     let is_complete = page.unavailable.is_empty() && page.history.complete_since <= Some(Moment(reached));
     let has_found_id = filter.id.is_some() && !entries.is_empty();
@@ -69,6 +71,11 @@ pub(crate) async fn newest(call: &Call, filter: &RequestFilter, limit: usize) ->
         let search = postgres.search_requests(&own, &filter, limit + 1);
         entries.extend(call.search_database(&mut page.history, search).await.unwrap_or_default());
         sort(&mut entries);
+    }
+    // The next page continues where the slowest node has stopped.
+    if let Some(at) = stopped_at.filter(|_| filter.id.is_none() || entries.is_empty()) {
+        entries.retain(|entry| entry.at >= at);
+        page.before = Some(format!("{}.{}", at.0, EdgeRequestId([0; 16])));
     }
     if entries.len() > limit {
         entries.truncate(limit);
@@ -112,6 +119,7 @@ fn merge(
             complete_since: Moment(found.complete_since),
             dropped: found.dropped,
             not_stored: found.not_stored,
+            disk_error: found.disk_error.map(|error| call.without_addresses(error)),
             postgres_error: found.postgres_error.map(|error| call.without_addresses(error)),
         });
     }

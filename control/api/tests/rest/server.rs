@@ -397,7 +397,11 @@ impl NodePort for OneNode {
     }
 
     fn target_state(&self, _: &ClusterState, _: &record::Target) -> Option<TargetState> {
-        Some(TargetState { standing: TargetCondition::Unknown, reason: "nobody looks".to_owned() })
+        Some(TargetState {
+            standing: TargetCondition::Unknown,
+            reason: "nobody looks".to_owned(),
+            checked_at: None,
+        })
     }
 
     fn stopping(&self) -> BoxFuture<'_, ()> {

@@ -11,7 +11,7 @@ use super::{
     submit::{REQUEST, SEEN},
 };
 
-fn digest(value: &Value) -> String {
+pub(super) fn digest(value: &Value) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(value.to_string())[..9])
 }
 

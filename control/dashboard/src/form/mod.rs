@@ -17,7 +17,7 @@ pub(super) use field::Field;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
 use pangolin_wire::{
-    Failure,
+    AccessPreview, Failure,
     endpoints::{Declaration, Endpoint},
 };
 use serde::Serialize;
@@ -62,6 +62,7 @@ pub(super) struct ChangeForm {
     notice: String,
     action: Option<Action>,
     question: Option<Question>,
+    effects: Option<FromValues<AccessPreview>>,
     command: Option<Box<dyn Fn(CommandLine) -> CommandLine + Send + Sync>>,
     file: Option<FromValues<String>>,
     frame: Box<dyn Fn(Content) -> Content + Send + Sync>,
@@ -91,6 +92,7 @@ impl ChangeForm {
             notice: "Saved".to_owned(),
             action: None,
             question: None,
+            effects: None,
             command: None,
             file: None,
             frame: Box::new(|content| content),
@@ -161,6 +163,14 @@ impl ChangeForm {
     /// Asks before the change if the function returns a warning for the values of the fields.
     pub(super) fn question(self, ask: impl Fn(&Value) -> Option<String> + Send + Sync + 'static) -> Self {
         Self { question: Some(Box::new(ask)), ..self }
+    }
+
+    /// Shows whom the change would have refused or admitted: on request, and before it is saved if there is anyone.
+    pub(super) fn effects<F: Future<Output = Result<AccessPreview, Failure>> + Send + 'static>(
+        self,
+        find: impl Fn(PageContext, Value) -> F + Send + Sync + 'static,
+    ) -> Self {
+        Self { effects: Some(Box::new(move |ctx, body| Box::pin(find(ctx, body)))), ..self }
     }
 
     /// Refuses the change if any part of the object has changed. Without a tag, only the values of the fields are compared.

@@ -8,7 +8,7 @@ use maud::html;
 use pangolin_core::Revision;
 use pangolin_edge::RequestBody;
 use pangolin_web::gate::response::see_other;
-use pangolin_wire::{BASE_PATH, Code, Failure, endpoints::Endpoint, set_value, value_at};
+use pangolin_wire::{AccessPreview, BASE_PATH, Code, Failure, endpoints::Endpoint, set_value, value_at};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::{
     ChangeForm, CommandLine, Values,
     command::quote,
-    conflict::request_id,
+    conflict::{digest, request_id},
     field::text_of,
     view::{Attempt, Equivalents},
 };
@@ -41,6 +41,10 @@ pub(super) const AGAIN: &str = "_again";
 pub(super) const PREVIEW: &str = "_preview";
 /// Hidden field: the question that the user has seen, and has answered by sending the form again.
 pub(super) const ANSWERED: &str = "_answered";
+/// The button that shows the effects on visitors instead of making the change.
+pub(super) const EFFECTS: &str = "_effects";
+/// Hidden field: a digest of the values whose effects the user has seen.
+pub(super) const EFFECTS_SEEN: &str = "_effects_seen";
 pub(super) const CONFIRMATION: &str = "_confirmation";
 
 /// What follows a change.
@@ -145,8 +149,12 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
         return Ok(form.show_conflict(ctx, &values));
     }
     let question = form.question.as_ref().and_then(|ask| ask(&body));
-    if question.as_ref().is_some_and(|question| *question != values.text(ANSWERED)) {
-        return Ok(form.show_attempt(ctx, &Attempt { question, status: StatusCode::OK, ..attempt }));
+    let effects = match form.unseen_effects(ctx, &values, &body).await {
+        Ok(effects) => effects,
+        Err(failure) => return Ok(form.show_failure(ctx, attempt, failure)),
+    };
+    if effects.is_some() || question.as_ref().is_some_and(|question| *question != values.text(ANSWERED)) {
+        return Ok(form.show_attempt(ctx, &Attempt { question, effects, status: StatusCode::OK, ..attempt }));
     }
     let submission = Arc::new(Submission {
         ctx: ctx.clone(),
@@ -166,21 +174,47 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
             Ok(prepare(ctx.clone()).await?.show_conflict(ctx, &values))
         }
         Err(failure) => {
-            attempt.status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST);
             // Errors without an ID come from the page, for example if a repeated request has returned no secret.
             attempt.is_partly_saved = submission.results.lock().0.is_some() && failure.request_id.is_some();
-            let field =
-                failure.field.as_ref().and_then(|path| form.fields.iter().find(|field| field.is_named(path)));
-            match field {
-                Some(field) => drop(attempt.errors.insert(field.name.clone(), text::failure(&failure))),
-                None => attempt.failure = Some(failure),
-            }
-            Ok(form.show_attempt(ctx, &attempt))
+            Ok(form.show_failure(ctx, attempt, failure))
         }
     }
 }
 
 impl ChangeForm {
+    fn show_failure(&self, ctx: &PageContext, mut attempt: Attempt<'_>, failure: Failure) -> Content {
+        attempt.status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST);
+        match failure.field.as_ref().and_then(|path| self.fields.iter().find(|field| field.is_named(path))) {
+            Some(field) => drop(attempt.errors.insert(field.name.clone(), text::failure(&failure))),
+            None => attempt.failure = Some(failure),
+        }
+        self.show_attempt(ctx, &attempt)
+    }
+
+    /// Returns the effects that the user must see now, and the digest of the values.
+    async fn unseen_effects(
+        &self,
+        ctx: &PageContext,
+        values: &Values,
+        body: &Value,
+    ) -> Result<Option<(AccessPreview, String)>, Failure> {
+        let Some(find) = &self.effects else { return Ok(None) };
+        // A page never contains a secret, so the user would have to type it again.
+        let has_secret = self.fields.iter().any(|field| field.is_confidential() && field.differs(values));
+        let digest = if has_secret { String::new() } else { digest(body) };
+        if !values.bytes(EFFECTS).is_empty() {
+            return Ok(Some((find(ctx.clone(), body.clone()).await?, digest)));
+        }
+        if has_secret || values.text(EFFECTS_SEEN) == digest {
+            return Ok(None);
+        }
+        // The change itself reports errors.
+        let found = find(ctx.clone(), body.clone()).await.ok();
+        Ok(found
+            .filter(|found| found.refused + found.admitted + found.unknown > 0)
+            .map(|found| (found, digest)))
+    }
+
     /// Returns the body of the request, and the errors by field.
     fn read(&self, values: &Values) -> (Value, BTreeMap<String, String>) {
         let (mut body, mut errors) = (self.fixed.clone(), BTreeMap::new());

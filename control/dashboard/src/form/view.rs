@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use http::StatusCode;
 use maud::{Markup, html};
-use pangolin_wire::{Code, Failure, endpoints::Permission};
+use pangolin_wire::{AccessPreview, Code, Failure, endpoints::Permission};
 use serde_json::Value;
 use uuid::Uuid;
 
 use super::{
     ChangeForm, Field, Values,
     field::{Input, text_of},
-    submit::{AGAIN, ANSWERED, CONFIRMATION, PREVIEW, REQUEST, SEEN},
+    submit::{AGAIN, ANSWERED, CONFIRMATION, EFFECTS, EFFECTS_SEEN, PREVIEW, REQUEST, SEEN},
 };
 use crate::{
-    components::{copy, crumbs, section, with_code},
+    components::{access_preview, copy, crumbs, section, with_code},
     content::Content,
     context::PageContext,
     text,
@@ -36,6 +36,8 @@ pub(super) struct Attempt<'a> {
     pub(super) equivalents: Option<Equivalents>,
     /// A consequence that the user must accept.
     pub(super) question: Option<String>,
+    /// The effects on visitors, and the digest of the values that have them.
+    pub(super) effects: Option<(AccessPreview, String)>,
 }
 
 /// The same change without the dashboard.
@@ -124,10 +126,15 @@ impl ChangeForm {
                     p.note.bad role="alert" tabindex="-1" autofocus { b { "Nothing was saved yet. " } (with_code(question)) }
                     input type="hidden" name=(ANSWERED) value=(question);
                 }
+                @if let Some((effects, digest)) = &attempt.effects {
+                    #effects role="status" tabindex="-1" autofocus[attempt.question.is_none()] { (access_preview(effects)) }
+                    input type="hidden" name=(EFFECTS_SEEN) value=(digest);
+                }
                 p.row {
                     button.primary[!is_embedded].danger[self.is_dangerous || attempt.question.is_some()] disabled[!self.is_allowed(ctx)] {
                         (self.button) @if attempt.question.is_some() { " anyway" }
                     }
+                    @if self.effects.is_some() { button name=(EFFECTS) value="1" { "Preview" } }
                     @if !is_embedded { a.button href=(self.back()) { "Cancel" } }
                     button.plain name=(PREVIEW) value="1" formnovalidate { "Show as command" @if self.file.is_some() { " and file" } }
                 }

@@ -155,6 +155,8 @@ pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
         let Some(node) = situation.state.nodes().get(&id) else { continue };
         problems
             .extend(own.http3_ports.iter().filter_map(|address| blocked_http3(situation, node, *address)));
+        problems
+            .extend(own.authority_error.as_ref().map(|error| blocked_for_authority(situation, node, error)));
         let mut results: BTreeMap<SocketAddr, Vec<(NodeId, Option<&String>)>> = BTreeMap::new();
         for (prober, report) in situation.reports() {
             for (address, error) in report.port_checks.get(&id).into_iter().flatten() {
@@ -203,6 +205,19 @@ pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
         }
     }
     problems
+}
+
+/// Ends the ID of a blocked port that a certificate authority has found.
+pub(super) const BY_AUTHORITY: &str = ":authority";
+
+fn blocked_for_authority(situation: &Situation, node: &Node, error: &str) -> ClusterProblem {
+    let texts = (
+        format!("port 443/tcp (https) of {} seems to be blocked", node.spec.name),
+        format!("the certificate authority has reached port 80, but not port 443: {error}"),
+        "Open the port in the firewalls of the host, its router and its provider. The first visit from another host ends this warning.".to_owned(),
+    );
+    let key = format!("{}{BY_AUTHORITY}", node.id);
+    ClusterProblem::warning(ProblemKind::BlockedPort, key, node.subject(&situation.state), texts)
 }
 
 fn blocked_http3(situation: &Situation, node: &Node, address: SocketAddr) -> Option<ClusterProblem> {

@@ -118,7 +118,9 @@ impl<'a> Effects<'a> {
             }
         }
         let is_blocked = |problem: &&ClusterProblem| {
-            problem.kind == ProblemKind::BlockedPort && problem.severity == Severity::Critical
+            problem.kind == ProblemKind::BlockedPort
+                && (problem.severity == Severity::Critical
+                    || problem.id.ends_with(super::nodes::BY_AUTHORITY))
         };
         Self {
             listed,
@@ -131,6 +133,12 @@ impl<'a> Effects<'a> {
     #[must_use]
     pub fn with_maintenance(self, resources: impl Iterator<Item = ResourceId>) -> Self {
         Self { in_maintenance: resources.collect(), ..self }
+    }
+
+    /// Returns the problems of nodes that visitors can't reach. They affect all names.
+    #[must_use]
+    pub fn blocked(&self) -> &[&'a ClusterProblem] {
+        &self.blocked
     }
 
     /// Returns the state of a resource, and the problems that affect it, the decisive one first.
@@ -152,11 +160,21 @@ impl<'a> Effects<'a> {
     }
 }
 
+/// Why applications that don't fail are not said to work.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Doubts {
+    /// Number of those without a recent check.
+    pub unchecked: usize,
+    /// Whether a port for visitors is blocked.
+    pub is_blocked: bool,
+}
+
 /// Returns the sentence with which `status` begins. `nodes` is only for those who can read the whole cluster.
 #[must_use]
 pub fn sentence(
     problems: &[&ClusterProblem],
     applications: &[ApplicationState],
+    Doubts { unchecked, is_blocked }: Doubts,
     nodes: Option<&str>,
 ) -> String {
     let critical = problems.iter().filter(|problem| problem.severity == Severity::Critical).count();
@@ -164,8 +182,9 @@ pub fn sentence(
     let (failing, paused) = (count(ApplicationState::Fails), count(ApplicationState::Maintenance));
     let enabled = applications.len() - count(ApplicationState::Disabled) - paused;
     let verdict = match (critical, problems.len() - critical) {
-        (0, 0) if failing == 0 => "All is well".to_owned(),
-        (0, 0) => "The cluster has a problem".to_owned(),
+        (0, 0) if failing > 0 || is_blocked => "The cluster has a problem".to_owned(),
+        (0, 0) if unchecked > 0 => "All is well, as far as checked".to_owned(),
+        (0, 0) => "All is well".to_owned(),
         (0, warnings) => counted(warnings, "warning"),
         (critical, 0) => counted(critical, "critical problem"),
         (critical, warnings) => {
@@ -173,9 +192,15 @@ pub fn sentence(
         }
     };
     let ending = |count: usize| if count == 1 { "s" } else { "" };
+    let working = enabled.saturating_sub(unchecked);
     let applications = match (enabled, failing) {
         (0, _) if paused > 0 => counted(paused, "application"),
         (0, _) => "no application is published".to_owned(),
+        (_, 0) if is_blocked => format!("{} might be unreachable", counted(enabled, "application")),
+        (_, 0) if working == 0 => format!("{} not checked", counted(enabled, "application")),
+        (_, 0) if unchecked > 0 => {
+            format!("{} work{}, {unchecked} not checked", counted(working, "application"), ending(working))
+        }
         (_, 0) => format!("{} work{}", counted(enabled, "application"), ending(enabled)),
         _ => format!("{failing} of {} fail{}", counted(enabled, "application"), ending(failing)),
     };

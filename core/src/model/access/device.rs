@@ -95,7 +95,7 @@ pub fn device_id(key: &Digest) -> String {
 }
 
 /// What the edge needs to check devices for a resource.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedDevices {
     /// Whether visitors need a known device.
     pub required: bool,

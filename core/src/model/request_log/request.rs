@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
+use super::LoggedCredentials;
 use crate::values::{EdgeRequestId, NodeId, ResourceId, SiteId, TargetId, Timestamp};
 
 /// The reason in the entries of a resource that an operator has put into maintenance.
@@ -70,7 +71,7 @@ impl RequestOutcome {
     }
 }
 
-/// A request, connection or UDP flow that has ended.
+/// A request, connection or UDP flow that has ended. Nodes store it with bincode, so a change needs a new kind of file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedRequest {
     /// The ID on error pages and in the header field `X-Request-Id`.
@@ -113,6 +114,12 @@ pub struct LoggedRequest {
     pub target: Option<(TargetId, SiteId)>,
     /// The other node whose tunnel was used.
     pub relay: Option<NodeId>,
+    /// The input of its access check. `None`: it has ended before, or is not HTTP. Postgres does not store this.
+    #[serde(default)]
+    pub credentials: Option<LoggedCredentials>,
+    /// The public ID of its share link or access token. Postgres does not store this.
+    #[serde(default)]
+    pub access_key: Option<Box<str>>,
 }
 
 impl LoggedRequest {
@@ -140,6 +147,8 @@ impl LoggedRequest {
             bytes_out: 0,
             target: None,
             relay: None,
+            credentials: None,
+            access_key: None,
         }
     }
 
@@ -159,7 +168,7 @@ impl LoggedRequest {
     /// Returns the length of its texts, in bytes.
     #[must_use]
     pub fn text_len(&self) -> usize {
-        let optional = self.user.iter().chain(&self.reason);
+        let optional = self.user.iter().chain(&self.reason).chain(&self.access_key);
         optional.chain([&self.method, &self.host, &self.path]).map(|text| text.len()).sum()
     }
 }

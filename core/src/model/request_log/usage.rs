@@ -82,7 +82,7 @@ impl Counts {
 }
 
 /// What a node counts separately.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UsageKey {
     /// `None`: the name is not published.
     pub resource: Option<ResourceId>,

@@ -27,6 +27,9 @@ pub(crate) const DOWN_TIME_MIN_S: u32 = 5;
 
 /// Longest retention of requests, in days: ten years.
 const REQUEST_DAYS_MAX: u32 = 3650;
+/// Limits of the disk space for requests. A file has about 1 MiB, and a node remembers 600 bytes about each.
+const DISK_MIB_MIN: u32 = 16;
+const DISK_MIB_MAX: u32 = 8192;
 /// Most additional control hosts.
 const CONTROL_ALIASES_MAX: usize = 16;
 
@@ -56,6 +59,16 @@ pub struct ClusterSpec {
     #[schemars(range(min = 1), extend("x-level" = 3, "x-restore" = "earlier"))]
     #[schemars(title = "Most requests", extend("x-group" = "retention"))]
     pub request_log_rows: u32,
+    /// Each node keeps the requests and visits of 7 days on its disk, with users and addresses. Switching it off deletes them.
+    #[schemars(title = "Keep requests on disk", extend("x-level" = 5, "x-restore" = "current"))]
+    pub requests_on_disk: bool,
+    /// MiB that they can use on each node. Above this, the oldest ones are deleted earlier.
+    #[schemars(range(min = DISK_MIB_MIN, max = DISK_MIB_MAX), extend("x-level" = 5, "x-restore" = "current"))]
+    #[schemars(title = "Disk space for requests")]
+    pub request_disk_mib: u32,
+    /// The leader probes HTTP targets without a health check every 30 seconds. This changes no routing.
+    #[schemars(title = "Watch applications", extend("x-level" = 5, "x-restore" = "earlier"))]
+    pub watch_targets: bool,
     /// Name of the operator, on the pages for visitors and accounts.
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-group" = "branding"))]
     pub operator_name: Option<String>,
@@ -78,6 +91,9 @@ impl Default for ClusterSpec {
             nearest_node: false,
             request_log_days: 7,
             request_log_rows: 10_000_000,
+            requests_on_disk: false,
+            request_disk_mib: 512,
+            watch_targets: false,
             operator_name: None,
             logo: None,
             control_aliases: BTreeSet::new(),
@@ -101,6 +117,7 @@ impl Settings for ClusterSpec {
         }
         in_range("requestLogDays", "number of days", self.request_log_days, 1..=REQUEST_DAYS_MAX)?;
         in_range("requestLogRows", "number of requests", self.request_log_rows, 1..=u32::MAX)?;
+        in_range("requestDiskMib", "number of MiB", self.request_disk_mib, DISK_MIB_MIN..=DISK_MIB_MAX)?;
         if let Some(name) = &mut self.operator_name {
             title(name, None).map_err(|error| InvalidSetting::new("operatorName", error))?;
         }

@@ -76,7 +76,7 @@ pub use services::{Connection, PostgresSpec, ServiceKind, ValkeySpec};
 pub use shape::{FieldChange, Form, Shape};
 pub use site::SiteSpec;
 pub use spec::{OfKind, Settings, Spec};
-pub use target::TargetSpec;
+pub use target::{TargetSpec, Watch};
 pub use user::{ApiKeySpec, RoleSpec, UserSpec};
 
 pub use batch::{CATALOG_MAX, STAGED_PART_MAX};

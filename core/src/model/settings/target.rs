@@ -52,6 +52,10 @@ pub struct TargetSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 5, "x-restore" = "earlier", "x-group" = "advanced"))]
     pub health_request: HealthRequest,
+    /// Whether a target without a health check is probed every 30 seconds. `auto`: for HTTP, if the cluster watches targets.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-restore" = "earlier", "x-group" = "advanced"))]
+    pub watch: Watch,
     /// Share of the traffic, relative to the weights of the other targets.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = WEIGHT_MAX), extend("x-restore" = "earlier", "x-group" = "advanced"))]
@@ -109,6 +113,19 @@ pub struct TargetSpec {
     pub sent_values: SentValues,
 }
 
+/// Whether the cluster probes a target regularly.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Watch {
+    /// Only HTTP, if the cluster watches targets.
+    #[default]
+    Auto,
+    /// Always, also TCP.
+    Always,
+    /// Never.
+    Never,
+}
+
 fn http() -> Method {
     Method::Http
 }
@@ -129,6 +146,7 @@ impl TargetSpec {
             port,
             enabled: true,
             health_check: None,
+            watch: Watch::Auto,
             weight: one(),
             priority: 0,
             path: None,

@@ -7,10 +7,11 @@ use http::{HeaderValue, Method, header, request::Parts, uri::PathAndQuery};
 use pangolin_core::{
     HostName, ResourceId, Timestamp,
     access::{
-        Basic, Location, Pass, RequestFacts,
+        Basic, Location, Pass, RequestFacts, RequestKind,
         device::{ClientDevice, DeviceProblem},
         is_cross_origin,
     },
+    model::request_log::LoggedCredentials,
 };
 
 use super::{
@@ -159,6 +160,26 @@ impl Claims {
             chain: info.chain.cloned(),
             basic: None,
             session: None,
+        }
+    }
+
+    /// Returns what the log keeps of a request to a resource without access settings.
+    pub(super) fn unchecked(&self, has_basic: bool) -> LoggedCredentials {
+        LoggedCredentials {
+            has_basic: (!has_basic).then_some(false),
+            is_websocket: self.kind.kind() == RequestKind::WebSocket,
+            is_preflight: self.kind.kind() == RequestKind::Preflight,
+            is_cross_origin: self.cross_origin,
+            overrides_method: self.method_override != Ok(None),
+            ..LoggedCredentials::default()
+        }
+    }
+
+    /// Returns the ID of the request's share link or access token.
+    pub(super) fn access_key<'a>(&'a self, proof: &'a Proof) -> Option<&'a str> {
+        match &proof.visit {
+            Some(Visit::Link(id)) => Some(id),
+            _ => self.token.as_ref()?.0.as_deref(),
         }
     }
 

@@ -29,7 +29,7 @@ pub(crate) struct AccessControl {
 
 /// The ID of the access token of a request. None if the token is unknown, or its secret is wrong.
 #[derive(Debug)]
-pub(super) struct Token(Option<String>);
+pub(super) struct Token(pub(super) Option<String>);
 
 impl AccessControl {
     /// Returns `former` if the settings are the same.

@@ -25,7 +25,7 @@ use http_body_util::{BodyExt as _, Limited};
 use pangolin_core::{
     HostName,
     access::{Access, Basic, FAILURES_MAX, Reason, RequestFacts, check_access},
-    model::rules::merge_first_slashes,
+    model::{request_log::LoggedCredentials, rules::merge_first_slashes},
 };
 use pangolin_host::clock::now;
 use personal_token::PersonalToken;
@@ -103,6 +103,7 @@ pub(crate) async fn admit(
         claims.token_in_basic = basic.is_some() && in_authorization.is_some();
         claims.personal_token = in_authorization.or(in_field);
         personal_token::remove_unused(&mut head);
+        info.trace.set_credentials(claims.unchecked(basic.is_some()), None);
         return AccessOutcome::Forward(Request::from_parts(head, body), claims, None);
     };
     let Ok(host) = info.host.name.parse::<HostName>() else {
@@ -291,7 +292,7 @@ async fn check(
         return (decision, result.reason);
     }
     let mut wait = answer::RETRY_LATER;
-    let mut basic_user = None;
+    let (has_basic, mut basic_user) = (basic.is_some(), None);
     let is_allowed = matches!(result.access, Access::Allow(_));
     let can_sign_in = matches!(result.access, Access::Login | Access::Challenge);
     let is_open = |basic: &BasicCredentials| match is_allowed {
@@ -318,6 +319,11 @@ async fn check(
             result = check_access(policy, &facts);
         }
     }
+    if let Some(name) = facts.mail.or(basic_user.as_deref()).filter(|_| proof.users().next().is_none()) {
+        trace.set_user(name);
+    }
+    let credentials = LoggedCredentials::of(policy, &facts, has_basic && facts.basic.is_none());
+    trace.set_credentials(credentials, claims.access_key(&proof));
     let decision = match Refused::of(&result.access, wait) {
         Some(Refused::DENIED) => {
             gate.record_refusal(visitor, claims.client, proof.users().next(), &result.reason.to_string());

@@ -18,7 +18,7 @@ use http::{Request, StatusCode};
 use pangolin_core::{
     ResourceId,
     model::{
-        request_log::{LoggedRequest, MAINTENANCE_REASON, Protocol, RequestOutcome},
+        request_log::{LoggedCredentials, LoggedRequest, MAINTENANCE_REASON, Protocol, RequestOutcome},
         traffic::PortKind,
     },
     plan::RouteTarget,
@@ -162,6 +162,13 @@ impl Trace {
 
     pub(crate) fn set_user(&self, user: &str) {
         self.change(|entry| entry.user = self.text(user));
+    }
+
+    /// Records the input of the access check, and the ID of a share link or access token.
+    pub(crate) fn set_credentials(&self, credentials: LoggedCredentials, key: Option<&str>) {
+        self.change(|entry| {
+            (entry.credentials, entry.access_key) = (Some(credentials), key.and_then(|id| self.text(id)))
+        });
     }
 
     /// Records the target that is tried next.

@@ -4,8 +4,8 @@ use pangolin_core::{HostName, ResourceId, SiteId, Slug};
 
 use super::{ExplainQuery, PageQuery, declaration::endpoints};
 use crate::{
-    AccessExplanation, AccessKey, AccessKeyList, CreateAccessKey, CreatedAccessKey, HandOver, HandedOver,
-    ResourceAccess, RestrictionList, SetAccess,
+    AccessExplanation, AccessKey, AccessKeyList, AccessPreview, CreateAccessKey, CreatedAccessKey, HandOver,
+    HandedOver, ResourceAccess, RestrictionList, SetAccess,
 };
 
 endpoints! {
@@ -19,6 +19,9 @@ endpoints! {
     /// `signIn` without `secondFactor` keeps that requirement.
     PostAccess(resource: ResourceId) = POST "/resource/{resourceId}/access"
         { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true, recent_sign_in: true }
+    /// Get whom a change of access settings would have refused or admitted in the last day. It changes nothing.
+    PostAccessPreview(resource: ResourceId) = POST "/resource/{resourceId}/access/preview"
+        { permission: Owner, body: SetAccess, response: 200 AccessPreview, secret_body: true, waits_for_postgres: false }
     /// Delete the access settings of a resource, which becomes public.
     DeleteAccess(resource: ResourceId) = DELETE "/resource/{resourceId}/access"
         { permission: Owner, response: 200 ResourceAccess, recent_sign_in: true }

@@ -6,7 +6,8 @@ use pangolin_core::{ResourceId, SiteId, Slug};
 
 use super::{declaration::endpoints, parameter::query};
 use crate::{
-    Moment, NodeLoadList, RequestPage, RequestRetention, SitePathList, UpdateRequestRetention, Usage,
+    Moment, NodeLoadList, RequestPage, RequestRetention, SitePathList, UpdateRequestRetention, UptimeList,
+    Usage, VisitList,
 };
 
 query! {
@@ -41,6 +42,38 @@ query! {
         "wait" wait: Option<u64>,
     }
 
+    /// Selects visits.
+    #[derive(Default)]
+    VisitsQuery {
+        /// Only visits of this resource.
+        "resourceId" resource: Option<ResourceId>,
+        /// Only visits of the resources of this organisation.
+        "orgId" org: Option<Slug>,
+        /// Only visits of users whose email address contains this text.
+        "user" user: Option<String>,
+        /// Start: a time (RFC 3339), or a number of seconds before now. One day by default.
+        "since" since: Option<String>,
+        /// Only requests that ended before this time.
+        "until" until: Option<Moment>,
+        /// Most visits: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+    }
+
+    /// Selects uptime.
+    #[derive(Default)]
+    UptimeQuery {
+        /// Only these resources: IDs with commas between them.
+        "resourceId" resources: Option<String>,
+        /// Only the resources of this organisation.
+        "orgId" org: Option<Slug>,
+        /// Start: a time (RFC 3339), or a number of seconds before now. At most 35 days ago, and 30 by default.
+        "since" since: Option<String>,
+        /// Most applications: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of applications to skip.
+        "offset" offset: Option<u64>,
+    }
+
     /// Selects usage.
     #[derive(Default)]
     UsageQuery {
@@ -73,6 +106,12 @@ endpoints! {
     /// Get requests, bytes, errors and latency.
     /// Callers get the usage of the resources of their organisations.
     GetUsage = GET "/usage" { permission: AnyKey, query: UsageQuery, response: 200 Usage }
+    /// Get who has used which application.
+    /// Callers get the visits of the resources of their organisations.
+    GetVisits = GET "/visits" { permission: AnyKey, query: VisitsQuery, response: 200 VisitList }
+    /// Get the uptime and the outages of applications.
+    /// Callers get those of their organisations.
+    GetUptime = GET "/uptime" { permission: AnyKey, query: UptimeQuery, response: 200 UptimeList }
     /// Get CPU, memory, disk, clock and version of each node.
     GetNodeLoads = GET "/usage/nodes" { permission: Administrator, response: 200 NodeLoadList }
     /// Get how each node reaches a site, with the round-trip times.

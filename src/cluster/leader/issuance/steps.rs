@@ -290,7 +290,30 @@ impl OrderTask<'_> {
             let reason = reason.filter(|reason| !reason.kind.is_empty() || problem.kind.is_empty());
             return Err(StepError::Unproved(reason.unwrap_or(problem)));
         }
+        if self.state.nodes().len() == 1 && order.challenges.iter().any(Challenge::is_for_edge) {
+            self.note_reached_port(self.here()?.0);
+        }
         self.moved("the issuer completed the validation", OrderStep::Finalizing).await
+    }
+
+    /// A single node can't test its own firewall. So it keeps the error if the authority has reached only port 80.
+    fn note_reached_port(&self, renewal: &RenewalState) {
+        let answers = self.leader.delegation.answers().unwrap_or_default();
+        let before = RenewalState { failures: renewal.failures.saturating_sub(1), ..renewal.clone() };
+        let error = match [&before, renewal]
+            .map(|attempt| proof_methods(&Delegations::new(&self.state, &answers), attempt)[0])
+        {
+            [ProofMethod::TlsAlpn, ProofMethod::Http] => {
+                renewal.problem.as_ref().map(|problem| problem.detail.clone())
+            }
+            [_, ProofMethod::TlsAlpn] => None,
+            _ => return,
+        };
+        self.leader
+            .ctx
+            .findings
+            .authority_error
+            .send_replace(error.filter(|error| error.contains("connection")));
     }
 
     /// The problem of the first name whose validation failed.

@@ -33,6 +33,7 @@ use crate::{
     route_table::Routes,
     settings::without_blocking,
     tags,
+    traffic::preview::{self, RESOURCES_MAX},
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -208,7 +209,17 @@ impl Request<'_> {
             return Ok(response
                 .with_more_warnings([self.call.take_warnings(is_named), shortened(warnings)].concat()));
         }
-        let unchecked = self.call.check_new_ports(state, &after, true).await?;
+        let mut unchecked = self.call.check_new_ports(state, &after, true).await?;
+        let mut affected = state.resources_of(&self.org).filter(|resource| {
+            let [old, new] = preview::change([state, &after], resource).settings;
+            old != new && after.resources().contains_key(&resource.id)
+        });
+        let compared: Vec<_> = affected.by_ref().take(RESOURCES_MAX).collect();
+        unchecked.extend(affected.next().map(|_| {
+            format!("only the first {RESOURCES_MAX} changes of access are compared with the request log")
+        }));
+        drop(affected);
+        let previews = preview::previews(self.call, [state, &after], &compared).await;
         let before = state.clone();
         let opened = without_blocking(move || {
             Ok([
@@ -219,7 +230,8 @@ impl Request<'_> {
         })
         .await?;
         let message = format!("manifest {}: nothing was changed, because this is a dry run", self.name);
-        let response = ApiResponse::new(state.revision(), message, applied(true, tag, changes)).with_tag(tag);
+        let planned = AppliedManifest { previews, ..applied(true, tag, changes) };
+        let response = ApiResponse::new(state.revision(), message, planned).with_tag(tag);
         Ok(response.with_more_warnings([opened, shortened(warnings), unchecked].concat()))
     }
 
@@ -259,5 +271,5 @@ impl Request<'_> {
 }
 
 fn applied(changed: bool, tag: Digest, changes: Vec<ManifestChange>) -> AppliedManifest {
-    AppliedManifest { changed, etag: tags::text(&tag), changes }
+    AppliedManifest { changed, etag: tags::text(&tag), changes, previews: Vec::new() }
 }

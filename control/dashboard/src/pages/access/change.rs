@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use pangolin_core::{RoleId, access::blocking_rule, model::rules::ParsedRule};
-use pangolin_wire::{AccessMode, SetAccess, SetSignIn, endpoints::PostAccess};
+use pangolin_wire::{
+    AccessMode, SetAccess, SetSignIn,
+    endpoints::{PostAccess, PostAccessPreview},
+};
 use serde_json::{Value, json};
 
 use super::Access;
@@ -54,6 +57,7 @@ impl Access {
         };
         let shared = Arc::new((request, roles, self.settings.rules.clone()));
         let (for_command, for_file, for_question) = (shared.clone(), shared.clone(), shared.clone());
+        let (for_effects, id) = (shared.clone(), self.resource.resource_id);
         let unknown = if self.passes_tls() { Vec::new() } else { self.settings.unknown_conditions.clone() };
         let (org, name) = (self.resource.org_id.clone(), self.resource.nice_id.clone());
         let object = file::Object::resource(&org, &name);
@@ -65,6 +69,10 @@ impl Access {
             .if_match(self.tag.clone())
             .notice("Access saved")
             .question(move |fields| question(&for_question.2, for_question.0(fields).ok()?, &unknown))
+            .effects(move |ctx, fields| {
+                let request = for_effects.0(&fields);
+                async move { ctx.preview(PostAccessPreview(id), &request?).await }
+            })
             .action(move |form| {
                 let request = shared.0(&form.body);
                 async move {

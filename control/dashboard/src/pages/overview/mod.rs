@@ -27,7 +27,7 @@ use crate::{
 
 /// Most sites in the line map.
 const SITES_SHOWN: usize = 12;
-/// Most resources with which the page looks for those that are not tried yet.
+/// Most resources with which the page looks for those that are not checked.
 const TRIED_MAX: usize = 100;
 /// How long a page waits for a part that depends on other nodes, or on Postgres.
 const PART_TIMEOUT: Duration = Duration::from_secs(1);
@@ -120,7 +120,7 @@ fn describe_resources(list: &ProblemList, untried: usize) -> String {
 
 fn describe_use(enabled: usize, paused: usize, untried: usize, failing: usize) -> String {
     let exceptions =
-        [(paused, "in maintenance"), (untried, "not tried yet")].into_iter().filter(|(count, _)| *count > 0);
+        [(paused, "in maintenance"), (untried, "not checked")].into_iter().filter(|(count, _)| *count > 0);
     let mut sentences: Vec<String> = exceptions
         .map(|(count, state)| format!("{} {state}.", text::count(count, "resource is", "resources are")))
         .collect();
@@ -133,10 +133,10 @@ fn describe_use(enabled: usize, paused: usize, untried: usize, failing: usize) -
     sentences.join(" ")
 }
 
-/// Returns the number of resources that are not tried yet, and starts their probes. Large clusters skip this search.
+/// Returns the number of resources that are not checked, and starts their probes. Large clusters skip the probes.
 async fn count_untried(ctx: &PageContext, list: &ProblemList) -> usize {
     if list.application_count > TRIED_MAX {
-        return 0;
+        return list.unchecked_count;
     }
     let query = ResourcesQuery { state: Some("works".to_owned()), ..ResourcesQuery::default() };
     let found = optional(ctx.get_with(GetResourceSummaries, query)).await;
@@ -190,7 +190,7 @@ fn the_headline_says_what_can_still_fail() {
     for (enabled, paused, untried, failing, expected) in [
         (0, 0, 0, 0, "Nothing is published."),
         (1, 1, 0, 0, "1 resource is in maintenance."),
-        (5, 2, 1, 0, "2 resources are in maintenance. 1 resource is not tried yet. 2 have no known outage."),
+        (5, 2, 1, 0, "2 resources are in maintenance. 1 resource is not checked. 2 have no known outage."),
         (5, 1, 0, 1, "1 of 5 resources is unreachable. 1 resource is in maintenance."),
         (1, 0, 0, 1, "The only resource is unreachable."),
         (1200, 0, 0, 0, "All 1,200 resources have no known outage."),

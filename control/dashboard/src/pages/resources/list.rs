@@ -113,7 +113,7 @@ fn summary(counts: &ResourceCounts, untried: usize, partial: Option<&str>) -> St
             format!("{} of {} {have} no known problem", text::number(counts.works), text::number(enabled))
         }),
         (untried > 0)
-            .then(|| format!("{} on this page {} not tried yet", text::number(untried), verb(untried))),
+            .then(|| format!("{} on this page {} not checked", text::number(untried), verb(untried))),
         (counts.maintenance > 0).then(|| {
             format!("{} {} in maintenance", text::number(counts.maintenance), verb(counts.maintenance))
         }),
@@ -190,7 +190,7 @@ pub(super) fn resource_state(resource: &ResourceSummary) -> Markup {
         "maintenance" => (Tone::Off, "in maintenance"),
         "fails" => (Tone::Bad, "unreachable"),
         "degraded" => (Tone::Partial, "degraded"),
-        _ if resource.untried => (Tone::Waiting, "not tried yet"),
+        _ if resource.untried => (Tone::Waiting, "not checked"),
         _ => (Tone::Good, "reachable"),
     };
     state(tone, word, Some(resource.full_domain.as_str()))
@@ -244,10 +244,7 @@ fn states_and_access_are_summed_up() {
     let settings = ["pin".to_owned(), "rules".to_owned()];
     for (text, expected) in [
         (summary(&counts(0, 0, 0), 0, None), ""),
-        (
-            summary(&counts(0, 3, 0), 1, None),
-            "3 of 3 have no known problem, 1 on this page is not tried yet.",
-        ),
+        (summary(&counts(0, 3, 0), 1, None), "3 of 3 have no known problem, 1 on this page is not checked."),
         (summary(&counts(2, 12, 1), 0, None), "12 of 14 have no known problem, 1 is disabled."),
         (
             summary(&counts(0, 1, 0), 0, Some("no leader")),

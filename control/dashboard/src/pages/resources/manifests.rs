@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use super::choices::own_orgs;
 use crate::{
     api::{ApiCall, failure, invalid},
-    components::{crumbs, pager, search, search_in, section, table, title, with_code},
+    components::{access_preview, crumbs, pager, search, search_in, section, table, title, with_code},
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared, Submission},
@@ -154,6 +154,7 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
         @if plan.changed {
             @if ctx.filter("plan").is_some() { p.note.warn role="alert" { "Nothing was changed, because the manifest or its objects have changed. Check the changes again." } }
             @for warning in reply.warnings() { p.note.warn { (with_code(&text::sentence(&warning))) } }
+            @for preview in &plan.previews { (access_preview(preview)) }
             (changes(&plan.changes))
             (section("Apply", "nothing was changed yet", form(true)?.show_filled(ctx, &text::address(APPLY, &[("plan", &digest)]), &values)))
         } @else { p.section.thin { a.button href="/resources" { "Back to the resources" } } (links(org, name)) }

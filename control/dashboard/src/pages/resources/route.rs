@@ -209,6 +209,9 @@ fn health(resource: &Resource, target: &Target) -> Markup {
     let (tone, word) = match known.map_or(TargetCondition::Unknown, |state| state.standing) {
         _ if !target.enabled => (Tone::Off, "disabled"),
         TargetCondition::Healthy => (Tone::Good, "healthy"),
+        TargetCondition::Unknown if known.is_some_and(|state| state.checked_at.is_some()) => {
+            (Tone::Good, "responds")
+        }
         TargetCondition::Unknown => (Tone::Waiting, "not checked"),
         TargetCondition::Unhealthy => (Tone::Bad, "unhealthy"),
         TargetCondition::Unreachable => (Tone::Bad, "unreachable"),

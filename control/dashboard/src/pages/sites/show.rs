@@ -153,6 +153,9 @@ fn target_row(status: &SiteSummary, row: &SiteTarget) -> [Markup; 3] {
         Some(TargetCondition::Healthy) => (Tone::Good, "healthy"),
         Some(TargetCondition::Unhealthy) => (Tone::Bad, "unhealthy"),
         Some(TargetCondition::Unreachable) => (Tone::Bad, "unreachable"),
+        _ if target.state.as_ref().is_some_and(|state| state.checked_at.is_some()) => {
+            (Tone::Good, "responds")
+        }
         _ => (Tone::Waiting, "not checked"),
     };
     let method = serde_json::json!(target.method);

@@ -1,0 +1,122 @@
+//! The uptime and the outages of applications.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use pangolin_core::{
+    ResourceId, Timestamp,
+    model::{
+        problems::ProblemKind,
+        record::Resource,
+        uptime::{Condition, Span, timelines, up_and_down},
+    },
+};
+use pangolin_storage::history::Table;
+use pangolin_wire::{
+    ApplicationUptime, Downtime, Moment, Pagination, UptimeList, UptimePeriod, endpoints::GetUptime,
+};
+
+use super::now;
+use crate::{
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    pagination::page_size,
+    response::ApiResponse,
+    route_table::Routes,
+    settings::without_blocking,
+    traffic::since,
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+/// Most outages of one application in a response.
+const OUTAGES_MAX: usize = 100;
+/// The leader sends its observations to the other nodes within this time.
+const RECENT: Duration = Duration::from_secs(30);
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list);
+}
+
+async fn list(call: CallTo<GetUptime>) -> Reply<GetUptime> {
+    let (query, view, now) = (call.query()?, call.view(), now());
+    let (limit, offset) =
+        (page_size(query.limit)?, usize::try_from(query.offset.unwrap_or(0)).unwrap_or(usize::MAX));
+    let from = query.since.as_deref().map_or(Ok(now - 30 * DAY), since)?;
+    if now.since(from) > Table::Uptime.age_max() {
+        return Err(ApiFailure::invalid("invalid since: the nodes keep the uptime of 35 days").field("since"));
+    }
+    if let Some(org) = &query.org {
+        view.org(org)?;
+    }
+    let mut resources: Vec<&Resource> = match &query.resources {
+        Some(list) => {
+            let invalid = |_| {
+                ApiFailure::invalid(format!("invalid resourceId {list:?}: use IDs such as 7,12"))
+                    .field("resourceId")
+            };
+            let ids: BTreeSet<ResourceId> =
+                list.split(',').map(str::parse).collect::<Result<_, _>>().map_err(invalid)?;
+            ids.into_iter().map(|id| view.resource(id)).collect::<Result<_, _>>()?
+        }
+        None => call.state.resources().values().filter(|resource| view.can_access(&resource.org)).collect(),
+    };
+    resources.retain(|resource| query.org.as_ref().is_none_or(|org| *org == resource.org));
+    let page: Vec<Resource> = resources.iter().skip(offset).take(limit).copied().cloned().collect();
+    let recordings = call.app.node.uptime();
+    let applications = without_blocking(move || {
+        let spans = timelines(recordings.iter().map(AsRef::as_ref), page.iter().map(|resource| resource.id));
+        Ok(page
+            .iter()
+            .zip(spans.values())
+            .map(|(resource, spans)| render(resource, spans, from, now))
+            .collect())
+    });
+    let list = UptimeList {
+        applications: applications.await?,
+        watching: call.state.cluster_spec().is_some_and(|spec| spec.watch_targets),
+        pagination: Pagination { total: resources.len(), limit, offset, next: None },
+    };
+    Ok(ApiResponse::new(call.state.revision(), "uptime", list))
+}
+
+fn render(resource: &Resource, spans: &[Span], from: Timestamp, now: Timestamp) -> ApplicationUptime {
+    let period = |from, until| {
+        let (up, down) = up_and_down(spans, from, until);
+        UptimePeriod {
+            at: Moment(from),
+            up_seconds: up.as_secs(),
+            down_seconds: down.as_secs() + u64::from(down.subsec_millis() > 0),
+        }
+    };
+    let days = std::iter::successors(Some(from), |day| Some(*day + DAY)).take_while(|day| *day < now);
+    let outages =
+        spans.iter().rev().filter(|span| span.until >= from && span.from <= now).filter_map(|span| {
+            let Condition::Down(kind) = span.condition else { return None };
+            Some(Downtime {
+                from: Moment(span.from),
+                until: Moment(span.until),
+                ongoing: Some(span) == spans.last() && now.since(span.until) < RECENT,
+                kind: kind.as_str().to_owned(),
+                cause: cause(kind).to_owned(),
+            })
+        });
+    ApplicationUptime {
+        resource_id: resource.id,
+        host: resource.host.clone(),
+        total: period(from, now),
+        days: days.map(|day| period(day, day + DAY)).collect(),
+        outage_count: outages.clone().count(),
+        outages: outages.take(OUTAGES_MAX).collect(),
+    }
+}
+
+fn cause(kind: ProblemKind) -> &'static str {
+    match kind {
+        ProblemKind::Application => "the application did not respond",
+        ProblemKind::Site => "its site was offline",
+        ProblemKind::MissingTarget => "it had no target",
+        ProblemKind::Certificate => "it had no valid certificate",
+        ProblemKind::Delegation => "its name did not lead to the cluster",
+        ProblemKind::Rule => "a rule refused everyone",
+        _ => "the cluster had a problem",
+    }
+}

@@ -1,0 +1,113 @@
+//! Sends the results of checks and the record of outages to the other nodes.
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use pangolin_core::{NodeId, Revision, Timestamp, model::uptime::Recording, values::codec};
+use pangolin_peer::{BoxFuture, Handler, MESSAGE_MAX, Service};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::checks::CheckResult;
+use crate::node::NodeContext;
+
+/// How often a node sends new results.
+const INTERVAL: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How often two nodes compare all their recordings. They also do so after each start, and after a lost connection.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// A message between nodes, and the response to it. Later versions can append fields.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Message {
+    /// The state whose targets were checked.
+    revision: Revision,
+    results: Vec<CheckResult>,
+    recordings: Vec<Arc<Recording>>,
+    /// Start and end of all recordings of the sender. Then the response has the others, and all recent results.
+    known: Option<BTreeMap<Timestamp, Timestamp>>,
+}
+
+/// Sends and receives the messages.
+pub struct Exchange(pub NodeContext);
+
+impl Exchange {
+    /// Runs until shutdown.
+    ///
+    /// # Errors
+    /// None. Later messages replace lost ones.
+    pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let sending = async {
+            let mut compared = BTreeMap::new();
+            loop {
+                self.send_news(&mut compared).await;
+                sleep(INTERVAL).await;
+            }
+        };
+        shutdown.run_until_cancelled(sending).await;
+        Ok(())
+    }
+
+    /// `compared` has the time of the next comparison with each node.
+    async fn send_news(&self, compared: &mut BTreeMap<NodeId, Instant>) {
+        let NodeContext { node, cluster, peers, target_checks, uptime, .. } = &self.0;
+        let (revision, results) = target_checks.take_unsent();
+        let recordings = uptime.known.lock().unsent.take().into_iter().collect();
+        let news = Message { revision, results, recordings, known: None };
+        compared.retain(|node, next| Instant::now() < *next && !peers.is_suspect(*node));
+        let mut requests = Vec::new();
+        for other in cluster.state().nodes().keys().copied().filter(|id| id != node && !peers.is_suspect(*id))
+        {
+            // A witness has no results of its own.
+            let compares = !compared.contains_key(&other) && !self.0.is_witness(other);
+            if compares || !news.results.is_empty() || !news.recordings.is_empty() {
+                let known = compares
+                    .then(|| uptime.recordings().iter().map(|known| (known.start, known.until)).collect());
+                let body = codec::encode(&Message { known, ..news.clone() }).unwrap_or_default();
+                requests.push(async move {
+                    (other, compares, peers.request(other, Service::Checks, body.into(), TIMEOUT).await)
+                });
+            }
+        }
+        for (other, _, response) in join_all(requests).await.into_iter().filter(|(_, compares, _)| *compares)
+        {
+            let is_done = response.is_ok_and(|body| self.receive(&body).is_ok());
+            compared.insert(other, Instant::now() + if is_done { COMPARE_INTERVAL } else { TIMEOUT });
+        }
+    }
+
+    /// Stores the content of a message, and returns the response.
+    fn receive(&self, body: &[u8]) -> Result<Message, codec::CodecError> {
+        let NodeContext { cluster, target_checks, uptime, .. } = &self.0;
+        let Message { revision, results, recordings, known } = codec::decode_grown(body, MESSAGE_MAX)?;
+        target_checks.receive(&cluster.state(), revision, results);
+        uptime.add(recordings, false);
+        let Some(known) = known else { return Ok(Message::default()) };
+        let ((revision, results), mut recordings) = (target_checks.recent(), uptime.recordings());
+        recordings.retain(|own| known.get(&own.start) < Some(&own.until));
+        Ok(Message { revision, results, recordings, known: None })
+    }
+}
+
+impl Handler for Exchange {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        let this = Self(self.0.clone());
+        Box::pin(async move {
+            let response = tokio::task::spawn_blocking(move || codec::encode(&this.receive(&body)?)).await;
+            response.map_err(|error| error.to_string())?.map(Bytes::from).map_err(|error| error.to_string())
+        })
+    }
+}
+
+/// See [`crate::fuzz`].
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    if let Ok(Message { recordings, .. }) = codec::decode_grown(bytes, MESSAGE_MAX) {
+        pangolin_core::model::uptime::timelines(
+            recordings.iter().map(AsRef::as_ref),
+            (0..9).map(pangolin_core::ResourceId),
+        );
+    }
+}

@@ -1,0 +1,243 @@
+//! Stores entries in compressed files, which are only appended to, and deleted whole.
+//!
+//! A new file begins with each hour, after each start or error, and after 1 MiB. Its name is the time of its oldest entry, in
+//! milliseconds. It consists of blocks: length, CRC-32, and a list of entries in bincode and zstd. Nothing is read at a start.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, OpenOptions},
+    io::{self, Write as _},
+    marker::PhantomData,
+    os::unix::fs::OpenOptionsExt as _,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use pangolin_core::{
+    ResourceId, Timestamp,
+    model::request_log::{LoggedRequest, Step, Visit},
+};
+use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{pack, unpack};
+use crate::{DiskSpace, StorageError, state_dir::create};
+
+/// The ending of the files. Another format needs another one.
+const ENDING: &str = ".v1";
+/// Size after which the next file begins: about 25,000 requests.
+const FILE_BYTES: u64 = 1 << 20;
+/// Most entries in a block.
+const BLOCK_MAX: usize = 2048;
+/// How long files are kept.
+const AGE_MAX: Duration = Duration::from_secs(7 * 86_400);
+/// Entries come from several threads, so one can be this much newer than the start of the next file.
+const DISORDER: Duration = Duration::from_secs(1);
+
+/// An entry of the files.
+pub trait Logged: Serialize + DeserializeOwned {
+    /// Returns when it ended.
+    fn at(&self) -> Timestamp;
+    /// Returns its resource.
+    fn resource(&self) -> ResourceId;
+}
+
+impl Logged for LoggedRequest {
+    fn at(&self) -> Timestamp {
+        self.at
+    }
+
+    fn resource(&self) -> ResourceId {
+        self.resource.unwrap_or_default()
+    }
+}
+
+impl Logged for Visit {
+    fn at(&self) -> Timestamp {
+        self.until
+    }
+
+    fn resource(&self) -> ResourceId {
+        self.resource
+    }
+}
+
+/// A set of resources with a fixed size. It can contain more than were added.
+#[derive(Clone, Debug)]
+struct ResourceBits([u64; 64]);
+
+impl ResourceBits {
+    const EMPTY: Self = Self([0; 64]);
+
+    fn add(&mut self, ResourceId(id): ResourceId) {
+        self.0[(id / 64 % 64) as usize] |= 1 << (id % 64);
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        self.0.iter().zip(other.0).any(|(own, other)| own & other != 0)
+    }
+}
+
+#[derive(Debug)]
+struct FileInfo {
+    size: u64,
+    /// The resources of its entries. `None` until a file of an earlier run has been read.
+    resources: Option<ResourceBits>,
+}
+
+/// Selects the files that are read. They can also contain other entries.
+#[derive(Clone, Copy, Debug)]
+pub struct Search<'a> {
+    /// Only those with entries of these resources.
+    pub resources: Option<&'a BTreeSet<ResourceId>>,
+    /// Only those with entries at this time or later.
+    pub since: Timestamp,
+    /// Only those with entries at this time or earlier.
+    pub until: Timestamp,
+    /// The search ends soon after this.
+    pub deadline: Instant,
+}
+
+/// The files of one directory.
+#[derive(Debug)]
+pub struct HourFiles<T> {
+    dir: PathBuf,
+    files: Mutex<BTreeMap<Timestamp, FileInfo>>,
+    /// The file that gets the next entries.
+    current: Mutex<Option<Timestamp>>,
+    entries: PhantomData<fn(T)>,
+}
+
+/// Returns the contents of the blocks before the first incomplete or damaged one.
+pub(super) fn blocks(mut bytes: &[u8]) -> Vec<&[u8]> {
+    let next = || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (checksum, rest) = rest.split_first_chunk()?;
+        let (block, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        bytes = rest;
+        (!block.is_empty() && crc32fast::hash(block) == u32::from_le_bytes(*checksum)).then_some(block)
+    };
+    std::iter::from_fn(next).collect()
+}
+
+impl<T: Logged> HourFiles<T> {
+    /// Lists the files. The directory is created with the first entry.
+    #[must_use]
+    pub fn open(dir: PathBuf) -> Self {
+        let listed = fs::read_dir(&dir).into_iter().flatten().flatten().filter_map(|file| {
+            let start = file.file_name().to_str()?.strip_suffix(ENDING)?.parse().ok()?;
+            Some((Timestamp(start), FileInfo { size: file.metadata().ok()?.len(), resources: None }))
+        });
+        Self { files: Mutex::new(listed.collect()), dir, current: Mutex::default(), entries: PhantomData }
+    }
+
+    fn path(&self, start: Timestamp) -> PathBuf {
+        self.dir.join(format!("{}{ENDING}", start.0))
+    }
+
+    /// Returns the time of the oldest entry.
+    pub fn oldest(&self) -> Option<Timestamp> {
+        self.files.lock().keys().next().copied()
+    }
+
+    /// Appends entries. Deletes the oldest files first, so that all have at most `limit` bytes.
+    ///
+    /// # Errors
+    /// The disk has little space, or has failed. Some of the entries are not stored.
+    pub fn append(&self, mut entries: Vec<T>, limit: u64) -> Result<(), StorageError> {
+        entries.sort_by_key(T::at);
+        let hours = entries.chunk_by(|a, b| Step::Hour.start_of(a.at()) == Step::Hour.start_of(b.at()));
+        hours.flat_map(|hour| hour.chunks(BLOCK_MAX)).try_for_each(|block| self.append_block(block, limit))
+    }
+
+    fn append_block(&self, entries: &[T], limit: u64) -> Result<(), StorageError> {
+        let failed = |error| StorageError::io("write", &self.dir, &error);
+        let (first, body) = (entries[0].at(), pack(entries).map_err(failed)?);
+        let length = u32::try_from(body.len()).unwrap_or_default();
+        let block = [&length.to_le_bytes()[..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
+        create(&self.dir)?;
+        self.prune(first, limit.saturating_sub(block.len() as u64))?;
+        if self.is_disk_low() {
+            return Err(failed(io::Error::other("the disk has little free space")));
+        }
+        let (mut current, mut files) = (self.current.lock(), self.files.lock());
+        let fits = |start: &Timestamp| {
+            (Step::Hour.start_of(first)..=first).contains(start)
+                && files.get(start).is_some_and(|file| file.size < FILE_BYTES)
+        };
+        let unused = || (0..=first.0).rev().map(Timestamp).find(|start| !files.contains_key(start));
+        let start = current.take().filter(fits).or_else(unused).unwrap_or(first);
+        let mut file = OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(self.path(start))
+            .map_err(failed)?;
+        let info = files.entry(start).or_insert(FileInfo { size: 0, resources: Some(ResourceBits::EMPTY) });
+        info.size += block.len() as u64;
+        if let Some(resources) = &mut info.resources {
+            entries.iter().for_each(|entry| resources.add(entry.resource()));
+        }
+        drop(files);
+        file.write_all(&block).map_err(failed)?;
+        *current = Some(start);
+        Ok(())
+    }
+
+    fn is_disk_low(&self) -> bool {
+        DiskSpace::of(&self.dir).is_ok_and(|space| space.is_low())
+    }
+
+    /// Deletes the oldest files while they are too old, have more than `limit` bytes, or the disk has little space.
+    ///
+    /// # Errors
+    /// A file can't be deleted.
+    pub fn prune(&self, now: Timestamp, limit: u64) -> Result<(), StorageError> {
+        let mut files = self.files.lock();
+        let mut total: u64 = files.values().map(|file| file.size).sum();
+        while let Some(oldest) = files.first_entry()
+            && (total > limit || *oldest.key() < Step::Hour.start_of(now - AGE_MAX) || self.is_disk_low())
+        {
+            let path = self.path(*oldest.key());
+            match fs::remove_file(&path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(StorageError::io("delete", &path, &error));
+                }
+                _ => total -= oldest.remove().size,
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes blocks to `read`, the newest first. It returns the time before which it needs no more entries.
+    /// If the search ends at its deadline, this returns the time since which all entries were read.
+    pub fn search(&self, search: Search<'_>, read: &mut dyn FnMut(Vec<T>) -> Timestamp) -> Option<Timestamp> {
+        let Search { resources, mut since, until, deadline } = search;
+        let mut wanted = ResourceBits::EMPTY;
+        resources.into_iter().flatten().for_each(|id| wanted.add(*id));
+        let is_wanted =
+            |file: &FileInfo| resources.and(file.resources.as_ref()).is_none_or(|own| own.overlaps(&wanted));
+        let files: Vec<_> =
+            self.files.lock().range(..=until).map(|(start, file)| (*start, is_wanted(file))).collect();
+        let mut reached = Timestamp(u64::MAX);
+        for (start, is_wanted) in files.into_iter().rev() {
+            if reached < since {
+                break;
+            }
+            if reached < until && Instant::now() >= deadline {
+                return Some(reached);
+            }
+            // A file can be deleted during the search.
+            if is_wanted && let Ok(bytes) = fs::read(self.path(start)) {
+                let mut found = ResourceBits::EMPTY;
+                for entries in blocks(&bytes).into_iter().rev().filter_map(unpack::<Vec<T>>) {
+                    entries.iter().for_each(|entry| found.add(entry.resource()));
+                    since = since.max(read(entries));
+                }
+                self.files.lock().entry(start).and_modify(|file| _ = file.resources.get_or_insert(found));
+            }
+            reached = start + DISORDER;
+        }
+        None
+    }
+}

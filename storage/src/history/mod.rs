@@ -1,0 +1,39 @@
+//! The history of a node without a database. All calls block.
+//!
+//! Requests and visits are in [`HourFiles`], because sled can't keep a size. Usage and outages are small, and in [`Periods`].
+
+mod files;
+mod periods;
+
+use std::io::{self, Read as _};
+
+pub use files::{HourFiles, Logged, Search};
+use pangolin_core::values::codec;
+pub use periods::{Periods, Table};
+use serde::{Serialize, de::DeserializeOwned};
+
+/// Most bytes of a value before compression.
+const VALUE_MAX: usize = 16 << 20;
+/// The fastest usual level of zstd.
+const LEVEL: i32 = 1;
+
+fn pack<T: Serialize + ?Sized>(value: &T) -> io::Result<Vec<u8>> {
+    zstd::bulk::compress(&codec::encode(value).map_err(io::Error::other)?, LEVEL)
+}
+
+fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let mut plain = Vec::new();
+    zstd::Decoder::with_buffer(bytes).ok()?.take(VALUE_MAX as u64).read_to_end(&mut plain).ok()?;
+    codec::decode(&plain, VALUE_MAX).ok()
+}
+
+/// See [`crate::fuzz`].
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    type Block = Vec<pangolin_core::model::request_log::LoggedRequest>;
+    let packed = zstd::bulk::compress(bytes, LEVEL).unwrap_or_default();
+    files::blocks(bytes).into_iter().chain([bytes, &packed]).for_each(|block| drop(unpack::<Block>(block)));
+}
+
+#[cfg(test)]
+mod tests;

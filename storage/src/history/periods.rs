@@ -1,0 +1,114 @@
+//! Stores one value for each period of time in sled, within limits of age and size.
+
+use std::{collections::BTreeMap, ops::Range, path::PathBuf, time::Duration};
+
+use pangolin_core::Timestamp;
+use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{pack, unpack};
+use crate::{DiskSpace, Journal, StorageError};
+
+/// A key has the table in its first byte, and the time in the other bits.
+const TIME_BITS: u32 = 56;
+
+/// A kind of value. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Table {
+    /// Usage by minute.
+    Minutes = 1,
+    /// Usage by hour.
+    Hours = 2,
+    /// When applications were up and down.
+    Uptime = 3,
+}
+
+impl Table {
+    /// Returns how long values are kept.
+    #[must_use]
+    pub const fn age_max(self) -> Duration {
+        Duration::from_secs(if matches!(self, Self::Minutes) { 62 * 60 } else { 35 * 86_400 })
+    }
+
+    /// Returns the most compressed bytes of all values. sled can need five times as much.
+    const fn bytes_max(self) -> usize {
+        if matches!(self, Self::Hours) { 12 << 20 } else { 4 << 20 }
+    }
+
+    fn keys(self, from: Timestamp) -> Range<u64> {
+        let end = (self as u64 + 1) << TIME_BITS;
+        ((self as u64) << TIME_BITS).saturating_add(from.0).min(end - 1)..end
+    }
+}
+
+/// An open store.
+#[derive(Debug)]
+pub struct Periods {
+    dir: PathBuf,
+    records: Journal,
+    /// The length of each record.
+    sizes: Mutex<BTreeMap<u64, usize>>,
+}
+
+impl Periods {
+    /// Opens or creates a store. A damaged one is replaced, like the journal.
+    ///
+    /// # Errors
+    /// The directory is locked, or can't be read or created.
+    pub fn open(dir: PathBuf) -> Result<Self, StorageError> {
+        let (records, mut sizes) = (Journal::open_numbered(dir.clone())?, BTreeMap::new());
+        while let Some(record) = records.range(sizes.keys().next_back().copied(), 1)?.pop()
+            && sizes.insert(record.serial, record.body.len()).is_none()
+        {}
+        Ok(Self { dir, records, sizes: sizes.into() })
+    }
+
+    /// Adds or replaces the value for a time. It is durable after [`Self::flush`].
+    ///
+    /// # Errors
+    /// The disk is full, or has failed.
+    pub fn put<T: Serialize>(&self, table: Table, at: Timestamp, value: &T) -> Result<(), StorageError> {
+        let failed = |error| StorageError::io("write", &self.dir, &error);
+        // The last space is for the log of the cluster.
+        if DiskSpace::of(&self.dir).is_ok_and(|space| space.is_full()) {
+            return Err(failed(std::io::ErrorKind::StorageFull.into()));
+        }
+        let (key, body) = (table.keys(at).start, pack(value).map_err(failed)?);
+        self.records.set(key, Some(&body))?;
+        self.sizes.lock().insert(key, body.len());
+        Ok(())
+    }
+
+    /// Deletes the oldest values above the limits, and makes all changes durable.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    pub fn flush(&self, now: Timestamp) -> Result<(), StorageError> {
+        for table in [Table::Minutes, Table::Hours, Table::Uptime] {
+            let (mut sizes, all) = (self.sizes.lock(), table.keys(Timestamp(0)));
+            let mut total: usize = sizes.range(all.clone()).map(|(_, size)| size).sum();
+            while let Some((&key, &size)) = sizes.range(all.clone()).next()
+                && (total > table.bytes_max() || key < table.keys(now - table.age_max()).start)
+            {
+                self.records.set(key, None)?;
+                sizes.remove(&key);
+                total -= size;
+            }
+        }
+        self.records.flush()
+    }
+
+    /// Returns the times of all values, oldest first.
+    #[must_use]
+    pub fn times(&self, table: Table) -> Vec<Timestamp> {
+        let all = table.keys(Timestamp(0));
+        self.sizes.lock().range(all.clone()).map(|(key, _)| Timestamp(key - all.start)).collect()
+    }
+
+    /// Returns the value for a time, unless it is missing or can't be read.
+    #[must_use]
+    pub fn get<T: DeserializeOwned>(&self, table: Table, at: Timestamp) -> Option<T> {
+        let key = table.keys(at).start;
+        unpack(&self.records.range(Some(key - 1), 1).ok()?.pop().filter(|record| record.serial == key)?.body)
+    }
+}

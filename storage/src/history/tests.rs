@@ -1,0 +1,139 @@
+//! The history keeps its limits, and survives damage.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use pangolin_core::{
+    ResourceId, Timestamp,
+    model::request_log::{LoggedCredentials, LoggedRequest, Protocol, Visit},
+    values::EdgeRequestId,
+};
+use sha2::{Digest as _, Sha256};
+
+use super::*;
+
+const HOUR: u64 = 3_600_000;
+const START: u64 = 500_000 * HOUR;
+
+/// Returns bytes that can't be compressed.
+fn noise(seed: u64, length: u64) -> Vec<u8> {
+    (0..length / 32).flat_map(|part| Sha256::digest(format!("{seed}.{part}"))).collect()
+}
+
+fn request(millis: u64) -> LoggedRequest {
+    let resource = Some(ResourceId(millis / HOUR));
+    let entry = LoggedRequest::new(EdgeRequestId([7; 16]), resource, Protocol::Http, [192, 0, 2, 1].into());
+    LoggedRequest { at: Timestamp(START + millis), path: hex::encode(noise(millis, 128)).into(), ..entry }
+}
+
+fn size(dir: &Path) -> u64 {
+    let of = |path: &Path| {
+        if path.is_dir() { size(path) } else { fs::metadata(path).map_or(0, |file| file.len()) }
+    };
+    fs::read_dir(dir).expect("a directory").map(|file| of(&file.expect("a file").path())).sum()
+}
+
+fn all() -> Search<'static> {
+    Search {
+        resources: None,
+        since: Timestamp(0),
+        until: Timestamp(u64::MAX),
+        deadline: Instant::now() + Duration::from_secs(3600),
+    }
+}
+
+/// Returns the times that a search reads, and where it has stopped.
+fn read(files: &HourFiles<LoggedRequest>, search: Search<'_>) -> (Vec<u64>, Option<Timestamp>) {
+    let mut times = Vec::new();
+    let stop = files.search(search, &mut |block| {
+        times.extend(block.iter().map(|entry| entry.at.0 - START));
+        Timestamp(0)
+    });
+    times.sort_unstable();
+    (times, stop)
+}
+
+#[test]
+fn three_times_the_limit_leaves_the_newest_requests_within_it() {
+    const LIMIT: u64 = 3 << 20;
+    let dir = tempfile::tempdir().expect("a directory");
+    let files = HourFiles::open(dir.path().into());
+    for batch in 0..75 {
+        files.append((batch * 1000..(batch + 1) * 1000).map(request).collect(), LIMIT).expect("written");
+        assert!(size(dir.path()) <= LIMIT);
+    }
+    let (times, _) = read(&HourFiles::open(dir.path().into()), all());
+    assert!((10_000..25_000).contains(&times.len()), "{}", times.len());
+    assert!(times.iter().copied().eq(times[0]..75_000));
+    assert_eq!(files.oldest(), Some(Timestamp(START + times[0])));
+    files.prune(Timestamp(START), 0).expect("deleted");
+    assert_eq!(size(dir.path()), 0);
+}
+
+#[test]
+fn a_truncated_file_loses_only_its_end() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (files, path) = (HourFiles::open(dir.path().into()), dir.path().join(format!("{START}.v1")));
+    let ends = [0, 1, 2]
+        .map(|at| files.append(vec![request(at)], u64::MAX).map(|()| size(dir.path())).expect("written"));
+    let whole = fs::read(&path).expect("a file");
+    HourFiles::open(dir.path().into()).append(vec![request(9)], u64::MAX).expect("written after a restart");
+    for length in 0..=whole.len() {
+        fs::write(&path, &whole[..length]).expect("written");
+        let kept = (0..).zip(ends).filter(|(_, end)| *end <= length as u64).map(|(at, _)| at);
+        assert_eq!(read(&HourFiles::open(dir.path().into()), all()).0, kept.chain([9]).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn searches_skip_files_and_continue_after_their_deadline() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let files = HourFiles::open(dir.path().into());
+    files.append((0..200).map(|hour| request(hour * HOUR)).collect(), u64::MAX).expect("written");
+    assert_eq!(files.oldest(), Some(Timestamp(START + (199 - 7 * 24) * HOUR)));
+    assert_eq!(read(&files, Search { resources: Some(&[ResourceId(50)].into()), ..all() }).0, [50 * HOUR]);
+    let (mut found, mut next, mut pages) = (BTreeSet::new(), Some(all().until), 0);
+    while let Some(until) = next {
+        let (times, stop) = read(&files, Search { until, deadline: Instant::now(), ..all() });
+        found.extend(times);
+        (next, pages) = (stop, pages + 1);
+    }
+    assert_eq!((found.len(), pages), (169, 169));
+}
+
+#[test]
+fn periods_keep_their_age_and_size_across_restarts() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (periods, start) = (Periods::open(dir.path().into()).expect("opened"), Timestamp(START));
+    periods
+        .put(Table::Minutes, start, &1_u8)
+        .and_then(|()| periods.put(Table::Hours, start, &2_u8))
+        .expect("written");
+    let value = hex::encode(noise(1, 16 << 10));
+    for hour in 0..800 {
+        let at = Timestamp(START + hour * HOUR);
+        periods.put(Table::Uptime, at, &value).expect("written");
+        if hour % 8 == 7 {
+            periods.flush(at).expect("synced");
+        }
+    }
+    drop(periods);
+    assert!(size(dir.path()) < 20 << 20, "{}", size(dir.path()));
+    let periods = Periods::open(dir.path().into()).expect("opened");
+    let times = periods.times(Table::Uptime);
+    assert!((200..=256).contains(&times.len()) && times.last() == Some(&Timestamp(START + 799 * HOUR)));
+    assert_eq!(periods.get(Table::Uptime, times[0]), Some(value));
+    assert_eq!([Table::Minutes, Table::Hours].map(|table| periods.get::<u8>(table, start)), [None, Some(2)]);
+}
+
+#[test]
+fn the_encoding_of_requests_and_visits_is_fixed() {
+    let credentials = Some(LoggedCredentials { has_pin: true, ..LoggedCredentials::default() });
+    let entry =
+        LoggedRequest { path: "/".into(), target: Some(Default::default()), credentials, ..request(0) };
+    assert_eq!(hex::encode(codec::encode(&(&entry, Visit::of(&entry))).expect("encoded")), "GOLDEN");
+}
