@@ -105,14 +105,19 @@ impl Journal {
         Self::open_in(dir, Retention { records: u64::MAX, age: Duration::MAX }, OPEN_TIMEOUT)
     }
 
-    /// Adds, replaces or deletes a record of such a store.
-    pub(crate) fn set(&self, serial: u64, body: Option<&[u8]>) -> Result<(), StorageError> {
-        self.guard(|open| match body {
-            Some(body) => {
-                open.records.insert(serial.to_be_bytes(), [&now().to_be_bytes(), body].concat()).map(drop)
+    /// Adds, replaces or deletes records of such a store together.
+    pub(crate) fn set<'a>(
+        &self,
+        records: impl Iterator<Item = (u64, Option<&'a [u8]>)>,
+    ) -> Result<(), StorageError> {
+        let (at, mut batch) = (now().to_be_bytes(), sled::Batch::default());
+        for (serial, body) in records {
+            match body {
+                Some(body) => batch.insert(&serial.to_be_bytes(), [&at, body].concat()),
+                None => batch.remove(&serial.to_be_bytes()),
             }
-            None => open.records.remove(serial.to_be_bytes()).map(drop),
-        })
+        }
+        self.guard(|open| open.records.apply_batch(batch))
     }
 
     fn open_in(dir: PathBuf, retention: Retention, wait: Duration) -> Result<Self, StorageError> {

@@ -48,7 +48,7 @@ async fn targets_are_tried_without_visitors_and_the_history_outlasts_a_restart()
     Site::create_org(&cluster).await.expect("an organisation");
     let mut lab = Lab::new(&cluster, "photos").await;
     let ((good, _), (bad, _)) = (start_application(WORKING).await, start_application(BUSY).await);
-    publish(&cluster, "ignored", "photos", bad, " --watch never");
+    let ignored = publish(&cluster, "ignored", "photos", bad, "");
     let target = publish(&cluster, "quiet", "photos", good, "");
     lab.set_password("correct-horse").await;
     let client = &lab.client;
@@ -63,6 +63,8 @@ async fn targets_are_tried_without_visitors_and_the_history_outlasts_a_restart()
     has_uptime(|found| found.outages.first().is_some_and(|outage| outage.ongoing)).await;
     ctl(&cluster, 0, &format!("target update {target} --port {}", good.port()));
     wait_for_state(client, "quiet", "works").await;
+    wait_for_state(client, "ignored", "fails").await;
+    ctl(&cluster, 0, &format!("target update {ignored} --watch never"));
     wait_for_state(client, "ignored", "unchecked").await;
 
     for path in ["/album", "/favicon.ico", "/last"] {

@@ -109,6 +109,9 @@ async fn compare(count: usize) {
     std::fs::write(&file, ctl(&cluster, 0, "export").replace("/old/*", "/admin/*")).expect("written");
     let planned = ctl(&cluster, 0, &format!("apply -f {} --adopt --dry-run", file.display()));
     assert!(planned.contains("(rule 10 deny path /admin/*)"), "{planned}");
+    assert!(
+        preview(&json!({ "pin": "111222" })).await.examples.iter().any(|found| found.reason == "PIN changed")
+    );
     let device = preview(&json!({ "device": true })).await;
     assert!(device.refused == 0 && device.limits[0].ends_with("the log lacks the device."), "{device:?}");
 

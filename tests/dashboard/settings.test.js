@@ -85,7 +85,7 @@ async function createObjects(on, context) {
       targetId,
       {
         siteId: other.siteId, method: 'https', ip: '127.0.0.2', path: '/a', pathMatchType: 'exact', rewritePath: '/b',
-        hostHeader: 'a.test', tlsServerName: 'b.test', tlsRoots: ['AQID'], healthCheck: {},
+        watch: 'never', hostHeader: 'a.test', tlsServerName: 'b.test', tlsRoots: ['AQID'], healthCheck: {},
         ...within('healthCheck', { path: '/up', interval: 9, timeout: 2, unhealthyThreshold: 1 }),
         ...within('healthRequest', { host: '127.0.0.3', port: 2, method: 'HEAD', status: 204 }),
       },

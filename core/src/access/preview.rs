@@ -148,11 +148,24 @@ impl<'a> Replay<'a> {
     /// Returns `None` if the resource does not exist.
     #[must_use]
     pub fn new(state: &'a ClusterState, change: &'a AccessChange) -> Option<Self> {
-        let policies = change.settings.each_ref().map(|settings| match settings {
+        let mut policies = change.settings.each_ref().map(|settings| match settings {
             // With an invalid rule, the edge admits nobody.
             Some(settings) => settings.policy().unwrap_or_default(),
             None => AccessPolicy { public: true, ..AccessPolicy::default() },
         });
+        // A secret gets its final generation only when it is saved.
+        if let [Some(before), Some(after)] = &change.settings {
+            policies[1]
+                .pin
+                .iter_mut()
+                .filter(|_| before.settings.pin != after.settings.pin)
+                .for_each(|new| *new = u64::MAX);
+            policies[1]
+                .password
+                .iter_mut()
+                .filter(|_| before.settings.password != after.settings.password)
+                .for_each(|new| *new = u64::MAX);
+        }
         Some(Self {
             state,
             resource: state.resources().get(&change.resource)?,

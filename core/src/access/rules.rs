@@ -105,7 +105,8 @@ pub(crate) fn matches(
 }
 
 /// Returns whether an address belongs to a private network, so it has no location.
-fn is_private(address: IpAddr) -> bool {
+#[must_use]
+pub fn is_private(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => {
             let [first, second, ..] = v4.octets();

@@ -358,6 +358,11 @@ impl Edge {
         std::mem::take(&mut self.0.context.recent_peers.lock())
     }
 
+    /// Forgets the failed requests and probes of a target.
+    pub fn forget_failures(&self, target: TargetId) {
+        self.0.pools.lock().get(target).into_iter().for_each(|pool| pool.forget_problem(Instant::now()));
+    }
+
     /// Returns when a request to a target has failed, unless a later one has succeeded.
     #[must_use]
     pub fn failed_at(&self, target: TargetId) -> Option<Instant> {

@@ -72,6 +72,11 @@ pub enum ProbeResult {
     Unknown,
 }
 
+impl ProbeResult {
+    /// The reason if a TCP target might only have closed a connection without data.
+    pub const CLOSED: &str = "the connection was closed immediately";
+}
+
 /// A request that waits for its response. Visitors of a hanging application leave long before the request times out.
 pub(crate) struct Waiting {
     pool: Arc<TargetPool>,
@@ -208,7 +213,7 @@ async fn greet(
         Err(_) => Err(Failure::Certain(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))),
         Ok(_) if start.is_empty() => Err(match connector.reason(target, via).await {
             Some(reason) => Failure::Certain(reason),
-            None if is_tcp => Failure::Certain("the connection was closed immediately".to_owned()),
+            None if is_tcp => Failure::Certain(ProbeResult::CLOSED.to_owned()),
             None => Failure::Unanswered("the connection was closed without a response".to_owned()),
         }),
         Ok(_) => match judge(greeting, &start) {

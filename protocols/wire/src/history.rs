@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Moment, Pagination, shape::response};
 
 response! {
-    /// How long an application was up and down. The remaining time was not checked, or it was disabled or in maintenance.
+    /// How long an application was up and down. In the remaining time, it did not exist, or was disabled or in maintenance.
     UptimePeriod {
         /// Start of the period.
         at: Moment,
@@ -16,6 +16,8 @@ response! {
         up_seconds: u64,
         /// Seconds in which it was down.
         down_seconds: u64,
+        /// Seconds without a check, after the first one.
+        unchecked_seconds: u64,
     }
 
     /// A time in which an application was down.
@@ -126,9 +128,12 @@ response! {
 }
 
 impl UptimePeriod {
-    /// Returns the share of the checked time that was up, rounded down, such as `99.95 %`. None without checks.
+    /// Returns the share of the checked time that was up, rounded down, such as `99.95 %`. None if most of the time was not checked.
     #[must_use]
     pub fn percent(&self) -> Option<String> {
+        if self.unchecked_seconds > self.up_seconds.saturating_add(self.down_seconds) {
+            return None;
+        }
         let share = self
             .up_seconds
             .saturating_mul(10_000)
@@ -169,9 +174,10 @@ pub fn seconds_text(seconds: u64) -> String {
 #[test]
 fn uptime_is_rounded_down() {
     for (up_seconds, down_seconds, expected) in
-        [(0, 0, None), (5, 0, Some("100 %")), (999_999, 1, Some("99.99 %")), (0, 5, Some("0.00 %"))]
+        [(1, 1, None), (5, 0, Some("100 %")), (999_999, 1, Some("99.99 %")), (0, 5, Some("0.00 %"))]
     {
-        let period = UptimePeriod { at: Moment(Default::default()), up_seconds, down_seconds };
+        let period =
+            UptimePeriod { at: Moment(Default::default()), up_seconds, down_seconds, unchecked_seconds: 5 };
         assert_eq!(period.percent().as_deref(), expected);
     }
 }

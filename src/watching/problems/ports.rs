@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pangolin_core::{NodeId, Report};
+use pangolin_core::{NodeId, Report, access::is_private};
 use pangolin_edge::Edge;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -40,10 +40,16 @@ pub async fn check_ports(
             ctx.peers.beat(INTERVAL).await;
             let others: Vec<NodeId> =
                 ctx.cluster.state().nodes().keys().copied().filter(|id| *id != ctx.node).collect();
-            let is_own = |peer: &IpAddr| {
-                peer.is_loopback() || ctx.findings.public_ports.borrow().keys().any(|own| own.ip() == *peer)
+            let is_inside = |peer: &IpAddr| {
+                peer.is_loopback()
+                    || ctx
+                        .findings
+                        .public_ports
+                        .borrow()
+                        .keys()
+                        .any(|own| own.ip() == *peer || (is_private(*peer) && !is_private(own.ip())))
             };
-            if !edge.take_recent_peers().iter().all(is_own) || !others.is_empty() {
+            if !edge.take_recent_peers().iter().all(is_inside) || !others.is_empty() {
                 ctx.findings.authority_error.send_replace(None);
             }
             let results = join_all(others.into_iter().map(|node| check_node(&ctx, node))).await;

@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::{join, join_all};
 use pangolin_core::{
     ClusterState, NodeId, Object, Report, ResourceId, TargetId, Timestamp,
-    model::{observation::TargetFailure, problems::ProblemKind},
+    model::{Watch, observation::TargetFailure, problems::ProblemKind},
 };
 use pangolin_edge::{Edge, ProbeHistory, ProbeResult, TargetCondition};
 use parking_lot::Mutex;
@@ -67,14 +67,15 @@ pub struct TargetProbes {
     ctx: NodeContext,
     edge: Edge,
     last: Mutex<BTreeMap<TargetId, LastProbe>>,
-    tasks: Mutex<JoinSet<()>>,
+    /// The probes for a reason, and the regular ones.
+    tasks: [Mutex<JoinSet<()>>; 2],
 }
 
 impl TargetProbes {
     /// Probes nothing yet.
     #[must_use]
     pub fn new(ctx: NodeContext, edge: Edge) -> Arc<Self> {
-        Arc::new(Self { ctx, edge, last: Mutex::default(), tasks: Mutex::default() })
+        Arc::new(Self { ctx, edge, last: Mutex::default(), tasks: Default::default() })
     }
 
     /// Runs until shutdown.
@@ -82,15 +83,36 @@ impl TargetProbes {
     /// # Errors
     /// None. Errors of probes are the result.
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let mut reporters = BTreeMap::new();
+        let (mut reporters, mut watched) = Default::default();
         while shutdown.run_until_cancelled(join(sleep(INTERVAL), self.watch())).await.is_some() {
+            self.forget_unwatched_targets(&mut watched);
             self.probe_failed_targets();
             self.renew_checks();
             self.report_served_targets();
             self.confirm_recorded_problems(&mut reporters);
         }
-        self.tasks.lock().abort_all();
+        self.tasks.iter().for_each(|tasks| tasks.lock().abort_all());
         Ok(())
+    }
+
+    /// Ends the probes of a failing target when the operator stops watching it. `watched` has the settings of the last call.
+    fn forget_unwatched_targets(&self, watched: &mut BTreeMap<TargetId, (bool, bool)>) {
+        let state = self.ctx.cluster.state();
+        let is_on = state.cluster_spec().is_some_and(|spec| spec.watch_targets);
+        let settings = |id| {
+            Some((
+                id,
+                state
+                    .target_spec(id)
+                    .map(|spec| (spec.watch != Watch::Never, is_on || spec.watch == Watch::Always))?,
+            ))
+        };
+        let current: BTreeMap<_, _> = self.edge.failed_targets().into_keys().filter_map(settings).collect();
+        for (id, before) in std::mem::replace(watched, current) {
+            if watched.get(&id).is_some_and(|now| *now < before) {
+                self.edge.forget_failures(id);
+            }
+        }
     }
 
     /// Counts served visitors and passed health checks as checks.
@@ -222,7 +244,7 @@ impl TargetProbes {
     }
 
     fn start_probe(self: &Arc<Self>, id: TargetId, is_regular: bool) -> Option<watch::Receiver<()>> {
-        let (mut last, mut tasks) = (self.last.lock(), self.tasks.lock());
+        let (mut last, mut tasks) = (self.last.lock(), self.tasks[usize::from(is_regular)].lock());
         if let Some(probe) = last.get(&id).filter(|probe| probe.is_running()) {
             return Some(probe.running.clone());
         }
@@ -270,6 +292,14 @@ impl TargetProbes {
                 &spec,
                 result == ProbeResult::Works,
             );
+        }
+        let is_unclear = is_regular
+            && !has_failed
+            && spec.watch == Watch::Auto
+            && result == ProbeResult::Fails(ProbeResult::CLOSED.to_owned());
+        if is_unclear || (has_failed && !failing.borrow().contains_key(&id)) {
+            // Further probes could get the connector banned, or the problem has ended during this one.
+            return self.edge.forget_failures(id);
         }
         failing.send_if_modified(|failing| match result {
             ProbeResult::Fails(mut reason) if failing.len() < FAILING_MAX || failing.contains_key(&id) => {

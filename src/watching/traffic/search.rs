@@ -97,9 +97,13 @@ impl Shared {
         };
         // Until the search has read the newest file, a write would let it count parts twice.
         let written = self.disk.written.lock();
-        let (unwritten, mut visits) =
-            (self.log.blocking_lock().batch(*written, usize::MAX).0, Visits::default());
-        unwritten.iter().filter_map(Visit::of).filter(matches).for_each(|part| visits.add(part));
+        let mut visits = Visits::default();
+        self.log
+            .blocking_lock()
+            .entries_from(*written)
+            .filter_map(Visit::of)
+            .filter(matches)
+            .for_each(|part| visits.add(part));
         let mut written = Some(written);
         let search = Search { resources: resources.as_ref(), since: time.start, until: time.end, deadline };
         let stopped_at = self.disk.visits.search(search, &mut |block| {

@@ -65,7 +65,7 @@ impl Uptime {
             let condition = match effects.on(resource) {
                 (ApplicationState::Fails, causes) => Condition::Down(causes[0].kind),
                 (ApplicationState::Disabled | ApplicationState::Maintenance, _) => Condition::Off,
-                _ if check.is_recent => Condition::Up,
+                _ if check.is_recent && effects.blocked().is_empty() => Condition::Up,
                 _ => Condition::Unknown,
             };
             // An application has stopped at any time since its last check.

@@ -163,7 +163,10 @@ impl<T: Logged> HourFiles<T> {
         let (mut current, mut files) = (self.current.lock(), self.files.lock());
         let fits = |start: &Timestamp| {
             (Step::Hour.start_of(first)..=first).contains(start)
-                && files.get(start).is_some_and(|file| file.size < FILE_BYTES)
+                && files
+                    .range(..=first)
+                    .next_back()
+                    .is_some_and(|(last, file)| last == start && file.size < FILE_BYTES)
         };
         let unused = || (0..=first.0).rev().map(Timestamp).find(|start| !files.contains_key(start));
         let start = current.take().filter(fits).or_else(unused).unwrap_or(first);

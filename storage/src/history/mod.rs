@@ -5,17 +5,26 @@
 mod files;
 mod periods;
 
-use std::io::{self, Read as _};
+use std::{
+    cell::RefCell,
+    io::{self, Read as _},
+};
 
 pub use files::{HourFiles, Logged, Search};
 use pangolin_core::values::codec;
 pub use periods::{Periods, Table};
 use serde::{Serialize, de::DeserializeOwned};
+use zstd::zstd_safe::{DCtx, ResetDirective};
 
 /// Most bytes of a value before compression.
 const VALUE_MAX: usize = 16 << 20;
 /// The fastest usual level of zstd.
 const LEVEL: i32 = 1;
+
+thread_local! {
+    /// A new context takes longer than a small block.
+    static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
 
 fn pack<T: Serialize + ?Sized>(value: &T) -> io::Result<Vec<u8>> {
     zstd::bulk::compress(&codec::encode(value).map_err(io::Error::other)?, LEVEL)
@@ -23,7 +32,10 @@ fn pack<T: Serialize + ?Sized>(value: &T) -> io::Result<Vec<u8>> {
 
 fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let mut plain = Vec::new();
-    zstd::Decoder::with_buffer(bytes).ok()?.take(VALUE_MAX as u64).read_to_end(&mut plain).ok()?;
+    CONTEXT.with_borrow_mut(|context| {
+        context.reset(ResetDirective::SessionOnly).ok()?;
+        zstd::Decoder::with_context(bytes, context).take(VALUE_MAX as u64).read_to_end(&mut plain).ok()
+    })?;
     codec::decode(&plain, VALUE_MAX).ok()
 }
 

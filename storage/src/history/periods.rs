@@ -9,8 +9,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{pack, unpack};
 use crate::{DiskSpace, Journal, StorageError};
 
-/// A key has the table in its first byte, and the time in the other bits.
-const TIME_BITS: u32 = 56;
+/// A key consists of the table and this number of bits for the time.
+const TIME_BITS: u32 = 44;
+/// Values are stored in parts. sled writes larger pages to separate files, and can fail to delete the replaced ones.
+const PART_BYTES: usize = 2048;
+/// The number of a record consists of the key and this number of bits for the part.
+const PART_BITS: u32 = 16;
 
 /// A kind of value. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +50,7 @@ impl Table {
 pub struct Periods {
     dir: PathBuf,
     records: Journal,
-    /// The length of each record.
+    /// The length of each value.
     sizes: Mutex<BTreeMap<u64, usize>>,
 }
 
@@ -57,9 +61,11 @@ impl Periods {
     /// The directory is locked, or can't be read or created.
     pub fn open(dir: PathBuf) -> Result<Self, StorageError> {
         let (records, mut sizes) = (Journal::open_numbered(dir.clone())?, BTreeMap::new());
-        while let Some(record) = records.range(sizes.keys().next_back().copied(), 1)?.pop()
-            && sizes.insert(record.serial, record.body.len()).is_none()
-        {}
+        let mut last = None;
+        while let Some(record) = records.range(last, 1)?.pop().filter(|record| Some(record.serial) > last) {
+            *sizes.entry(record.serial >> PART_BITS).or_default() += record.body.len();
+            last = Some(record.serial);
+        }
         Ok(Self { dir, records, sizes: sizes.into() })
     }
 
@@ -74,9 +80,16 @@ impl Periods {
             return Err(failed(std::io::ErrorKind::StorageFull.into()));
         }
         let (key, body) = (table.keys(at).start, pack(value).map_err(failed)?);
-        self.records.set(key, Some(&body))?;
-        self.sizes.lock().insert(key, body.len());
+        let mut sizes = self.sizes.lock();
+        self.replace(key, sizes.get(&key).copied().unwrap_or_default(), &body)?;
+        sizes.insert(key, body.len());
         Ok(())
+    }
+
+    /// Replaces a value that has `former` bytes.
+    fn replace(&self, key: u64, former: usize, body: &[u8]) -> Result<(), StorageError> {
+        let parts = body.chunks(PART_BYTES).map(Some).chain(std::iter::repeat(None));
+        self.records.set((key << PART_BITS..).zip(parts).take(former.max(body.len()).div_ceil(PART_BYTES)))
     }
 
     /// Deletes the oldest values above the limits, and makes all changes durable.
@@ -90,7 +103,7 @@ impl Periods {
             while let Some((&key, &size)) = sizes.range(all.clone()).next()
                 && (total > table.bytes_max() || key < table.keys(now - table.age_max()).start)
             {
-                self.records.set(key, None)?;
+                self.replace(key, size, &[])?;
                 sizes.remove(&key);
                 total -= size;
             }
@@ -108,7 +121,10 @@ impl Periods {
     /// Returns the value for a time, unless it is missing or can't be read.
     #[must_use]
     pub fn get<T: DeserializeOwned>(&self, table: Table, at: Timestamp) -> Option<T> {
-        let key = table.keys(at).start;
-        unpack(&self.records.range(Some(key - 1), 1).ok()?.pop().filter(|record| record.serial == key)?.body)
+        let (key, sizes) = (table.keys(at).start, self.sizes.lock());
+        let parts =
+            self.records.range(Some((key << PART_BITS) - 1), sizes.get(&key)?.div_ceil(PART_BYTES)).ok()?;
+        drop(sizes);
+        unpack(&parts.into_iter().flat_map(|part| part.body).collect::<Vec<u8>>())
     }
 }

@@ -131,6 +131,20 @@ fn periods_keep_their_age_and_size_across_restarts() {
 }
 
 #[test]
+fn replaced_values_free_their_space() {
+    let (dir, at) = (tempfile::tempdir().expect("a directory"), Timestamp(START));
+    let values = [100 << 10, 70 << 10].map(|length| hex::encode(noise(length, length)));
+    for _ in 0..3 {
+        let periods = Periods::open(dir.path().into()).expect("opened");
+        for value in values.iter().cycle().take(100) {
+            periods.put(Table::Hours, at, value).and_then(|()| periods.flush(at)).expect("written");
+        }
+        assert_eq!(periods.get::<String>(Table::Hours, at).as_ref(), Some(&values[1]));
+    }
+    assert!(size(dir.path()) < 12 << 20, "{}", size(dir.path()));
+}
+
+#[test]
 fn the_encoding_of_requests_and_visits_is_fixed() {
     let credentials = Some(LoggedCredentials { has_pin: true, ..LoggedCredentials::default() });
     let entry =

@@ -97,7 +97,11 @@ async function sendForm(cluster, page, path, values, { preview = true, fails = f
     await checkSyntax(cluster, result.command);
   }
   await fill(form, values);
-  Object.assign(result, await press(page, form.locator('p.row > button:not([name])').last()));
+  const save = () => press(page, form.locator('p.row > button:not([name])').last());
+  Object.assign(result, await save());
+  // A change that affects logged requests is saved with the second click.
+  [result.effects] = await page.locator('#effects').allTextContents();
+  if (result.effects && !(await errorsOf(page))) Object.assign(result, await save());
   result.error = await errorsOf(page);
   assert.equal(result.status >= 400, fails, `${path} returned ${result.status}: ${result.error}`);
   result.notice = (await page.locator('.toast').allTextContents()).join();

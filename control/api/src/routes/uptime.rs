@@ -79,11 +79,16 @@ async fn list(call: CallTo<GetUptime>) -> Reply<GetUptime> {
 }
 
 fn render(resource: &Resource, spans: &[Span], from: Timestamp, now: Timestamp) -> ApplicationUptime {
+    let starts = spans.iter().skip(1).map(|span| span.from).chain([now - RECENT]);
+    let gaps = spans.iter().map(|span| span.until).zip(starts);
     let period = |from, until| {
+        let unchecked: Duration =
+            gaps.clone().map(|(start, end)| end.min(until).since(start.max(from))).sum();
         let (up, down) = up_and_down(spans, from, until);
         UptimePeriod {
             at: Moment(from),
             up_seconds: up.as_secs(),
+            unchecked_seconds: unchecked.as_secs(),
             down_seconds: down.as_secs() + u64::from(down.subsec_millis() > 0),
         }
     };

@@ -1,9 +1,14 @@
 //! Explains one request of the request log, for `GET /why`.
 
+use std::time::Instant;
+
 use pangolin_core::{explain::why, model::request_log::RequestFilter, values::EdgeRequestId};
 use pangolin_wire::{Code, Explanation, RequestPage, VisitorRequest, bytes_text, micros_text};
 
-use super::requests::newest;
+use super::{
+    SEARCH_TIMEOUT,
+    requests::{key, newest},
+};
 use crate::{call::Call, failure::ApiFailure, response::ApiResponse};
 
 /// Returns the ID in a name, unless a site or a node has this name.
@@ -16,7 +21,15 @@ pub(crate) fn request_id(call: &Call, name: &str) -> Option<EdgeRequestId> {
 /// Explains the request with an ID.
 pub(crate) async fn explain(call: &Call, id: EdgeRequestId) -> Result<ApiResponse<Explanation>, ApiFailure> {
     let resources = call.selected_resources(None, None)?;
-    let page = newest(call, &RequestFilter { id: Some(id), resources, ..RequestFilter::default() }, 1).await;
+    let (mut filter, start) =
+        (RequestFilter { id: Some(id), resources, ..RequestFilter::default() }, Instant::now());
+    let mut page = newest(call, &filter, 1).await;
+    while let Some(before) =
+        page.before.as_deref().filter(|_| page.requests.is_empty() && start.elapsed() < SEARCH_TIMEOUT)
+    {
+        filter.before = Some(key(before)?);
+        page = newest(call, &filter, 1).await;
+    }
     let request = page.requests.first().ok_or_else(|| not_found(id, &page))?;
     let facts = facts(call, request).into_iter().map(|text| why::Fact { text, steps: Vec::new() });
     let about = format!("request {id}");
@@ -26,7 +39,12 @@ pub(crate) async fn explain(call: &Call, id: EdgeRequestId) -> Result<ApiRespons
 }
 
 fn not_found(id: EdgeRequestId, page: &RequestPage) -> ApiFailure {
-    let since = page.history.complete_since.map(|at| format!("The log reaches back to {at}."));
+    let end = if page.before.is_some() {
+        "The search took too long, and has stopped at"
+    } else {
+        "The log reaches back to"
+    };
+    let since = page.history.complete_since.map(|at| format!("{end} {at}."));
     let nodes =
         page.unavailable.iter().map(|(node, reason)| format!("Node {node} did not respond: {reason}."));
     let postgres =

@@ -60,6 +60,7 @@ pub(crate) async fn newest(call: &Call, filter: &RequestFilter, limit: usize) ->
     let replies = call.ask_nodes(|node| has_edge(node).then(|| query.clone()), found).await;
     let stopped_at = replies.0.iter().filter_map(|(_, found)| found.stopped_at).max();
     let (mut page, mut entries) = merge(call, replies, &mut Positions::new());
+    let oldest = page.nodes.iter().map(|node| node.complete_since.0).min().max(Some(filter.since));
     page.history.complete_since = page.history.complete_since.max(stopped_at.map(Moment));
     let reached = entries.get(limit).map_or(filter.since, |entry| entry.at);
     let is_complete = page.unavailable.is_empty() && page.history.complete_since <= Some(Moment(reached));
@@ -72,7 +73,9 @@ pub(crate) async fn newest(call: &Call, filter: &RequestFilter, limit: usize) ->
         entries.extend(call.search_database(&mut page.history, search).await.unwrap_or_default());
         sort(&mut entries);
     }
-    // The next page continues where the slowest node has stopped.
+    // The next page continues where the slowest node has stopped, or before what Postgres has.
+    let stopped_at =
+        stopped_at.min(page.history.complete_since.map(|at| at.0)).filter(|at| Some(*at) > oldest);
     if let Some(at) = stopped_at.filter(|_| filter.id.is_none() || entries.is_empty()) {
         entries.retain(|entry| entry.at >= at);
         page.before = Some(format!("{}.{}", at.0, EdgeRequestId([0; 16])));

@@ -159,7 +159,7 @@ fn remedy(target: &Target, site: &Site, reason: &str) -> String {
         )
     } else if mentions(&["closed without a response"]) {
         format!(
-            "Start the application at {place}. If it runs, but serves only some paths, name one with {}.",
+            "Start the application at {place}. If it runs, but serves only some paths, name one with {}, or use `--watch never`.",
             update("--health-path PATH")
         )
     } else if mentions(&["lookup", "resolve"]) {

@@ -214,7 +214,7 @@ fn blocked_for_authority(situation: &Situation, node: &Node, error: &str) -> Clu
     let texts = (
         format!("port 443/tcp (https) of {} seems to be blocked", node.spec.name),
         format!("the certificate authority has reached port 80, but not port 443: {error}"),
-        "Open the port in the firewalls of the host, its router and its provider. The first visit from another host ends this warning.".to_owned(),
+        "Open the port in the firewalls of the host, its router and its provider. The first visit from the internet ends this warning.".to_owned(),
     );
     let key = format!("{}{BY_AUTHORITY}", node.id);
     ClusterProblem::warning(ProblemKind::BlockedPort, key, node.subject(&situation.state), texts)

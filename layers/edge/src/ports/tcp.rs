@@ -88,6 +88,7 @@ async fn proxy_to_end(context: &EdgeContext, port: &Port, incoming: IncomingConn
         tracing::debug!(%peer, target_id = %pool.target.id, %error, "a connection broke");
     }
     match (answered, end) {
+        (true, CopyEnd::Idle) => pool.note_success(),
         (true, _) => pool.note_served(),
         (false, CopyEnd::Broken(error)) => {
             let reason = format!("the connection broke: {error}");

@@ -235,10 +235,8 @@ impl UdpFlow {
                 }
                 received = io.receive(&mut buffer) => match received {
                     Ok(length) => {
-                        if !answered {
-                            answered = true;
-                            pool.note_success();
-                        }
+                        answered = true;
+                        pool.note_served();
                         deadline = Instant::now() + idle;
                         self.trace.sent(length);
                         // If the client is gone, the flow ends after the idle timeout.
