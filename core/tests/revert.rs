@@ -109,7 +109,7 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
     assert_eq!(
         differences(&state, &full),
         [
-            &["cluster proxies.192.0.2.0/24"],
+            &["cluster proxies.192.0.2.0/24", "cluster requestDiskMib", "cluster requestsOnDisk"],
             &lost[..],
             &["identity provider", "Postgres connection", "Valkey connection"]
         ]

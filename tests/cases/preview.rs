@@ -58,13 +58,13 @@ async fn compare(count: usize) {
     Site::create_org(&cluster).await.expect("an organisation");
     let mut lab = Lab::new(&cluster, "preview").await;
     lab.set_password("correct-horse").await;
+    assert_eq!(lab.browser.open(&format!("{}/", lab.service)).await.status, 200);
     let (client, access) = (&lab.client, format!("/resource/{}/access", lab.resource.resource_id));
     let token: CreatedAccessKey =
         client.put(&format!("{access}-key"), &json!({ "kind": "token" })).await.expect("a token");
     let first = json!({ "pin": "483920", "rules": { "10": "deny path /old/*", "20": "allow path /open/*" } });
     let _: Value = client.post(&access, &first).await.expect("settings");
     let old = format!("{}/old/x", lab.service);
-    assert_eq!(lab.browser.open(&format!("{}/", lab.service)).await.status, 200);
     lab.browser.wait_at_each_node(&old, |page| page.status == 403).await;
     let (https, origin) =
         (cluster.https_client().await.expect("the authority"), format!("origin: https://{HOST}\r\n"));

@@ -86,9 +86,7 @@ async fn requests_reach_postgres_once_and_outlast_a_restart() {
         (month.total.requests == 4 && month.groups[0].name.as_deref() == Some(HOST)).then_some(())
     })
     .await;
-    assert_eq!(usage("").await.total.requests, 1, "minutes are only in memory");
-    let warned = hosts::pangolinctl(&cluster, 0, &["usage"]).stderr;
-    assert!(warned.contains("the last start of n1") && warned.contains("--since 2h"), "{warned}");
+    assert_eq!(usage("").await.total.requests, 4, "the node keeps the minutes on its disk");
     let (_, text) = crate::metrics::get(metrics, "/metrics", None);
     assert!(text.contains(&format!("pangolin_resource_requests_total{{resource=\"{HOST}\"}} 1\n")), "{text}");
     for query in MANUAL.split("```sql\n").skip(1).filter_map(|rest| rest.split("```").next()) {

@@ -21,7 +21,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, OK, OK, OK, OK, OK, 403, 401],
         "GetBranding GetInternalIssuer GetWhy GetProblems GetEvents GetOrgs GetApiKeys GetZones GetDnsAnswer GetCertificates
         GetResourceSummaries GetUserSummaries GetRoleSummaries
-        GetRequests GetUsage GetSiteSummaries GetDomainStatus GetRecordSearch",
+        GetRequests GetUsage GetUptime GetVisits GetSiteSummaries GetDomainStatus GetRecordSearch",
     ),
     ([OK, 403, OK, 403, OK, 403, 403, 401], "PutApiKey PutRecord PostRecord PostRecordRemove PutCertificate"),
     // Objects of other organisations are hidden.
@@ -38,7 +38,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, 403, OK, 403, 404, 404, 404, 401],
         "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
         PutDomain DeleteDomain PutResource PostResource PostResourceRename DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
-        PostMaintenance
+        PostMaintenance PostAccessPreview
         PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove

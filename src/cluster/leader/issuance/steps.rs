@@ -313,7 +313,7 @@ impl OrderTask<'_> {
             .ctx
             .findings
             .authority_error
-            .send_replace(error.filter(|error| error.contains("connection")));
+            .send_replace(error.filter(|error| error.contains("connect")));
     }
 
     /// The problem of the first name whose validation failed.
