@@ -28,6 +28,9 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum delay of `/wait`, in milliseconds.
 const WAIT_MAX: u64 = 60_000;
 
+/// Returns the HTML that replaces the greeting.
+type HomePage = fn(&http::HeaderMap) -> Option<String>;
+
 /// Serves requests until the process ends.
 ///
 /// # Errors
@@ -35,10 +38,10 @@ const WAIT_MAX: u64 = 60_000;
 pub async fn serve(listen: SocketAddr, name: String) -> Result<()> {
     let listener = TcpListener::bind(listen).await.with_context(|| format!("cannot listen on {listen}"))?;
     announce(listener.local_addr()?);
-    accept(listener, name).await
+    accept(listener, name, |_| None).await
 }
 
-async fn accept(listener: TcpListener, name: String) -> Result<()> {
+pub(crate) async fn accept(listener: TcpListener, name: String, home: HomePage) -> Result<()> {
     let mut connections = JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await?;
@@ -48,7 +51,7 @@ async fn accept(listener: TcpListener, name: String) -> Result<()> {
         }
         let name = name.clone();
         connections.spawn(async move {
-            let service = service_fn(|request| answer(request, name.clone()));
+            let service = service_fn(|request| answer(request, name.clone(), home));
             let connection = hyper::server::conn::http1::Builder::new()
                 .timer(TokioTimer::new())
                 .serve_connection(TokioIo::new(stream), service)
@@ -65,10 +68,14 @@ fn announce(at: SocketAddr) {
     println!("listening on {at}");
 }
 
-async fn answer(request: Request<Incoming>, name: String) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn answer(
+    request: Request<Incoming>,
+    name: String,
+    home: HomePage,
+) -> Result<Response<Full<Bytes>>, Infallible> {
     let mut response = match request.headers().get(header::SEC_WEBSOCKET_KEY) {
         Some(_) => echo(request),
-        None => page(&request, &name).await,
+        None => page(&request, &name, home).await,
     };
     if let Ok(name) = HeaderValue::from_str(&name) {
         response.headers_mut().insert(NAME_HEADER, name);
@@ -76,7 +83,7 @@ async fn answer(request: Request<Incoming>, name: String) -> Result<Response<Ful
     Ok(response)
 }
 
-async fn page(request: &Request<Incoming>, name: &str) -> Response<Full<Bytes>> {
+async fn page(request: &Request<Incoming>, name: &str, home: HomePage) -> Response<Full<Bytes>> {
     let number = || request.uri().query().and_then(|q| q.parse::<u64>().ok()).unwrap_or(0);
     match request.uri().path() {
         "/headers" => {
@@ -96,7 +103,13 @@ async fn page(request: &Request<Incoming>, name: &str) -> Response<Full<Bytes>> 
             tokio::time::sleep(Duration::from_millis(number().min(WAIT_MAX))).await;
             text(format!("hello from {name}, late\n"))
         }
-        _ => text(format!("hello from {name}\n")),
+        _ => {
+            let Some(mut response) = home(request.headers()).map(text) else {
+                return text(format!("hello from {name}\n"));
+            };
+            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html"));
+            response
+        }
     }
 }
 
@@ -138,7 +151,7 @@ mod tests {
     async fn backend() -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let at = listener.local_addr().expect("an address");
-        tokio::spawn(accept(listener, "sample".to_owned()));
+        tokio::spawn(accept(listener, "sample".to_owned(), |_| None));
         at
     }
 

@@ -94,7 +94,8 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
     let empty = without_objects(&full, None);
     let options = ["user localCredentials", "user viewer"];
     let rights =
-        [&["user administrator", options[0], "user memberships.full", options[1]][..], &options].concat();
+        [&["user administrator", options[0], "user memberships.full", options[1]][..], &options[..1]]
+            .concat();
     let lost = [
         &rights[..],
         &["API key", "site connectorSecret", "site importedSecret", "resource access.signIn.users"],
@@ -109,7 +110,13 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
     assert_eq!(
         differences(&state, &full),
         [
-            &["cluster proxies.192.0.2.0/24", "cluster requestDiskMib", "cluster requestsOnDisk"],
+            &[
+                "cluster idleLimitSeconds",
+                "cluster orgInvitations",
+                "cluster proxies.192.0.2.0/24",
+                "cluster requestDiskMib",
+                "cluster requestsOnDisk"
+            ],
             &lost[..],
             &["identity provider", "Postgres connection", "Valkey connection"]
         ]

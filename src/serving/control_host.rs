@@ -14,7 +14,10 @@ use pangolin_dashboard::{CallApi, Dashboard};
 use pangolin_edge::{EdgeBody, LocalService, RequestBody};
 use pangolin_raft::Cluster;
 use pangolin_tunnel::control::{ControlService, RemoteAddress};
-use pangolin_web::{accounts::AccountPages, gate::NodeGate};
+use pangolin_web::{
+    accounts::{AccountPages, ReadStates},
+    gate::NodeGate,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeContext;
@@ -40,19 +43,15 @@ impl ControlHost {
         ctx: &NodeContext,
         shutdown: CancellationToken,
     ) -> Self {
+        let accounts = Arc::new(AccountPages::new(gate, states_from(api.clone())));
         let dashboard = Arc::new(Dashboard::new(
             ctx.cluster.clone(),
             ctx.peers.clone(),
-            for_pages(api.clone()),
+            for_pages(api.clone(), accounts.clone()),
+            accounts.clone(),
             shutdown,
         ));
-        Self {
-            control,
-            accounts: Arc::new(AccountPages::new(gate)),
-            dashboard,
-            api,
-            cluster: ctx.cluster.clone(),
-        }
+        Self { control, accounts, dashboard, api, cluster: ctx.cluster.clone() }
     }
 
     /// Returns the name in a request, if it is an additional name of the control host, and the same page at the control host.
@@ -87,7 +86,15 @@ impl ControlHost {
         }
         let session = match has_key && request.uri().path().starts_with(pangolin_wire::BASE_PATH) {
             true => None,
-            false => self.accounts.session_of(request.headers(), peer).await,
+            // An open page that only receives updates is idle.
+            false => {
+                self.accounts
+                    .session_of(
+                        request.headers(),
+                        Some(peer).filter(|_| !Dashboard::is_live(request.uri().path())),
+                    )
+                    .await
+            }
         };
         if self.dashboard.serves(&request, session) {
             return self.dashboard.handle(request, session, peer).await;
@@ -100,11 +107,22 @@ impl ControlHost {
     }
 }
 
+fn states_from(api: Api) -> ReadStates {
+    Box::new(move |ids| {
+        let api = api.clone();
+        Box::pin(async move { api.public_states(&ids).await })
+    })
+}
+
 /// Returns the function with which pages call the API as their user.
-fn for_pages(api: Api) -> CallApi {
-    Box::new(move |request, (user, id), peer| {
-        let (api, caller) =
-            (api.clone(), Caller { credentials: Credentials::Session(user, id), remote: Some(peer) });
+fn for_pages(api: Api, accounts: Arc<AccountPages>) -> CallApi {
+    Box::new(move |request, session, peer| {
+        let credentials = match session {
+            Some((user, id)) if accounts.is_confirmed((user, id)) => Credentials::ConfirmedSession(user, id),
+            Some((user, id)) => Credentials::Session(user, id),
+            None => Credentials::Bearer,
+        };
+        let (api, caller) = (api.clone(), Caller { credentials, remote: Some(peer) });
         Box::pin(async move {
             let (head, body) = api.call(request.map(Full::new), caller).await.into_parts();
             Response::from_parts(head, body.collect().await.map(|body| body.to_bytes()).unwrap_or_default())

@@ -66,9 +66,14 @@ impl Lab {
         let email = self.user.email.clone();
         browser.open_until(&link.url, |page| page.status == 200 && page.text.contains(&email)).await;
         let page = browser.send("POST", &link.url, &format!("password={password}")).await;
+        assert!(!page.url.ends_with("/account"), "{page:?}");
         // The link works once.
         browser.open_until(&link.url, |page| page.status == 404).await;
-        page
+        if page.url.ends_with("/applications") {
+            browser.open(&format!("{}/account", origin(&page.url))).await
+        } else {
+            page
+        }
     }
 
     /// Opens the service and signs in on the page that appears.

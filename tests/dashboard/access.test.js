@@ -65,11 +65,11 @@ test('a rule that would refuse everyone is saved only after a question, and is t
   const { tab, read } = await createResource('embassy');
   const page = await open('org-administrator');
   const form = `${tab}/rules/new`;
-  assert.match((await submit(page, form, { Conditions: 'country not DE' })).error, /Nothing was saved yet.*refuse everyone/);
+  assert.match((await submit(page, form, { conditions: 'country not DE' })).error, /Nothing was saved yet.*refuse everyone/);
   await axe(page);
   await screenshot(page, 'access-question');
   const again = values => submit(page, form, values, { here: true, preview: false });
-  assert.match((await again({ Conditions: 'asn 64496' })).error, /no node has a database for asn/);
+  assert.match((await again({ conditions: 'asn 64496' })).error, /no node has a database for asn/);
   assert.deepEqual((await read()).rules, {});
   await again({});
   assert.deepEqual((await read()).rules, { 10: 'deny asn 64496' });
@@ -82,13 +82,12 @@ test('rules are added, moved, edited, explained and removed without JavaScript',
   const { tab, endpoint, read } = await createResource('archive');
   await api('POST', `${endpoint}/access`, { signIn: { members: true } });
   const page = await open('org-administrator', { javaScript: false });
-  const first = await submit(page, `${tab}/rules/new`, { Conditions: 'net 203.0.113.0/24' });
+  const first = await submit(page, `${tab}/rules/new`, { conditions: 'net 203.0.113.0/24' });
   assert.match(first.command, /--rule '10 deny net 203.0.113.0\/24'$/);
   assert.match((await submit(page, `${tab}/rules/new`, { Number: '10' }, { fails: true })).error, /Rule 10 exists/);
-  await submit(page, `${tab}/rules/new`, { Conditions: 'colour red' }, { fails: true });
-  assert.equal(await page.locator('[name=conditions]').getAttribute('aria-invalid'), 'true');
+  assert.match((await submit(page, `${tab}/rules/new`, { conditions: 'colour red' }, { fails: true })).error, /colour/);
   await screenshot(page, 'access-rule');
-  await submit(page, `${tab}/rules/new`, { Conditions: 'path /public/*', Action: 'allow' }, { preview: false });
+  await submit(page, `${tab}/rules/new`, { If: 'Path is at or below', 'Value 1': '/public', Action: 'allow' }, { preview: false });
 
   const explain = () => visit(page, `${tab}?from=203.0.113.7&path=/public/a`);
   assert.match(await explain(), /Has no access\s+203.0.113.7 has no access: rule 10 deny/);

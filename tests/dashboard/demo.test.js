@@ -35,9 +35,21 @@ test('the link of the demo opens the dashboard, signed in', async t => {
   await press(page, page.getByRole('button', { name: 'Sign out' }));
   await visit(page, `${origin}/applications`);
   await page.click(`a[href^="http://wiki.localhost:${port}"]`);
-  await page.getByText('hello from wiki').waitFor();
+  await page.getByText('Meeting notes').waitFor();
+
+  assert.match(await visit(page, `${origin}/activity?range=yesterday`), /priya@demo.test/);
+  assert.match(await page.innerText('header'), /sample data/);
+  await visit(page, `${origin}/people/invite`);
+  await page.fill('[name=email]', 'kim@demo.test');
+  await press(page, page.locator('form.change button.primary'));
+  await visit(page, await page.innerText('.copy code'));
+  await page.fill('#password', 'correct-horse');
+  await press(page, page.locator('button.primary'));
+  assert.match(await page.innerText('main'), /kim@demo.test[^]*Photos/);
+  await press(page, page.getByRole('button', { name: 'Sign out' }));
 
   await visit(page, origin);
-  demo.type('kill n1');
+  await press(page, page.getByRole('button', { name: 'Kill n1' }));
+  await page.getByRole('button', { name: 'Start n1' }).waitFor();
   await until('an update from another node', async () => /2 of 3 nodes are up[^]*Served by n[23]/.test(await page.innerText('body')));
 });

@@ -59,7 +59,7 @@ test('the first administrator publishes an application', async () => {
   await page.getByText('Home is connected').waitFor();
   await check('connected');
   await resumesAt('/setup/resource');
-  await follow('Publish a resource');
+  await follow('Publish an application');
 
   await check('application');
   await submit(page, '/setup/resource', { fullDomain: 'wiki', address: backend.url }, { here: true });

@@ -41,9 +41,9 @@ test('the keyboard opens the menu of a small screen, also without JavaScript', a
   await visit(page, '/');
   await tabTo(page, 'nav button');
   await page.keyboard.press('Enter');
-  await tabTo(page, 'nav a[href="/events"]');
+  await tabTo(page, 'nav a[href="/settings"]');
   await pressEnter(page);
-  assert.equal(new URL(page.url()).pathname, '/events');
+  assert.equal(new URL(page.url()).pathname, '/settings');
 });
 
 test('without JavaScript, an administrator signs in, and publishes, protects and removes an application', async () => {

@@ -26,7 +26,7 @@ test('a problem appears with its remedy, and updates keep the focus', async () =
   await page.keyboard.press('Enter');
   await page.getByRole('heading', { level: 1, name: 'overview-z.lab.test fails' }).waitFor();
   await axe(page);
-  assert.match(await visit(page, '/'), /All 3 nodes are up.*unreachable.*attention/s);
+  assert.match(await visit(page, '/'), /^.* are down\.\n[^]*All 3 nodes are up.*attention/);
   for (const name of ['a', 'z']) await ctl('resource', 'delete', `overview-${name}.lab.test`, '--yes');
 });
 

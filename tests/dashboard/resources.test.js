@@ -83,11 +83,11 @@ test('a target is tried when its resource is shown, without a visitor', async co
   const address = `127.0.0.1:${broken.address().port}`;
   const page = await open('org-administrator');
   await submit(page, '/resources/new', { 'Host name': 'typo.lab.test', Site: 'lab/office', address }, { preview: false });
-  assert.match(await page.innerText('#live-summary'), /^(not checked|unreachable)/);
+  assert.match(await page.innerText('#live-summary'), /^(not checked|down)/);
   await page.getByRole('link', { name: `Edit http://${address}` }).click();
   await page.getByRole('heading', { name: `Edit the target http://${address}` }).waitFor();
   await submit(page, new URL(page.url()).pathname, { address: `127.0.0.1:${cluster.hello.port}` }, { here: true, preview: false });
-  await page.locator('#live-summary').getByText('reachable', { exact: true }).waitFor();
+  await page.locator('#live-summary').getByText('up', { exact: true }).waitFor();
   await ctl('resource', 'delete', 'typo.lab.test', '--yes');
 });
 
@@ -190,7 +190,7 @@ test('pages show the state of resources within the rights of the user', async ()
 
   const broken = await api('PUT', '/org/acme/resource', { fullDomain: 'zero.acme.test' });
   await visit(page, '/resources?state=problem&q=zero.');
-  await page.locator('tr', { hasText: 'zero.acme.test' }).getByText('unreachable').waitFor();
+  await page.locator('tr', { hasText: 'zero.acme.test' }).getByText('down', { exact: true }).waitFor();
   const other = await open('org-administrator');
   assert.doesNotMatch(await visit(other, '/resources'), /acme/);
   await visit(other, '/resources/acme/zero-acme-test', 404);

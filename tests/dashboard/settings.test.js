@@ -60,11 +60,11 @@ async function createObjects(on, context) {
   const within = (outer, values) => Object.fromEntries(Object.entries(values).map(([field, value]) => [`${outer}.${field}`, value]));
   const rules = { allow: [], connections: 9, deny: [], idleSeconds: 9, perSource: 9, proxyProtocol: 'v2' };
   return {
-    cluster: ['', { 'autopilot.removeAfterS': 86400, proxies: { '192.0.2.0/24': 'x-forwarded-for' }, regions: { '192.0.2.0/24': 'eu' }, operatorName: name }],
+    cluster: ['', { 'autopilot.removeAfterS': 86400, proxies: { '192.0.2.0/24': 'x-forwarded-for' }, regions: { '192.0.2.0/24': 'eu' }, operatorName: name, idleLimitSeconds: 7200 }],
     node: [(await on.api('GET', '/nodes')).nodes[0].nodeId, { sites: 5 }],
-    org: ['walk', { name, 'limits.lastPort': 60000, sessionLimitSeconds: 7200 }],
+    org: ['walk', { name, 'limits.lastPort': 60000, sessionLimitSeconds: 7200, statusNote: name }],
     role: [roleId, { name }],
-    user: [userId, { email: 'new@walk.test', name, memberships: { walk: [roleId] } }],
+    user: [userId, { email: 'new@walk.test', name, memberships: { walk: [roleId] } }, { onlyOrg: 'walk' }],
     'api-key': [apiKeyId, { name }],
     site: [site.siteId, { niceId: 'new', name, region: 'eu', local: [], ...within('blueprints', { domains: ['walk.test'], ports: ['2222/tcp'], roles: ['staff'] }) }],
     domain: [domainId],
@@ -72,7 +72,7 @@ async function createObjects(on, context) {
     resource: [
       resourceId,
       {
-        niceId: 'new', name, answers: 'all', balancing: 'cookie', signInProvider: 'corp', middlewares: ['b', 'a@file'],
+        niceId: 'new', name, icon: 'shop', answers: 'all', balancing: 'cookie', signInProvider: 'corp', middlewares: ['b', 'a@file'],
         requestHeaders: headers, responseHeaders: headers,
         redirects: [{ keepPath: false, path: '/a', pathMatchType: 'exact', status: 301, to: '/b' }],
         ...within('access', { signIn: {}, guests: ['g@walk.test'], rules: ['10 deny path /a'], origins: ['https://a.test'] }),

@@ -31,9 +31,9 @@ impl Addresses {
         }
     }
 
-    /// Converts the targets of links. Commands and other texts keep the real addresses.
+    /// Converts the targets of links, and links to copy. Commands and other texts keep the real addresses.
     pub(super) fn local_links(&self, html: &str) -> String {
-        let parts = html.split_inclusive("href=\"");
+        let parts = html.split_inclusive("href=\"").flat_map(|part| part.split_inclusive("<pre><code>"));
         parts.map(|part| self.local_url(part).unwrap_or_else(|| part.to_owned())).collect()
     }
 }
@@ -65,6 +65,7 @@ mod tests {
         for (html, expected) in [
             (r#"<a href="https://wiki.demo.test:8443/a">"#, Some(r#"<a href="http://wiki.localhost:80/a">"#)),
             (r#"<a href="https://control.demo.test:8443">"#, Some(r#"<a href="http://localhost:80">"#)),
+            ("<pre><code>https://wiki.demo.test:8443/a", Some("<pre><code>http://wiki.localhost:80/a")),
             (r#"<a href="https://example.com/">https://wiki.demo.test:8443"#, None),
         ] {
             assert_eq!(Addresses::new("demo.test", 8443, 80).local_links(html), expected.unwrap_or(html));

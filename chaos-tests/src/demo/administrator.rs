@@ -1,6 +1,6 @@
 //! The administrator of the demo, who signs in through the sign-in pages with a password and an authenticator code.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use aws_lc_rs::{hmac, rand};
@@ -71,7 +71,13 @@ impl Administrator {
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let request = self.request(cookie).method("POST").uri(path);
         let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let response = self.upstream.fetch(request.body(Full::from(body))?).await?;
+        let (request, start) = (request.body(Full::from(body))?, Instant::now());
+        let mut response = self.upstream.fetch(request.clone()).await?;
+        // On a busy host, the leader can change.
+        while response.status == StatusCode::SERVICE_UNAVAILABLE && start.elapsed().as_secs() < STEP_SECONDS {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            response = self.upstream.fetch(request.clone()).await?;
+        }
         ensure!(response.status.as_u16() < 400, "a sign-in page returned {}", response.status);
         let cookies = response.headers.get_all(header::SET_COOKIE).iter();
         let mut cookies = cookies.filter_map(|cookie| cookie.to_str().ok()?.split(';').next());

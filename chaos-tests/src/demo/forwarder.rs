@@ -27,6 +27,7 @@ use tokio::{net::TcpListener, task::JoinSet};
 use super::{
     addresses::Addresses,
     administrator::{Administrator, LOGIN_COOKIE},
+    banner::{self, Banner},
     output::say,
     upstream::Upstream,
 };
@@ -46,6 +47,7 @@ const COOKIE_PREFIXES: (&str, &str) = ("__Host-", "demo-");
 
 struct Forwarder {
     upstream: Upstream,
+    banner: Arc<Banner>,
     addresses: Addresses,
     secret: String,
     /// The cookie with the secret. Its name contains the port, because all ports of a host share their cookies.
@@ -55,13 +57,19 @@ struct Forwarder {
 }
 
 /// Creates the administrator, starts the forwarder as tasks, and returns its link.
-pub(super) async fn start(client: &Client, upstream: Upstream, tasks: &mut JoinSet<()>) -> Result<String> {
+pub(super) async fn start(
+    client: &Client,
+    upstream: Upstream,
+    banner: Arc<Banner>,
+    tasks: &mut JoinSet<()>,
+) -> Result<String> {
     let (administrator, login_cookie) = Administrator::create(client, upstream.clone()).await?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let port = listener.local_addr()?.port();
     let forwarder = Arc::new(Forwarder {
         addresses: Addresses::new(&upstream.zone, upstream.port, port),
         upstream,
+        banner,
         secret: random_secret(),
         cookie_name: format!("pangolin_demo_{port}"),
         administrator: administrator.into(),
@@ -138,14 +146,31 @@ impl Forwarder {
         let cookies = field(request.headers(), header::COOKIE).to_owned();
         let own = cookies.split("; ").filter_map(|cookie| cookie.strip_prefix(COOKIE_PREFIXES.1));
         let mut forwarded: Vec<_> = own.map(|cookie| format!("{}{cookie}", COOKIE_PREFIXES.0)).collect();
+        let has_own_session = request.uri().path().starts_with("/set-password/")
+            || forwarded.iter().any(|cookie| cookie.starts_with(LOGIN_COOKIE));
         if local == self.addresses.local {
             if let Some(reply) = self.check_secret(request.uri().path(), &cookies)? {
                 return Ok(reply);
             }
+            if let Some(command) =
+                request.uri().path().strip_prefix(banner::PATH).filter(|_| !request.method().is_safe())
+            {
+                self.banner.click(command).await;
+                return Ok(to_first_page());
+            }
             if request.uri().path() == "/sign-in" {
                 self.replace_ended_session().await?;
             }
-            forwarded.insert(0, self.login_cookie.lock().clone());
+            forwarded.extend(
+                cookies
+                    .split("; ")
+                    .filter(|cookie| cookie.starts_with("__Host-pangolin_zone="))
+                    .map(str::to_owned),
+            );
+            // A person who has accepted an invitation keeps their own session, until they sign out.
+            if !has_own_session {
+                forwarded.insert(0, self.login_cookie.lock().clone());
+            }
         }
         let headers = request.headers_mut();
         headers.insert(header::HOST, remote.parse()?);
@@ -153,7 +178,7 @@ impl Forwarder {
         for name in [header::ACCEPT_ENCODING, header::CONNECTION, header::UPGRADE] {
             headers.remove(name);
         }
-        self.convert(self.upstream.send(request).await?)
+        self.convert(self.upstream.send(request).await?, has_own_session)
     }
 
     /// Returns the response to the link, and to browsers that have not opened it.
@@ -161,9 +186,8 @@ impl Forwarder {
         let is_secret = |text: &str| verify_slices_are_equal(text.as_bytes(), self.secret.as_bytes()).is_ok();
         if path.strip_prefix(LINK_PATH).is_some_and(is_secret) {
             let cookie = format!("{}={}; Path=/; HttpOnly; SameSite=Lax", self.cookie_name, self.secret);
-            let mut reply = message(StatusCode::SEE_OTHER, "");
+            let mut reply = to_first_page();
             reply.headers_mut().insert(header::SET_COOKIE, cookie.parse()?);
-            reply.headers_mut().insert(header::LOCATION, HeaderValue::from_static("/"));
             return Ok(Some(reply));
         }
         let mut cookies = cookies.split("; ").filter_map(|cookie| cookie.split_once('='));
@@ -171,8 +195,8 @@ impl Forwarder {
         Ok((!is_known).then(|| message(StatusCode::FORBIDDEN, "Open the link that the demo has printed.")))
     }
 
-    /// Converts the redirect, the cookies and the links of a response. The session stays in the forwarder.
-    fn convert(self: &Arc<Self>, response: Response<Incoming>) -> Result<Reply> {
+    /// Converts the redirect, the cookies and the links of a response. The administrator's session stays in the forwarder.
+    fn convert(self: &Arc<Self>, response: Response<Incoming>, has_own_session: bool) -> Result<Reply> {
         let (mut head, body) = response.into_parts();
         if let Some(url) = self.addresses.local_url(field(&head.headers, header::LOCATION)) {
             head.headers.insert(header::LOCATION, url.parse()?);
@@ -180,7 +204,7 @@ impl Forwarder {
         let cookies =
             head.headers.get_all(header::SET_COOKIE).iter().filter_map(|cookie| cookie.to_str().ok());
         let cookies: Vec<_> = cookies
-            .filter(|cookie| !cookie.starts_with(LOGIN_COOKIE))
+            .filter(|cookie| has_own_session || !cookie.starts_with(LOGIN_COOKIE))
             .filter_map(|cookie| cookie.strip_prefix(COOKIE_PREFIXES.0))
             .map(|cookie| format!("{}{}", COOKIE_PREFIXES.1, cookie.replace(" Secure;", "")))
             .collect();
@@ -201,7 +225,7 @@ impl Forwarder {
             let end = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             let lines = forwarder.addresses.local_links(&String::from_utf8_lossy(&pending[..end]));
             pending.drain(..end);
-            Frame::data(Bytes::from(lines))
+            Frame::data(Bytes::from(forwarder.banner.add_to(&lines)))
         });
         Ok(Response::from_parts(head, StreamBody::new(frames).boxed_unsync()))
     }
@@ -209,6 +233,12 @@ impl Forwarder {
 
 fn field(headers: &HeaderMap, name: header::HeaderName) -> &str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+fn to_first_page() -> Reply {
+    let mut reply = message(StatusCode::SEE_OTHER, "");
+    reply.headers_mut().insert(header::LOCATION, HeaderValue::from_static("/"));
+    reply
 }
 
 fn message(status: StatusCode, text: &str) -> Reply {

@@ -3,9 +3,12 @@
 
 mod addresses;
 mod administrator;
+mod applications;
+mod banner;
 mod check;
 mod forwarder;
 mod guide;
+mod history;
 mod options;
 mod output;
 mod samples;
@@ -13,15 +16,17 @@ mod setup;
 mod smoke_test;
 mod upstream;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     signal::unix::{SignalKind, signal},
+    sync::mpsc,
 };
 
 use crate::cluster::Cluster;
+use banner::{Banner, Click};
 use output::say;
 use setup::DemoCluster;
 
@@ -55,22 +60,33 @@ fn stopped(options: &DemoOptions) -> bool {
 }
 
 async fn run_demo(options: &DemoOptions) -> Result<bool> {
-    let mut demo = DemoCluster::start(options).await?;
+    let (sender, clicks) = mpsc::channel(1);
+    let banner = Arc::new(Banner::new(sender));
+    let mut demo = DemoCluster::start(options, banner.clone()).await?;
     if options.check {
         return check::run(&mut demo).await;
     }
     guide::print(&demo)?;
-    read_commands(&mut demo.cluster).await?;
+    read_commands(&mut demo.cluster, &banner, clicks).await?;
     Ok(true)
 }
 
-/// Executes typed commands, and reports nodes that have ended.
-async fn read_commands(cluster: &mut Cluster) -> Result<()> {
+/// Executes typed commands and clicks, and reports nodes that have ended.
+async fn read_commands(
+    cluster: &mut Cluster,
+    banner: &Banner,
+    mut clicks: mpsc::Receiver<Click>,
+) -> Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut listening = true;
     let mut look = tokio::time::interval(POLL_INTERVAL);
     loop {
+        banner.update(cluster);
         tokio::select! {
+            Some((line, _ended)) = clicks.recv() => {
+                execute(cluster, &line).await;
+                banner.update(cluster);
+            }
             _ = look.tick() => report_ended_nodes(cluster),
             line = lines.next_line(), if listening => match line.context("reading standard input")? {
                 Some(line) => {

@@ -1,13 +1,15 @@
 //! Sample sites, applications, people and visitors for the pages of the dashboard.
 
-use std::time::Duration;
+use std::{net::Ipv4Addr, time::Duration};
 
 use anyhow::Result;
 use pangolin_wire::{Client, User};
 use serde_json::{Value, json};
+use tokio::{net::TcpListener, task::JoinSet};
 
-use super::upstream::Upstream;
+use super::{applications, upstream::Upstream};
 use crate::{
+    backend,
     cluster::{Cluster, START_TIMEOUT},
     site::{ORG, Site},
 };
@@ -15,14 +17,14 @@ use crate::{
 /// The names of the sites, each with its first application.
 const SITES: [(&str, &str); 3] = [("Office", "wiki"), ("Home", "photos"), ("Frankfurt", "shop")];
 /// Names, addresses, and whether they are editors.
-const PEOPLE: [(&str, &str, bool); 3] =
+pub(super) const PEOPLE: [(&str, &str, bool); 3] =
     [("Priya Nair", "priya", true), ("Tom Becker", "tom", true), ("Mei Tanaka", "mei", false)];
 /// Applications and paths that visitors request in turn. Their number has no common factor with that of the nodes.
 const VISITS: [(&str, &str); 10] = [
     ("shop", "/"),
     ("docs", "/guide/install"),
     ("shop", "/products"),
-    ("status", "/"),
+    ("films", "/"),
     ("shop", "/bytes?48000"),
     ("hello", "/"),
     ("shop", "/cart"),
@@ -35,7 +37,7 @@ const VISIT_PAUSE: Duration = Duration::from_millis(100);
 const VISIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates the samples. Returns the sites, whose programs end when they are dropped.
-pub(super) async fn create(cluster: &Cluster, client: &Client) -> Result<Vec<Site>> {
+pub(super) async fn create(cluster: &Cluster, client: &Client, tasks: &mut JoinSet<()>) -> Result<Vec<Site>> {
     let editors: Value = client.put(&format!("/org/{ORG}/role"), &json!({ "name": "editors" })).await?;
     for (name, mailbox, is_editor) in PEOPLE {
         let user = json!({ "name": name, "email": format!("{mailbox}@{}", cluster.options.zone) });
@@ -50,22 +52,22 @@ pub(super) async fn create(cluster: &Cluster, client: &Client) -> Result<Vec<Sit
     for site in &mut sites {
         site.wait_for_tunnels(cluster, START_TIMEOUT).await?;
     }
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let url = format!("http://{}", listener.local_addr()?);
+    tasks.spawn(async { drop(backend::accept(listener, "the demo".to_owned(), applications::page).await) });
     let path = format!("/org/{ORG}/manifest/samples?adopt=true");
-    let _: Value = client.put(&path, &manifest(&cluster.options.zone, &sites)).await?;
+    let _: Value = client.put(&path, &manifest(&cluster.options.zone, &url)).await?;
     // Otherwise every form would warn that the next `apply` reverts its change.
     client.delete(&format!("/org/{ORG}/manifest/samples?release=true")).await?;
     Ok(sites)
 }
 
-fn manifest(zone: &str, sites: &[Site]) -> Value {
+fn manifest(zone: &str, url: &str) -> Value {
     let resource = |name: &str, access: Value, at: &[usize]| {
-        let target = |site: &usize| {
-            let url = format!("http://{}", sites[*site].backend_at);
-            json!({ "site": SITES[*site].0.to_lowercase(), "url": url, "health_check": "/health" })
-        };
+        let target = |site: &usize| json!({ "site": SITES[*site].0.to_lowercase(), "url": url, "health_check": "/health" });
         let (host, targets) =
             (format!("{}.{zone}", name.to_lowercase()), Vec::from_iter(at.iter().map(target)));
-        json!({ "name": name, "host": host, "access": access, "targets": targets })
+        json!({ "name": name, "host": host, "access": access, "status_page": true, "targets": targets })
     };
     let resources = json!({
         "wiki": resource("Wiki", json!({ "users": ["editors"] }), &[0]),
@@ -73,7 +75,7 @@ fn manifest(zone: &str, sites: &[Site]) -> Value {
         "photos": resource("Photos", json!({ "sign_in": { "members": true } }), &[1]),
         "shop": resource("Shop", json!("public"), &[2, 0]),
         "docs": resource("Docs", json!("public"), &[2]),
-        "status": resource("Status", json!("public"), &[1]),
+        "films": resource("Films", json!("public"), &[1]),
     });
     json!({ "version": 1, "manifest": "samples", "org": ORG, "resources": resources })
 }

@@ -3,6 +3,7 @@
 use std::{
     io::IsTerminal,
     net::{Ipv4Addr, TcpListener},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -11,7 +12,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use pangolin_core::model::ServiceKind;
 use tokio::task::JoinSet;
 
-use super::{forwarder, options::DemoOptions, output::say, samples, upstream::Upstream};
+use super::{
+    banner::Banner, forwarder, history, options::DemoOptions, output::say, samples, upstream::Upstream,
+};
 use crate::{
     cluster::{Backend, Cluster, Options, START_TIMEOUT, Timing},
     host::Host,
@@ -44,18 +47,23 @@ pub(super) struct DemoDashboard {
 }
 
 impl DemoDashboard {
-    async fn start(cluster: &Cluster, https: &Https) -> Result<Self> {
+    async fn start(cluster: &mut Cluster, https: &Https, banner: Arc<Banner>) -> Result<Self> {
         let client = cluster.any_node()?.client().with_deadline(START_TIMEOUT);
         let (upstream, mut tasks) = (Upstream::new(cluster, https), JoinSet::new());
-        let sites = samples::create(cluster, &client).await?;
+        let mut sites = samples::create(cluster, &client, &mut tasks).await?;
+        history::add(cluster, &client).await?;
+        for site in &mut sites {
+            site.wait_for_tunnels(cluster, START_TIMEOUT).await?;
+        }
+        banner.update(cluster);
         tasks.spawn(samples::send_visits(upstream.clone()));
-        let link = forwarder::start(&client, upstream, &mut tasks).await?;
+        let link = forwarder::start(&client, upstream, banner, &mut tasks).await?;
         Ok(Self { link, _tasks: tasks, _sites: sites })
     }
 }
 
 impl DemoCluster {
-    pub(super) async fn start(options: &DemoOptions) -> Result<Self> {
+    pub(super) async fn start(options: &DemoOptions, banner: Arc<Banner>) -> Result<Self> {
         let (addresses, ports) = choose_addresses(options)?;
         let is_used = |kind: &ServiceKind| !options.no_services && Server::program(*kind).is_some();
         let services: Vec<ServiceKind> = ServiceKind::ALL.into_iter().filter(is_used).collect();
@@ -105,8 +113,10 @@ impl DemoCluster {
 
         let mut dashboard = None;
         if has_dashboard {
-            steps.begin("adding sample sites, applications and people, and signing in to the dashboard");
-            dashboard = Some(Box::pin(DemoDashboard::start(&cluster, &https)).await?);
+            steps.begin(
+                "adding sample sites, applications, people and history, and signing in to the dashboard",
+            );
+            dashboard = Some(Box::pin(DemoDashboard::start(&mut cluster, &https, banner)).await?);
         }
         steps.end();
         Ok(Self { dashboard, site, cluster, https, servers })

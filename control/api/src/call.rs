@@ -68,6 +68,8 @@ pub(crate) struct App {
     /// Held while a long batch is stored in parts. The state has room for only one.
     pub(crate) staging: tokio::sync::Mutex<()>,
     pub(crate) forecasts: Forecasts,
+    pub(crate) mailed: crate::routes::member::Mailed,
+    pub(crate) status_pages: crate::routes::status_page::StatusPages,
 }
 
 /// An authenticated request with a state that is new enough.
@@ -104,7 +106,9 @@ impl Call {
         match credentials {
             // Requests without a key must not wait.
             Credentials::Bearer => drop(caller::bearer_token(authorization)?),
-            Credentials::Session(..) | Credentials::Cookie(..) => caller::check_contact(&app.cluster)?,
+            Credentials::Session(..) | Credentials::ConfirmedSession(..) | Credentials::Cookie(..) => {
+                caller::check_contact(&app.cluster)?
+            }
             Credentials::LocalOperator(_) => {}
         }
         if let Err(stale) = catch_up(&app.cluster, request.freshness).await {

@@ -36,6 +36,8 @@ pub enum Credentials {
     /// A page in this process calls the API for a user. The page has verified the login cookie, and the origin of its own
     /// request.
     Session(UserId, SessionId),
+    /// The same, after a form has checked the second factor again. This replaces a recent sign-in.
+    ConfirmedSession(UserId, SessionId),
     /// A browser has sent the verified login cookie of this session. The API checks the origin of the request.
     Cookie(UserId, SessionId),
 }
@@ -44,7 +46,9 @@ impl Credentials {
     /// The user and the ID of the session.
     pub(crate) fn session_key(&self) -> Option<(UserId, SessionId)> {
         match self {
-            Self::Session(user, id) | Self::Cookie(user, id) => Some((*user, *id)),
+            Self::Session(user, id) | Self::ConfirmedSession(user, id) | Self::Cookie(user, id) => {
+                Some((*user, *id))
+            }
             Self::Bearer | Self::LocalOperator(_) => None,
         }
     }
@@ -66,7 +70,7 @@ impl Credentials {
             Self::LocalOperator(name) => Ok(Principal::operator(name)),
             Self::Bearer => principal::principal_of_key(state, bearer_token(authorization)?)
                 .ok_or_else(|| unauthorized("invalid or deleted API key")),
-            Self::Session(..) | Self::Cookie(..) => match self.session(state) {
+            Self::Session(..) | Self::ConfirmedSession(..) | Self::Cookie(..) => match self.session(state) {
                 Some((user, _)) => Ok(Principal::of(state, Actor::User(user))),
                 None => {
                     Err(ApiFailure::new(Code::Unauthorized, "the session has ended").hint("Sign in again."))

@@ -18,7 +18,7 @@ use crate::{
 /// Returns the result of a request.
 pub(crate) async fn dispatch(table: &RouteTable, matched: &Matched, request: ApiRequest) -> Encoded {
     let handler = match &matched.route.handler {
-        Handler::Public(handler) => return handler(table),
+        Handler::Public(handler) => return handler(table, matched).await,
         Handler::Authenticated(handler) => handler,
     };
     let (app, request) = (&table.app, Arc::new(request));
@@ -34,7 +34,8 @@ pub(crate) async fn dispatch(table: &RouteTable, matched: &Matched, request: Api
         result = call_handler(app, handler, matched, &request, &mut audit).await;
     }
     // Pages show no IDs. An object that was not found has no name for this caller.
-    if let (Err(failure), Credentials::Session(user, _)) = (&mut result, &request.caller.credentials)
+    if let (Err(failure), Credentials::Session(user, _) | Credentials::ConfirmedSession(user, _)) =
+        (&mut result, &request.caller.credentials)
         && matches!(failure.code, Code::Conflict | Code::Invalid | Code::Forbidden)
     {
         let state = app.cluster.state();

@@ -14,7 +14,7 @@ use pangolin_wire::{
     endpoints::{Declaration, Endpoint as _, Parameter, Permission, PutApplication},
 };
 
-use crate::{call::Call, failure::ApiFailure, routes::now, settings::require_level};
+use crate::{Credentials, call::Call, failure::ApiFailure, routes::now, settings::require_level};
 
 /// Rejects a caller who must not call the endpoint, and leaves the others only the rights that count for it. The rights are
 /// reduced in steps, so that an error names what is missing.
@@ -52,8 +52,11 @@ pub(crate) fn check(call: &mut Call, declaration: &Declaration) -> Result<(), Ap
     Ok(())
 }
 
-/// Returns whether the caller can give access: it has no session, or has signed in recently.
+/// Returns whether the caller can give access: it has no session, or has signed in or proved its second factor recently.
 pub(crate) fn is_recent(call: &Call) -> bool {
+    if matches!(call.request.caller.credentials, Credentials::ConfirmedSession(..)) {
+        return true;
+    }
     let session = call.request.caller.credentials.session(&call.state);
     session.is_none_or(|(user, session)| call.state.missing_proof(user, session, now()).is_none())
 }

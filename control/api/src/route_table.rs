@@ -36,11 +36,12 @@ static METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::POST, Method::D
 
 pub(crate) type Encoded = Result<EncodedResponse, ApiFailure>;
 pub(crate) type CallHandler = dyn Fn(Call) -> BoxFuture<'static, Encoded> + Send + Sync;
+type PublicHandler = dyn for<'a> Fn(&'a RouteTable, &'a Matched) -> BoxFuture<'a, Encoded> + Send + Sync;
 
 /// Computes the response of a route.
 pub(crate) enum Handler {
     /// Runs without credentials.
-    Public(Box<dyn Fn(&RouteTable) -> Encoded + Send + Sync>),
+    Public(Box<PublicHandler>),
     /// Runs after the check of credentials and permission.
     Authenticated(Box<CallHandler>),
 }
@@ -114,9 +115,12 @@ impl Routes {
     }
 
     /// Adds the handler of an endpoint that needs no credentials.
-    pub(crate) fn add_public<E: Endpoint>(&mut self, handler: fn(&App) -> Reply<E>) {
-        self.push::<E>(Handler::Public(Box::new(move |table| {
-            handler(&table.app)?.encode(E::DECLARATION.status)
+    pub(crate) fn add_public<E: Endpoint>(
+        &mut self,
+        handler: for<'a> fn(&'a App, &'a Matched) -> BoxFuture<'a, Reply<E>>,
+    ) {
+        self.push::<E>(Handler::Public(Box::new(move |table, matched| {
+            Box::pin(async move { handler(&table.app, matched).await?.encode(E::DECLARATION.status) })
         })));
     }
 
@@ -144,7 +148,9 @@ pub(crate) struct RouteTable {
 
 impl RouteTable {
     pub(crate) fn new(app: App, mut routes: Routes) -> Self {
-        routes.push::<GetOpenApi>(Handler::Public(Box::new(|table| Ok(table.document()))));
+        routes.push::<GetOpenApi>(Handler::Public(Box::new(|table, _| {
+            Box::pin(async { Ok(table.document()) })
+        })));
         let routes = routes.all;
         let mut ordered = routes.clone();
         // `/node/journal` must be tried before `/node/{nodeId}`.

@@ -1,14 +1,14 @@
 //! The API as a service: one request in, one response out.
 
-use std::{error::Error, sync::Arc};
+use std::{collections::BTreeMap, error::Error, sync::Arc};
 
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty, combinators::UnsyncBoxBody};
-use pangolin_core::{RequestId, values::ClientId};
+use pangolin_core::{RequestId, ResourceId, values::ClientId};
 use pangolin_raft::Cluster;
 use pangolin_wire::{
-    Code, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,
+    Code, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, PublicState, REQUEST_ID_HEADER,
     endpoints::{Declaration, Options, Permission},
     limits::{BodyError, Slots, receive},
 };
@@ -38,6 +38,7 @@ pub type ResponseBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 pub struct Api {
     route_table: Arc<RouteTable>,
     cluster: Cluster,
+    node: Arc<dyn NodePort>,
     /// For organisations, and for administrators of the cluster, whom a slow upload of an organisation must not block.
     large_bodies: [Slots; 2],
 }
@@ -51,13 +52,18 @@ impl std::fmt::Debug for Api {
 impl Api {
     /// Creates the API of a node.
     pub fn new(cluster: Cluster, node: Arc<dyn NodePort>) -> Self {
-        let route_table = Arc::new(routes::create_table(cluster.clone(), node));
-        Self { route_table, cluster, large_bodies: [LARGE_BODIES_MAX; 2].map(Slots::new) }
+        let route_table = Arc::new(routes::create_table(cluster.clone(), node.clone()));
+        Self { route_table, cluster, node, large_bodies: [LARGE_BODIES_MAX; 2].map(Slots::new) }
     }
 
     /// The declarations of all routes.
     pub fn routes(&self) -> impl Iterator<Item = &Declaration> {
         self.route_table.routes.iter().map(|route| &route.declaration)
+    }
+
+    /// Returns what the members of applications can know about their states.
+    pub async fn public_states(&self, ids: &[ResourceId]) -> BTreeMap<ResourceId, PublicState> {
+        routes::status_page::public_states(&*self.node, &self.cluster.state(), ids).await
     }
 
     /// Handles a request.

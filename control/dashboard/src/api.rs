@@ -15,8 +15,11 @@ use uuid::Uuid;
 use super::{SessionKey, context::PageContext};
 
 /// Passes a request to the API of this node, for a session and the address of its client.
-pub type CallApi =
-    Box<dyn Fn(Request<Bytes>, SessionKey, SocketAddr) -> BoxFuture<'static, Response<Bytes>> + Send + Sync>;
+pub type CallApi = Box<
+    dyn Fn(Request<Bytes>, Option<SessionKey>, SocketAddr) -> BoxFuture<'static, Response<Bytes>>
+        + Send
+        + Sync,
+>;
 
 /// A request to the API.
 pub(super) struct ApiCall {
@@ -119,13 +122,13 @@ impl PageContext {
     }
 
     pub(super) async fn call(&self, call: ApiCall) -> Result<ApiReply, Failure> {
-        send(&self.dashboard.api, self.session, self.peer, call).await
+        send(&self.dashboard.api, Some(self.session), self.peer, call).await
     }
 }
 
 pub(super) async fn send(
     api: &CallApi,
-    session: SessionKey,
+    session: Option<SessionKey>,
     peer: SocketAddr,
     call: ApiCall,
 ) -> Result<ApiReply, Failure> {

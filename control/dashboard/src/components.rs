@@ -1,9 +1,10 @@
 //! The parts from which pages are built.
 
 use maud::{Markup, Render, html};
+use pangolin_web::templates::pictures::initial;
 use pangolin_wire::Moment;
 
-use super::{context::PageContext, text};
+use super::{context::PageContext, local_time, text};
 
 /// Number of rows on a page of a list.
 pub(super) const PAGE_SIZE: u64 = 50;
@@ -39,6 +40,30 @@ pub(super) fn state(tone: Tone, word: &str, why: Option<&str>) -> Markup {
     }
 }
 
+pub(super) const SEARCH: &str = "M4 10a6 6 0 1 0 12 0 6 6 0 1 0-12 0M15 15l6 6";
+pub(super) const LOCK: &str = "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4";
+pub(super) const GLOBE: &str = "M3 12a9 9 0 1 0 18 0 9 9 0 1 0-18 0h18M12 3c-5 5-5 13 0 18 5-5 5-13 0-18";
+
+/// One of these small pictures.
+pub(super) fn glyph(path: &str) -> Markup {
+    html! { svg.glyph viewBox="0 0 24 24" aria-hidden="true" { path d=(path) {} } }
+}
+
+/// The circle that stands for a person.
+pub(super) fn face(name: &str) -> Markup {
+    html! { span.face aria-hidden="true" { (initial(name)) } }
+}
+
+/// Large numbers, each below its name. The third value is the class of its marks in a chart, or empty.
+pub(super) fn figures(figures: &[(&str, String, &str)]) -> Markup {
+    html! {
+        dl.figures { @for (name, value, class) in figures { div {
+            dt { @if !class.is_empty() { svg.key aria-hidden="true" { path class=(class) d="M0 6h12" {} } } (name) }
+            dd { (value) }
+        } } }
+    }
+}
+
 /// The name of a node. It is a link for users who can see nodes.
 pub(super) fn node(ctx: &PageContext, name: &str, is_down: bool) -> Markup {
     html! {
@@ -49,7 +74,7 @@ pub(super) fn node(ctx: &PageContext, name: &str, is_down: bool) -> Markup {
 
 /// A time. Its title has the complete value.
 pub(super) fn time(at: Moment) -> Markup {
-    html! { time datetime=(at) title=(at) { (text::time(at.0, pangolin_host::clock::now())) } }
+    html! { time datetime=(at) title=(at) { (local_time::short(at.0, pangolin_host::clock::now())) } }
 }
 
 /// Text in which commands are between backticks, as in messages of the API.
@@ -117,7 +142,7 @@ pub(super) fn picks(
     html! {
         nav.picks id={ "live-picks-" (field) } aria-label=(label) {
             @for (name, value) in choices {
-                a href=(ctx.address_with(&[(field, value), ("offset", "")]))
+                a href=(ctx.address_with(&[(field, value), ("offset", ""), ("until", "")]))
                     aria-current=[(ctx.query.get(field) == *value).then_some("true")] { (name.as_ref()) }
             }
         }

@@ -17,6 +17,8 @@ pub(super) type Shown = Result<Content, PageError>;
 /// A page without its frame. Live updates replace the elements whose ID starts with `live-`.
 pub(super) struct Content {
     pub(super) title: String,
+    /// Whether live updates also change the title.
+    pub(super) has_live_title: bool,
     pub(super) main: Markup,
     pub(super) status: StatusCode,
     /// Without the menu, for the steps of the first run.
@@ -33,6 +35,7 @@ impl Content {
             main,
             status: StatusCode::OK,
             standalone: false,
+            has_live_title: false,
             live: None,
             refresh: REFRESH,
         }
@@ -125,7 +128,7 @@ pub(super) fn error_content(ctx: &PageContext, failure: Option<&Failure>) -> Con
                 } @else if is_server_error {
                     a.button.primary href=(ctx.address) { "Try again" }
                 }
-                a.button href="/" { "Overview" }
+                a.button href="/" { "Applications" }
             }
             @if let Some(id) = failure.and_then(|failure| failure.request_id).filter(|_| is_server_error) {
                 section {

@@ -34,6 +34,8 @@ pub(super) struct ContextFields {
     pub(super) address: String,
     pub(super) query: Form,
     pub(super) handler: Option<Handler>,
+    /// Whether only the live parts of the page are used.
+    pub(super) is_update: bool,
     parameters: Parameters,
     /// The revision at which the user had the rights in `caller`.
     revision: Option<Revision>,
@@ -55,8 +57,9 @@ impl PageContext {
         peer: SocketAddr,
         authority: &str,
         address: &str,
+        is_update: bool,
     ) -> Result<Self, Failure> {
-        let reply = api::send(&dashboard.api, session, peer, ApiCall::to(&GetCaller, &())).await?;
+        let reply = api::send(&dashboard.api, Some(session), peer, ApiCall::to(&GetCaller, &())).await?;
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
         let (handler, parameters) = dashboard.routes.find(path).unzip();
         Ok(Self(Arc::new(ContextFields {
@@ -69,6 +72,7 @@ impl PageContext {
             address: address.to_owned(),
             query: Form::read(query.as_bytes()),
             handler: handler.cloned(),
+            is_update,
             parameters: parameters.unwrap_or_default(),
             problems: OnceCell::new(),
         })))

@@ -14,14 +14,16 @@ use pangolin_wire::Problem;
 
 use super::{
     assets::{ICON, SCRIPT, STYLE},
+    components::{SEARCH, face, glyph, tabs},
     content::{Content, PageError, Shown, error_content},
     context::PageContext,
-    live,
+    live, local_time,
     notice::Notice,
+    pages::events,
     text,
 };
 
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; connect-src 'self'; \
+pub(super) const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; connect-src 'self'; \
     form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 /// How long a page waits for the numbers of problems in its menu. They come from the leader.
@@ -34,6 +36,7 @@ struct MenuEntry {
     paths: &'static [&'static str],
     /// Small screens show the entries with an icon, and the others below "More".
     icon: &'static str,
+    /// Users without rights for the cluster get the second path.
     needs_cluster: bool,
     /// The kinds of problems that it counts.
     problems: &'static [&'static str],
@@ -47,38 +50,80 @@ const fn entry(
     MenuEntry { name, paths, icon: "", needs_cluster: false, problems }
 }
 
-const NODE_PROBLEMS: &[&str] =
-    &["quorum", "node", "node_connection", "blocked_port", "tunnel_firewall", "traefik", "clock", "disk"];
+const CLUSTER_PROBLEMS: &[&str] = &[
+    "quorum",
+    "node",
+    "node_connection",
+    "blocked_port",
+    "tunnel_firewall",
+    "traefik",
+    "clock",
+    "disk",
+    "certificate",
+    "delegation",
+    "backup",
+];
 
-const MENU: [MenuEntry; 11] = [
+const MENU: [MenuEntry; 6] = [
     MenuEntry {
-        icon: "M3 17V8l7-5 7 5v9h-5v-5H8v5z",
-        ..entry("Overview", &["/", "/problems", "/what-if"], &[])
-    },
-    MenuEntry {
-        icon: "M3 5h14M3 10h14M3 15h9",
-        ..entry("Resources", &["/resources"], &["application", "missing_target", "closed_port", "rule"])
+        icon: "M3 3h5v5H3zM12 3h5v5h-5zM3 12h5v5H3zM12 12h5v5h-5z",
+        ..entry(
+            "Applications",
+            &["/", "/resources", "/problems"],
+            &["application", "missing_target", "closed_port", "rule"],
+        )
     },
     MenuEntry {
         icon: "M3 10h4m6 0h4M7 10a3 3 0 1 0 6 0a3 3 0 1 0-6 0",
         ..entry("Sites", &["/sites"], &["site"])
     },
     MenuEntry {
-        icon: "M5 3v14M10 3v14M15 3v14",
-        needs_cluster: true,
-        ..entry("Nodes", &["/nodes"], NODE_PROBLEMS)
+        icon: "M7 6a3 3 0 1 0 6 0a3 3 0 1 0-6 0M4 17c0-6 12-6 12 0",
+        ..entry(
+            "People",
+            &["/people", "/access", "/roles", "/keys", "/devices", "/identity"],
+            &["mail", "provider"],
+        )
     },
-    entry("Certificates", &["/certificates"], &["certificate"]),
-    entry("DNS", &["/dns"], &["delegation"]),
-    entry("Events", &["/events"], &[]),
-    entry("Requests", &["/requests", "/usage"], &[]),
-    MenuEntry { needs_cluster: true, ..entry("Backups", &["/backups"], &["backup"]) },
-    entry("People", &["/people", "/roles", "/keys", "/devices", "/identity"], &["mail", "provider"]),
+    MenuEntry {
+        icon: "M4 17v-5M10 17V3M16 17V8",
+        ..entry("Activity", &["/activity", "/requests", "/usage", "/events"], &[])
+    },
+    MenuEntry {
+        needs_cluster: true,
+        ..entry("Cluster", &["/nodes", "/certificates", "/dns", "/backups", "/what-if"], CLUSTER_PROBLEMS)
+    },
     entry("Settings", &["/settings"], &["postgres", "valkey", "database", "alert", "state"]),
 ];
 
+/// Links to the pages below "Cluster".
+pub(super) fn cluster_tabs(ctx: &PageContext) -> Markup {
+    let pages = [
+        ("Nodes", "/nodes"),
+        ("Certificates", "/certificates"),
+        ("DNS", "/dns"),
+        ("Backups", "/backups"),
+        ("What if", "/what-if"),
+    ];
+    tabs(ctx, "Cluster", if ctx.sees_cluster() { &pages } else { &pages[1..3] })
+}
+
+/// Links to the pages below "Activity".
+pub(super) fn activity_tabs(ctx: &PageContext) -> Markup {
+    tabs(
+        ctx,
+        "Activity",
+        &[("Visits", "/activity"), ("Requests", "/requests"), ("Usage", "/usage"), ("Events", "/events")],
+    )
+}
+
 /// Returns the response for the result of a page.
-pub(super) async fn respond(ctx: &PageContext, shown: Shown, notice: Option<Notice>) -> Response<Bytes> {
+pub(super) async fn respond(
+    ctx: &PageContext,
+    shown: Shown,
+    notice: Option<Notice>,
+    is_form: bool,
+) -> Response<Bytes> {
     let content = match shown {
         Ok(content) => content,
         Err(PageError::Response(response)) => return *response,
@@ -89,23 +134,10 @@ pub(super) async fn respond(ctx: &PageContext, shown: Shown, notice: Option<Noti
         live::PATH,
         &[("at", ctx.path()), ("page", content.live.as_deref().unwrap_or_default())],
     );
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta name="robots" content="noindex";
-                title { (content.title) " · " (cluster_name(ctx)) }
-                link rel="icon" href=(ICON.address);
-                link rel="stylesheet" href=(STYLE.address);
-                script src=(SCRIPT.address) defer {}
-            }
-            body data-live=(stream) { (body(ctx, ctx.path(), &content, notice.as_ref()).await) }
-        }
-    };
-    let mut response =
-        with_cookies(html(content.status, page.into_string()), notice.map(|_| Notice::removal()));
+    let script = html! { script src=(SCRIPT.address) defer {} };
+    let body = html! { body data-live=(stream) data-can-reload[!is_form] { (body(ctx, ctx.path(), &content, notice.as_ref()).await) } };
+    let page = document(&title(ctx, &content), &script, &body);
+    let mut response = with_cookies(html(content.status, page), notice.map(|_| Notice::removal()));
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY.as_str(), POLICY),
         ("cross-origin-opener-policy", "same-origin"),
@@ -116,32 +148,75 @@ pub(super) async fn respond(ctx: &PageContext, shown: Shown, notice: Option<Noti
     response.map(Bytes::from)
 }
 
+pub(super) fn document(title: &str, head: &Markup, body: &Markup) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="robots" content="noindex";
+                title { (title) }
+                link rel="icon" href=(ICON.address);
+                link rel="stylesheet" href=(STYLE.address);
+                (head)
+            }
+            (body)
+        }
+    };
+    page.into_string()
+}
+
 /// Returns the content in its frame. `at` is the path that the menu marks.
 pub(super) async fn body(ctx: &PageContext, at: &str, content: &Content, notice: Option<&Notice>) -> Markup {
     let problems = tokio::time::timeout(PROBLEMS_TIMEOUT, ctx.problems()).await;
     let problems = problems.ok().and_then(Result::ok).map(|list| list.problems.as_slice());
+    let undo = Box::pin(events::undo_link(
+        ctx,
+        notice.filter(|notice| notice.is_one_change).and_then(Notice::revision),
+    ))
+    .await;
     html! {
         @if !content.standalone {
             a.skip href="#main" { "Skip to content" }
             header {
                 .bar { div {
                     (mark(ctx))
-                    form.ask action="/why" role="search" aria-label="Find out why" {
-                        input name="name" type="search" aria-label="Host, site or node" placeholder="Host, site or node"
-                            autocomplete="off" required;
-                        button { "Why?" }
-                    }
                     (menu(ctx, at, problems))
+                    form.ask action="/search" role="search" {
+                        input name="q" type="search" aria-label="Search applications, people and actions" placeholder="Search"
+                            autocomplete="off" required;
+                        button aria-label="Search" { (glyph(SEARCH)) }
+                        ul.suggest aria-label="Suggestions" hidden {}
+                    }
+                    (account(ctx))
                 } }
                 (banner(ctx))
             }
         }
-        main #main .gate[content.standalone].wide[content.standalone] {
+        main #main .gate[content.standalone].wide[content.standalone] data-title=[content.has_live_title.then(|| title(ctx, content))] {
             @if content.standalone { (mark(ctx)) (banner(ctx)) }
             (content.main)
-            @if let Some(notice) = notice { p.toast role="status" { (notice.text) } }
+            @if let Some(notice) = notice { p.toast role="status" { span { (notice.text) } (undo) } }
         }
-        (footer(ctx))
+        (footer(ctx, content.standalone))
+    }
+}
+
+fn title(ctx: &PageContext, content: &Content) -> String {
+    format!("{} · {}", content.title, cluster_name(ctx))
+}
+
+fn account(ctx: &PageContext) -> Markup {
+    let email = ctx.caller.email.as_deref().unwrap_or_default();
+    html! {
+        button.me type="button" popovertarget="account" { (face(email)) span.hidden { "Your account" } }
+        #account popover {
+            p { (email) }
+            a href=(APPLICATIONS) { "Your applications" }
+            a href=(ACCOUNT) { "Your account" }
+            a href=(SIGN_OUT) { "Sign out" }
+        }
     }
 }
 
@@ -170,7 +245,7 @@ fn mark(ctx: &PageContext) -> Markup {
 
 /// Without `problems`, an open page keeps its numbers.
 fn menu(ctx: &PageContext, at: &str, problems: Option<&[Problem]>) -> Markup {
-    let entries = || MENU.iter().filter(|entry| ctx.sees_cluster() || !entry.needs_cluster);
+    let entries = || MENU.iter();
     let is_current = |entry: &MenuEntry| {
         entry
             .paths
@@ -186,7 +261,7 @@ fn menu(ctx: &PageContext, at: &str, problems: Option<&[Problem]>) -> Markup {
     let icon = |path: &str| html! { @if !path.is_empty() { svg viewBox="0 0 20 20" aria-hidden="true" { path d=(path) {} } } };
     let link = |entry: &MenuEntry| {
         html! {
-            a href=(entry.paths[0]) aria-current=[is_current(entry).then_some("page")] {
+            a href=(entry.paths[usize::from(entry.needs_cluster && !ctx.sees_cluster())]) aria-current=[is_current(entry).then_some("page")] {
                 (icon(entry.icon)) (entry.name) (count(entry.problems.to_vec()))
             }
         }
@@ -218,7 +293,7 @@ fn banner(ctx: &PageContext) -> Markup {
     }
 }
 
-fn footer(ctx: &PageContext) -> Markup {
+fn footer(ctx: &PageContext, has_no_menu: bool) -> Markup {
     let cluster = &ctx.dashboard.cluster;
     let state = cluster.state();
     let node = state.nodes().get(&cluster.status().node).filter(|_| ctx.sees_cluster());
@@ -228,15 +303,12 @@ fn footer(ctx: &PageContext) -> Markup {
                 span #live-link {
                     @if let Some(node) = node {
                         "Served by " a.node href={ "/nodes/" (node.spec.name) } { (node.spec.name) }
-                        " at revision " (state.revision())
                     }
                 }
                 span #no-updates role="status" hidden {}
             }
-            span { "Times in UTC" }
-            a href=(APPLICATIONS) { "Your applications" }
-            a href=(ACCOUNT) { (ctx.caller.email.as_deref().unwrap_or("Your account")) }
-            a href=(SIGN_OUT) { "Sign out" }
+            span { "Times in " (local_time::zone()) }
+            @if has_no_menu { a href=(SIGN_OUT) { "Sign out" } }
         }
     }
 }

@@ -13,10 +13,12 @@ mod context;
 mod form;
 mod layout;
 mod live;
+mod local_time;
 mod notice;
 mod pages;
 mod routes;
 mod shared_problems;
+mod status_page;
 mod text;
 
 use std::{net::SocketAddr, sync::Arc};
@@ -46,6 +48,7 @@ pub struct Dashboard {
     cluster: Cluster,
     peers: Peers,
     api: CallApi,
+    accounts: Arc<AccountPages>,
     routes: Routes,
     /// Those of users in organisations, and those of users with rights for the cluster.
     streams: [live::Streams; 2],
@@ -59,11 +62,18 @@ pub struct Dashboard {
 impl Dashboard {
     /// Prepares the pages. Live updates end with `shutdown`.
     #[must_use]
-    pub fn new(cluster: Cluster, peers: Peers, api: CallApi, shutdown: CancellationToken) -> Self {
+    pub fn new(
+        cluster: Cluster,
+        peers: Peers,
+        api: CallApi,
+        accounts: Arc<AccountPages>,
+        shutdown: CancellationToken,
+    ) -> Self {
         Self {
             cluster,
             peers,
             api,
+            accounts,
             routes: pages::all(),
             streams: Default::default(),
             problems: Default::default(),
@@ -85,7 +95,11 @@ impl Dashboard {
         let wants_page = accept.is_some_and(|accept| accept.starts_with("text/html"));
         let is_api = path.starts_with("/api/") || path.starts_with("/v1/");
         let is_unknown_page = wants_page && !is_api && !AccountPages::serves(path);
-        path == live::PATH || assets::serves(path) || self.routes.find(path).is_some() || is_unknown_page
+        path == live::PATH
+            || path.starts_with(status_page::PREFIX)
+            || assets::serves(path)
+            || self.routes.find(path).is_some()
+            || is_unknown_page
     }
 
     /// Returns whether this is the path of live updates.
@@ -96,6 +110,16 @@ impl Dashboard {
 
     /// Responds to a request. `session` is that of its verified login cookie.
     pub async fn handle(
+        self: &Arc<Self>,
+        request: Request<RequestBody>,
+        session: Option<SessionKey>,
+        peer: SocketAddr,
+    ) -> Response<EdgeBody> {
+        let zone = local_time::zone_of(request.headers());
+        local_time::within(&zone, Box::pin(self.respond(request, session, peer))).await
+    }
+
+    async fn respond(
         self: &Arc<Self>,
         request: Request<RequestBody>,
         session: Option<SessionKey>,
@@ -122,6 +146,9 @@ impl Dashboard {
         if let Some(asset) = assets::respond(&head) {
             return asset.map(EdgeBody::full);
         }
+        if let Some(org) = head.uri.path().strip_prefix(status_page::PREFIX) {
+            return finish(status_page::respond(self, org, peer).await, &self.cluster.state());
+        }
         if head.uri.path() == live::PATH {
             return live::respond(self, &head, session, peer);
         }
@@ -143,7 +170,7 @@ impl Dashboard {
         } else if is_form {
             self.cluster.catch_up(self.cluster.state().revision()).await;
         }
-        let ctx = match PageContext::new(self, session, peer, authority, address).await {
+        let ctx = match PageContext::new(self, session, peer, authority, address, false).await {
             Ok(ctx) => ctx,
             Err(failure) => {
                 let text = text::failure(&failure);
@@ -159,7 +186,7 @@ impl Dashboard {
             (_, true) => Err(PageError::NotFound),
             (_, false) => ctx.show().await,
         };
-        layout::respond(&ctx, shown, notice).await.map(EdgeBody::full)
+        layout::respond(&ctx, shown, notice, is_form).await.map(EdgeBody::full)
     }
 
     fn has_rights(&self, user: UserId) -> bool {
@@ -192,6 +219,7 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = notice::Notice::decode(&text);
     let _ = pangolin_wire::Address::with_any_method(&text);
     let _ = pangolin_wire::yaml::read_untrusted::<serde_json::Value>(&text);
+    let _ = local_time::parse(&text, Default::default());
     form::fuzz(bytes);
 }
 

@@ -139,6 +139,7 @@ fn open(
         session,
         client: peer.ip(),
         authority: text("host").unwrap_or_default().to_owned(),
+        zone: super::local_time::zone(),
         at: query.get("at").to_owned(),
         page: query.get("page").to_owned(),
     };

@@ -16,13 +16,17 @@ const TEXT_MAX: usize = 400;
 pub(super) struct Notice {
     pub(super) text: String,
     revision: Option<String>,
+    /// Whether one undo reverts all that the form has done.
+    #[serde(default)]
+    pub(super) is_one_change: bool,
 }
 
 impl Notice {
-    pub(super) fn new(text: &str, revision: Option<Revision>) -> Self {
+    pub(super) fn new(text: &str, revisions: &[Revision]) -> Self {
         Self {
             text: text.chars().take(TEXT_MAX).collect(),
-            revision: revision.map(|revision| revision.to_string()),
+            revision: revisions.iter().max().map(ToString::to_string),
+            is_one_change: revisions.len() == 1,
         }
     }
 

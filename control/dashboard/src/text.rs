@@ -2,23 +2,7 @@
 
 use std::{fmt::Display, time::Duration};
 
-use pangolin_core::Timestamp;
 use pangolin_wire::{Code, Failure};
-
-const MONTHS: [&str; 12] = [
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-];
 
 /// Returns a path with a query. Empty values are omitted.
 pub(super) fn address(path: &str, fields: &[(&str, &str)]) -> String {
@@ -91,28 +75,12 @@ pub(super) fn duration(duration: Duration) -> String {
     }
 }
 
-/// Returns "14:03" for today, "21 November" for this year, and the whole date otherwise.
-pub(super) fn time(at: Timestamp, now: Timestamp) -> String {
-    let (at, now) = (at.to_string(), now.to_string());
-    let part = |from, to| at.get(from..to).unwrap_or_default();
-    let month =
-        part(5, 7).parse::<usize>().ok().and_then(|month| MONTHS.get(month.checked_sub(1)?)).unwrap_or(&"");
-    let day = part(8, 10).trim_start_matches('0');
-    match (now.starts_with(part(0, 10)), now.starts_with(part(0, 4))) {
-        (true, _) => part(11, 16).to_owned(),
-        (_, true) => format!("{day} {month}"),
-        _ => format!("{day} {month} {}", part(0, 4)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn values_become_text() {
-        let at = |text: &str| text.parse::<pangolin_wire::Moment>().expect("a time").0;
-        let now = at("2026-11-21T14:03:00Z");
         for (text, expected) in [
             (address("/why", &[("name", "a b&c"), ("kind", "")]), "/why?name=a+b%26c"),
             (address("/why", &[("kind", "")]), "/why"),
@@ -124,9 +92,6 @@ mod tests {
             (count(1, "site", "sites"), "1 site"),
             (count(200, "site", "sites"), "200 sites"),
             (duration(Duration::from_secs(9 * 86_400)), "9 days"),
-            (time(at("2026-11-21T02:14:33Z"), now), "02:14"),
-            (time(at("2026-09-03T02:14:33Z"), now), "3 September"),
-            (time(at("2027-01-21T02:14:33Z"), now), "21 January 2027"),
         ] {
             assert_eq!(text, expected);
         }

@@ -12,6 +12,8 @@ pub(crate) const BROWSER: &str = "__Host-pangolin_browser";
 pub(crate) const PATH: &str = "__Host-pangolin_path";
 /// The result of a form of the dashboard, for the next page.
 pub const NOTICE: &str = "__Host-pangolin_notice";
+/// The time zone of the browser. The script of the dashboard sets it.
+pub const ZONE: &str = "__Host-pangolin_zone";
 
 /// Returns the value of the first cookie with this name.
 pub fn read<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

@@ -101,7 +101,8 @@ impl ClusterState {
         };
         let named = self.access_of(resource).sign_in.as_ref().map(|sign_in| &sign_in.users);
         let user = user.filter(|user| {
-            let is_named = named.is_some_and(|users| users.contains(&user.id));
+            let is_named =
+                named.is_some_and(|users| users.contains(&user.id) && self.counts_in(user.id, org));
             !self.is_suspended(user.id) && (is_named || !roles_in(self, user, org).is_empty())
         });
         user.map_or(ClientDevice::Refused(DeviceProblem::InactivePerson), |user| ClientDevice::Known {

@@ -27,7 +27,10 @@ impl PlannedSignIn {
         let UsersSpec { members, users, roles, .. } = state.access_of(resource.id).sign_in.as_ref()?;
         let fixed = [Some(ADMINISTRATORS), members.then_some(MEMBERS)].into_iter().flatten();
         let roles = fixed.map(str::to_owned).chain(roles.iter().map(ToString::to_string)).map(Member::Role);
-        let users = users.iter().filter_map(|id| state.users().get(id));
+        let users = users
+            .iter()
+            .filter(|id| state.counts_in(**id, &resource.org))
+            .filter_map(|id| state.users().get(id));
         let users = roles.chain(users.map(|user| Member::User(user.email.clone()))).collect();
         Some(Self { users, second_factor: needs_second_factor(state, resource) })
     }
@@ -52,7 +55,7 @@ pub fn needs_second_factor(state: &ClusterState, resource: &Resource) -> bool {
 /// Returns the roles of a user in an organisation, as access policies name them.
 #[must_use]
 pub fn roles_in(state: &ClusterState, user: &User, org: &Slug) -> Vec<String> {
-    let own = user.memberships.get(org);
+    let own = user.memberships.get(org).filter(|_| state.counts_in(user.id, org));
     let is_administrator = |id| state.roles().get(id).is_some_and(|role| role.administrators);
     let administers = user.administrator || own.is_some_and(|roles| roles.iter().any(is_administrator));
     let fixed = [administers.then_some(ADMINISTRATORS), own.map(|_| MEMBERS)].into_iter().flatten();

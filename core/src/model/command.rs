@@ -412,6 +412,7 @@ impl Body {
             | Self::Account(_)
             | Self::NodeAuthority(_)
             | Self::Identity(_) => feature::SECOND,
+            Self::People(change) if matches!(**change, PeopleChange::FactorUsed(..)) => feature::FIFTH,
             Self::People(_) | Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => {
                 feature::THIRD
             }

@@ -119,6 +119,7 @@ impl ClusterState {
             }
             (None, None) => return Err(invalid("an administrator needs an email address and a name")),
         };
+        self.accept_invitation(id, user)?;
         self.set_password(user, password, None)?;
         Ok(made)
     }
@@ -178,7 +179,6 @@ impl ClusterState {
         session: &Session,
         second_factor: Option<&SecondFactor>,
     ) -> Applied {
-        let by_provider = self.identity.sessions.contains_key(&(user, id));
         let by_passkey = matches!(second_factor, Some(SecondFactor::Passkey { .. }));
         let limited;
         let session = match self.feature_level >= feature::THIRD {
@@ -188,6 +188,18 @@ impl ClusterState {
             }
             false => session,
         };
+        self.use_second_factor((user, id), second_factor)?;
+        self.add_session(user, id, session, 1 + u8::from(second_factor.is_some()))
+    }
+
+    /// Checks the second factor for a session, and records that it was used.
+    pub(super) fn use_second_factor(
+        &mut self,
+        key @ (user, _): (UserId, SessionId),
+        second_factor: Option<&SecondFactor>,
+    ) -> Applied {
+        let by_provider = self.identity.sessions.contains_key(&key);
+        let by_passkey = matches!(second_factor, Some(SecondFactor::Passkey { .. }));
         let mut without_password =
             Credentials { password: String::new(), totp: None, recovery_codes: BTreeSet::new() };
         let credentials = match self.accounts.credentials.get_mut(&user) {
@@ -220,7 +232,7 @@ impl ClusterState {
                 }
             }
         }
-        self.add_session(user, id, session, 1 + u8::from(second_factor.is_some()))
+        Ok(None)
     }
 
     /// Checks and records a sign-in. Returns the session, which is shorter if its identity provider can't be asked again.

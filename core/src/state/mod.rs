@@ -25,6 +25,7 @@ pub(crate) mod issuers;
 mod keyring;
 pub mod legacy;
 mod lineage;
+pub mod members;
 mod narrow;
 mod node_authority;
 pub(crate) mod nodes;

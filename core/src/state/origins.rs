@@ -29,9 +29,9 @@ fn secrets(credentials: Option<&Credentials>) -> (&str, Option<&[u8]>) {
 }
 
 /// Returns the settings of a user that decide who can sign in to the account.
-fn sign_in_settings(spec: Option<&Spec>) -> Option<(&str, bool, bool)> {
+fn sign_in_settings(spec: Option<&Spec>) -> Option<(&str, bool, bool, Option<&Slug>)> {
     let Some(Spec::User(user)) = spec else { return None };
-    Some((&user.email, user.suspended, user.local_credentials))
+    Some((&user.email, user.suspended, user.local_credentials, user.only_org.as_ref()))
 }
 
 impl ClusterState {

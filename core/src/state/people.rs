@@ -24,6 +24,11 @@ impl ClusterState {
             PeopleChange::CredentialRemoved { user, credential, keep } => {
                 self.remove_credential(*user, credential, *keep)
             }
+            PeopleChange::FactorUsed(user, session, factor) => {
+                // This ends the challenge, because many passkeys don't count their signatures.
+                self.account_record(*user).changed = self.revision;
+                self.use_second_factor((*user, *session), Some(factor))
+            }
             PeopleChange::LinkRevoked(id) => {
                 self.accounts.links.remove(id).ok_or(AccountRefusal::NoCredential)?;
                 Ok(None)

@@ -128,7 +128,9 @@ impl ClusterState {
             {
                 return Err(AccountRefusal::Administrator(provider.name.clone()).into());
             }
-            return Ok((user.id, None));
+            let user = user.id;
+            self.confirm_address(user)?;
+            return Ok((user, None));
         }
         let no_account = || Refusal::from(AccountRefusal::NoAccount(email.to_owned()));
         let org = provider.org.clone().filter(|org| self.orgs.contains_key(org)).ok_or_else(no_account)?;

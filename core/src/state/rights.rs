@@ -60,7 +60,7 @@ impl Rights {
             let role = state.get::<RoleSpec>(&Key::Role(*id))?;
             right(role.administrators, role.viewers)
         };
-        let orgs = user.memberships.iter();
+        let orgs = user.memberships.iter().filter(|(org, _)| user.counts_in(org));
         let orgs = orgs.map(|(org, roles)| (org.clone(), roles.iter().filter_map(of_role).max()));
         Self::new(right(user.administrator, user.viewer), orgs)
     }

@@ -51,14 +51,14 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "proxies": { "192.0.2.0/24": "proxy-protocol" }, "regions": { "198.51.100.0/24": "eu" },
                 "controlAliases": ["old.demo.test"],
                 "nearestNode": true, "requestLogDays": 30, "requestLogRows": 1000, "requestDiskMib": 100,
-                "operatorName": "Full Ltd", "logo": "data:image/png;base64,iVBORw0KGgo=",
+                "idleLimitSeconds": 900, "operatorName": "Full Ltd", "logo": "data:image/png;base64,iVBORw0KGgo=",
             }),
         ),
         (Key::Node(NodeId(1)), json!({ "weight": 2, "sites": 9 })),
         (
             Key::Org(slug("full")),
             json!({
-                "name": "Full", "secondFactor": true, "sessionLimitSeconds": 3600, "deviceAuthorities": ["AQID"],
+                "name": "Full", "statusNote": "Soon", "secondFactor": true, "sessionLimitSeconds": 3600, "deviceAuthorities": ["AQID"],
                 "limits": { "objects": 900, "ports": 5, "provisioningKeys": 1, "certificates": 9, "firstPort": 2000, "lastPort": 3000 },
             }),
         ),
@@ -70,7 +70,10 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "suspended": false,
             }),
         ),
-        (key(Kind::User, leaver), json!({ "email": "eve@example.com", "name": "Eve" })),
+        (
+            key(Kind::User, leaver),
+            json!({ "email": "eve@example.com", "name": "Eve", "onlyOrg": "full", "viewer": false }),
+        ),
         (
             Key::ApiKey("FULLFULLFULLKEY".to_owned()),
             json!({ "name": "robot", "orgId": "full", "secret": digest, "userId": user }),
@@ -107,7 +110,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "orgId": "full", "niceId": "wiki", "name": "Our wiki", "domainId": domain, "fullDomain": "wiki.full.example",
                 "enabled": false, "answers": "nearest", "balancing": "cookie", "requestLog": false, "manifest": "all",
                 "middlewares": ["crowdsec@file", "compress"], "compression": true, "ruleIds": { "10": 7 },
-                "signInProvider": "sso",
+                "signInProvider": "sso", "icon": "shop",
                 "access": {
                     "pin": hash, "password": hash, "basic": { "ci": hash }, "guests": ["*@example.org"],
                     "signIn": { "members": true, "users": [user], "roles": [role], "secondFactor": true },

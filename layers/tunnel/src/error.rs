@@ -117,7 +117,7 @@ pub enum DialError {
     #[error("site {0} has no live tunnel to this node")]
     NotConnected(SiteId),
     /// The connector does not listen on this port.
-    #[error("site {site} refuses connections to tunnel port {port}")]
+    #[error("the target refuses connections, or its connector does not know it yet")]
     Refused {
         /// ID of the site.
         site: SiteId,

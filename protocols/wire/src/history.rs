@@ -66,6 +66,8 @@ response! {
         resource_id: ResourceId,
         /// Its host name. Null: it was deleted.
         host: Option<HostName>,
+        /// Its display name.
+        name: Option<String>,
         /// The user, the share link or access token with its name, or the address.
         visitor: String,
         /// Email address of the user or guest, or the name in Basic credentials.

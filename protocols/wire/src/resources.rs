@@ -42,6 +42,12 @@ response! {
         /// When a probe, a health check or a request has last shown that one of its targets works.
         #[serde(default)]
         checked_at: Option<Moment>,
+        /// Its setting `icon`. Later versions can add values.
+        #[serde(default)]
+        icon: String,
+        /// Up to 4 of the roles and users that can sign in. `Members` stands for all members.
+        #[serde(default)]
+        audience: Vec<String>,
         /// The sites of its targets.
         sites: Vec<SiteReference>,
         /// Whether visitors need permission.

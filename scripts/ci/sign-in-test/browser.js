@@ -128,7 +128,7 @@ const acceptInvitation = async browser => {
   await check('sender of the invitation', () => `${mail.From.Name} ${mail.From.Address}`, 'Lab, Inc. lab@example.com');
   await page.goto(mail.Text.match(/https:\S+\/set-password\/\S+/)[0]);
   await page.fill('#password', 'battery-staple');
-  await page.click('text=Save');
+  await page.click('button.primary');
   await check('invited by mail', () => page.waitForSelector('text=Sign out').then(() => page.innerText('body')), 'bob@example.com');
 };
 

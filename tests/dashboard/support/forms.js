@@ -104,7 +104,7 @@ async function sendForm(cluster, page, path, values, { preview = true, fails = f
   if (result.effects && !(await errorsOf(page))) Object.assign(result, await save());
   result.error = await errorsOf(page);
   assert.equal(result.status >= 400, fails, `${path} returned ${result.status}: ${result.error}`);
-  result.notice = (await page.locator('.toast').allTextContents()).join();
+  result.notice = (await page.locator('.toast > span').allTextContents()).join();
   return result;
 }
 

@@ -1,6 +1,7 @@
 //! `pangolinctl user`.
 
 mod credentials;
+mod member;
 
 use clap::Subcommand;
 use pangolin_wire::{
@@ -49,6 +50,9 @@ pub(crate) enum Verb {
         #[arg(long)]
         mail: bool,
     },
+    /// Add and remove members as an administrator of an organisation, if the cluster allows it
+    #[command(subcommand)]
+    Member(member::Verb),
     /// List the sessions of a user, with the time and place of their last use
     Sessions {
         /// Id or e-mail address
@@ -178,6 +182,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::user(session, &user).await?;
             session.done(&session.call(PostUserResume(id)).await?)
         }
+        Verb::Member(verb) => member::run(session, verb).await,
         Verb::Credential(verb) => credentials::credential(session, verb).await,
         Verb::Token(verb) => credentials::token(session, verb).await,
         Verb::Link(verb) => credentials::link(session, verb).await,
@@ -293,12 +298,14 @@ async fn invite(
     if mail || session.is_json() {
         return session.done(&answer);
     }
-    // The link alone goes to stdout, so that it can be piped.
-    let link: CreatedAccountLink = session.parse(&answer)?;
+    print_link(&session.parse(&answer)?, &user.email)
+}
+
+/// The link alone goes to stdout, so that it can be piped.
+fn print_link(link: &CreatedAccountLink, email: &str) -> Result<(), Failure> {
     print::line(&link.url)?;
     print::remark(&format!(
-        "Send this link to {}. It works once, until {}, and is shown only once.",
-        user.email,
+        "Send this link to {email}. It works once, until {}, and is shown only once.",
         print::moment(link.expires_at)
     ));
     Ok(())

@@ -7,6 +7,7 @@ use pangolin_core::{
     model::{
         Key,
         access::{AccountChange, AccountLink, read_access_key, sessions_of},
+        record::User,
     },
     values::{ClientId, without_layout_controls},
 };
@@ -43,7 +44,7 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn create_administrator_link(call: CallTo<PutAdministratorLink>) -> Reply<PutAdministratorLink> {
-    let (revision, link) = link(&call, None).await?;
+    let (revision, link) = link(&call, None, "").await?;
     Ok(ApiResponse::new(revision, "link for a new administrator created".to_owned(), link))
 }
 
@@ -58,7 +59,7 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
             failure.hint(format!("To let the person sign in again, run `pangolinctl user resume {email}`."))
         );
     }
-    let (revision, link) = link(&call, Some(id)).await?;
+    let (revision, link) = link(&call, Some(id), "").await?;
     let warning = (!state.allows_local_credentials(id))
         .then(|| person::outlasts_provider("password from this link", email));
     if !mail {
@@ -66,6 +67,16 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
             ApiResponse::new(revision, format!("link for {email} created"), link).with_warnings(warning)
         );
     }
+    send_invitation(&call, user, &link).await?;
+    Ok(ApiResponse::new(revision, format!("link sent to {email}"), link).with_warnings(warning))
+}
+
+pub(super) async fn send_invitation(
+    call: &Call,
+    user: &User,
+    link: &CreatedAccountLink,
+) -> Result<(), ApiFailure> {
+    let state = &call.state;
     let sender = state.person_of(&call.actor()).and_then(|id| state.users().get(&id));
     let until = link.expires_at.to_string().replace('T', " ");
     let text = format!(
@@ -76,12 +87,16 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
         until.get(..16).unwrap_or(&until),
         link.url
     );
-    identity::send(&call, email, "Your invitation", text).await?;
-    Ok(ApiResponse::new(revision, format!("link sent to {email}"), link).with_warnings(warning))
+    identity::send(call, &user.email, "Your invitation", text).await
 }
 
-async fn link(call: &Call, user: Option<UserId>) -> Result<(Revision, CreatedAccountLink), ApiFailure> {
-    let text = format!("{}.{}", random_id(), random_secret());
+/// Creates a link whose ID starts with a prefix.
+pub(super) async fn link(
+    call: &Call,
+    user: Option<UserId>,
+    prefix: &str,
+) -> Result<(Revision, CreatedAccountLink), ApiFailure> {
+    let text = format!("{prefix}{}.{}", &random_id()[prefix.len()..], random_secret());
     let (id, secret) = read_access_key(&text).ok_or_else(|| ApiFailure::internal("invalid secret"))?;
     let until = call.app.cluster.corrected_clock() + LINK_LIFETIME;
     let change = AccountChange::LinkCreated { id: id.to_owned(), link: AccountLink { user, secret, until } };

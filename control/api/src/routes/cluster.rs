@@ -25,7 +25,7 @@ use crate::{
 };
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.add_public::<GetHealth>(health);
+    routes.add_public::<GetHealth>(|app, _| Box::pin(async { health(app) }));
     routes.add(status);
     routes.add(settings);
     routes.add(issuer);

@@ -24,6 +24,7 @@ mod import;
 mod key;
 mod keyring;
 pub(crate) mod manifest;
+pub(crate) mod member;
 mod node;
 mod node_conditions;
 mod org;
@@ -43,6 +44,7 @@ mod settings;
 mod signing;
 mod site;
 mod site_status;
+pub(crate) mod status_page;
 mod summaries;
 mod target;
 mod time;
@@ -84,6 +86,8 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         node_conditions::routes,
         org::routes,
         user::routes,
+        member::routes,
+        status_page::routes,
         person::routes,
         role::routes,
         summaries::routes,
@@ -130,5 +134,16 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         add_routes(&mut routes);
     }
     let (turns, staging, forecasts) = Default::default();
-    RouteTable::new(App { cluster, node, turns, staging, forecasts }, routes)
+    RouteTable::new(
+        App {
+            cluster,
+            node,
+            turns,
+            staging,
+            forecasts,
+            status_pages: Default::default(),
+            mailed: Default::default(),
+        },
+        routes,
+    )
 }

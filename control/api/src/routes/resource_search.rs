@@ -16,6 +16,7 @@ use pangolin_wire::{
     SiteReference, TargetCondition,
     endpoints::{GetResourceSummaries, ResourcesQuery},
 };
+use serde_json::json;
 
 use super::{access, problems};
 use crate::{
@@ -26,6 +27,9 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
 };
+
+/// Most roles and users that a summary names.
+const AUDIENCE_MAX: usize = 4;
 
 /// The newest certificate for each name.
 type Certificates<'a> = BTreeMap<&'a HostName, &'a Certificate>;
@@ -151,6 +155,11 @@ fn summary(
         since: affecting.first().and_then(|problem| problem.since).map(Moment),
         reason: affecting.first().map(|problem| problems::reason(call, problem, Some(resource))),
         problem_ids: visible.map(|problem| problem.id.clone()).collect(),
+        icon: json!(state.resource_spec(resource.id).map(|spec| spec.icon))
+            .as_str()
+            .unwrap_or_default()
+            .to_owned(),
+        audience: audience(state, resource),
         targets: targets.len(),
         available_targets: targets.iter().filter(|target| is_available(target)).count(),
         untried: verdict == ApplicationState::Works && !check.is_recent,
@@ -166,6 +175,20 @@ fn summary(
         access_settings: access_settings(state, resource),
         certificate: certificate(state, certificates, &resource.host),
     }
+}
+
+fn audience(state: &ClusterState, resource: &Resource) -> Vec<String> {
+    let Some(sign_in) = &state.access_of(resource.id).sign_in else { return Vec::new() };
+    let roles = sign_in.roles.iter().filter_map(|id| Some(state.roles().get(id)?.name.clone()));
+    let users = sign_in.users.iter().filter_map(|id| Some(state.users().get(id)?.email.clone()));
+    sign_in
+        .members
+        .then(|| "Members".to_owned())
+        .into_iter()
+        .chain(roles)
+        .chain(users)
+        .take(AUDIENCE_MAX)
+        .collect()
 }
 
 fn access_settings(state: &ClusterState, resource: &Resource) -> Vec<String> {

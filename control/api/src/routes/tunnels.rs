@@ -100,7 +100,7 @@ async fn invite(call: CallTo<PutInvitation>) -> Reply<PutInvitation> {
     let lifetime_s = lifetime_seconds.unwrap_or(LIFETIME_DEFAULT);
     let invited = TunnelsChange::ConnectorInvited { site, secret, lifetime_s };
     let request = match call.request.caller.credentials {
-        Credentials::Session(..) => call.request_id(),
+        Credentials::Session(..) | Credentials::ConfirmedSession(..) => call.request_id(),
         _ => RequestId { client: ClientId(random_bytes()), serial: 0 },
     };
     let changed = call.propose_as(request, Body::Tunnels(Box::new(invited))).await?;

@@ -78,7 +78,12 @@ async fn list(call: CallTo<GetUptime>) -> Reply<GetUptime> {
     Ok(ApiResponse::new(call.state.revision(), "uptime", list))
 }
 
-fn render(resource: &Resource, spans: &[Span], from: Timestamp, now: Timestamp) -> ApplicationUptime {
+pub(super) fn render(
+    resource: &Resource,
+    spans: &[Span],
+    from: Timestamp,
+    now: Timestamp,
+) -> ApplicationUptime {
     let starts = spans.iter().skip(1).map(|span| span.from).chain([now - RECENT]);
     let gaps = spans.iter().map(|span| span.until).zip(starts);
     let period = |from, until| {

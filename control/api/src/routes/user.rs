@@ -105,12 +105,18 @@ pub(super) fn warnings(
         _ => person::lost_local_credentials(before, state, id),
     };
     let shared = (patch["suspended"] == true).then(|| person::shared_secrets(before, id)).flatten();
+    let is_confirmed =
+        old.only_org.is_some() && patch.get("onlyOrg") == Some(&Value::Null) && !state.is_unused(id);
+    let confirmed = is_confirmed.then(|| {
+        format!("all passkeys, tokens and other credentials of {email} now count in every organisation, also if someone else has added them")
+    });
     let left = old.memberships.keys().filter(|org| !memberships.contains_key(org));
     let remaining = left.filter_map(|org| remaining_access(state, org, id));
     local
         .into_iter()
         .chain(person::ended_tokens_of_others(before, state, id))
         .chain(shared)
+        .chain(confirmed)
         .chain(remaining)
         .collect()
 }
@@ -149,7 +155,7 @@ async fn set_roles(call: CallTo<PostOrgUser>) -> Reply<PostOrgUser> {
 }
 
 /// Warns about the applications that a user can still use after leaving their organisation.
-fn remaining_access(state: &ClusterState, org: &Slug, user: UserId) -> Option<String> {
+pub(super) fn remaining_access(state: &ClusterState, org: &Slug, user: UserId) -> Option<String> {
     let is_named = |id| state.access_of(id).sign_in.as_ref().is_some_and(|named| named.users.contains(&user));
     let hosts =
         state.resources_of(org).filter(|resource| is_named(resource.id)).map(|resource| &resource.host);

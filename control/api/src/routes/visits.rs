@@ -49,6 +49,7 @@ async fn list(call: CallTo<GetVisits>) -> Reply<GetVisits> {
     let render = |Visit { resource, visitor, client, from, until, requests }| ApplicationVisit {
         resource_id: resource,
         host: call.state.resources().get(&resource).map(|resource| resource.host.clone()),
+        name: call.state.resources().get(&resource).map(|resource| resource.name.clone()),
         visitor: call.visitor_name(&visitor),
         user: if let Visitor::User(user) = visitor { Some(user.into()) } else { None },
         client,

@@ -14,6 +14,7 @@ mod identity;
 mod levels;
 mod limits;
 mod manifests;
+mod members;
 mod no_dns;
 mod no_keyring;
 mod one_node;

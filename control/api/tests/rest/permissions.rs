@@ -14,7 +14,7 @@ const OK: u16 = 0;
 /// administrator and viewer of the cluster, of `lab`, and of another organisation; a plain member of `lab`; and a suspended
 /// administrator of the cluster.
 const CASES: &[([u16; 8], &str)] = &[
-    ([OK, OK, OK, OK, OK, OK, OK, OK], "GetHealth GetOpenApi"),
+    ([OK, OK, OK, OK, OK, OK, OK, OK], "GetHealth GetOpenApi GetStatusPage"),
     ([OK, OK, OK, OK, OK, OK, OK, 401], "GetCaller"),
     // Their own tests check that they are limited to the rights of the caller.
     (
@@ -38,7 +38,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, 403, OK, 403, 404, 404, 404, 401],
         "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
         PutDomain DeleteDomain PutResource PostResource PostResourceRename DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
-        PostMaintenance PostAccessPreview
+        PostMaintenance PostAccessPreview PutMember DeleteMember
         PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
@@ -84,7 +84,7 @@ const CASES: &[([u16; 8], &str)] = &[
 
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
-    PostControlHost PostControlHostRemove PostResourceRename
+    PostControlHost PostControlHostRemove PostResourceRename PutMember
     PutImportedUser DeleteRestrictions PostSiteHandOver PutDnsProvider PostDnsProviderResume
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic

@@ -1,10 +1,11 @@
-// Adds live updates and copy buttons. Every page also works without this script.
+// Adds live updates, local time, suggestions and copy buttons. Every page also works without this script.
 "use strict";
 
 /** The node sends a message at least every 2 seconds. After this time without one, the page connects again. */
 const SILENCE_MS = 6000;
 const RETRY_MS = 1000;
-const TOAST_MS = 8000;
+/** Pause in typing after which suggestions are requested. */
+const TYPING_MS = 150;
 
 /** @param {ParentNode} root */
 function showCopyButtons(root) {
@@ -99,6 +100,7 @@ function release(button) {
 function update(html) {
   const page = new DOMParser().parseFromString(html, "text/html");
   showCopyButtons(page);
+  document.title = page.querySelector("main")?.dataset.title ?? document.title;
   for (const next of page.querySelectorAll("[id^='live-']:not([data-hold] *)")) {
     const current = document.getElementById(next.id);
     if (current) (next.hasAttribute("data-hold") ? hold : morph)(current, next);
@@ -127,7 +129,7 @@ function disconnect() {
 // The control host has the addresses of all nodes, so the browser tries another one.
 function reconnect() {
   disconnect();
-  showBreak(`No updates since ${lastMessage.toISOString().slice(11, 19)}, trying another node`);
+  showBreak(`No updates since ${lastMessage.toTimeString().slice(0, 8)}, trying another node`);
   timer = setTimeout(connect, RETRY_MS);
 }
 
@@ -166,11 +168,67 @@ document.addEventListener("click", async ({ target }) => {
   setTimeout(() => (label.textContent = "Copy"), 1500);
 });
 
+/** The node renders times in the zone of this cookie. The result of a form can't be loaded again, so it keeps its zone. */
+function reportZone() {
+  const [name, zone] = ["__Host-pangolin_zone=", Intl.DateTimeFormat().resolvedOptions().timeZone];
+  const isKnown = () => (document.cookie.split("; ").find(cookie => cookie.startsWith(name)) ?? `${name}UTC`) === name + zone;
+  if (isKnown() || !document.body.hasAttribute("data-can-reload")) return;
+  document.cookie = `${name}${zone}; Path=/; Secure; SameSite=Lax; Max-Age=31536000`;
+  if (isKnown()) location.reload();
+}
+
+function suggestWhileTyping() {
+  const [input, list] = [document.querySelector(".ask input"), document.querySelector(".suggest")];
+  if (!(input instanceof HTMLInputElement) || !list) return;
+  input.addEventListener("input", async () => {
+    const typed = input.value;
+    await new Promise(resolve => setTimeout(resolve, TYPING_MS));
+    if (input.value !== typed) return;
+    const html = await fetch(`/search?q=${encodeURIComponent(typed)}`).then(response => response.text()).catch(() => "");
+    if (input.value !== typed) return;
+    list.replaceChildren(...new DOMParser().parseFromString(html, "text/html").querySelectorAll(".results > :nth-child(-n + 8)"));
+    list.toggleAttribute("hidden", !list.firstChild);
+  });
+  input.form?.addEventListener("keydown", event => {
+    const stops = [input, ...list.querySelectorAll("a")];
+    const at = stops.findIndex(stop => stop === document.activeElement);
+    const next = new Map([["ArrowDown", at + 1], ["ArrowUp", at - 1], ["Escape", 0]]).get(event.key);
+    if (next === undefined) return;
+    event.preventDefault();
+    list.toggleAttribute("hidden", event.key === "Escape" || !list.firstChild);
+    stops.at(next % stops.length)?.focus();
+  });
+}
+
+/**
+ * Signs the challenge of a form with a passkey, and sends the form. If the user cancels, the form stays as it is.
+ * @param {HTMLInputElement} field
+ */
+async function sendWithPasskey(field) {
+  const challenge = new TextEncoder().encode(field.dataset.challenge);
+  const key = await navigator.credentials.get({ publicKey: { challenge, userVerification: "required" } }).catch(() => null);
+  if (!(key instanceof PublicKeyCredential && key.response instanceof AuthenticatorAssertionResponse)) return;
+  const parts = { id: key.rawId, client: key.response.clientDataJSON, data: key.response.authenticatorData, signature: key.response.signature };
+  /** @param {ArrayBuffer} bytes */
+  const encode = bytes => btoa(String.fromCharCode(...new Uint8Array(bytes))).replace(/\+/g, "-").replace(/\//g, "_").replace(/=/g, "");
+  field.value = Object.entries(parts).map(([name, bytes]) => `${name}=${encode(bytes)}`).join("&");
+  field.form?.requestSubmit();
+}
+
+// After a sign-in in another tab, the form needs no passkey.
+document.addEventListener("click", ({ target }) => {
+  if (target instanceof HTMLAnchorElement) target.closest(".factor")?.querySelector("[data-challenge]")?.remove();
+});
+
 // The response to a second click would replace the first one, which is the only one that contains a new secret.
 let lastSubmit = 0;
 document.addEventListener("submit", event => {
   if (!(event.target instanceof HTMLFormElement) || event.target.method !== "post") return;
-  if (Date.now() - lastSubmit < SILENCE_MS) event.preventDefault();
+  const passkey = event.submitter?.hasAttribute("name") ? null : event.target.querySelector("[data-challenge]");
+  if (passkey instanceof HTMLInputElement && !passkey.value && !new FormData(event.target).get("_code")) {
+    event.preventDefault();
+    sendWithPasskey(passkey);
+  } else if (Date.now() - lastSubmit < SILENCE_MS) event.preventDefault();
   else lastSubmit = Date.now();
 });
 
@@ -181,4 +239,5 @@ addEventListener("pageshow", () => {
   connect();
 });
 showCopyButtons(document);
-setTimeout(() => document.querySelector(".toast")?.remove(), TOAST_MS);
+reportZone();
+suggestWhileTyping();

@@ -5,6 +5,7 @@ mod command;
 mod conflict;
 mod field;
 pub(super) mod file;
+mod second_factor;
 mod settings;
 mod submit;
 mod values;

@@ -15,10 +15,11 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{
-    ChangeForm, CommandLine, Values,
+    ChangeForm, CommandLine, Field, Values,
     command::quote,
     conflict::{digest, request_id},
     field::text_of,
+    second_factor,
     view::{Attempt, Equivalents},
 };
 use crate::{
@@ -66,8 +67,8 @@ pub(crate) struct Submission {
     call: (Method, String, bool),
     /// Only the first call has the condition, because it changes the object.
     tag: Mutex<Option<String>>,
-    /// The revision of the last change, and the warnings of all calls.
-    results: Mutex<(Option<Revision>, Vec<String>)>,
+    /// The revisions and the warnings of all calls.
+    results: Mutex<(Vec<Revision>, Vec<String>)>,
 }
 
 impl Submission {
@@ -116,7 +117,7 @@ impl Submission {
         let if_match = self.tag.lock().take();
         let reply = self.ctx.call(ApiCall { id: Some(self.id), if_match, ..call }).await?;
         let mut results = self.results.lock();
-        results.0 = results.0.max(reply.revision());
+        results.0.extend(reply.revision());
         results.1.extend(reply.warnings());
         reply.data()
     }
@@ -138,6 +139,9 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
             form.fields.iter().any(|field| field.name == *name && !field.is_confidential())
         });
     }
+    attempt.errors.extend(
+        second_factor::check(ctx, &values).await.err().map(|error| (second_factor::CODE.to_owned(), error)),
+    );
     if !attempt.errors.is_empty() {
         return Ok(form.show_attempt(ctx, &attempt));
     }
@@ -175,7 +179,7 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
         }
         Err(failure) => {
             // Errors without an ID come from the page, for example if a repeated request has returned no secret.
-            attempt.is_partly_saved = submission.results.lock().0.is_some() && failure.request_id.is_some();
+            attempt.is_partly_saved = !submission.results.lock().0.is_empty() && failure.request_id.is_some();
             Ok(form.show_failure(ctx, attempt, failure))
         }
     }
@@ -184,8 +188,14 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
 impl ChangeForm {
     fn show_failure(&self, ctx: &PageContext, mut attempt: Attempt<'_>, failure: Failure) -> Content {
         attempt.status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST);
-        match failure.field.as_ref().and_then(|path| self.fields.iter().find(|field| field.is_named(path))) {
-            Some(field) => drop(attempt.errors.insert(field.name.clone(), text::failure(&failure))),
+        // The API names the option for a missing file, which is a field here.
+        let (message, option) = (text::failure(&failure), |field: &Field| format!("--{} FILE", field.name));
+        let named =
+            failure.field.as_ref().and_then(|path| self.fields.iter().find(|field| field.is_named(path)));
+        match self.fields.iter().find(|field| message.contains(&option(field))).or(named) {
+            Some(field) => drop(
+                attempt.errors.insert(field.name.clone(), message.replace(&option(field), "its file here")),
+            ),
             None => attempt.failure = Some(failure),
         }
         self.show_attempt(ctx, &attempt)
@@ -277,7 +287,7 @@ impl ChangeForm {
         format!("curl --request {} --header @authorization.txt {url}{body}", self.declaration.method)
     }
 
-    fn finish(&self, done: Done, (revision, warnings): (Option<Revision>, Vec<String>)) -> Shown {
+    fn finish(&self, done: Done, (revisions, warnings): (Vec<Revision>, Vec<String>)) -> Shown {
         let notes =
             html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(warning))) } } };
         let next = match done {
@@ -286,7 +296,7 @@ impl ChangeForm {
             Done::Show(content) => return Ok(Content { main: html! { (content.main) (notes) }, ..content }),
         };
         if warnings.is_empty() {
-            let redirect = see_other(&next, Some(&Notice::new(&self.notice, revision).cookie()));
+            let redirect = see_other(&next, Some(&Notice::new(&self.notice, &revisions).cookie()));
             return Err(PageError::Response(Box::new(redirect.map(Bytes::from))));
         }
         let main = html! { h1 { (self.notice) } (notes) p.section.thin { a.button.primary href=(next) { "Continue" } } };

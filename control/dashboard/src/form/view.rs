@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use http::StatusCode;
 use maud::{Markup, html};
+use pangolin_web::accounts::Factors;
 use pangolin_wire::{AccessPreview, Code, Failure, endpoints::Permission};
 use serde_json::Value;
 use uuid::Uuid;
@@ -11,6 +12,7 @@ use uuid::Uuid;
 use super::{
     ChangeForm, Field, Values,
     field::{Input, text_of},
+    second_factor,
     submit::{AGAIN, ANSWERED, CONFIRMATION, EFFECTS, EFFECTS_SEEN, PREVIEW, REQUEST, SEEN},
 };
 use crate::{
@@ -38,6 +40,17 @@ pub(super) struct Attempt<'a> {
     pub(super) question: Option<String>,
     /// The effects on visitors, and the digest of the values that have them.
     pub(super) effects: Option<(AccessPreview, String)>,
+}
+
+impl Attempt<'_> {
+    fn needs_sign_in(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| failure.reason.as_deref() == Some("needs_sign_in"))
+    }
+
+    fn factor_error(&self) -> Option<&str> {
+        let missing = self.needs_sign_in().then_some("This is not saved yet. Confirm that it is you.");
+        self.errors.get(second_factor::CODE).map(String::as_str).or(missing)
+    }
 }
 
 /// The same change without the dashboard.
@@ -90,6 +103,16 @@ impl ChangeForm {
         }
     }
 
+    /// Returns the second factors for which the form asks.
+    fn factors(&self, ctx: &PageContext, attempt: &Attempt<'_>) -> Option<Factors> {
+        // After a refusal, a secret would have to be typed again.
+        let is_needed = self.declaration.options.recent_sign_in
+            || self.fields.iter().any(Field::is_confidential)
+            || attempt.factor_error().is_some();
+        (is_needed && self.is_allowed(ctx) && !second_factor::is_recent(ctx))
+            .then(|| ctx.dashboard.accounts.factors(ctx.session.0))?
+    }
+
     fn markup(&self, ctx: &PageContext, address: &str, is_embedded: bool, attempt: &Attempt<'_>) -> Markup {
         let sent = |name| attempt.values.map(|values| values.text(name)).filter(|text| !text.is_empty());
         let code = attempt.failure.as_ref().map(|failure| failure.code);
@@ -130,6 +153,9 @@ impl ChangeForm {
                     #effects role="status" tabindex="-1" autofocus[attempt.question.is_none()] { (access_preview(effects)) }
                     input type="hidden" name=(EFFECTS_SEEN) value=(digest);
                 }
+                @if let Some(factors) = self.factors(ctx, attempt) {
+                    (second_factor::ask(&factors, &format!("f{prefix}-factor"), attempt.factor_error(), &ctx.dashboard.sign_in_address("/", true)))
+                }
                 p.row {
                     button.primary[!is_embedded].danger[self.is_dangerous || attempt.question.is_some()] disabled[!self.is_allowed(ctx)] {
                         (self.button) @if attempt.question.is_some() { " anyway" }
@@ -147,16 +173,8 @@ impl ChangeForm {
 
     /// Says why the change was not made, or can't be made.
     fn notes(&self, ctx: &PageContext, address: &str, is_embedded: bool, attempt: &Attempt<'_>) -> Markup {
-        let is_recent = ctx
-            .caller
-            .session
-            .as_ref()
-            .is_some_and(|session| session.recent_until.0 > pangolin_host::clock::now());
+        let needs_sign_in = self.factors(ctx, attempt).is_none();
         let is_retry = attempt.values.is_some_and(|values| !values.bytes(AGAIN).is_empty());
-        let was_refused = attempt
-            .failure
-            .as_ref()
-            .is_some_and(|failure| failure.reason.as_deref() == Some("needs_sign_in"));
         html! {
             @if is_retry && !attempt.errors.is_empty() {
                 p.note.warn { "Your last attempt might have succeeded. " a href=(self.back()) { "Check the result" } " first." }
@@ -164,13 +182,13 @@ impl ChangeForm {
             @if attempt.is_partly_saved { p.note.warn { "A part of this change was saved before the error." } }
             @if !self.is_allowed(ctx) {
                 p.note { "You can read this page, but only an administrator can make the change." }
-            } @else if was_refused {
-                p.note.bad role="alert" {
+            } @else if attempt.needs_sign_in() {
+                @if needs_sign_in { p.note.bad role="alert" {
                     @if attempt.is_partly_saved { "The rest needs" } @else { "Nothing was changed, because this needs" }
                     " a recent sign-in. "
                     a href=(ctx.dashboard.sign_in_address("/", true)) target="_blank" { "Sign in again in a new tab" }
                     ", then send this form again."
-                }
+                } }
             } @else if let Some(failure) = &attempt.failure {
                 p.note.bad role="alert" {
                     (with_code(&text::failure(failure)))
@@ -186,7 +204,7 @@ impl ChangeForm {
                     b { "Someone else has changed this while the form was open." }
                     " Nothing was saved. The form now has the current values, except where you have typed. Check it, and send it again."
                 }
-            } @else if self.declaration.options.recent_sign_in && !is_recent {
+            } @else if self.declaration.options.recent_sign_in && needs_sign_in && !second_factor::is_recent(ctx) {
                 p.note.warn {
                     "This change needs a recent sign-in. "
                     a href=(ctx.dashboard.sign_in_address(if is_embedded { &ctx.address } else { address }, true)) { "Sign in again" }
@@ -208,7 +226,7 @@ fn show_equivalents(Equivalents { command, file }: &Equivalents) -> Markup {
         @match file {
             Some(Ok(text)) => (copy(text)),
             Some(Err(failure)) => p.soft { (with_code(&text::failure(failure))) },
-            None => p.soft { "Files describe only domains, DNS records, sites and resources. They can't make this change." },
+            None => p.soft { "Files describe only domains, DNS records, sites and applications. They can't make this change." },
         }
     };
     html! {

@@ -41,6 +41,7 @@ pub(super) struct FeedKey {
     pub(super) session: SessionKey,
     pub(super) client: IpAddr,
     pub(super) authority: String,
+    pub(super) zone: String,
     /// The page that the browser shows, for the menu.
     pub(super) at: String,
     /// The page with the updates. Empty: only the frame is updated.
@@ -146,7 +147,9 @@ impl Renderer {
             };
             let mut pause = TICK;
             if is_for_nodes || ((is_urgent || now >= refresh_at) && budget.admit(cost, now)) {
-                let (rendered, used) = budget.run(cost, Box::pin(self.render())).await;
+                let (rendered, used) = budget
+                    .run(cost, Box::pin(crate::local_time::within(&self.key.zone, Box::pin(self.render()))))
+                    .await;
                 let (html, refresh) = match rendered {
                     Ok(rendered) => rendered,
                     Err(reason) => return reason,
@@ -173,7 +176,7 @@ impl Renderer {
     /// Returns the page and the time until its next update, or why there are no more updates.
     async fn render(&self) -> Result<(String, Duration), End> {
         let FeedKey { session, authority, at, page, .. } = &self.key;
-        let ctx = PageContext::new(&self.dashboard, *session, self.peer, authority, page).await;
+        let ctx = PageContext::new(&self.dashboard, *session, self.peer, authority, page, true).await;
         let ctx = ctx.map_err(|failure| (!failure.code.is_temporary()).then_some(SESSION_ENDED))?;
         let frame = Content::new("", maud::html! {});
         let (content, has_failed) = match &ctx.handler {

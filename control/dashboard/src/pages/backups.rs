@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use pangolin_core::Timestamp;
 use pangolin_wire::{
     Backup, BackupKind, BackupSummary, BackupSummaryList, Code, Failure, Moment, Problem, RestoreCatalog,
     RestoredCatalog, RevertedChanges, VerifiedBackups, bytes_text,
@@ -22,6 +21,8 @@ use crate::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared},
+    layout::cluster_tabs,
+    local_time,
     routes::Routes,
     text,
 };
@@ -79,6 +80,7 @@ async fn show(ctx: PageContext) -> Shown {
     let known = optional(ctx.problems()).await.map_or(&[][..], |list| &list.problems);
     let main = html! {
         (title("Backups", "Every data node backs up the whole cluster each hour, and archives the changes in between.", buttons))
+        (cluster_tabs(&ctx))
         (signs)
         .section { (nodes(&ctx, summaries.as_ref(), known)) }
         .two {
@@ -197,20 +199,18 @@ fn result(heading: &str, content: &Markup) -> Done {
     Done::Show(Content::new(heading, main))
 }
 
-/// Converts a time in UTC without a zone, and with or without a date. The API checks everything else.
-fn point(text: &str, now: Timestamp) -> String {
-    let today: String = now.to_string().chars().take(10).collect();
-    let (date, time) = text.split_once([' ', 'T']).unwrap_or((&today, text));
-    let complete = [format!("{date}T{time}:00Z"), format!("{date}T{time}Z")];
-    complete.into_iter().find(|time| time.parse::<Moment>().is_ok()).unwrap_or_else(|| text.to_owned())
-}
-
 /// The form that finds the revision for a time, and leads to its preview.
 fn preview() -> ChangeForm {
     let field = Field::text("at", "Time or revision")
         .required()
-        .hint("A time in UTC, such as `13:55` or `2026-11-21 13:55`, or a revision from the events.")
-        .parsed(|text| Ok(point(text, pangolin_host::clock::now())));
+        .hint(format!(
+            "A time in {}, such as `13:55` or `2026-11-21 13:55`, or a revision from the events.",
+            local_time::zone()
+        ))
+        .parsed(|text| {
+            Ok(local_time::parse(text, pangolin_host::clock::now())
+                .map_or_else(|| text.to_owned(), |at| at.to_string()))
+        });
     ChangeForm::new("Restore an earlier state", &PostRestorePreview)
         .below("Backups", "/backups")
         .fields([field])
@@ -286,20 +286,4 @@ fn restored(done: &RestoredCatalog) -> Done {
             @if done.from.is_some() { (changes("What was changed", &done.changes, &done.withheld)) }
         },
     )
-}
-
-#[test]
-fn times_are_completed() {
-    let now = "2026-11-21T14:03:00Z".parse::<Moment>().expect("a time").0;
-    for (text, expected) in [
-        ("13:55", "2026-11-21T13:55:00Z"),
-        ("13:55:07", "2026-11-21T13:55:07Z"),
-        ("2026-11-20 13:55", "2026-11-20T13:55:00Z"),
-        ("2026-11-20T13:55:07+01:00", "2026-11-20T13:55:07+01:00"),
-        ("1.912", "1.912"),
-        ("912", "912"),
-        ("yesterday noon", "yesterday noon"),
-    ] {
-        assert_eq!(point(text, now), expected);
-    }
 }

@@ -56,7 +56,7 @@ const STEPS: [(Step, &str, Option<&str>); 5] = [
     (Step::Account, "Account", None),
     (Step::Domain, "Domain", Some(RECORDS)),
     (Step::Site, "Site", Some(SITE)),
-    (Step::Resource, "Resource", Some(RESOURCE)),
+    (Step::Resource, "Application", Some(RESOURCE)),
     (Step::Done, "Done", None),
 ];
 
@@ -197,7 +197,7 @@ async fn check(ctx: &PageContext, host: &HostName) -> Markup {
             (Tone::Warning, "The application responds, but something needs attention")
         }
         text if text.starts_with("fails") => (Tone::Bad, "Visitors can't use it yet"),
-        "is disabled" => (Tone::Off, "The resource is disabled"),
+        "is disabled" => (Tone::Off, "The application is disabled"),
         _ => (Tone::Waiting, "Waiting for a response of the application"),
     };
     html! {
@@ -214,7 +214,7 @@ fn next_steps(ctx: &PageContext, resource: &str) -> Markup {
                 li { a href="/nodes/add" { "Add nodes" } ": with 3, the cluster can lose one" }
                 li { a href="/backups" { "Check the backups" } (with_code(", and keep the recovery key from \
                     `init` away from the hosts")) }
-                li { a href="/settings" { "Set up alerts" } ", so that you learn about problems first" }
+                li { a href="/settings/alerts" { "Set up alerts" } ", so that you learn about problems first" }
             }
         }
     }

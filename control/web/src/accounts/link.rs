@@ -4,18 +4,28 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState,
+    access::sign_in::applications_of,
     model::access::{AccountChange, AccountLink, read_access_key},
-    values::typed::mail_address,
+    values::{typed::mail_address, without_layout_controls},
 };
 use pangolin_identity::password::LENGTH_MIN;
 
 use super::{
-    AccountPages, ChangeFailure, FIRST_RUN, HOME, SET_PASSWORD, message,
+    AccountPages, ChangeFailure, FIRST_RUN, HOME, SET_PASSWORD,
+    launcher::listed,
+    message,
     request::{Destination, PageRequest},
     session::has_rights,
     unavailable,
 };
-use crate::{clock, gate::response::html, templates::setup::ChoosePassword};
+use crate::{
+    clock,
+    gate::response::html,
+    templates::setup::{ChoosePassword, Welcome},
+};
+
+/// Most applications in an invitation.
+const APPLICATIONS_SHOWN: usize = 10;
 
 /// Returns the ID and the link with this text, if it is still valid.
 fn find(state: &ClusterState, text: &str) -> Option<(String, AccountLink)> {
@@ -29,18 +39,34 @@ impl AccountPages {
     /// Shows the form of a link, or sets the password.
     pub(super) async fn set_password(&self, request: &PageRequest, is_post: bool) -> Response<String> {
         let text = request.path.strip_prefix(SET_PASSWORD).unwrap_or_default();
-        let Some((id, AccountLink { user, .. })) = self.cluster.find(|state| find(state, text)).await else {
+        let Some((id, AccountLink { user, until, .. })) = self.cluster.find(|state| find(state, text)).await
+        else {
             let text =
                 "It was already used, has expired, or is incomplete. Ask an administrator for a new one.";
             return message(StatusCode::NOT_FOUND, "This link is not valid", text);
         };
         let state = self.cluster.state();
         let known = user.and_then(|user| state.users().get(&user));
+        let welcome = known.filter(|user| state.is_unused(user.id)).and_then(|user| {
+            let sender = state.creator_of_link(&id).and_then(|id| state.users().get(&id));
+            Some(Welcome {
+                sender: sender.map(|sender| without_layout_controls(&sender.name)),
+                place: state.orgs().get(user.memberships.keys().next()?)?.name.clone(),
+                applications: listed(&state, request, applications_of(&state, user).take(APPLICATIONS_SHOWN)),
+                until,
+            })
+        });
         let form = |error: Option<&str>| {
             let email = known.map(|user| user.email.as_str());
             let entered = (request.form.get("name"), request.form.get("email"));
-            let page =
-                ChoosePassword { email, entered, action: &request.path, password_min: LENGTH_MIN, error };
+            let page = ChoosePassword {
+                email,
+                welcome: welcome.as_ref(),
+                entered,
+                action: &request.path,
+                password_min: LENGTH_MIN,
+                error,
+            };
             html(if error.is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }, page.page())
         };
         if !is_post {

@@ -3,8 +3,10 @@
 //! Every node serves them from its own state. Each change is one command, so that a visitor can begin a sign-in at one node and
 //! finish it at another.
 
+mod confirmation;
 mod device;
 mod former_name;
+mod launcher;
 mod link;
 mod long_path;
 mod name;
@@ -23,7 +25,9 @@ mod tokens;
 
 use std::{net::SocketAddr, sync::Arc};
 
+pub use confirmation::Factors;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+pub use launcher::ReadStates;
 use pangolin_core::{
     Actor, Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId,
     model::access::{AccountChange, AccountRefusal},
@@ -63,6 +67,8 @@ const SIGN_IN_CODE: &str = "/sign-in/code";
 const RESET: &str = "/sign-in/reset";
 pub const SIGN_OUT: &str = "/sign-out";
 pub const ACCOUNT: &str = "/account";
+/// Lets browsers add the applications to a home screen.
+pub(crate) const WEB_MANIFEST: &str = "/account/app.webmanifest";
 const SECOND_FACTOR: &str = "/account/second-factor";
 /// The page of the dashboard at which the first administrator continues.
 const FIRST_RUN: &str = "/setup";
@@ -84,6 +90,8 @@ pub struct AccountPages {
     assertions: Arc<Assertions>,
     records: Arc<AccessRecords>,
     activity: Arc<crate::gate::SessionActivity>,
+    confirmations: confirmation::Confirmations,
+    states: ReadStates,
     routes: routes::Route,
 }
 
@@ -97,7 +105,7 @@ enum ChangeFailure {
 impl AccountPages {
     /// Prepares the pages. They share the limits for wrong attempts with the gate.
     #[must_use]
-    pub fn new(gate: &NodeGate) -> Self {
+    pub fn new(gate: &NodeGate, states: ReadStates) -> Self {
         let (cluster, keys, passwords) = (gate.cluster.clone(), gate.keys.clone(), gate.passwords.clone());
         let (assertions, records, activity) =
             (gate.assertions.clone(), gate.records.clone(), gate.activity.clone());
@@ -116,6 +124,8 @@ impl AccountPages {
             assertions,
             records,
             activity,
+            confirmations: Default::default(),
+            states,
             routes,
         }
     }
@@ -138,14 +148,15 @@ impl AccountPages {
         [former_name::FORMER_PASSKEY, KEYS_PATH].contains(&path) || path.starts_with(provider_logout::LOGOUT)
     }
 
-    /// Returns the session of a valid login cookie, for a request to the API. This counts as a use of the session.
+    /// Returns the session of a valid login cookie, for a request to the API. With `peer`, this counts as a use of the session.
     pub async fn session_of(
         &self,
         headers: &http::HeaderMap,
-        peer: SocketAddr,
+        peer: Option<SocketAddr>,
     ) -> Option<(UserId, pangolin_core::values::SessionId)> {
         let login = request::login(&self.cluster, headers).await?;
         let session = (login.user.id, login.id);
+        let Some(peer) = peer else { return Some(session) };
         self.activity.record(
             session,
             peer.ip().to_canonical(),
@@ -255,7 +266,7 @@ fn sentence(refusal: &Refusal) -> String {
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(end.chars()).collect()
 }
 
-/// Public keys, which anyone can read.
+/// A document that anyone can read.
 fn json(text: String) -> Response<String> {
     let mut response = Response::new(text);
     let headers = response.headers_mut();

@@ -1,4 +1,4 @@
-//! Shows a user's applications and account.
+//! Shows a user's account.
 
 use http::{Response, StatusCode};
 use pangolin_core::{
@@ -11,6 +11,7 @@ use pangolin_identity::password::LENGTH_MIN;
 
 use super::{
     AccountPages, HOME, SIGN_IN,
+    launcher::listed,
     name::can_rename,
     provider::START,
     request::{Destination, Login, PageRequest},
@@ -21,30 +22,13 @@ use crate::{
     gate::response::{html, see_other},
     templates::{
         account::Provider,
-        applications::{Application, Applications, DashboardLink},
+        applications::DashboardLink,
         own_account::{Account, Credential, Session},
     },
 };
 
-/// Maximum number of applications on a page. Administrators have access to all, which can be 20,000.
-const APPLICATIONS_MAX: usize = 500;
-
-/// Returns the applications of a user, sorted by name.
-fn applications(state: &ClusterState, request: &PageRequest, login: &Login) -> Vec<Application> {
-    let mut found: Vec<_> = applications_of(state, &login.user).collect();
-    found.sort_by_cached_key(|resource| resource.name.to_lowercase());
-    let application = |resource: &pangolin_core::model::record::Resource| Application {
-        id: resource.id.to_string(),
-        name: resource.name.clone(),
-        host: resource.host.to_string(),
-        address: (!resource.host.is_wildcard())
-            .then(|| format!("https://{}{}/", resource.host, request.port())),
-    };
-    found.into_iter().take(APPLICATIONS_MAX).map(application).collect()
-}
-
 /// Returns the link to the dashboard, if the user has rights.
-fn dashboard(state: &ClusterState, login: &Login) -> Option<DashboardLink> {
+pub(super) fn dashboard(state: &ClusterState, login: &Login) -> Option<DashboardLink> {
     let session = state.accounts().sessions.get(&(login.user.id, login.id))?;
     let needs_second_factor = session.factors < 2;
     let address = match needs_second_factor {
@@ -55,15 +39,6 @@ fn dashboard(state: &ClusterState, login: &Login) -> Option<DashboardLink> {
 }
 
 impl AccountPages {
-    pub(super) fn show_applications(&self, request: &PageRequest, login: &Login) -> Response<String> {
-        let state = self.cluster.state();
-        let (applications, dashboard) = (&applications(&state, request, login), dashboard(&state, login));
-        let has_more = applications_of(&state, &login.user).nth(APPLICATIONS_MAX).is_some();
-        let page =
-            Applications { email: &login.user.email, applications, has_more, dashboard: dashboard.as_ref() };
-        html(StatusCode::OK, page.page())
-    }
-
     /// Shows the account page, with the result of an action.
     pub(super) fn show_account(
         &self,
@@ -119,7 +94,7 @@ impl AccountPages {
             email: &login.user.email,
             can_rename: can_rename(&state, user),
             dashboard: dashboard.as_ref(),
-            applications: &applications(&state, request, login),
+            applications: &listed(&state, request, applications_of(&state, &login.user)),
             sessions: &sessions.collect::<Vec<_>>(),
             missing_proof: state
                 .missing_proof(user, current, now)

@@ -37,7 +37,7 @@ fn bytes(request: &PageRequest, field: &str) -> Vec<u8> {
 
 impl AccountPages {
     /// Returns a challenge for a user, or for anyone who wants to sign in (user 0).
-    fn challenge(&self, user: UserId) -> Option<String> {
+    pub(super) fn challenge(&self, user: UserId) -> Option<String> {
         let state = self.cluster.state();
         let scope = Scope { browser: Some(PURPOSE), ..super::sign_in::proof_scope(control_host(&state)?) };
         let visit = UserVisit { user, session: new_id(), revision: state.revision() };
@@ -45,7 +45,7 @@ impl AccountPages {
     }
 
     /// Returns the future session and the revision of a challenge that this cluster has issued for the user.
-    fn answered(&self, challenge: &str, user: UserId) -> Option<UserVisit> {
+    pub(super) fn answered(&self, challenge: &str, user: UserId) -> Option<UserVisit> {
         let state = self.cluster.state();
         let text = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(challenge).ok()?).ok()?;
         let scope = Scope { browser: Some(PURPOSE), ..super::sign_in::proof_scope(control_host(&state)?) };
@@ -124,18 +124,28 @@ impl AccountPages {
     pub(super) async fn sign_in_with_passkey(&self, request: &PageRequest) -> Response<String> {
         let destination = Destination::read(&request.form);
         let destination = destination.as_ref();
-        let state = self.cluster.state();
-        let id = bytes(request, "id");
-        let again = |reason: &str| {
-            self.records.sign_in_refused("passkey", "somebody with a passkey", request.peer, reason);
-            self.ask_password(
+        let Some((user, challenge, proof)) = self.verify_passkey(request) else {
+            return self.ask_password(
                 request,
                 destination,
                 Some("This passkey was not accepted. Sign in in another way."),
-            )
+            );
+        };
+        let Some(issued) = self.answered(&challenge, UserId(0)) else {
+            return self.ask_password(request, destination, Some("That took too long. Try again."));
+        };
+        self.after_proof(request, UserVisit { user, ..issued }, Some(proof), destination).await
+    }
+
+    /// Returns the user of a valid signature, the challenge that it covers, and the proof. Others are recorded.
+    pub(super) fn verify_passkey(&self, request: &PageRequest) -> Option<(UserId, String, SecondFactor)> {
+        let (state, id) = (self.cluster.state(), bytes(request, "id"));
+        let refuse = |reason: &str| {
+            self.records.sign_in_refused("passkey", "somebody with a passkey", request.peer, reason);
+            None
         };
         let Some((known, host)) = state.identity().passkeys.get(&id).zip(state.passkey_host(&id)) else {
-            return again("the passkey is unknown");
+            return refuse("the passkey is unknown");
         };
         let expected = Expected { host: host.as_str(), origin: &request.address_at(host, "") };
         let verified = passkey::verify(
@@ -147,16 +157,12 @@ impl AccountPages {
         );
         let (challenge, signatures) = match verified {
             Ok(verified) => verified,
-            Err(reason) => return again(&reason),
+            Err(reason) => return refuse(&reason),
         };
         let handle = bytes(request, "user");
         if !handle.is_empty() && handle != known.user.to_string().as_bytes() {
-            return again("the passkey names another user");
+            return refuse("the passkey names another user");
         }
-        let Some(issued) = self.answered(&challenge, UserId(0)) else {
-            return self.ask_password(request, destination, Some("That took too long. Try again."));
-        };
-        let proof = SecondFactor::Passkey { id, signatures };
-        self.after_proof(request, UserVisit { user: known.user, ..issued }, Some(proof), destination).await
+        Some((known.user, challenge, SecondFactor::Passkey { id, signatures }))
     }
 }

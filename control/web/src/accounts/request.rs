@@ -102,6 +102,24 @@ impl PageRequest {
         })
     }
 
+    /// Returns a request with fields from a form of the dashboard, which has checked its origin and session.
+    pub(super) fn of_form(form: Form, authority: String, peer: IpAddr) -> Self {
+        let (path, origin, device, seen, login, long_path, browser) = Default::default();
+        Self {
+            path,
+            authority,
+            form,
+            is_same_origin: true,
+            origin,
+            peer: peer.to_canonical(),
+            device,
+            seen,
+            login,
+            long_path,
+            browser,
+        }
+    }
+
     /// Returns the value that tells browsers apart, and a cookie to set if it is new.
     pub(super) fn browser(&self) -> (String, Option<String>) {
         self.browser.clone()

@@ -10,6 +10,7 @@ use http::{Response, StatusCode};
 use pangolin_core::{
     Body, ClusterState, Timestamp, UserId,
     model::access::{AccountChange, AccountLink, read_access_key},
+    state::members::RESET_PREFIX,
 };
 use pangolin_identity::mail::Mail;
 use pangolin_wire::{random_id, random_secret};
@@ -31,8 +32,6 @@ use crate::{
 const MAILED_AGAIN: Duration = Duration::from_secs(5 * 60);
 /// Lifetime of a link.
 const LINK_LIFETIME: Duration = Duration::from_secs(3600);
-/// The IDs of these links begin with this text. All other links of users are invitations.
-const ID_PREFIX: &str = "reset";
 
 /// The users who got a message recently, with the time.
 #[derive(Default)]
@@ -50,7 +49,7 @@ impl Mailed {
 /// Returns the end of the user's unused invitation.
 fn invited_until(state: &ClusterState, user: UserId) -> Option<Timestamp> {
     let links = state.accounts().links.iter();
-    let invitations = links.filter(|(id, link)| link.user == Some(user) && !id.starts_with(ID_PREFIX));
+    let invitations = links.filter(|(id, link)| link.user == Some(user) && !id.starts_with(RESET_PREFIX));
     invitations.map(|(_, link)| link.until).find(|until| *until > clock::now())
 }
 
@@ -107,7 +106,7 @@ impl AccountPages {
     async fn create_link(&self, state: &ClusterState, user: UserId) -> Result<String, &'static str> {
         let found = state.settings().zip(state.nodes().get(&self.cluster.status().node));
         let (settings, node) = found.ok_or("this node is not a member of a cluster")?;
-        let text = format!("{ID_PREFIX}{}.{}", &random_id()[ID_PREFIX.len()..], random_secret());
+        let text = format!("{RESET_PREFIX}{}.{}", &random_id()[RESET_PREFIX.len()..], random_secret());
         let (id, secret) = read_access_key(&text).ok_or("invalid secret")?;
         let until = self.cluster.corrected_clock() + LINK_LIFETIME;
         let link = AccountLink { user: Some(user), secret, until };

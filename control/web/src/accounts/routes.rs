@@ -43,8 +43,8 @@ pub(super) fn all() -> Route {
         || message(StatusCode::METHOD_NOT_ALLOWED, "This request is not possible", "Use GET or POST.");
     let show_account = User(|p, r, login| ready(p.show_account(r, login, Ok(""))).boxed());
     let routes = [
-        get(at(HOME), User(|p, r, login| ready(p.show_applications(r, login)).boxed())),
-        get(at(APPLICATIONS), User(|p, r, login| ready(p.show_applications(r, login)).boxed())),
+        get(at(HOME), User(|p, r, login| p.show_applications(r, login).boxed())),
+        get(at(APPLICATIONS), User(|p, r, login| p.show_applications(r, login).boxed())),
         get(at(SIGN_IN), Public(|p, r| p.show_sign_in(r).boxed())),
         post(at(SIGN_IN), Public(|p, r| p.sign_in(r).boxed())),
         post(at(SIGN_IN_CODE), Public(|p, r| p.check_code(r).boxed())),
@@ -60,6 +60,7 @@ pub(super) fn all() -> Route {
         get(at(KEYS_PATH), Public(|p, _| ready(json(p.assertions.public_keys())).boxed())),
         get(below(SET_PASSWORD), Public(|p, r| p.set_password(r, false).boxed())),
         post(below(SET_PASSWORD), Public(|p, r| p.set_password(r, true).boxed())),
+        get(at(super::WEB_MANIFEST), Public(|p, _| ready(json(p.web_manifest())).boxed())),
         get(at(ACCOUNT), show_account),
         get(at("/account/"), show_account),
         get(at(SECOND_FACTOR), User(|p, r, login| ready(p.show_new_factor(r, login, None)).boxed())),

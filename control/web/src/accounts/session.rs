@@ -137,9 +137,8 @@ impl AccountPages {
                 next = ACCOUNT.to_owned();
             }
         }
-        // On the account page, the recipient of a one-time link can set up a second factor.
         if request.path.starts_with(super::SET_PASSWORD) && destination.is_none() {
-            next = ACCOUNT.to_owned();
+            next = super::APPLICATIONS.to_owned();
         }
         Ok(see_other(&request.address(&next), Some(&new.cookie((user, id), revision))))
     }

@@ -7,6 +7,7 @@ mod contact;
 mod counters;
 pub(crate) mod failures;
 mod guests;
+mod idle;
 mod links;
 pub(crate) mod passwords;
 pub(crate) mod records;
@@ -119,7 +120,8 @@ impl NodeGate {
         tokio::join!(
             self.contact.run(&shutdown),
             self.records.run(&shutdown),
-            shutdown.run_until_cancelled(self.activity.sweep(&self.cluster))
+            shutdown.run_until_cancelled(self.activity.sweep(&self.cluster)),
+            shutdown.run_until_cancelled(idle::end_idle_sessions(&self.cluster, &self.activity))
         );
         Ok(())
     }

@@ -55,7 +55,11 @@ pub(super) fn personal_token(
 ) -> SessionState {
     let Some(token) = state.people().tokens.get(&sent.id) else { return SessionState::NotHereYet };
     let is_valid = verify_slices_are_equal(&token.secret.0, &sent.secret.0).is_ok()
-        && token.resource.is_none_or(|only| only == resource);
+        && token.resource.is_none_or(|only| only == resource)
+        && state
+            .resources()
+            .get(&resource)
+            .is_some_and(|resource| state.counts_in(token.user, &resource.org));
     match state.users().get(&token.user).zip(state.resources().get(&resource)).filter(|_| is_valid) {
         Some((user, resource)) => {
             open(state, user, &resource.org, (token.factors, token.until.unwrap_or(Timestamp(u64::MAX))))

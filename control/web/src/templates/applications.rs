@@ -1,24 +1,47 @@
 //! The applications of a signed-in user, and the menu of their pages.
 
-use maud::{Markup, html};
+use std::collections::BTreeMap;
 
-use super::{account::Goal, layout::frame};
+use maud::{Markup, html};
+use pangolin_core::{ResourceId, model::Icon};
+use pangolin_wire::PublicState;
+
+use super::{account::Goal, layout::frame, pictures::icon};
 use crate::accounts::{ACCOUNT, APPLICATIONS, SIGN_OUT};
+
+/// With more applications, the page has a search field.
+const FEW: usize = 24;
 
 /// An application to which the user has access.
 #[derive(Clone, Debug)]
 pub struct Application {
     /// ID of the resource.
-    pub id: String,
+    pub id: ResourceId,
     /// Display name.
     pub name: String,
+    /// Its icon.
+    pub icon: Icon,
     /// Host name.
     pub host: String,
     /// Its address. A wildcard has none.
     pub address: Option<String>,
+    /// Whether the account gives no access, but a PIN does.
+    pub needs_pin: bool,
 }
 
 impl Application {
+    fn tile(&self, state: Option<&PublicState>) -> Markup {
+        let (class, word) = match state.map(|state| state.state.as_str()) {
+            Some("fails") => ("bad", "down"),
+            Some("degraded") => ("part", "partly up"),
+            Some("maintenance") => ("wait", "in maintenance"),
+            _ if self.needs_pin => ("wait", "needs PIN"),
+            Some("works") => ("up", "up"),
+            _ => ("wait", "not checked"),
+        };
+        html! { li { a href=[&self.address] title=(self.host) { (icon(self.icon, &self.name)) (self.name) span class={ "state " (class) } { (word) } } } }
+    }
+
     pub(super) fn link(&self) -> Markup {
         html! {
             div {
@@ -74,7 +97,11 @@ pub struct Applications<'a> {
     pub email: &'a str,
     /// The user's applications.
     pub applications: &'a [Application],
-    /// Whether the user has more applications than these.
+    /// Their states, as far as they are known.
+    pub states: &'a BTreeMap<ResourceId, PublicState>,
+    /// The text that their names contain.
+    pub search: &'a str,
+    /// Whether the user might have more applications than these.
     pub has_more: bool,
     /// `None`: the user has no rights.
     pub dashboard: Option<&'a DashboardLink>,
@@ -88,8 +115,14 @@ impl Applications<'_> {
             h1 { "Your applications" }
             p { "You are signed in as " (self.email) "." }
             (second_factor_note(self.dashboard))
-            @if self.applications.is_empty() { p { (NO_APPLICATION) } }
-            ul .tiles { @for application in self.applications { li { (application.link()) } } }
+            @if self.applications.len() > FEW || !self.search.is_empty() {
+                form role="search" { input type="search" name="q" value=(self.search) aria-label="Search" placeholder="Search"; }
+                @if self.applications.is_empty() { p { "No application matches." } }
+            } @else if self.applications.is_empty() { p { (NO_APPLICATION) } }
+            ul .launcher { @for application in self.applications { (application.tile(self.states.get(&application.id))) } }
+            @if self.states.values().any(|now| now.state == "fails") {
+                p .note { "If an application is down, your device and your account are fine. Try again later." }
+            }
             @if self.has_more { p { "This page shows only the first " (self.applications.len()) " applications." } }
         };
         with_menu("Your applications", APPLICATIONS, self.dashboard, &content)

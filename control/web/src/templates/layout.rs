@@ -33,7 +33,11 @@ pub(super) fn page(title: &str, content: &Markup) -> String {
 
 /// Returns a page. With a menu, it is wide.
 pub(super) fn frame(title: &str, menu: Option<&Markup>, content: &Markup) -> String {
-    let head = html! { meta name="robots" content="noindex"; style { (PreEscaped(STYLE)) } };
+    let head = html! {
+        meta name="robots" content="noindex";
+        @if menu.is_some() { link rel="manifest" href=(crate::accounts::WEB_MANIFEST); }
+        style { (PreEscaped(STYLE)) }
+    };
     let body = html! {
         body .wide[menu.is_some()] {
             header { (PreEscaped(OPERATOR)) @if let Some(menu) = menu { (menu) } }

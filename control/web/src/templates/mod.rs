@@ -6,6 +6,7 @@ mod edge;
 mod layout;
 pub mod own_account;
 mod parts;
+pub mod pictures;
 pub mod setup;
 mod style;
 pub mod visitor;

@@ -307,8 +307,14 @@ mod tests {
         let evil = "\"><img src=x>&";
         let text = || evil.to_owned();
         let credential = Credential { id: text(), name: text(), since: None, until: None };
-        let applications =
-            &[Application { id: text(), name: text(), host: format!("{evil}!"), address: Some(text()) }];
+        let applications = &[Application {
+            id: Default::default(),
+            name: text(),
+            host: format!("{evil}!"),
+            address: Some(text()),
+            icon: Default::default(),
+            needs_pin: false,
+        }];
         let link = DashboardLink { address: text(), needs_second_factor: true };
         let dashboard = Some(&link);
         let account = Account {
@@ -341,7 +347,15 @@ mod tests {
         for page in [
             account.page(),
             Account { missing_proof: Some((evil, evil)), ..account }.page(),
-            Applications { email: evil, applications, has_more: true, dashboard }.page(),
+            Applications {
+                email: evil,
+                applications,
+                search: evil,
+                states: &Default::default(),
+                has_more: true,
+                dashboard,
+            }
+            .page(),
             new_token(evil, evil),
         ] {
             assert!(!page.contains("<img") && page.contains("&lt;img"), "{page}");

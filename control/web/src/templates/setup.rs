@@ -1,12 +1,14 @@
 //! Pages that set up an account: the password, an authenticator app, and recovery codes.
 
 use maud::{Markup, html};
-use qrcode::{Color, QrCode};
+use pangolin_core::Timestamp;
 
 use super::{
     account::Goal,
+    applications::Application,
     layout::page,
-    parts::{Hidden, code_field, copy, error, hidden, new_password},
+    parts::{Hidden, code_field, copy, error, hidden, minute, new_password},
+    pictures::{icon, qr_code},
 };
 
 /// Returns the steps of the first run. The dashboard shows those after the account.
@@ -15,10 +17,23 @@ fn steps(goal: Goal<'_>) -> Markup {
         @if goal == Goal::FirstRun {
             ol .steps aria-label="Steps" {
                 li aria-current="step" { "Account" }
-                @for step in ["Domain", "Site", "Resource", "Done"] { li { (step) } }
+                @for step in ["Domain", "Site", "Application", "Done"] { li { (step) } }
             }
         }
     }
+}
+
+/// What the first link of a member leads to.
+#[derive(Debug)]
+pub struct Welcome {
+    /// The person who has created the link.
+    pub sender: Option<String>,
+    /// Name of the organisation.
+    pub place: String,
+    /// The first applications of the account.
+    pub applications: Vec<Application>,
+    /// The end of the link.
+    pub until: Timestamp,
 }
 
 /// Asks the recipient of a one-time link for a new password.
@@ -26,6 +41,8 @@ fn steps(goal: Goal<'_>) -> Markup {
 pub struct ChoosePassword<'a> {
     /// The email address of the account. `None`: the form creates an administrator, and asks for it and for a name.
     pub email: Option<&'a str>,
+    /// `None`: the link is no invitation.
+    pub welcome: Option<&'a Welcome>,
     /// The name and the email address of the last attempt.
     pub entered: (&'a str, &'a str),
     /// Where the form is sent.
@@ -40,11 +57,20 @@ impl ChoosePassword<'_> {
     /// Returns the page.
     #[must_use]
     pub fn page(&self) -> String {
-        let title = if self.email.is_some() { "Choose a password" } else { "Create the administrator" };
+        let title = match self.welcome {
+            Some(Welcome { sender: Some(sender), place, .. }) => &format!("{sender} invites you to {place}"),
+            Some(Welcome { place, .. }) => &format!("You are invited to {place}"),
+            None if self.email.is_some() => "Choose a password",
+            None => "Create the administrator",
+        };
         let content = html! {
             @if self.email.is_none() { (steps(Goal::FirstRun)) }
             h1 { (title) }
             @if self.email.is_none() { p { "This account has full access to the cluster." } }
+            @if let Some(Welcome { applications, .. }) = self.welcome.filter(|welcome| !welcome.applications.is_empty()) {
+                p { "Your account will open these applications." }
+                ul .launcher.few { @for one in applications { li { (icon(one.icon, &one.name)) (one.name) } } }
+            }
             form method="post" action=(self.action) {
                 @match self.email {
                     Some(email) => {
@@ -61,7 +87,10 @@ impl ChoosePassword<'_> {
                 }
                 (new_password(self.password_min))
                 (error(self.error))
-                button .primary type="submit" { "Save" }
+                button .primary type="submit" { @if let Some(welcome) = self.welcome { "Join " (welcome.place) } @else { "Save" } }
+            }
+            @if let Some(welcome) = self.welcome {
+                small { "Administrators can see which applications you open, and when. This invitation works once, until " (minute(welcome.until)) "." }
             }
         };
         page(title, &content)
@@ -114,21 +143,6 @@ fn in_groups(key: &str) -> String {
     letters.chunks(4).map(String::from_iter).collect::<Vec<_>>().join(" ")
 }
 
-/// Draws a QR code. Without one, people enter the key.
-fn qr_code(text: &str) -> Markup {
-    let Ok(code) = QrCode::new(text) else { return html! {} };
-    let (width, margin) = (code.width(), 4);
-    let dark = code.to_colors().into_iter().enumerate().filter(|(_, color)| *color == Color::Dark);
-    let squares = dark.map(|(at, _)| format!("M{} {}h1v1h-1z", at % width + margin, at / width + margin));
-    let (path, size) = (squares.collect::<String>(), width + 2 * margin);
-    html! {
-        svg .qr viewBox=(format!("0 0 {size} {size}")) role="img" aria-label="QR code" shape-rendering="crispEdges" {
-            rect width=(size) height=(size) fill="#fff" {}
-            path d=(path) fill="#000" {}
-        }
-    }
-}
-
 /// Shows recovery codes, which are shown only once.
 #[must_use]
 pub fn recovery_codes(codes: &[String], goal: Goal<'_>, next: &str) -> String {
@@ -150,8 +164,14 @@ mod tests {
     fn text_is_escaped_wherever_it_is_inserted() {
         let evil = "\"><img src=x>&";
         let (hidden, error, goal) = (&[("to", evil.to_owned())][..], Some(evil), Goal::Service(evil));
-        let password =
-            ChoosePassword { email: None, entered: (evil, evil), action: evil, password_min: 8, error };
+        let password = ChoosePassword {
+            email: None,
+            welcome: None,
+            entered: (evil, evil),
+            action: evil,
+            password_min: 8,
+            error,
+        };
         for page in [
             password.page(),
             ChoosePassword { email: Some(evil), ..password }.page(),
@@ -164,8 +184,14 @@ mod tests {
 
     #[test]
     fn a_link_for_an_administrator_asks_for_name_and_address() {
-        let form =
-            ChoosePassword { email: None, entered: ("", ""), action: "/a", password_min: 8, error: None };
+        let form = ChoosePassword {
+            email: None,
+            welcome: None,
+            entered: ("", ""),
+            action: "/a",
+            password_min: 8,
+            error: None,
+        };
         assert!(form.page().contains("name=\"name\"") && form.page().contains("aria-label=\"Steps\""));
         let form = ChoosePassword { email: Some("ada@example.com"), ..form };
         assert!(!form.page().contains("name=\"name\"") && form.page().contains("\" readonly"));

@@ -44,7 +44,8 @@ fn policy(style: &str, scripts: &[&str]) -> String {
 #[must_use]
 pub fn security_policy() -> &'static str {
     static POLICY: LazyLock<String> = LazyLock::new(|| {
-        policy(STYLE, &[SCRIPT, FRAGMENT_SCRIPT, CONTROLS_SCRIPT]) + "; frame-ancestors 'none'"
+        policy(STYLE, &[SCRIPT, FRAGMENT_SCRIPT, CONTROLS_SCRIPT])
+            + "; manifest-src 'self'; frame-ancestors 'none'"
     });
     &POLICY
 }

@@ -215,6 +215,8 @@ pub enum PeopleChange {
     },
     /// A one-time link was revoked.
     LinkRevoked(String),
+    /// A user has proved the second factor again in this session, so the same proof no longer works. From level 5 on.
+    FactorUsed(UserId, SessionId, super::SecondFactor),
 }
 
 impl PeopleChange {
@@ -227,6 +229,7 @@ impl PeopleChange {
             Self::TokenCreated { .. } => "PersonalTokenCreated",
             Self::CredentialRemoved { .. } => "CredentialRemoved",
             Self::LinkRevoked(_) => "AccountLinkRevoked",
+            Self::FactorUsed(..) => "SecondFactorUsed",
         }
     }
 }
@@ -276,6 +279,11 @@ pub enum AccountRefusal {
     /// The user has a personal token with this name.
     #[error("a token with the name {0:?} exists already: remove it, or choose another name")]
     TokenExists(String),
+    /// Someone else might know the password of the account with this address.
+    #[error(
+        "the account with this address is not confirmed: sign in with its password, or ask an administrator"
+    )]
+    Unconfirmed,
 }
 
 /// Names one credential of a user. Variants are only appended.

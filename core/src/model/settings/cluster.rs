@@ -30,6 +30,8 @@ const REQUEST_DAYS_MAX: u32 = 3650;
 /// Limits of the disk space for requests. A file has about 1 MiB, and a node remembers 600 bytes about each.
 const DISK_MIB_MIN: u32 = 16;
 const DISK_MIB_MAX: u32 = 8192;
+/// Shortest idle limit. Nodes need a few seconds to report the use of a session.
+const IDLE_MIN_S: u32 = 60;
 /// Most additional control hosts.
 const CONTROL_ALIASES_MAX: usize = 16;
 
@@ -69,6 +71,16 @@ pub struct ClusterSpec {
     /// The leader probes HTTP targets without a health check every 30 seconds. This changes no routing.
     #[schemars(title = "Watch applications", extend("x-level" = 5, "x-restore" = "earlier"))]
     pub watch_targets: bool,
+    /// The first page of the dashboard does not list what is not set up yet.
+    #[schemars(title = "Hide the checklist", extend("x-level" = 5, "x-restore" = "earlier"))]
+    pub hide_checklist: bool,
+    /// Administrators of an organisation can add and remove its members, and invite new people.
+    #[schemars(title = "Organisations can invite people", extend("x-level" = 5, "x-restore" = "current", "x-stricter" = "off", "x-sign-in" = true))]
+    pub org_invitations: bool,
+    /// Seconds without a request after which a session of an administrator or a viewer ends. Null: unlimited.
+    #[schemars(range(min = IDLE_MIN_S), extend("x-level" = 5, "x-restore" = "current", "x-stricter" = "lower", "x-sign-in" = true))]
+    #[schemars(title = "Sign out idle administrators after", extend("x-option" = "idle-limit", "x-unit" = "s"))]
+    pub idle_limit_seconds: Option<u32>,
     /// Name of the operator, on the pages for visitors and accounts.
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-group" = "branding"))]
     pub operator_name: Option<String>,
@@ -94,6 +106,9 @@ impl Default for ClusterSpec {
             requests_on_disk: false,
             request_disk_mib: 512,
             watch_targets: false,
+            hide_checklist: false,
+            org_invitations: false,
+            idle_limit_seconds: None,
             operator_name: None,
             logo: None,
             control_aliases: BTreeSet::new(),
@@ -118,6 +133,10 @@ impl Settings for ClusterSpec {
         in_range("requestLogDays", "number of days", self.request_log_days, 1..=REQUEST_DAYS_MAX)?;
         in_range("requestLogRows", "number of requests", self.request_log_rows, 1..=u32::MAX)?;
         in_range("requestDiskMib", "number of MiB", self.request_disk_mib, DISK_MIB_MIN..=DISK_MIB_MAX)?;
+        if let Some(limit) = self.idle_limit_seconds.filter(|limit| *limit < IDLE_MIN_S) {
+            let reason = format!("invalid idle limit {limit} s: use at least {IDLE_MIN_S} s");
+            return Err(InvalidSetting::new("idleLimitSeconds", reason));
+        }
         if let Some(name) = &mut self.operator_name {
             title(name, None).map_err(|error| InvalidSetting::new("operatorName", error))?;
         }

@@ -31,6 +31,10 @@ pub struct OrgSpec {
     #[schemars(title = "Sign in again after", extend("x-group" = "sign-in", "x-sign-in" = true))]
     #[schemars(extend("x-option" = "session-limit", "x-unit" = "s"))]
     pub session_limit_seconds: Option<u32>,
+    /// A message at the top of its status page, for example about an outage. Anyone can read it.
+    #[serde(default)]
+    #[schemars(title = "Note on the status page", extend("x-level" = 5, "x-restore" = "earlier", "x-group" = "status"))]
+    pub status_note: Option<String>,
     /// Authorities whose client certificates count as known devices at the resources of the organisation.
     #[serde(default)]
     #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "common"))]
@@ -45,6 +49,9 @@ pub struct OrgSpec {
 impl Settings for OrgSpec {
     fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
         title(&mut self.name, before.map(|before| &before.name))?;
+        if let Some(note) = &mut self.status_note {
+            title(note, None).map_err(|error| InvalidSetting::new("statusNote", error))?;
+        }
         at_most(
             "deviceAuthorities",
             "authorities of devices",

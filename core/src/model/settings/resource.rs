@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessSpec, InvalidSetting, Key, MaintenanceSpec, Origin, PortName, PortSpec, SentValues, Settings,
+    AccessSpec, Icon, InvalidSetting, Key, MaintenanceSpec, Origin, PortName, PortSpec, SentValues, Settings,
     dns::AnswerPolicy,
     invalid::{Checked, at_most, fixed, in_field, refused, title},
     routing::{HeaderField, PATHS_MAX, PathMatch, PathRule, Redirect, header_fields},
@@ -42,6 +42,14 @@ pub struct ResourceSpec {
     /// Display name, for lists. The host name stays the same.
     #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
+    /// The picture in the dashboard and in people's list of applications. `auto` follows the display name.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-restore" = "earlier"))]
+    pub icon: Icon,
+    /// Anyone can see its display name, state and uptime at `/status/ORG` of the control host.
+    #[serde(default)]
+    #[schemars(title = "Show on the status page", extend("x-level" = 5, "x-restore" = "stricter", "x-stricter" = "off"))]
+    pub status_page: bool,
     /// The domain that contains the host name.
     #[schemars(extend("x-restore" = "earlier", "x-writer" = "resource rename"))]
     pub domain_id: DomainId,
@@ -184,6 +192,8 @@ impl ResourceSpec {
             org_id,
             nice_id: None,
             name: full_domain.to_string(),
+            icon: Icon::Auto,
+            status_page: false,
             domain_id,
             full_domain,
             enabled: true,

@@ -47,6 +47,42 @@ pub struct UserSpec {
     #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-stricter" = "off"))]
     #[schemars(title = "Allow own credentials beside an identity provider", extend("x-group" = "advanced"))]
     pub local_credentials: bool,
+    /// The organisation that has invited the person. The account counts only there, because anyone could have opened the link.
+    /// Null: the address is confirmed.
+    #[serde(default)]
+    #[schemars(title = "Counts only in", extend("x-level" = 5, "x-restore" = "current", "x-group" = "advanced"))]
+    pub only_org: Option<Slug>,
+}
+
+impl UserSpec {
+    /// Returns whether the account can have access or rights in an organisation.
+    #[must_use]
+    pub fn counts_in(&self, org: &Slug) -> bool {
+        self.only_org.as_ref().is_none_or(|only| only == org)
+    }
+
+    /// Returns whether an organisation has invited the person, and the cluster has added nothing, such as a suspension.
+    #[must_use]
+    pub fn belongs_only_to(&self, org: &Slug) -> bool {
+        let Self { email, name, memberships, .. } = self.clone();
+        memberships.keys().eq([org])
+            && *self == Self { email, name, memberships, only_org: Some(org.clone()), ..Self::default() }
+    }
+
+    /// Refuses rights that an unconfirmed address must not have. Memberships from a provider can stay, and have no effect.
+    fn check_confirmation(&self, before: Option<&Self>) -> Checked {
+        let is_new = |org| before.is_none_or(|before| !before.memberships.contains_key(org));
+        let joins_other = self.memberships.keys().any(|org| is_new(org) && !self.counts_in(org));
+        if self.only_org.is_none() || !(joins_other || self.administrator || self.viewer) {
+            return Ok(());
+        }
+        let email = &self.email;
+        let reason = format!(
+            "the address {email} is not confirmed, so its account counts only in the organisation that has invited it. If the right \
+             person uses it, an administrator of the cluster can run `pangolinctl user update {email} --only-org none`"
+        );
+        Err(InvalidSetting::new("onlyOrg", reason))
+    }
 }
 
 impl Settings for UserSpec {
@@ -55,6 +91,7 @@ impl Settings for UserSpec {
             self.email = mail_address(&self.email).map_err(in_field("email"))?.to_lowercase();
             check_title("email address", &self.email, feature::NEWEST).map_err(in_field("email"))?;
         }
+        self.check_confirmation(before)?;
         let before = before.map(|before| &before.name);
         if before != Some(&self.name) {
             // Keyboards for Hebrew and Arabic insert these marks, and people can't see them.

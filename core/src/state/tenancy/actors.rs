@@ -10,7 +10,7 @@ use crate::{
         dns::DnsChange,
     },
     state::{ClusterState, rights::Rights},
-    values::{CertificateId, HostName, ResourceId, Slug, UserId},
+    values::{CertificateId, HostName, ResourceId, Slug, UserId, feature},
 };
 
 /// Checks that the actor can cause a command. Returns the organisation whose limits apply, if there is one.
@@ -44,14 +44,21 @@ pub(super) fn check(
     }
     let first = rights.orgs.keys().next().ok_or_else(no_right)?;
     let is_own = |org: &&Slug| rights.orgs.contains_key(*org);
+    // The account might have been used since the check of the API.
+    let is_invitation = before.feature_level() >= feature::FIFTH
+        && matches!(body, Body::Account(change) if matches!(**change, AccountChange::LinkCreated { .. }));
     let org = match body {
         // The scope of such a key never changes, so the check of the API still holds.
-        _ if key.is_some_and(|key| key.user_id.is_none()) => first,
+        _ if key.is_some_and(|key| key.user_id.is_none()) && !is_invitation => first,
         // The check of claims refuses a batch with objects outside of this organisation.
         Body::Batch(_) | Body::CatalogStaged { .. } => {
             let mut changes = before.spec_changes(after);
             let owner = changes.find_map(|change| before.owner(change.key).or(after.owner(change.key)));
-            owner.filter(is_own).unwrap_or(first)
+            let of_member = || {
+                let change = before.spec_changes(after).next()?;
+                rights.orgs.keys().find(|org| before.changes_member(org, change))
+            };
+            owner.filter(is_own).or_else(of_member).unwrap_or(first)
         }
         _ => {
             let owners = owners(before, body).filter(|owners| owners.iter().all(is_own));
@@ -119,7 +126,7 @@ fn account_of(state: &ClusterState, body: &Body) -> Option<UserId> {
         Body::People(change) => match &**change {
             PeopleChange::Confirmed { link_to, .. } => *link_to,
             PeopleChange::TokenCreated { token, .. } => Some(token.user).filter(|_| !token.by_administrator),
-            PeopleChange::CredentialRemoved { user, .. } => Some(*user),
+            PeopleChange::CredentialRemoved { user, .. } | PeopleChange::FactorUsed(user, ..) => Some(*user),
             _ => None,
         },
         _ => None,
@@ -158,6 +165,10 @@ fn owners<'a>(state: &'a ClusterState, body: &'a Body) -> Option<Vec<&'a Slug>> 
                 state.tunnels().provisioning_keys.get(id).map(|key| &key.org)
             }
             TunnelsChange::ConnectorInvited { site, .. } => state.sites().get(site).map(|site| &site.org),
+            _ => None,
+        },
+        Body::Account(change) => match &**change {
+            AccountChange::LinkCreated { link, .. } => state.inviting_org(link.user?),
             _ => None,
         },
         Body::Devices(change) => match &**change {

@@ -24,6 +24,7 @@ pub(super) fn check<'a>(
             |state: &ClusterState, spec: Option<&Spec>| spec.is_none() || state.owner(key) == Some(org);
         let checked = match is_own(before, old) && is_own(after, new) {
             true => check_change(before, org, &own, change),
+            false if before.changes_member(org, change) => Ok(()),
             false => Err(("", Fault::Forbidden)),
         };
         checked.map_err(|(field, fault)| BatchRefusal::new(key, field, fault))?;

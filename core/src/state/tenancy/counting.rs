@@ -23,7 +23,7 @@ pub(super) const UNIT: usize = 512;
 /// A sum that each change updates, so that no write has to read all objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Counter {
-    /// The sites, roles, API keys, resources and targets of an organisation, with their parts.
+    /// The sites, roles, API keys, unconfirmed accounts, resources and targets of an organisation, with their parts.
     Objects(Slug),
     Ports(Slug),
     Resources(Slug),
@@ -46,6 +46,10 @@ fn count(state: &ClusterState, key: &Key, add: &mut dyn FnMut(Counter, u64)) {
             add(Counter::Ports(org()), spec.ports.len() as u64);
             add(Counter::Resources(org()), 1);
             add(Counter::Children(org(), parent(&spec.full_domain).into()), 1);
+        }
+        Key::User(id) => {
+            let invited_by = state.user_spec(*id).and_then(|spec| spec.only_org.clone());
+            invited_by.into_iter().for_each(|org| add(Counter::Objects(org), 1));
         }
         Key::Site(_) | Key::Role(_) | Key::ApiKey(_) | Key::Target(_) => {
             state.owner(key).into_iter().for_each(|org| add(Counter::Objects(org.clone()), 1));

@@ -6,8 +6,8 @@ use pangolin_core::{ResourceId, SiteId, Slug};
 
 use super::{declaration::endpoints, parameter::query};
 use crate::{
-    Moment, NodeLoadList, RequestPage, RequestRetention, SitePathList, UpdateRequestRetention, UptimeList,
-    Usage, VisitList,
+    Moment, NodeLoadList, RequestPage, RequestRetention, SitePathList, StatusPage, UpdateRequestRetention,
+    UptimeList, Usage, VisitList,
 };
 
 query! {
@@ -106,6 +106,8 @@ endpoints! {
     /// Get requests, bytes, errors and latency.
     /// Callers get the usage of the resources of their organisations.
     GetUsage = GET "/usage" { permission: AnyKey, query: UsageQuery, response: 200 Usage }
+    /// Get the status page of an organisation. It can be 10 seconds old, and exists only if it lists an application.
+    GetStatusPage(org: Slug) = GET "/org/{orgId}/status-page" { permission: Public, response: 200 StatusPage }
     /// Get who has used which application.
     /// Callers get the visits of the resources of their organisations.
     GetVisits = GET "/visits" { permission: AnyKey, query: VisitsQuery, response: 200 VisitList }

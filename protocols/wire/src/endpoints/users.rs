@@ -4,10 +4,10 @@ use pangolin_core::{RoleId, Slug, UserId};
 
 use super::{PageQuery, declaration::endpoints};
 use crate::{
-    ApiKey, ApiKeyList, CreateAccountLink, CreateApiKey, CreateRole, CreateUser, CreatedAccountLink,
-    CreatedApiKey, IdentityProviderInfo, IdentityProviderList, MailServerInfo, OrgSignIn, Role, RoleList,
-    SetIdentityProvider, SetMailServer, SetMembership, SetOrgSignIn, TestMail, UpdateUser, User, UserList,
-    UserSessionList,
+    AddMember, AddedMember, ApiKey, ApiKeyList, CreateAccountLink, CreateApiKey, CreateRole, CreateUser,
+    CreatedAccountLink, CreatedApiKey, IdentityProviderInfo, IdentityProviderList, MailServerInfo, OrgSignIn,
+    Role, RoleList, SetIdentityProvider, SetMailServer, SetMembership, SetOrgSignIn, TestMail, UpdateUser,
+    User, UserList, UserSessionList,
 };
 
 endpoints! {
@@ -48,6 +48,13 @@ endpoints! {
     /// Remove a user from an organisation.
     DeleteOrgUser(org: Slug, user: UserId) = DELETE "/org/{orgId}/user/{userId}"
         { permission: Administrator, response: 200 () }
+    /// Add a member, or change a member's roles. A new account gets a link, and counts only in this organisation.
+    /// This needs the setting `orgInvitations` of the cluster.
+    PutMember(org: Slug) = PUT "/org/{orgId}/member"
+        { permission: Owner, body: AddMember, response: 200 AddedMember, recent_sign_in: true }
+    /// Remove a member. An account that counts only in this organisation is deleted.
+    /// This needs the setting `orgInvitations` of the cluster.
+    DeleteMember(org: Slug, user: UserId) = DELETE "/org/{orgId}/member/{userId}" { permission: Owner, response: 200 () }
     /// Get the sign-in requirements of an organisation.
     GetOrgSignIn(org: Slug) = GET "/org/{orgId}/sign-in" { permission: Owner, response: 200 OrgSignIn }
     /// Change sign-in requirements of an organisation.

@@ -136,11 +136,11 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
 pub(super) const CREDENTIALS: &str = "
     PutApiKey PostRole PutUserLink PutAdministratorLink PutUserToken PutDevice PutDeviceAuthorities DeleteSecondFactor
     DeleteUserCredential PutIdentityProvider PutMailServer PostSiteSecret PutInvitation PutProvisioningKey PutToken
-    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset";
+    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset PutMember";
 
 /// These routes can't give a visitor access to a name or a port.
 pub(super) const OPEN_NOTHING: &str = "
-    PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding
+    DeleteMember PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding
     PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PostMaintenance PostTargetShare
     DeleteAccessKey DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest

@@ -152,7 +152,8 @@ fn option_list(request: &SetAccess, roles: &RoleNames) -> Vec<(String, Option<St
     options
 }
 
-fn options(command: CommandLine, request: &SetAccess, roles: &RoleNames) -> CommandLine {
+/// Adds these options to a command.
+pub(in crate::pages) fn options(command: CommandLine, request: &SetAccess, roles: &RoleNames) -> CommandLine {
     option_list(request, roles).into_iter().fold(command, |command, (option, value)| match value {
         Some(value) => command.with(&option, value),
         None => command.word(option),

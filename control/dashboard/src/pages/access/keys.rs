@@ -56,7 +56,7 @@ pub(super) fn show(access: &Access, keys: &[AccessKey]) -> Markup {
         @if !access.is_public() { (access.action("links/new", "Create a link", "")) (access.action("tokens/new", "Create a token", "")) }
     } };
     let empty = match access.is_public() {
-        true => "A public resource needs none.",
+        true => "A public application needs none.",
         false => {
             "None. A link gives a person access without an account, and a token does the same for a program."
         }
@@ -84,7 +84,7 @@ fn create(
                 let CreatedAccessKey { access_key, key, url } = form.send().await?;
                 let advice = match (access_key.kind, &url) {
                     (AccessKeyKind::Link, Some(_)) => "Send this link to the people who should have access.",
-                    (AccessKeyKind::Link, None) => "This resource has many host names. Append this to `https://HOST/.pangolin/link/`.",
+                    (AccessKeyKind::Link, None) => "This application has many host names. Append this to `https://HOST/.pangolin/link/`.",
                     (AccessKeyKind::Address, Some(_)) => "Use this instead of the address of the application.",
                     _ => "Programs send it as the password of Basic credentials, or in the header `Pangolin-Access-Token`.",
                 };

@@ -185,7 +185,7 @@ async fn remove(ctx: PageContext) -> Prepared {
         form = form.warning("This includes you, and all other administrators.");
         if let Some(methods) = blocked_methods(&access) {
             form = form.warning(format!(
-                "The resource no longer requires a second factor, so visitors can use {methods} again."
+                "The application no longer requires a second factor, so visitors can use {methods} again."
             ));
         }
     }
@@ -209,7 +209,7 @@ async fn public(ctx: PageContext) -> Prepared {
     }
     Ok(form
         .consequence(
-            "A PIN, passwords, links and tokens stay stored. They work again if you protect the resource.",
+            "A PIN, passwords, links and tokens stay stored. They work again if you protect the application.",
         )
         .notice(format!("{host} is public")))
 }

@@ -1,6 +1,7 @@
 //! The tab of a resource that shows and changes who has access.
 
-mod change;
+pub(super) mod change;
+mod conditions;
 mod explain;
 mod keys;
 mod methods;
@@ -81,7 +82,7 @@ impl Access {
     /// Returns a form below the tab.
     fn form(&self, title: impl Into<String>, endpoint: &impl Endpoint<Query = ()>) -> ChangeForm {
         ChangeForm::new(title, endpoint)
-            .below("Resources", "/resources")
+            .below("Applications", "/resources")
             .below(self.host(), resources::path(&self.resource))
             .below("Access", &self.path)
     }
@@ -130,7 +131,7 @@ async fn show(ctx: PageContext) -> Shown {
         }
         .two {
             div {
-                (section("Who has access", if access.is_public() { "adding one protects the resource" } else { "one of these is enough" }, methods(&access)))
+                (section("Who has access", if access.is_public() { "adding one protects the application" } else { "one of these is enough" }, methods(&access)))
                 (rules::show(&access))
                 (keys::show(&access, &keys))
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
-use super::{Access, change::RoleNames};
+use super::{Access, change::RoleNames, conditions};
 use crate::{
     components::{section, table},
     content::PageError,
@@ -26,14 +26,12 @@ const ACTIONS: [(&str, &str, &str); 4] = [
     ("off", "off", "Off: keep the rule, but don't use it"),
 ];
 
-const EXAMPLES: [(&str, &str); 7] = [
-    ("Network", "net 10.0.0.0/8,2001:db8::/32"),
-    ("Path", "path /admin/*"),
-    ("Method", "method not GET"),
-    ("Country", "country not DE,AT"),
-    ("AS number", "asn 64496"),
-    ("Time", "time mon-fri 08:00-18:00 Europe/Berlin"),
-    ("Unknown device", "device not"),
+const EXAMPLES: [(&str, &str); 5] = [
+    ("Path", "/admin"),
+    ("Network", "10.0.0.0/8,2001:db8::/32"),
+    ("Country", "DE,AT"),
+    ("Method", "GET,POST"),
+    ("Time", "mon-fri 08:00-18:00 Europe/Berlin"),
 ];
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -77,7 +75,7 @@ pub(super) fn show(access: &Access) -> Markup {
 
 /// Returns the request for the fields of a rule. `former` is its current number.
 fn request(fields: &Value, former: Option<u32>) -> Value {
-    let [action, conditions] = ["action", "conditions"].map(|name| fields[name].as_str().unwrap_or_default());
+    let (action, conditions) = (fields["action"].as_str().unwrap_or_default(), conditions::text(fields));
     let mut rules: serde_json::Map<_, _> =
         former.map(|number| (number.to_string(), Value::Null)).into_iter().collect();
     rules.insert(fields["number"].to_string(), format!("{action} {conditions}").trim_end().into());
@@ -98,16 +96,13 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
     let examples = html! { dl.facts.once { @for (name, example) in EXAMPLES { dt { (name) } dd { code { (example) } } } } };
     let mut form = access
         .change_with(title, RoleNames::new(), move |fields| request(fields, former))
-        .introduction(html! { (manager_note(&access.spec)) details.once { summary { "Examples of conditions" } (examples) } })
+        .introduction(html! { (manager_note(&access.spec)) details.once { summary { "Examples of values" } (examples) } })
+        .fields(conditions::fields(conditions))
         .fields([
-            Field::text("conditions", "Conditions")
-                .value(conditions)
-                .placeholder("path /admin/* and net not 192.0.2.0/24")
-                .hint("Join `net`, `path`, `method`, `country`, `asn`, `time` and `device` with `and`. Empty: every request.")
-                .errors_of("rules"),
             Field::radios("action", "Action", ACTIONS.map(|(action, _, label)| (action, label))).value(action).required(),
-            Field::number("number", "Number").value(former.unwrap_or(next)).hint("The lowest number is checked first.").parsed(unused).required(),
+            Field::number("number", "Number").value(former.unwrap_or(next)).hint("The lowest number is checked first.").parsed(unused).required().advanced(),
         ])
+        .consequence("A rule without conditions applies to every request.")
         .button("Save the rule")
         .notice("Rule saved");
     if !access.passes_tls() {

@@ -23,6 +23,7 @@ use crate::{
     },
     content::{Content, PageError, Shown},
     context::PageContext,
+    layout::cluster_tabs,
     routes::Routes,
     text,
 };
@@ -135,6 +136,7 @@ async fn list(ctx: PageContext) -> Shown {
     let import = html! { @if ctx.can_change_anything() { a.button href="/certificates/import" { "Import a certificate" } } };
     let main = html! {
         (title("Certificates", "Every published name has a certificate on every node. Certificates renew automatically.", import))
+        (cluster_tabs(&ctx))
         #live-problems {
             (signs(&ctx, &problems[..problems.len().min(PROBLEMS_SHOWN)]))
             @if problems.len() > PROBLEMS_SHOWN {

@@ -41,7 +41,7 @@ pub(crate) async fn add_domain_form(ctx: PageContext) -> Prepared {
     let owner = match orgs.len() {
         0 => Some(
             Field::text("org", "Organisation")
-                .hint("A short name for the owner of your domains, sites and resources. The organisation is created with the domain.")
+                .hint("A short name for the owner of your domains, sites and applications. The organisation is created with the domain.")
                 .parsed(|text| typed::short_name(text).map_err(explain))
                 .errors_of("orgId"),
         ),
@@ -61,7 +61,7 @@ pub(crate) async fn add_domain_form(ctx: PageContext) -> Prepared {
         .fixed(json!({ "org": org, "isFirstOrg": is_first }))
         .fields([name])
         .fields(owner.map(|field| field.value(&org).required()))
-        .consequence("Every node answers DNS queries for the domain, and you can publish resources in it.")
+        .consequence("Every node answers DNS queries for the domain, and you can publish applications in it.")
         .consequence(
             "Nothing changes for visitors until you add records at your registrar. The next page shows them.",
         )
@@ -100,9 +100,10 @@ async fn remove(ctx: PageContext) -> Prepared {
     let sets = ctx.get_with(GetRecordSearch, records::first_page(&name, None)).await?.pagination.total;
     let mut form = form_of(&name, format!("Remove {name}"), &DeleteDomain(id)).dangerous().if_match(tag);
     if domain.resources > 0 {
-        let resources = text::count(domain.resources, "resource", "resources");
-        form = form
-            .warning(format!("The domain has {resources}. You can remove only a domain without resources."));
+        let resources = text::count(domain.resources, "application", "applications");
+        form = form.warning(format!(
+            "The domain has {resources}. You can remove only a domain without applications."
+        ));
     }
     if domain.zone == name {
         form = form.consequence(format!(

@@ -24,6 +24,7 @@ use crate::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::ChangeForm,
+    layout::cluster_tabs,
     routes::Routes,
     text,
 };
@@ -83,6 +84,7 @@ fn heading(ctx: &PageContext, buttons: &Markup) -> Markup {
     }
     html! {
         (title("DNS", "Every node answers queries for these domains, with the same records.", buttons))
+        (cluster_tabs(ctx))
         (tabs(ctx, "DNS", &pages))
     }
 }
@@ -110,13 +112,13 @@ async fn list(ctx: PageContext) -> Shown {
     });
     let empty = match ctx.filter("q") {
         Some(_) => "No domain matches the search.",
-        None => "There are no domains yet. Add one to publish resources in it.",
+        None => "There are no domains yet. Add one to publish applications in it.",
     };
     let add = html! { @if ctx.can_change_anything() { a.button.primary href="/dns/new" { "Add a domain" } } };
     let main = html! {
         (heading(&ctx, &add))
         .filters { (search(&ctx, "Domain or organisation", &[], "")) }
-        (table("domains", ["Domain", "At the provider", "Organisation", "DNSSEC", "Resources|num"], rows, empty))
+        (table("domains", ["Domain", "At the provider", "Organisation", "DNSSEC", "Applications|num"], rows, empty))
         (pager(&ctx, list.pagination.total))
     };
     Ok(Content::new("DNS", main))

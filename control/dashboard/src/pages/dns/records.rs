@@ -168,7 +168,7 @@ async fn add(ctx: PageContext) -> Prepared {
         .fields(fields)
         .consequence("Every node returns the record within a second.")
         .consequence(
-            "It replaces automatic records with the same name and type, such as the addresses of a resource.",
+            "It replaces automatic records with the same name and type, such as the addresses of an application.",
         )
         .button("Add the record")
         .notice("Record added")

@@ -54,7 +54,7 @@ async fn import(ctx: PageContext) -> Prepared {
     Ok(form_of(&zone, "Import a zone file", &PostZoneImport(zone.clone()))
         .fields(fields)
         .consequence(format!("All records are added to {zone} at once. You can undo the import on the page Events."))
-        .consequence("They replace automatic records with the same name and type, such as the addresses of a resource.")
+        .consequence("They replace automatic records with the same name and type, such as the addresses of an application.")
         .button("Import the records")
         .notice("Zone file imported")
         .action(move |sent| {

@@ -1,12 +1,15 @@
 //! One event in a list, with links to its objects.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use pangolin_wire::{Event, EventSubject, Moment};
 
+use super::sentence;
 use crate::{
     components::{time, with_code},
     context::PageContext,
-    text,
+    local_time, text,
 };
 
 /// Most changes of an event that a list shows.
@@ -45,7 +48,7 @@ pub(in crate::pages) fn readable(text: &str) -> String {
         let Some(Moment(at)) = value.parse().ok().filter(|_| value.ends_with('Z')) else {
             return word.to_owned();
         };
-        let (day, clock) = (text::time(at, pangolin_host::clock::now()), text::time(at, at));
+        let (day, clock) = (local_time::short(at, pangolin_host::clock::now()), local_time::short(at, at));
         word.replace(value, &if day == clock { clock } else { format!("{day} {clock}") })
     };
     let text = without_ids(text).split(' ').map(shorten).collect::<Vec<_>>().join(" ");
@@ -62,29 +65,33 @@ fn without_ids(text: &str) -> String {
     })
 }
 
-/// Returns the changes of an event as sentences, in which the object links to its page.
+/// Returns a change as a sentence, in which the object links to its page.
+fn linked(ctx: &PageContext, event: &Event, change: &str) -> Markup {
+    let change = text::sentence(change);
+    let mention = event.subjects.iter().find_map(|subject| {
+        let (before, after) =
+            change.split_once(&format!("{} (id {})", subject.name, subject.id.as_ref()?))?;
+        Some((before, &subject.name, subject_address(ctx, subject)?, after))
+    });
+    html! {
+        @if let Some((before, name, address, after)) = mention { (readable(before)) a href=(address) { (name) } (readable(after)) }
+        @else { (readable(&change)) }
+    }
+}
+
+/// Returns the changes of an event with all their fields.
 pub(super) fn changes(ctx: &PageContext, event: &Event) -> Vec<Markup> {
-    let change = |change: &str| {
-        let change = text::sentence(change);
-        let change = change.trim_end_matches('.');
-        let mention = event.subjects.iter().find_map(|subject| {
-            let (before, after) =
-                change.split_once(&format!("{} (id {})", subject.name, subject.id.as_ref()?))?;
-            Some((before, &subject.name, subject_address(ctx, subject)?, after))
-        });
-        html! {
-            @if let Some((before, name, address, after)) = mention { (readable(before)) a href=(address) { (name) } (readable(after)) }
-            @else { (readable(change)) }
-        }
-    };
-    event.what.split("; ").map(change).collect()
+    event.what.split("; ").map(|change| linked(ctx, event, change)).collect()
+}
+
+/// The reason of a request to the API is its method and path, and then where it came from.
+fn is_request(reason: &str) -> bool {
+    ["PUT /", "POST /", "DELETE /"].iter().any(|method| reason.starts_with(method))
 }
 
 /// Says who has made a decision, or why the cluster has made it.
 pub(in crate::pages) fn cause(is_automatic: bool, actor: &str, reason: &str) -> String {
-    // The reason of a request to the API is its method and path, and then where it came from.
-    let is_request = ["PUT /", "POST /", "DELETE /"].iter().any(|method| reason.starts_with(method));
-    let actor = actor.strip_prefix("user ").unwrap_or(actor);
+    let (is_request, actor) = (is_request(reason), sentence::person(actor));
     match (is_automatic, reason.rsplit_once(" from ")) {
         _ if reason.is_empty() => format!("by {actor}"),
         (_, Some((_, address))) if is_request => format!("by {actor} from {address}"),
@@ -99,17 +106,37 @@ pub(super) fn can_undo(ctx: &PageContext, event: &Event) -> bool {
     event.undoable && ctx.can_change(None)
 }
 
+pub(super) fn undo_link(ctx: &PageContext, event: &Event) -> Markup {
+    html! { @if let Some(revision) = event.revision.filter(|_| can_undo(ctx, event)) {
+        a href={ "/events/" (revision) "/undo" } { "Undo" span.hidden { " event " (revision) } }
+    } }
+}
+
 fn description(ctx: &PageContext, event: &Event) -> Markup {
-    let changes = changes(ctx, event);
+    let mut changes: Vec<&str> = event.what.split("; ").collect();
+    // The fields of a new object follow its creation.
+    let created: BTreeSet<_> =
+        changes.iter().filter_map(|change| change.strip_suffix(" is created")).collect();
+    changes.retain(|change| change.split_once(": ").is_none_or(|(subject, _)| !created.contains(subject)));
     let more = event.revision.filter(|_| changes.len() > CHANGES_SHOWN);
+    changes.truncate(if more.is_some() { CHANGES_SHOWN } else { usize::MAX });
+    let action = |change| sentence::action(change).filter(|_| !event.automatic && event.node.is_none());
+    let has_author = changes.iter().any(|change| action(change).is_some()) && is_request(&event.reason);
     html! {
-        @for change in changes.iter().take(if more.is_some() { CHANGES_SHOWN } else { usize::MAX }) { p { (change) } }
-        p.cause {
-            @if let Some(revision) = more { a href={ "/events/" (revision) } { "and more changes" } ", " }
-            @if let Some(node) = &event.node { "observed by " (node) @if !event.reason.is_empty() { ": " (event.reason) } }
-            @else { (with_code(&cause(event.automatic, &event.actor, &event.reason))) }
+        @for change in &changes {
+            @let plain = || change.split(" (epoch ").next().unwrap_or_default().to_owned();
+            p { (linked(ctx, event, &action(change).map_or_else(plain, |action| format!("{} {action}", sentence::person(&event.actor))))) }
         }
+        @if let Some(revision) = more { p.cause { a href={ "/events/" (revision) } { "and more changes" } } }
+        @if let Some(node) = &event.node { p.cause { "observed by " (node) @if !event.reason.is_empty() { ": " (event.reason) } } }
+        @else if !has_author { p.cause { (with_code(&cause(event.automatic, &event.actor, &event.reason))) } }
     }
+}
+
+fn links(ctx: &PageContext, event: &Event) -> Markup {
+    html! { @if let Some(revision) = event.revision {
+        p.place { (undo_link(ctx, event)) " " a href={ "/events/" (revision) } { "Details" span.hidden { " of event " (revision) } } }
+    } }
 }
 
 /// Distinguishes an event from the others in live updates.
@@ -117,8 +144,10 @@ fn key(event: &Event) -> String {
     event.revision.map_or_else(|| format!("{} {}", event.actor, event.at), |revision| revision.to_string())
 }
 
-pub(super) fn short(ctx: &PageContext, event: &Event) -> Markup {
-    html! { li.person[!event.automatic] data-key=(key(event)) { (time(event.at)) div { (description(ctx, event)) } } }
+pub(super) fn short(ctx: &PageContext, event: &Event, has_links: bool) -> Markup {
+    html! { li.person[!event.automatic] data-key=(key(event)) {
+        (time(event.at)) div { (description(ctx, event)) } @if has_links { (links(ctx, event)) }
+    } }
 }
 
 /// An event below the heading of its day. Its causes are described if they are among `others`.
@@ -128,7 +157,7 @@ pub(super) fn full(ctx: &PageContext, event: &Event, others: &[Event]) -> Markup
     };
     html! {
         li.person[!event.automatic] data-row=(key(event)) {
-            time datetime=(event.at) title=(event.at) { (event.at.to_string().get(11..19).unwrap_or_default()) }
+            time datetime=(event.at) title=(event.at) { (local_time::format(event.at.0, "%T")) }
             div {
                 (description(ctx, event))
                 @if !event.because.is_empty() {
@@ -141,12 +170,7 @@ pub(super) fn full(ctx: &PageContext, event: &Event, others: &[Event]) -> Markup
                     }
                 }
             }
-            @if let Some(revision) = event.revision {
-                p.place {
-                    @if can_undo(ctx, event) { a href={ "/events/" (revision) "/undo" } { "Undo" span.hidden { " event " (revision) } } " " }
-                    a href={ "/events/" (revision) } { span.hidden { "Event " } (revision) }
-                }
-            }
+            (links(ctx, event))
         }
     }
 }

@@ -1,15 +1,19 @@
 //! Events: what has changed, who has changed it, and why.
 
 mod entry;
+mod sentence;
 mod undo;
 
-use std::collections::VecDeque;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 pub(super) use entry::{cause, readable, subject_address};
 use maud::{Markup, html};
 use pangolin_core::Revision;
 use pangolin_wire::{
-    Code, Event, EventPage, Failure, HistoryRange, Moment,
+    Code, Event, EventPage, Failure, HistoryRange,
     endpoints::{EventsQuery, GetEvents},
 };
 
@@ -19,12 +23,18 @@ use crate::{
     components::{PAGE_SIZE, crumbs, facts, search, section, time, title},
     content::{Content, PageError, Shown},
     context::PageContext,
+    layout::activity_tabs,
+    local_time,
     routes::Routes,
     text,
 };
 
 /// Number of events on other pages.
 const RECENT: u64 = 5;
+/// Most objects whose events are shown together. Each needs a search.
+const OBJECTS_MAX: usize = 5;
+/// Time between a change and the page after it.
+const JUST_NOW: Duration = Duration::from_secs(5);
 /// Most causes that the page of an event looks up.
 const CAUSES_MAX: usize = 8;
 /// The pick that adds the observations of all nodes. The API can't combine them with filters.
@@ -33,7 +43,7 @@ const OBSERVATIONS: &str = "observations";
 /// The kinds of objects, and whether only users with rights for the cluster can see them.
 const KINDS: [(&str, &str, bool); 13] = [
     ("All objects", "", false),
-    ("Resources", "resource", false),
+    ("Applications", "resource", false),
     ("Targets", "target", false),
     ("Sites", "site", false),
     ("Nodes", "node", true),
@@ -55,17 +65,37 @@ pub(super) fn routes(routes: &mut Routes) {
 
 /// Shows the newest events of an object, which is an ID or a name. An empty text selects all kinds, or all objects.
 pub(crate) async fn recent(ctx: &PageContext, kind: &str, object: &str) -> Markup {
-    let [kind, object] = [kind, object].map(|text| (!text.is_empty()).then(|| text.to_owned()));
-    let query = EventsQuery { kind, object, limit: Some(RECENT), ..EventsQuery::default() };
-    let Some(EventPage { events, .. }) = optional(ctx.get_with(GetEvents, query)).await else {
-        return missing_part("events");
-    };
+    recent_of(ctx, vec![(kind, object.to_owned())]).await
+}
+
+/// The same for a few objects together.
+pub(crate) async fn recent_of(ctx: &PageContext, objects: Vec<(&str, String)>) -> Markup {
+    let mut events = BTreeMap::new();
+    for (kind, object) in objects.into_iter().take(OBJECTS_MAX) {
+        let [kind, object] = [kind, &object].map(|text| (!text.is_empty()).then(|| text.to_owned()));
+        let query = EventsQuery { kind, object, limit: Some(RECENT), ..EventsQuery::default() };
+        let Some(page) = optional(ctx.get_with(GetEvents, query)).await else {
+            return missing_part("events");
+        };
+        page.events.into_iter().for_each(|event| _ = events.entry(event.revision).or_insert(event));
+    }
     html! {
         #live-events {
             @if events.is_empty() { p.soft { "No event is stored." } }
-            @else { ol.log { @for event in events.iter().rev() { (entry::short(ctx, event)) } } }
+            @else { ol.log.full.short { @for event in events.values().rev().take(RECENT as usize) { (entry::short(ctx, event, true)) } } }
         }
     }
+}
+
+/// Returns the link that undoes the user's own change, if that is possible.
+pub(crate) async fn undo_link(ctx: &PageContext, revision: Option<Revision>) -> Markup {
+    let Some(revision) = revision.filter(|_| ctx.can_change(None)) else { return html! {} };
+    // A form that has changed nothing returns the revision of an earlier change.
+    let is_own = |event: &Event| {
+        event.actor.strip_prefix("user ") == ctx.caller.email.as_deref()
+            && pangolin_host::clock::now().since(event.at.0) < JUST_NOW
+    };
+    html! { @if let Some(event) = optional(find(ctx, revision)).await.flatten().filter(is_own) { (entry::undo_link(ctx, &event)) } }
 }
 
 fn query(ctx: &PageContext) -> Result<EventsQuery, Failure> {
@@ -73,12 +103,15 @@ fn query(ctx: &PageContext) -> Result<EventsQuery, Failure> {
     if ctx.query.get("show") == OBSERVATIONS {
         return Ok(EventsQuery { node: Some("all".to_owned()), limit, ..EventsQuery::default() });
     }
-    let until = ctx.filter("until").map(|day| format!("{day}T23:59:59.999Z").parse::<Moment>()).transpose();
+    let until = ctx
+        .filter("until")
+        .map(|day| local_time::parse(&format!("{day} 23:59:59.999"), Default::default()).ok_or(()))
+        .transpose();
     Ok(EventsQuery {
         kind: ctx.filter("kind"),
         object: ctx.filter("q"),
         author: ctx.filter("author"),
-        until: until.map_err(|_| invalid("until", "invalid date: write it like 2026-11-21"))?,
+        until: until.map_err(|()| invalid("until", "invalid date: write it like 2026-11-21"))?,
         before: ctx.filter("before"),
         limit,
         ..EventsQuery::default()
@@ -110,6 +143,7 @@ async fn list(ctx: PageContext) -> Shown {
     };
     let main = html! {
         (title("Events", summary, html! { @if ctx.sees_cluster() { a.button href=(other.1) { (other.0) } } }))
+        (activity_tabs(&ctx))
         @if !has_observations { .filters.many { (search(&ctx, "Exact name or ID", &[], inputs)) } }
         (held("event", events))
     };
@@ -130,14 +164,12 @@ fn days(ctx: &PageContext, EventPage { mut events, history, unavailable, after, 
     let has_older = events.len() as u64 > PAGE_SIZE && after.is_none();
     events.truncate(PAGE_SIZE as usize);
     let older = events.last().and_then(|last| last.revision).filter(|_| has_older);
-    let day = |event: &Event| event.at.to_string().chars().take(10).collect::<String>();
-    let now = pangolin_host::clock::now();
+    let day = |event: &Event| local_time::day(event.at.0, pangolin_host::clock::now());
     html! {
         @for (node, reason) in &unavailable { p.note.warn { "The observations of " (node) " are missing: " (reason) "." } }
         @if events.is_empty() { p.soft { "No event matches. Names must be complete, such as wiki.example.com or acme/home." } }
         @for of_day in events.chunk_by(|a, b| day(a) == day(b)) {
-            @let date = of_day.first().map(|first| text::time(first.at.0, now)).unwrap_or_default();
-            (section(if date.contains(':') { "Today" } else { &date }, "", html! {
+            (section(&day(&of_day[0]), "", html! {
                 ol.log.full { @for event in of_day { (entry::full(ctx, event, &events)) } }
             }))
         }
@@ -188,7 +220,7 @@ async fn show(ctx: PageContext) -> Shown {
     let heading = format!("Event {revision}");
     let undo = html! { @if entry::can_undo(&ctx, &event) { a.button href={ "/events/" (revision) "/undo" } { "Undo this change" } } };
     let details = [
-        ("Time", html! { (event.at) }),
+        ("Time", html! { (local_time::format(event.at.0, "%-d %B %Y, %T")) }),
         ("By", html! { (event.actor) }),
         ("Reason", html! { (event.reason) }),
         ("Raft term", html! { @if let Some(term) = event.term { (term) } }),
@@ -202,7 +234,7 @@ async fn show(ctx: PageContext) -> Shown {
                 @if !event.because.is_empty() {
                     (section("Causes", "the closest first", html! {
                         @if causes.is_empty() { p.soft { "They are no longer stored, or you don't have access to them." } }
-                        @else { ol.log { @for cause in &causes { (entry::short(&ctx, cause)) } } }
+                        @else { ol.log { @for cause in &causes { (entry::short(&ctx, cause, false)) } } }
                     }))
                 }
             }

@@ -20,17 +20,16 @@ use crate::{
 
 pub(super) async fn form(ctx: PageContext) -> Prepared {
     let revision: Revision = ctx.parameter("revision")?;
-    let (body, heading) = (json!({ "revision": revision.to_string() }), format!("Undo event {revision}"));
+    let (body, heading) = (json!({ "revision": revision.to_string() }), "Undo a change".to_owned());
     let preview = ApiCall { body: body.to_string().into_bytes(), ..ApiCall::to(&PostUndoPreview, &()) };
     let (event, preview) = tokio::join!(find(&ctx, revision), ctx.call(preview));
-    let event =
-        html! { @if let Ok(Some(event)) = event { ol.log.section.thin { (entry::short(&ctx, &event)) } } };
+    let event = html! { @if let Ok(Some(event)) = event { ol.log.section.thin { (entry::short(&ctx, &event, false)) } } };
     let form = ChangeForm::new(&heading, &PostUndo)
         .below("Events", "/events")
         .introduction(event.clone())
         .fixed(body)
         .button("Undo this change")
-        .notice(format!("Event {revision} was undone"))
+        .notice("The change was undone")
         .command(move |command| command.run("undo").word(revision));
     let preview = match preview {
         Ok(preview) => preview,

@@ -13,6 +13,7 @@ use crate::{
     components::{section, table, time, title, with_code},
     content::{Content, Shown},
     context::PageContext,
+    layout::cluster_tabs,
     text,
 };
 
@@ -42,6 +43,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     let what_if = html! { a href="/what-if" { "What goes down?" } };
     let main = html! {
         (title("Nodes", summary(all.nodes.len(), &all.quorum), add))
+        (cluster_tabs(&ctx))
         (problems)
         #live-upgrade { @if let Some(progress) = &all.upgrade { (upgrade(progress)) } }
         .section { (table("nodes", columns, rows, "")) }

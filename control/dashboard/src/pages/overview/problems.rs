@@ -119,7 +119,7 @@ fn sign(ctx: &PageContext, problem: &Problem) -> Markup {
                     } @else { " Since " (time(problem.since)) "." }
                     // The summary of a resource's own problem names it.
                     @if subject.kind != "resource" {
-                        (affected("Unreachable", &problem.fails, Some(problem.fail_count)))
+                        (affected("Down", &problem.fails, Some(problem.fail_count)))
                         (affected("At risk", &problem.degrades, None))
                     }
                 }
@@ -143,13 +143,13 @@ fn sign(ctx: &PageContext, problem: &Problem) -> Markup {
 fn group_sign(ctx: &PageContext, first: &Problem, group: &[Problem]) -> Markup {
     let (count, is_critical) = (text::number(group.len()), first.severity == Severity::Critical);
     let summary = match first.kind.as_str() {
-        "site" if is_critical => format!("{count} sites are offline, and resources depend on them"),
+        "site" if is_critical => format!("{count} sites are offline, and applications depend on them"),
         "site" => format!("{count} sites are offline"),
         "node" => format!("{count} nodes don't respond"),
-        "application" if is_critical => format!("{count} resources fail"),
-        "application" => format!("{count} resources have lost targets"),
-        "missing_target" => format!("{count} resources or ports have no target"),
-        "rule" => format!("{count} resources refuse visitors from the internet"),
+        "application" if is_critical => format!("{count} applications fail"),
+        "application" => format!("{count} applications have lost targets"),
+        "missing_target" => format!("{count} applications or ports have no target"),
+        "rule" => format!("{count} applications refuse visitors from the internet"),
         "certificate" => format!("{count} certificates need attention"),
         _ => format!(
             "{}, and {}",
@@ -228,6 +228,7 @@ fn place(ctx: &PageContext, problem: &Problem) -> Option<(String, String)> {
         "certificate" if problem.subject.kind != "certificate" => {
             ("certificates", "/certificates".to_owned())
         }
+        _ if problem.subject.kind == "resource" => ("application", subject_address(ctx, &problem.subject)?),
         _ => (problem.subject.kind.as_str(), subject_address(ctx, &problem.subject)?),
     };
     Some((format!("Open {name}"), address))

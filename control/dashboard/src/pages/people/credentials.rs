@@ -133,13 +133,13 @@ async fn create_token(ctx: PageContext) -> Prepared {
     Ok(person::form(&user, format!("Create a personal token for {email}"), &PutUserToken(id))
         .fields([
             Field::text("name", "Name").hint("The program or computer that uses it.").placeholder("laptop").required(),
-            Field::text("host", "Only for this resource")
-                .hint("Its host name. Empty: all resources that the person can open.")
+            Field::text("host", "Only for this application")
+                .hint("Its host name. Empty: all applications that the person can open.")
                 .errors_of("resourceId")
                 .parsed(|host| visited_host(host).map_err(|error| text::sentence(&error.to_string()))),
             lifetime::field("lifetimeSeconds", "Valid for", &lifetimes, Some(90 * DAY), Unlimited::Zero),
         ])
-        .consequence(format!("Anyone with the token acts as {email} at resources, without a second factor. It doesn't work for the API."))
+        .consequence(format!("Anyone with the token acts as {email} at applications, without a second factor. It doesn't work for the API."))
         .button("Create the token")
         .command(move |command| {
             let command = command.run("user token create").word(&email).option("--name", "name").option("--resource", "host");
@@ -168,5 +168,5 @@ async fn resource_at(ctx: &PageContext, host: &str) -> Result<ResourceId, Failur
         .iter()
         .find(|resource| resource.full_domain.as_str() == host)
         .map(|resource| resource.resource_id);
-    found.ok_or_else(|| invalid("host", format!("there is no resource with the host name {host}")))
+    found.ok_or_else(|| invalid("host", format!("there is no application with the host name {host}")))
 }

@@ -42,7 +42,7 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn list(ctx: PageContext) -> Shown {
     let summary =
-        "A known device is a phone or computer with a client certificate. Resources can require one.";
+        "A known device is a phone or computer with a client certificate. Applications can require one.";
     let button =
         html! { @if ctx.can_change(None) { a.button.primary href="/devices/new" { "Add a device" } } };
     let main = html! {
@@ -204,7 +204,7 @@ async fn revoke(ctx: PageContext) -> Prepared {
     Ok(ChangeForm::new(format!("Revoke the device {} of {}", device.name, device.email), &DeleteDevice(id.clone()))
         .below("Devices", "/devices")
         .dangerous()
-        .consequence("Within a second, the device no longer opens resources that require a known device.")
+        .consequence("Within a second, the device no longer opens applications that require a known device.")
         .consequence(html! { "The sessions of " a href=(person::path(device.user_id)) { (device.email) } " continue. If the device is lost, end them too." })
         .warning("The certificate can't be restored.")
         .button("Revoke the device")

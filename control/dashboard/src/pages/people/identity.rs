@@ -67,7 +67,7 @@ async fn requirements(ctx: &PageContext) -> Result<Markup, Failure> {
         (pager(ctx, list.pagination.total))
         p.small.soft { "The dashboard always requires a second factor." }
     };
-    Ok(section("Sign-in requirements", "for opening resources", content))
+    Ok(section("Sign-in requirements", "for opening applications", content))
 }
 
 async fn edit(ctx: PageContext) -> Prepared {
@@ -82,8 +82,8 @@ async fn edit(ctx: PageContext) -> Prepared {
                 .hint("Without a limit, people sign in again when their session expires."),
         ])
         .warning(match rules.second_factor {
-            true => format!("Without the second factor, stored PINs, passwords, Basic users and guests open resources of {org} again."),
-            false => format!("With a second factor, PINs, shared passwords, Basic users and guests no longer open any resource of {org}."),
+            true => format!("Without the second factor, stored PINs, passwords, Basic users and guests open applications of {org} again."),
+            false => format!("With a second factor, PINs, shared passwords, Basic users and guests no longer open any application of {org}."),
         })
         .consequence("People whose session is older than the limit must sign in again. Their open connections end.");
     if ctx.caller.orgs.contains_key(&org) {

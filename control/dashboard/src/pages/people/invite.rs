@@ -45,7 +45,7 @@ fn memberships_field(roles: &[RoleSummary]) -> Field {
         }))
     });
     Field::checks("memberships", "Organisations and roles", choices)
-        .hint("Members can open the resources that allow all members. A role includes the membership.")
+        .hint("Members can open the applications that allow all members. A role includes the membership.")
         .errors_of("roleIds")
 }
 
@@ -115,8 +115,12 @@ async fn create_link(form: &Submission, id: UserId, email: &str) -> Result<Done,
     if mail {
         return Ok(Done::Go(person::path(id)));
     }
+    Ok(show_link(email, (email, &person::path(id)), &link.url))
+}
+
+pub(super) fn show_link(email: &str, back: (&str, &str), url: &str) -> Done {
     let advice = html! { p { "Send it only to " (email) ". Anyone who opens it can set the password. It works once, within 24 hours." } };
-    Ok(show_once(&format!("Link for {email}"), (email, &person::path(id)), &link.url, advice))
+    show_once(&format!("Link for {email}"), back, url, advice)
 }
 
 async fn invite(ctx: PageContext) -> Prepared {
@@ -133,7 +137,7 @@ async fn invite(ctx: PageContext) -> Prepared {
             memberships_field(&roles).value(only_org),
             delivery,
             Field::check("administrator", "Administrator of the cluster")
-                .hint("Can change everything, and open every resource that accepts accounts.")
+                .hint("Can change everything, and open every application that accepts accounts.")
                 .advanced(),
         ])
         .consequence("The account is created now. A link works once, within 24 hours.")
@@ -223,7 +227,7 @@ async fn assign(ctx: PageContext) -> Prepared {
     let mut form = person::form(&user, format!("Roles of {email}"), &PostUser(id))
         .fields([memberships_field(&roles).value(current)])
         .consequence("The change applies within a second, also to open connections.")
-        .consequence("Resources that name the person stay open without a membership.");
+        .consequence("Applications that name the person stay open without a membership.");
     if person::has(&user, "provider") {
         form = form
             .consequence("The identity provider assigns its roles again when it next confirms the account.");

@@ -6,7 +6,7 @@ use pangolin_wire::{
     endpoints::{DeleteAccountLink, GetAccountLinks, GetRoleSummaries, GetUserSummaries, UserSummariesQuery},
 };
 
-use super::{action, expiry, heading, person, roles};
+use super::{action, expiry, heading, members, person, roles};
 use crate::{
     components::{PAGE_SIZE, Tone, offset, pager, picks, search, section, state, table, time},
     content::{Content, PageError, Shown},
@@ -55,13 +55,13 @@ async fn show(ctx: PageContext) -> Shown {
     }
     let summary = match ctx.sees_cluster() {
         true => format!("{} an account.", text::count(all, "person has", "people have")),
+        false if !members::own_orgs(&ctx).is_empty() => format!("{}.", text::count(all, "member", "members")),
         false => format!(
             "{}. Administrators of the cluster add people, and assign their roles.",
             text::count(all, "member", "members")
         ),
     };
-    let button =
-        html! { @if ctx.can_change(None) { a.button.primary href="/people/invite" { "Invite a person" } } };
+    let button = members::invite_buttons(&ctx);
     let main = html! {
         (heading(&ctx, "People", summary, button))
         .filters {
@@ -103,6 +103,13 @@ fn people(ctx: &PageContext, users: &[UserSummary], with_org: bool) -> Markup {
         [name, person::status(user.suspended, can_sign_in), html! { (roles.join("; ")) }]
     };
     let empty = "No one matches this filter.";
+    if !members::own_orgs(ctx).is_empty() {
+        let rows = users.iter().map(|user| {
+            let [name, status, roles] = cells(user);
+            [name, status, roles, members::actions(ctx, user)]
+        });
+        return table("people", ["Person", "State", "Roles|wide", "Actions|actions"], rows, empty);
+    }
     if !ctx.sees_cluster() {
         return table("people", ["Person", "State", "Roles|wide"], users.iter().map(cells), empty);
     }

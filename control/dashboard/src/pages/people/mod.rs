@@ -3,18 +3,21 @@
 mod change;
 mod credentials;
 mod devices;
+mod grid;
 mod identity;
 mod invite;
 mod keys;
 pub(super) mod lifetime;
 mod list;
 mod mail;
+mod members;
 mod person;
 mod providers;
 mod roles;
 
 use maud::{Markup, Render, html};
 use pangolin_core::{HostName, values::pem};
+use pangolin_web::templates::pictures::qr_code;
 use pangolin_wire::{Issuer, Moment, NameList};
 use serde_json::Value;
 
@@ -29,6 +32,8 @@ use crate::{
 
 pub(super) fn routes(routes: &mut Routes) {
     list::routes(routes);
+    grid::routes(routes);
+    members::routes(routes);
     invite::routes(routes);
     person::routes(routes);
     change::routes(routes);
@@ -41,10 +46,11 @@ pub(super) fn routes(routes: &mut Routes) {
     mail::routes(routes);
 }
 
-/// The title of one of the five tabs, and the links to the others.
+/// The title of one of the tabs, and the links to the others.
 fn heading(ctx: &PageContext, name: &str, summary: impl Render, buttons: impl Render) -> Markup {
     let pages = [
         ("People", "/people"),
+        ("Access", "/access"),
         ("Roles", "/roles"),
         ("API keys", "/keys"),
         ("Devices", "/devices"),
@@ -67,6 +73,7 @@ pub(super) fn show_once(heading: &str, back: (&str, &str), secret: &str, advice:
             p { "Copy this now. It is shown only once." }
             (copy(secret))
             (advice)
+            @if secret.starts_with("https://") { (qr_code(secret)) }
             p { a.button href=(back.1) { "Done" } }
         }
     };

@@ -77,6 +77,7 @@ async fn show(ctx: PageContext) -> Shown {
         @if let Some(last) = &account.last_sign_in { ", last sign-in " (time(last.at)) " with " (last.with) }
     };
     let buttons = html! {
+        a.button href=(text::address("/activity", &[("q", &user.email)])) { "Visits" }
         @if can_change {
             a.button href={ (base) "/edit" } { "Edit" }
             @if user.suspended { a.button href={ (base) "/resume" } { "Resume" } }
@@ -93,7 +94,7 @@ async fn show(ctx: PageContext) -> Shown {
     let applications = linked_hosts(
         &account.applications,
         account.application_count as usize,
-        "This account opens no resource.",
+        "This account opens no application.",
     );
     let main = html! {
         (crumbs(&[("People", "/people")]))

@@ -82,7 +82,7 @@ async fn list(ctx: PageContext) -> Shown {
         html! { @if ctx.can_change_anything() { a.button.primary href="/roles/new" { "Create a role" } } };
     let columns = ["Role", "Organisation", "Assigned to", "Opens", "Dashboard and API", "Actions|actions"];
     let main = html! {
-        (heading(&ctx, "Roles", "A role is a group of people. Resources give access to roles on their Access tab.", button))
+        (heading(&ctx, "Roles", "A role is a group of people. Applications give access to roles on their Access tab.", button))
         .filters { (search(&ctx, "Part of a name", &[], "")) }
         (table("roles", columns, rows, "No role was found."))
         (pager(&ctx, total))
@@ -107,25 +107,22 @@ async fn show(ctx: PageContext) -> Shown {
             (linked_names(&suspended_users, person, ""))
         }
     } };
-    let opened = linked_names(
-        &resources,
-        resource_search,
-        "Nothing yet. Select this role on the Access tab of a resource.",
-    );
+    let opened = linked_names(&resources, resource_search, "Nothing yet.");
     let main = html! {
         (crumbs(&[("Roles", "/roles")]))
         (title(&role.name, format!("Role in {}. Dashboard and API: {}.", role.org_id, right(&role)), buttons))
         .half {
             (section("People", html! { a href={ "/people?role=" (role.role_id) } { "Show as a list" } }, people))
-            (section("Opens", "", html! { #live-resources { (opened) } }))
+            (section("Opens", html! { a href={ "/access?org=" (role.org_id) } { "Choose applications" } }, html! { #live-resources { (opened) } }))
         }
     };
     Ok(Content::new(role.name, main))
 }
 
 fn viewers_field() -> Field {
-    Field::check("viewers", "Its people can read the organisation in the dashboard and the API")
-        .hint("They see sites, resources, members and requests, but no secrets. They need a second factor.")
+    Field::check("viewers", "Its people can read the organisation in the dashboard and the API").hint(
+        "They see sites, applications, members and requests, but no secrets. They need a second factor.",
+    )
 }
 
 async fn create(ctx: PageContext) -> Prepared {
@@ -141,7 +138,7 @@ async fn create(ctx: PageContext) -> Prepared {
             Field::select("org", "Organisation", orgs.iter().map(|org| (org, org.as_str()))).required(),
             viewers_field(),
         ])
-        .consequence("The role opens nothing until you select it on the Access tab of a resource.")
+        .consequence("The role opens nothing until you select it on the Access tab of an application.")
         .button("Create the role")
         .notice("Role created")
         .action(|form| async move {

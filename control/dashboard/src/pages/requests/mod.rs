@@ -1,33 +1,39 @@
 //! The request log of all nodes.
 
+mod charts;
 mod usage;
+pub(super) mod visits;
 
 use std::collections::BTreeMap;
 
+pub(super) use charts::{request_chart, response_chart};
 use maud::{Markup, html};
 use pangolin_core::{ResourceId, values::EdgeRequestId};
 use pangolin_wire::{
     Code, Failure, RequestPage, VisitorRequest, bytes_text,
-    endpoints::{GetRequests, GetUsage, RequestsQuery, UsageQuery},
+    endpoints::{
+        GetRequests, GetResourceSummaries, GetUsage, GetUserSummaries, RequestsQuery, ResourcesQuery,
+        UsageQuery, UserSummariesQuery,
+    },
     micros_text,
 };
 pub(crate) use usage::traffic;
 
 use super::{
     events::{held, older_pages},
-    overview::{missing_part, optional},
+    overview::optional,
 };
 use crate::{
     api::invalid,
-    components::{PAGE_SIZE, Tone, node, search, state, table, tabs, title},
+    components::{PAGE_SIZE, Tone, node, search, state, table, title},
     content::{Content, PageError, Shown},
     context::PageContext,
+    layout::activity_tabs,
+    local_time,
     routes::Routes,
     text,
 };
 
-/// Number of requests on other pages.
-const RECENT: u64 = 5;
 /// Most resources in the filter. They are the busiest ones of the last day.
 const RESOURCES_MAX: u64 = 100;
 
@@ -49,11 +55,12 @@ const AGES: [(&str, &str); 4] =
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/requests", show);
+    routes.page("/activity", visits::show);
     routes.page("/usage", usage::show);
 }
 
 fn heading(ctx: &PageContext, name: &str, summary: &str) -> Markup {
-    html! { (title(name, summary, "")) (tabs(ctx, "Traffic", &[("Requests", "/requests"), ("Usage", "/usage")])) }
+    html! { (title(name, summary, "")) (activity_tabs(ctx)) }
 }
 
 /// Returns a field of the query as a value.
@@ -75,10 +82,10 @@ async fn show(ctx: PageContext) -> Shown {
     let mut resources: Vec<_> =
         groups.filter_map(|group| Some((group.name?, group.id?.to_string()))).collect();
     resources.sort();
-    resources.insert(0, ("All resources".to_owned(), String::new()));
+    resources.insert(0, ("All applications".to_owned(), String::new()));
     let main = html! {
         (heading(&ctx, "Requests", "Requests to all nodes, newest first. Bodies and queries are not stored."))
-        (filters(&ctx, select(&ctx, "Resource", "resource", &resources)))
+        (filters(&ctx, select(&ctx, "Application", "resource", &resources)))
         (rows?)
     };
     let content = Content::new("Requests", main);
@@ -91,20 +98,6 @@ pub(crate) async fn list(ctx: &PageContext, resource: ResourceId) -> Result<Mark
     Ok(html! { (filters(ctx, html! {})) (rows) })
 }
 
-/// Shows the newest requests that match a query.
-pub(crate) async fn recent(ctx: &PageContext, query: RequestsQuery) -> Markup {
-    let query = RequestsQuery { limit: query.limit.or(Some(RECENT)), ..query };
-    let Some(page) = optional(ctx.get_with(GetRequests, query)).await else {
-        return missing_part("requests");
-    };
-    let row = |request: &VisitorRequest| {
-        let [what, status, _, _, duration, _, _, at] = row(ctx, request);
-        [what, status, duration, at]
-    };
-    let columns = ["Request", "Status", "Duration|num", "Time|num"];
-    table("requests", columns, page.requests.iter().map(row), "No request is stored.")
-}
-
 fn filters(ctx: &PageContext, resources: Markup) -> Markup {
     let inputs = html! {
         (resources)
@@ -112,7 +105,7 @@ fn filters(ctx: &PageContext, resources: Markup) -> Markup {
         (select(ctx, "Duration", "slower", &DURATIONS))
         (select(ctx, "Time", "since", &AGES))
     };
-    html! { .filters.many { (search(ctx, "Address, user, status or ID", &["org"], inputs)) } }
+    html! { .filters.many { (search(ctx, "Name, address, status or ID", &["org"], inputs)) } }
 }
 
 /// A filter with names and values. It keeps a value from the address that is not among them.
@@ -142,6 +135,28 @@ fn with_search(query: RequestsQuery, text: String) -> RequestsQuery {
     }
 }
 
+/// Replaces a part of a name with the only person or application that has it.
+async fn complete_name(ctx: &PageContext, query: &mut RequestsQuery) -> Result<(), Failure> {
+    let (Some(part), limit) = (query.user.clone().filter(|text| !text.contains('@')), Some(2)) else {
+        return Ok(());
+    };
+    let people = ctx
+        .get_with(
+            GetUserSummaries,
+            UserSummariesQuery { search: Some(part.clone()), limit, ..Default::default() },
+        )
+        .await?;
+    let applications = ctx
+        .get_with(GetResourceSummaries, ResourcesQuery { search: Some(part), limit, ..Default::default() })
+        .await?;
+    match (&people.users[..], &applications.resources[..], query.resource) {
+        ([only], ..) => query.user = Some(only.email.clone()),
+        ([], [only], None) => (query.user, query.resource) = (None, Some(only.resource_id)),
+        _ => {}
+    }
+    Ok(())
+}
+
 async fn log(ctx: &PageContext, resource: Option<ResourceId>) -> Result<Markup, Failure> {
     let (status, outcome) = match ctx.filter("status") {
         Some(word) if word.starts_with(char::is_alphabetic) => (None, Some(word)),
@@ -158,7 +173,8 @@ async fn log(ctx: &PageContext, resource: Option<ResourceId>) -> Result<Markup, 
         limit: Some(PAGE_SIZE),
         ..RequestsQuery::default()
     };
-    let query = ctx.filter("q").into_iter().fold(query, with_search);
+    let mut query = ctx.filter("q").into_iter().fold(query, with_search);
+    complete_name(ctx, &mut query).await?;
     let RequestPage { requests, before, history, unavailable, .. } =
         match ctx.get_with(GetRequests, query).await {
             Err(failure) if failure.code == Code::Invalid => {
@@ -176,8 +192,11 @@ async fn log(ctx: &PageContext, resource: Option<ResourceId>) -> Result<Markup, 
         "Visitor",
         "Time|num",
     ];
-    let empty =
-        "No request matches. A request appears when it has ended, unless its resource has no request log.";
+    let empty = if before.is_some() {
+        "None of the newest requests matches. Continue with the older ones."
+    } else {
+        "No request matches. A request appears when it has ended, unless its application has no request log."
+    };
     let list = html! {
         (missing_nodes(&unavailable))
         (table("requests", columns, requests.iter().map(|request| row(ctx, request)), empty))
@@ -201,7 +220,7 @@ fn row(ctx: &PageContext, request: &VisitorRequest) -> [Markup; 8] {
     let method =
         if request.method.is_empty() { request.protocol.to_uppercase() } else { request.method.clone() };
     let at = request.at.to_string();
-    let day = text::time(request.at.0, pangolin_host::clock::now());
+    let day = local_time::short(request.at.0, pangolin_host::clock::now());
     [
         html! {
             a.code href=(text::address("/why", &[("name", &request.id)])) data-row=(request.id) { (method) " " (request.path) }
@@ -213,7 +232,7 @@ fn row(ctx: &PageContext, request: &VisitorRequest) -> [Markup; 8] {
         html! { (micros_text(request.latency_us.unwrap_or(request.duration_us))) },
         html! { (bytes_text(request.bytes_out)) },
         html! { @if let Some(user) = &request.user { (user) .small { (request.client) } } @else { (request.client) } },
-        html! { time datetime=(at) title=(at) { @if !day.contains(':') { (day) " " } (at.get(11..19).unwrap_or_default()) } },
+        html! { time datetime=(at) title=(at) { @if !day.contains(':') { (day) " " } (local_time::format(request.at.0, "%T")) } },
     ]
 }
 

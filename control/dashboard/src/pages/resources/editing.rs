@@ -19,12 +19,12 @@ pub(crate) fn manager_note(spec: &ResourceSpec) -> Markup {
     html! {
         @if let Some(name) = &spec.manifest {
             p.note.warn {
-                "This resource belongs to the manifest " b { (name) } ". The next " code { "apply" }
+                "This application belongs to the manifest " b { (name) } ". The next " code { "apply" }
                 " can revert this change, so also make it in your files."
             }
         } @else if spec.origin.is_some() {
             p.note {
-                "A site manages this resource. Your protection stays, but its next blueprint or labels can revert changes of "
+                "A site manages this application. Your protection stays, but its next blueprint or labels can revert changes of "
                 "names, targets and headers, and a removal."
             }
         }
@@ -56,7 +56,7 @@ impl Edited {
         let (object, edit) =
             (Object::resource(&self.resource.org_id, &self.resource.nice_id), Arc::new(edit));
         ChangeForm::new(title, endpoint)
-            .below("Resources", "/resources")
+            .below("Applications", "/resources")
             .below(self.resource.full_domain.as_str(), path(&self.resource))
             .introduction(manager_note(&self.spec))
             .file(move |ctx, body| {

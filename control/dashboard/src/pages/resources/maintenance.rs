@@ -9,29 +9,29 @@ use crate::{
     api::invalid,
     context::PageContext,
     form::{Done, Field, Prepared, file},
+    local_time,
 };
 
 /// Says whether visitors get the maintenance page now, or will get it.
 pub(super) fn note(maintenance: &Maintenance) -> Markup {
-    let until = maintenance.end.map(|end| format!(" until {} UTC", minute(end))).unwrap_or_default();
+    let until = maintenance.end.map(|end| format!(" until {}", minute(end))).unwrap_or_default();
     html! {
         @if maintenance.active {
             p.note.warn { b { "Visitors get the maintenance page" (until) "." } " " (maintenance.text) }
         } @else if let Some(start) = maintenance.start.filter(|start| start.0 > pangolin_host::clock::now()) {
-            p.note { "Maintenance is planned from " (minute(start)) @if until.is_empty() { " UTC" } (until) "." }
+            p.note { "Maintenance is planned from " (minute(start)) (until) "." }
         }
     }
 }
 
 /// Returns a time as people type it: `2026-11-21 22:00`.
 fn minute(at: Moment) -> String {
-    at.to_string().chars().take(16).collect::<String>().replace('T', " ")
+    local_time::format(at.0, "%F %R")
 }
 
-/// Parses a time. Without an offset, it is UTC. The current value keeps its seconds.
+/// Parses a time. The current value keeps its seconds.
 fn read_time(text: &str, current: Option<Moment>) -> Result<Moment, String> {
-    let typed = text.trim_end_matches("UTC").trim().replacen(' ', "T", 1);
-    let parsed = || ["", "Z", ":00Z"].iter().find_map(|rest| format!("{typed}{rest}").parse().ok());
+    let parsed = || local_time::parse(text, pangolin_host::clock::now());
     let kept = current.filter(|current| minute(*current) == text);
     kept.or_else(parsed).ok_or_else(|| "Enter a time such as 2027-01-09 22:00".to_owned())
 }
@@ -77,8 +77,10 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
         (false, None) => "off",
     };
     let states = [("off", "Off"), ("on", "On, starting now"), ("planned", "Planned, at the start below")];
-    let time = |name, label, known: Option<Moment>| {
-        Field::text(name, label).value(known.map(minute)).parsed(move |text| read_time(text, known))
+    let time = |name, label: &str, known: Option<Moment>| {
+        Field::text(name, &format!("{label} ({})", local_time::zone()))
+            .value(known.map(minute))
+            .parsed(move |text| read_time(text, known))
     };
     let (host, endpoint) = (&edited.resource.full_domain, PostMaintenance(edited.resource.resource_id));
     Ok(edited
@@ -87,11 +89,11 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
         })
         .fields([
             Field::radios("state", "Maintenance", states).value(state).required().errors_of("enabled"),
-            time("start", "Start (UTC)", current.start).hint(format!(
+            time("start", "Start", current.start).hint(format!(
                 "Only for planned maintenance. Now it is {}.",
                 minute(pangolin_host::clock::now().into())
             )),
-            time("end", "End (UTC)", current.end).hint("Empty: it lasts until you switch it off."),
+            time("end", "End", current.end).hint("Empty: it lasts until you switch it off."),
             Field::area("text", "Text for visitors")
                 .value(&current.text)
                 .hint("Plain text, at most 500 characters."),

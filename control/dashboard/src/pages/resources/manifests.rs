@@ -52,8 +52,8 @@ pub(super) async fn export(ctx: PageContext) -> Shown {
         ]
     });
     let main = html! {
-        (crumbs(&[("Resources", "/resources")]))
-        (title("Export", "One file with the domains, DNS records, sites and resources of an organisation.", ""))
+        (crumbs(&[("Applications", "/resources")]))
+        (title("Export", "One file with the domains, DNS records, sites and applications of an organisation.", ""))
         p.note { "The comments at the top of a file name what it leaves out, such as PINs, roles and the settings of the organisation. Files do contain the values of header fields, so check them before you share a file." }
         .filters { @if total > orgs.len() || ctx.filter("q").is_some() { (search(&ctx, "Part of a name", &[], "")) } }
         (table("exports", ["Organisation", "Command", "File"], rows, "There is no organisation that you can export."))
@@ -69,8 +69,8 @@ pub(super) fn form(has_plan: bool) -> Result<ChangeForm, Failure> {
     let text =
         Field::area("text", "Manifest").placeholder("version: 1\nmanifest: home\norg: home\nresources:\n  …");
     let form = ChangeForm::new("Apply a file", &PutManifest(any.clone(), any))
-        .below("Resources", "/resources")
-        .introduction(html! { p.soft { "A manifest describes domains, DNS records, sites and resources in YAML or JSON." } })
+        .below("Applications", "/resources")
+        .introduction(html! { p.soft { "A manifest describes domains, DNS records, sites and applications in YAML or JSON." } })
         .fields([text.hint("Write secrets as `stored` to keep them, or as `{value: SECRET}`.")])
         .fields((!has_plan).then(|| Field::file("file", "Or upload a file")))
         .fields(OPTIONS.map(|(name, _, label)| Field::check(name, label)))
@@ -149,7 +149,7 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
     let PutManifest(org, name) = &endpoint;
     let heading = format!("Changes of the manifest {name}");
     let main = html! {
-        (crumbs(&[("Resources", "/resources"), ("Apply a file", APPLY)]))
+        (crumbs(&[("Applications", "/resources"), ("Apply a file", APPLY)]))
         (title(&heading, format!("{} Organisation: {org}.", counts(&plan.changes)), ""))
         @if plan.changed {
             @if ctx.filter("plan").is_some() { p.note.warn role="alert" { "Nothing was changed, because the manifest or its objects have changed. Check the changes again." } }
@@ -157,7 +157,7 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
             @for preview in &plan.previews { (access_preview(preview)) }
             (changes(&plan.changes))
             (section("Apply", "nothing was changed yet", form(true)?.show_filled(ctx, &text::address(APPLY, &[("plan", &digest)]), &values)))
-        } @else { p.section.thin { a.button href="/resources" { "Back to the resources" } } (links(org, name)) }
+        } @else { p.section.thin { a.button href="/resources" { "Back to the applications" } } (links(org, name)) }
     };
     Ok(Done::Show(Content::new(heading, main)))
 }
@@ -178,7 +178,7 @@ pub(super) async fn end(ctx: PageContext, release: bool) -> Prepared {
         false => ("Delete", "manifest delete", "Manifest deleted"),
     };
     let form = ChangeForm::new(format!("{verb} the manifest {name}"), &endpoint)
-        .below("Resources", "/resources")
+        .below("Applications", "/resources")
         .notice(notice);
     let form = match ctx.call(ApiCall::to(&endpoint, &query(Some(true)))).await {
         Ok(reply) => {
@@ -199,7 +199,7 @@ pub(super) async fn end(ctx: PageContext, release: bool) -> Prepared {
     };
     let form = match release {
         true => form.consequence("Its objects keep working. They then belong to no manifest, so a file changes them only if it adopts them."),
-        false => form.dangerous().warning("All of its objects are removed, and visitors can no longer reach its resources.").confirmed_by(name.as_str()),
+        false => form.dangerous().warning("All of its objects are removed, and visitors can no longer reach its applications.").confirmed_by(name.as_str()),
     };
     Ok(form.command(move |command| command.run(words).word(&name).with("--org", &org)).action(
         move |submission| {

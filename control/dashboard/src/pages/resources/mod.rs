@@ -13,6 +13,8 @@ mod redirects;
 mod route;
 mod settings;
 mod targets;
+pub(crate) mod tiles;
+pub(crate) mod uptime;
 
 use std::future::ready;
 
@@ -20,6 +22,7 @@ pub(crate) use choices::readable_orgs;
 pub(crate) use editing::manager_note;
 use maud::{Markup, html};
 use pangolin_core::{ResourceId, model::ResourceSpec};
+use pangolin_web::templates::pictures;
 use pangolin_wire::{
     Code, Failure, Resource, SettingsOf,
     endpoints::{GetResource, GetResourceByName, GetResourceSettings},
@@ -29,7 +32,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     api::failure,
-    components::{Tone, crumbs, state, tabs, title},
+    components::{Tone, crumbs, state, tabs},
     content::PageError,
     context::PageContext,
     routes::Routes,
@@ -102,7 +105,7 @@ pub(crate) fn path(resource: &Resource) -> String {
 /// Returns the top of the pages of a resource: links to the pages above, title and tabs.
 pub(crate) fn heading(ctx: &PageContext, resource: &Resource) -> Markup {
     let state = html! {
-        @if !resource.enabled { (state(Tone::Off, "disabled", None)) }
+        @if !resource.enabled { (state(Tone::Off, "off", None)) }
         @else if resource.maintenance.active { (state(Tone::Off, "in maintenance", None)) }
     };
     heading_with(ctx, resource, &state, &html! {})
@@ -111,7 +114,7 @@ pub(crate) fn heading(ctx: &PageContext, resource: &Resource) -> Markup {
 fn heading_with(ctx: &PageContext, resource: &Resource, summary: &Markup, buttons: &Markup) -> Markup {
     let (host, base) = (resource.full_domain.as_str(), path(resource));
     let buttons = html! {
-        @if !resource.full_domain.is_wildcard() { a.button href={ "https://" (host) (ctx.port) "/" } rel="noreferrer" { "Open" } }
+        @if !resource.full_domain.is_wildcard() { a.button.primary href={ "https://" (host) (ctx.port) "/" } rel="noreferrer" { "Open" } }
         (buttons)
     };
     let pages = [
@@ -120,5 +123,24 @@ fn heading_with(ctx: &PageContext, resource: &Resource, summary: &Markup, button
         ("Requests", format!("{base}/requests")),
         ("Why", text::address("/why", &[("name", host), ("kind", "host")])),
     ];
-    html! { (crumbs(&[("Resources", "/resources")])) (title(host, summary, buttons)) (tabs(ctx, host, &pages)) }
+    let icon = resource
+        .settings
+        .clone()
+        .and_then(|settings| typed(settings).ok())
+        .map(|spec| spec.icon)
+        .unwrap_or_default();
+    html! {
+        (crumbs(&[("Applications", "/resources")]))
+        .title {
+            .with {
+                (pictures::icon(icon, &resource.name))
+                div {
+                    h1 { (resource.name) }
+                    p #live-summary { (summary) @if resource.name != host { @if !summary.0.is_empty() { " · " } (host) } }
+                }
+            }
+            .row { (buttons) }
+        }
+        (tabs(ctx, host, &pages))
+    }
 }

@@ -40,8 +40,8 @@ pub(super) async fn rename(ctx: PageContext) -> Prepared {
         .if_match(edited.tag.clone())
         .warning(format!("Without a redirect, links to {host} stop working. Share links always do."))
         .consequence("The cluster adds a new host name to DNS, and provides a certificate. Targets and access settings are kept.")
-        .button("Rename the resource")
-        .notice("Resource renamed")
+        .button("Rename the application")
+        .notice("Application renamed")
         .action(move |submission| {
             let org = in_action.clone();
             async move {

@@ -1,22 +1,18 @@
 //! The page of a resource, and its tab with requests.
 
 use maud::{Markup, html};
-use pangolin_core::{
-    Timestamp,
-    model::{Key, Kind, ResourceSpec, routing::HeaderField},
-};
+use pangolin_core::model::{Key, Kind, ResourceSpec, routing::HeaderField};
 use pangolin_wire::{
-    Problem, Resource, ResourceSummary, Usage,
-    endpoints::{GetResourceSummaries, GetUsage, RequestsQuery, ResourcesQuery, UsageQuery},
+    Problem, Resource, ResourceSummary,
+    endpoints::{GetResourceSummaries, GetUsage, ResourcesQuery, UsageQuery},
 };
 
 use super::{
-    find, heading, heading_with, list::resource_state, maintenance, manifests, path, ports, redirects,
-    route::route, spec_of,
+    find, heading, heading_with, maintenance, manifests, path, ports, redirects, route::route, spec_of,
+    tiles::resource_state, uptime,
 };
 use crate::{
-    charts::beats,
-    components::{Tone, facts, section, time},
+    components::{facts, picks, section, time},
     content::{Content, PageError, Shown},
     context::PageContext,
     form::setting_facts,
@@ -24,9 +20,9 @@ use crate::{
     text,
 };
 
-/// Number of hours in the history of responses.
-const HOURS: u64 = 24;
-const HOUR_MS: u64 = 3_600_000;
+/// The times that the charts can show, in seconds.
+const RANGES: [(&str, &str); 4] =
+    [("Last hour", "3600"), ("24 hours", ""), ("7 days", "604800"), ("30 days", "2592000")];
 
 pub(super) async fn show(ctx: PageContext) -> Shown {
     let resource = find(&ctx).await?;
@@ -35,23 +31,23 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         return Err(PageError::redirect(&base));
     }
     let (spec, object) = (spec_of(&ctx, id).await?.0, id.to_string());
-    let of_resource = || UsageQuery { resource: Some(id), ..UsageQuery::default() };
-    let (found, problems, day, traffic, recent, history) = tokio::join!(
+    let since = ctx.filter("since").or_else(|| Some("86400".to_owned()));
+    let objects = [("resource", object.clone())]
+        .into_iter()
+        .chain(resource.target_ids.iter().map(|id| ("target", id.to_string())))
+        .collect();
+    let (found, problems, usage, uptimes, visits, history) = tokio::join!(
         ctx.get_with(
             GetResourceSummaries,
             ResourcesQuery { resource: Some(id), ..ResourcesQuery::default() }
         ),
         ctx.problems(),
-        overview::optional(ctx.get_with(
-            GetUsage,
-            UsageQuery { since: Some((HOURS * HOUR_MS / 1000).to_string()), ..of_resource() }
-        )),
-        Box::pin(overview::traffic(&ctx, of_resource())),
-        Box::pin(requests::recent(
-            &ctx,
-            RequestsQuery { resource: Some(id), limit: Some(5), ..RequestsQuery::default() }
-        )),
-        Box::pin(events::recent(&ctx, "resource", &object)),
+        overview::optional(
+            ctx.get_with(GetUsage, UsageQuery { resource: Some(id), since, ..UsageQuery::default() })
+        ),
+        Box::pin(uptime::read(&ctx, vec![id])),
+        Box::pin(requests::visits::today(&ctx, Some(id))),
+        Box::pin(events::recent_of(&ctx, objects)),
     );
     let summary = found?.resources.pop().ok_or(PageError::NotFound)?;
     let problems = problems.iter().flat_map(|list| &list.problems);
@@ -61,42 +57,57 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     let button =
         |form: &str, name: &str| html! { @if can_change { a.button href={ (base) "/" (form) } { (name) } } };
     let link = |form: &str, name: &str| html! { @if can_change { a href={ (base) "/" (form) } { (name) } } };
-    let switch = if resource.enabled { button("disable", "Disable") } else { button("enable", "Enable") };
-    let buttons = html! { (button("maintenance", "Maintenance")) span #live-switch { (switch) } };
+    let switch = if resource.enabled { button("disable", "Turn off") } else { button("enable", "Turn on") };
+    let buttons = html! { (button("access/links/new", "Share")) (button("maintenance", "Maintenance")) span #live-switch { (switch) } };
+    let (route, is_down) =
+        (section("Request path", "", route(&ctx, &resource, &summary).await?), summary.state == "fails");
+    let charts = usage.map_or_else(
+        || overview::missing_part("traffic"),
+        |usage| {
+            html! { #live-traffic {
+                (requests::request_chart(&usage))
+                (section("Response time", "", requests::response_chart(&usage)))
+            } }
+        },
+    );
     let main = html! {
         (heading_with(&ctx, &resource, &headline(&summary, problems.is_empty()), &buttons))
         #live-notes { (maintenance::note(&resource.maintenance)) }
         #live-resource-problems { (overview::signs(&ctx, &problems)) }
         .two {
             div {
-                (section("Request path", "", route(&ctx, &resource, &summary).await?))
-                (section("Redirects", link("redirects/new", "Add a redirect"), redirects::list(&resource, can_change)))
-                (section("TCP and UDP ports", link("ports/new", "Open a port"), ports::list(&resource, &spec, can_change)))
+                @if is_down { (route) }
+                (section("Uptime", "last 30 days", uptimes.get(&id).map_or_else(|| overview::missing_part("uptime"), uptime::details)))
+                (section("Requests", html! { a href={ (base) "/requests" } { "All requests" } }, html! {
+                    .filters { (picks(&ctx, "Range", "since", &RANGES)) }
+                    (charts)
+                }))
+                @if !is_down { (route) }
             }
             div {
-                #live-day data-keep[day.is_none()] { @if let Some(day) = day.filter(|day| day.total.requests > 0) { (last_day(&day)) } }
-                (section("Traffic", "last hour", traffic))
+                (visits)
+                (section("History", html! {
+                    a href=(text::address("/events", &[("kind", "resource"), ("q", &object)])) { "All events" }
+                }, history))
                 (section("Settings", link("edit", "Edit the settings"), html! {
                     (settings(&resource, &spec))
-                    p.row.small { (link("rename", "Rename")) (link("headers", "Set header fields")) (link("remove", "Remove the resource"))
+                    p.row.small { (link("rename", "Rename")) (link("headers", "Set header fields")) (link("remove", "Remove the application"))
                         @if can_change { (all_settings::link(Key::Resource(id))) } }
                     @if let Some(name) = spec.manifest.as_ref().filter(|_| can_change) { (manifests::links(&resource.org_id, name)) }
                 }))
             }
         }
-        (section("Recent requests", html! { a href={ (base) "/requests" } { "All requests" } }, recent))
-        (section("History", html! {
-            a href=(text::address("/events", &[("kind", "resource"), ("q", &object)])) { "All events" }
-        }, history))
+        (section("Redirects", link("redirects/new", "Add a redirect"), redirects::list(&resource, can_change)))
+        (section("TCP and UDP ports", link("ports/new", "Open a port"), ports::list(&resource, &spec, can_change)))
     };
-    Ok(Content::new(resource.full_domain, main))
+    Ok(Content::new(resource.name, main))
 }
 
 pub(super) async fn show_requests(ctx: PageContext) -> Shown {
     let resource = find(&ctx).await?;
     let main = html! {
         (heading(&ctx, &resource))
-        @if !resource.request_log { p.note { "The request log of this resource is off, so new requests are only counted." } }
+        @if !resource.request_log { p.note { "The request log of this application is off, so new requests are only counted." } }
         (requests::list(&ctx, resource.resource_id).await?)
     };
     Ok(Content::new(format!("Requests to {}", resource.full_domain), main))
@@ -109,35 +120,6 @@ fn headline(summary: &ResourceSummary, shows_reason: bool) -> Markup {
         @if let Some(since) = summary.since { " since " (time(since)) }
         @if let Some(reason) = summary.reason.as_ref().filter(|_| shows_reason) { ": " (reason) }
     }
-}
-
-fn last_day(usage: &Usage) -> Markup {
-    let (requests, errors) = (usage.total.requests, usage.total.errors);
-    let periods =
-        usage.series.iter().map(|period| (period.at.0, period.counts.requests, period.counts.errors));
-    let label =
-        format!("{} of {} failed", text::number(errors), text::count(requests, "request", "requests"));
-    let chart = html! {
-        .day { (beats(&hours(periods, pangolin_host::clock::now()), &format!("Last {HOURS} hours: {label}"))) }
-        p.axis { span { (HOURS) " hours ago" } span { "now" } }
-    };
-    section(&format!("Last {HOURS} hours"), label, chart)
-}
-
-/// Returns a state for each hour, oldest first, from periods with their start, requests and errors.
-fn hours(periods: impl Iterator<Item = (Timestamp, u64, u64)>, now: Timestamp) -> Vec<Tone> {
-    let mut hours = vec![Tone::Waiting; HOURS as usize];
-    for (start, requests, errors) in periods {
-        let age = usize::try_from((now.0 / HOUR_MS).saturating_sub(start.0 / HOUR_MS)).unwrap_or(usize::MAX);
-        if let Some(hour) = hours.iter_mut().rev().nth(age) {
-            *hour = match errors.saturating_mul(100) / requests.max(1) {
-                0 => Tone::Good,
-                1..50 => Tone::Partial,
-                _ => Tone::Bad,
-            };
-        }
-    }
-    hours
 }
 
 fn settings(resource: &Resource, spec: &ResourceSpec) -> Markup {
@@ -159,13 +141,4 @@ fn settings(resource: &Resource, spec: &ResourceSpec) -> Markup {
     ];
     let main = main.iter().map(|(name, value)| (name.as_str(), value.clone()));
     facts("settings", first.into_iter().chain(main).chain(last))
-}
-
-#[test]
-fn hours_are_rated_by_their_errors() {
-    let at = |hour: u64| Timestamp(hour * HOUR_MS);
-    let periods = [(at(1), 5, 5), (at(27), 1000, 9), (at(28), 10, 1), (at(30), 2, 1)];
-    let found = hours(periods.into_iter(), Timestamp(at(30).0 + 5));
-    assert_eq!(found[19..], [Tone::Waiting, Tone::Good, Tone::Partial, Tone::Waiting, Tone::Bad]);
-    assert!(found[..19].iter().all(|tone| *tone == Tone::Waiting));
 }

@@ -92,7 +92,7 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                 .hint("Such as `2222/tcp` or `53/udp`. `tls` forwards TLS connections for the name without decrypting them.")
                 .required()
                 .parsed(move |text| match port_name(text)? {
-                    name if open.contains_key(&name) => Err(format!("{name} is already open. Edit it on the page of the resource")),
+                    name if open.contains_key(&name) => Err(format!("{name} is already open. Edit it on the page of the application")),
                     name => Ok(name),
                 });
             let targets = ctx.get(GetTargets(id)).await?.targets;

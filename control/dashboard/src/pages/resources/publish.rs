@@ -57,13 +57,14 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         ("pin", "Anyone with a PIN"),
         ("public", "Everyone on the internet"),
     ];
-    let form = ChangeForm::new("Publish a resource", &PutApplication(first))
+    let form = ChangeForm::new("Publish an application", &PutApplication(first))
         .giving_access()
         .introduction(introduction)
         .fields([
+            Field::text("name", "Name").placeholder("Photos").hint("What people see. Empty: the host name."),
             host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required()),
             site.unwrap_or_else(|| Field::select("site", "Site", [("", "No site yet")]).required()),
-            Field::text("address", "Address of the service")
+            Field::text("address", "Address of the application")
                 .placeholder("http://10.0.0.5:8080")
                 .hint("As the connector of the site reaches it. `localhost` is the host of the connector.")
                 .errors_of("ip")
@@ -74,12 +75,12 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         ])
         .consequence("The cluster adds the name to DNS, and provides a certificate.")
         .consequence("You can add targets and change the access later.")
-        .button("Publish the resource")
-        .notice("Resource published")
+        .button("Publish the application")
+        .notice("Application published")
         .action(move |submission| publish(submission, is_setup))
         .command(publish_command)
         .file(publish_file);
-    Ok(if is_setup { form } else { form.below("Resources", "/resources") })
+    Ok(if is_setup { form } else { form.below("Applications", "/resources") })
 }
 
 async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Failure> {
@@ -114,6 +115,7 @@ async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Fa
         "public": body["access"] == "public",
         "members": body["access"] == "members",
         "pin": body["pin"],
+        "settings": body["name"].as_str().map(|name| json!({ "name": name })),
     });
     let resource = submission.send_to(PutApplication(site.org_id), (), &request).await?;
     let id = resource.resource_id.to_string();
@@ -125,7 +127,11 @@ fn publish_command(command: CommandLine) -> CommandLine {
     let (org, site) = split_site(&site);
     let command = command.run("publish").argument("fullDomain").with("--org", org).with("--site", site);
     let command = command.option("--to", "address").flag("--public", "access", "public");
-    if command.value("access") == "pin" { command.with("--pin-file", "pin.txt") } else { command }
+    let command =
+        if command.value("access") == "pin" { command.with("--pin-file", "pin.txt") } else { command };
+    command.if_changed(&["name"], |command| {
+        command.run("resource update").argument("fullDomain").option("--name", "name")
+    })
 }
 
 async fn publish_file(ctx: PageContext, body: Value) -> Result<String, Failure> {
@@ -139,11 +145,14 @@ async fn publish_file(ctx: PageContext, body: Value) -> Result<String, Failure> 
     new_file(&ctx, &site.org_id, &body, json!({ "access": access, "targets": targets })).await
 }
 
-/// Returns the file for a new resource, with the names that the API derives from its host name.
+/// Returns the file for a new resource, with the names that the API derives.
 async fn new_file(ctx: &PageContext, org: &Slug, body: &Value, mut entry: Value) -> Result<String, Failure> {
     let host = body["fullDomain"].as_str().unwrap_or_default();
-    let name = Slug::from_title(host).ok_or_else(|| invalid("fullDomain", "enter a host name"))?;
-    (entry["host"], entry["name"]) = (host.into(), host.into());
+    let title = body["name"].as_str().unwrap_or(host);
+    let name = Slug::from_title(title)
+        .or_else(|| Slug::from_title(host))
+        .ok_or_else(|| invalid("fullDomain", "enter a host name"))?;
+    (entry["host"], entry["name"]) = (host.into(), title.into());
     Object::resource(org, name).create(ctx, entry).await
 }
 
@@ -160,16 +169,16 @@ pub(super) async fn create_form(ctx: PageContext) -> Prepared {
         serde_json::from_value::<Slug>(body["org"].clone())
             .map_err(|_| invalid("org", "choose an organisation"))
     };
-    Ok(ChangeForm::new("Create a resource without a target", &PutResource(first.clone()))
+    Ok(ChangeForm::new("Create an application without a target", &PutResource(first.clone()))
         .giving_access()
-        .below("Resources", "/resources")
+        .below("Applications", "/resources")
         .introduction(introduction)
         .fixed(json!({ "org": first }))
         .fields((orgs.len() > 1).then(|| Field::select("org", "Organisation", choices).required()))
         .fields([host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required())])
-        .warning("The resource is public. To protect it, change its access before you add a web target.")
-        .button("Create the resource")
-        .notice("Resource created")
+        .warning("The application is public. To protect it, change its access before you add a web target.")
+        .button("Create the application")
+        .notice("Application created")
         .action(move |submission| async move {
             let request = json!({ "fullDomain": submission.body["fullDomain"] });
             let resource: Resource =

@@ -48,7 +48,12 @@ fn step(tone: Tone, heading: &str, link: Option<(&str, String)>, content: &Marku
 async fn dns(ctx: &PageContext, resource: &Resource) -> Markup {
     let link = Some(("DNS", "/dns".to_owned()));
     if !resource.enabled {
-        return step(Tone::Bad, "The name is not in DNS", link, &html! { p { "The resource is disabled." } });
+        return step(
+            Tone::Bad,
+            "The name is not in DNS",
+            link,
+            &html! { p { "The application is disabled." } },
+        );
     }
     let mut records = Vec::new();
     for kind in ["A", "AAAA"] {
@@ -92,7 +97,7 @@ async fn certificate(ctx: &PageContext, resource: &Resource, summary: &ResourceS
         return step(Tone::Good, "The target provides the certificate", None, &content);
     }
     let Some(served) = &summary.certificate else {
-        let content = html! { p { "The cluster provides one for each enabled resource." } };
+        let content = html! { p { "The cluster provides one for each enabled application." } };
         return step(
             Tone::Waiting,
             "There is no certificate yet",
@@ -141,8 +146,8 @@ fn access_step(resource: &Resource, access: &ResourceAccess, has_key: bool) -> M
     }
     let heading = match access.access {
         AccessMode::Public if access.device => "Only known devices have access",
-        AccessMode::Public => "The resource is public",
-        AccessMode::Protected => "The resource is protected",
+        AccessMode::Public => "The application is public",
+        AccessMode::Protected => "The application is protected",
     };
     let content = html! {
         p {

@@ -28,7 +28,7 @@ pub(super) async fn switch(ctx: PageContext, enabled: bool) -> Prepared {
     let edited = Edited::find(&ctx).await?;
     let (host, ports) = (&edited.resource.full_domain, edited.resource.ports.join(", "));
     let (verb, notice) =
-        if enabled { ("Enable", "Resource enabled") } else { ("Disable", "Resource disabled") };
+        if enabled { ("Turn on", "Application turned on") } else { ("Turn off", "Application turned off") };
     let form = edited.form(format!("{verb} {host}"), &PostResource(edited.resource.resource_id), file::merge);
     let form = match (enabled, edited.spec.access.public) {
         (true, true) => form.warning(format!("{host} returns to DNS, and is public.")),
@@ -64,10 +64,10 @@ pub(super) async fn remove(ctx: PageContext) -> Prepared {
             "This also removes {}, and its ports, redirects, access settings, share links and access tokens.",
             text::count(targets, "target", "targets")
         ))
-        .consequence("To keep the settings, disable the resource instead.")
+        .consequence("To keep the settings, disable the application instead.")
         .confirmed_by(host.as_str())
         .if_match(edited.tag.clone())
-        .notice("Resource removed")
+        .notice("Application removed")
         .action(|submission| async move {
             submission.send::<Value>().await.map(|_| Done::Go("/resources".to_owned()))
         })

@@ -32,7 +32,7 @@ fn address_field(current: Option<&Address>) -> Field {
         .value(current.map(ToString::to_string))
         .placeholder("http://10.0.0.5:8080")
         .hint(
-            "As the connector of the site reaches it. For a port of the resource, use `tcp://` or `udp://`.",
+            "As the connector of the site reaches it. For a port of the application, use `tcp://` or `udp://`.",
         )
         .errors_of("ip")
         .required()

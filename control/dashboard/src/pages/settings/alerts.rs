@@ -84,7 +84,10 @@ fn channel_form(
         let name = Field::text("channelId", "Name")
             .required()
             .placeholder("ops")
-            .parsed(|text| short_name(text).map_err(|error| text::sentence(&error.to_string())))
+            .parsed(|text| {
+                short_name(&text.to_lowercase().replace(' ', "-"))
+                    .map_err(|error| text::sentence(&error.to_string()))
+            })
             .hint("Letters, digits and hyphens.");
         return form(title, &PutAlertChannel)
             .fixed(fixed)

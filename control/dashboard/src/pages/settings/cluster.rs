@@ -138,7 +138,7 @@ pub(super) async fn nearest(ctx: PageContext) -> Prepared {
     Ok(form("Choose the nodes for visitors", &stored.endpoint)
         .settings(&stored, |setting| setting.path == "nearestNode")
         .consequence("If this is on, DNS answers with the nodes of the nearest region. If they fail, it uses the next one.")
-        .consequence("Resources with the answer policy `home` or `all` are not affected.")
+        .consequence("Applications with the answer policy `home` or `all` are not affected.")
         .button("Save the setting")
         .notice("Setting saved"))
 }

@@ -34,6 +34,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/settings/new-org", |_| std::future::ready(Ok(orgs::create())));
     routes.page("/settings/orgs/{org}", orgs::show);
     routes.form("/settings/orgs/{org}/rename", orgs::rename);
+    routes.form("/settings/orgs/{org}/status-note", orgs::status_note);
     routes.form("/settings/orgs/{org}/limits", orgs::limits);
     routes.form("/settings/orgs/{org}/remove", orgs::remove);
     routes.page("/settings/alerts", alerts::list);

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use pangolin_core::{Slug, model::Key, values::typed::short_name};
 use pangolin_wire::{
     Org, OrgLimits, Setting,
-    endpoints::{DeleteOrg, Endpoint, GetOrg, GetOrgLimits, PutOrg},
+    endpoints::{DeleteOrg, Endpoint, GetOrg, GetOrgLimits, GetStatusPage, PutOrg},
 };
 
 use super::tab;
@@ -14,6 +14,7 @@ use crate::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared, Stored},
+    status_page::PREFIX,
     text,
 };
 
@@ -31,11 +32,12 @@ pub(super) async fn list(ctx: PageContext) -> Shown {
         for org in &orgs {
             let limits = ctx.get(GetOrgLimits(org.org_id.clone())).await?;
             sections.push(section(&org.name, traffic_link(&org.org_id), usage(&org.org_id, &limits)));
+            sections.push(status_page(&ctx, &org.org_id).await);
         }
         html! { @for section in sections { (section) } }
     } else {
         let empty = if orgs.is_empty() {
-            "There are no organisations. Each site and resource belongs to one."
+            "There are no organisations. Each site and application belongs to one."
         } else {
             "No organisation matches."
         };
@@ -49,7 +51,7 @@ pub(super) async fn list(ctx: PageContext) -> Shown {
         });
         html! {
             .filters {
-                p.soft { "Each organisation has its own sites, domains, resources and roles." }
+                p.soft { "Each organisation has its own sites, domains, applications and roles." }
                 (search(&ctx, "Search organisations", &[], ""))
             }
             (table("orgs", ["Organisation", "Short name", "Created|num"], rows, empty))
@@ -84,7 +86,7 @@ fn usage(org: &Slug, limits: &OrgLimits) -> Markup {
     html! {
         (table(&format!("usage-{org}"), ["Limit", "Used", "Share|whole"], rows, ""))
         p.small.soft.section.thin {
-            "Objects are sites, domains, resources, targets, roles, API keys, DNS records and their settings. Resources can open ports "
+            "Objects are sites, domains, applications, targets, roles, API keys, DNS records and their settings. Applications can open ports "
             (limits.first_port) " to " (limits.last_port) ". Only administrators of the cluster can change the limits."
         }
     }
@@ -109,8 +111,32 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         (crumbs(&[("Settings", "/settings")]))
         (title(&org.name, summary, buttons))
         (section("Limits and usage", traffic_link(&org.org_id), usage(&org.org_id, &limits)))
+        (status_page(&ctx, &org.org_id).await)
     };
     Ok(Content::new(org.name, main))
+}
+
+async fn status_page(ctx: &PageContext, org: &Slug) -> Markup {
+    let note =
+        html! { @if ctx.can_change(Some(org)) { a href={ (path(org)) "/status-note" } { "Write a note" } } };
+    section(
+        "Status page",
+        note,
+        html! { p {
+            @if let Ok(page) = ctx.get(GetStatusPage(org.clone())).await {
+                "Anyone can see " (text::count(page.applications.len(), "application", "applications")) " on "
+                a href={ "https://" (ctx.dashboard.control_host()) (ctx.port) (PREFIX) (org) } { "the status page" } ". "
+            } @else { "It is off. " }
+            "To add an application, edit its settings, and select " b { "Show on the status page" } "."
+        } },
+    )
+}
+
+pub(super) async fn status_note(ctx: PageContext) -> Prepared {
+    let org = find(&ctx).await?;
+    let stored = Stored::read(&ctx, Key::Org(org.org_id.clone())).await?;
+    let form = ChangeForm::new("Save the note", &stored.endpoint).below(&org.name, path(&org.org_id));
+    Ok(form.settings(&stored, |setting| setting.group == "status").notice("Note saved"))
 }
 
 pub(super) fn create() -> ChangeForm {
@@ -163,7 +189,7 @@ pub(super) async fn remove(ctx: PageContext) -> Prepared {
     let org = find(&ctx).await?;
     Ok(form("Remove", &org, &DeleteOrg(org.org_id.clone()))
         .consequence(
-            "Only an empty organisation can be removed. Remove its resources, sites and domains first.",
+            "Only an empty organisation can be removed. Remove its applications, sites and domains first.",
         )
         .warning(format!("The roles and API keys of {} are deleted with it.", org.name))
         .dangerous()

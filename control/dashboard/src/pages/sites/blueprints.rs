@@ -85,24 +85,27 @@ async fn hand_over(ctx: PageContext) -> Prepared {
         .map(|row| (row.full_domain.to_string(), row.target.resource_id))
         .collect();
     let chosen: Vec<_> = resources.values().copied().filter(|_| ctx.filter("all").is_some()).collect();
-    let form = ChangeForm::new(format!("Hand resources to {}", site.name), &PostSiteHandOver(site.site_id))
-        .introduction(html! { p.soft {
-            "The site then manages them with its blueprint or its labels. "
-            @if resources.is_empty() { "It already manages all resources with a target in it." }
-            @else { a href={ (ctx.path()) "?all=1" } { "Select all" } }
-        } })
-        .fields([Field::checks(
-            "resourceIds",
-            "Resources",
-            resources.into_iter().map(|(host, id)| (id, host)),
-        )
-        .value(chosen)
-        .required()])
-        .consequence(
-            "They stay published, and keep their protection until you lift it. They leave their manifest.",
-        )
-        .button("Hand over")
-        .notice("Resources handed over");
+    let form = ChangeForm::new(
+        format!("Hand applications to {}", site.name),
+        &PostSiteHandOver(site.site_id),
+    )
+    .introduction(html! { p.soft {
+        "The site then manages them with its blueprint or its labels. "
+        @if resources.is_empty() { "It already manages all applications with a target in it." }
+        @else { a href={ (ctx.path()) "?all=1" } { "Select all" } }
+    } })
+    .fields([Field::checks(
+        "resourceIds",
+        "Applications",
+        resources.into_iter().map(|(host, id)| (id, host)),
+    )
+    .value(chosen)
+    .required()])
+    .consequence(
+        "They stay published, and keep their protection until you lift it. They leave their manifest.",
+    )
+    .button("Hand over")
+    .notice("Applications handed over");
     Ok(below_site(form, &site).command(move |command| {
         let ids = command.value("resourceIds").as_array().cloned().unwrap_or_default();
         let command = command.run("site hand-over").word(&site.nice_id);

@@ -102,9 +102,9 @@ async fn set_enabled(ctx: PageContext, enabled: bool) -> Prepared {
     let form = match (enabled, status.resource_count) {
         (true, 0) => form.consequence("Its connector can connect again."),
         (true, _) => form.consequence(format!("Its targets receive requests again: {}.", resources(&status))),
-        (false, 0) => form.consequence("Its tunnels are closed. No resource has a target in it."),
+        (false, 0) => form.consequence("Its tunnels are closed. No application has a target in it."),
         (false, _) => form.dangerous().warning(format!(
-            "Its tunnels are closed, which affects {}. A resource without a target in another site becomes unreachable.",
+            "Its tunnels are closed, which affects {}. An application without a target in another site becomes unreachable.",
             resources(&status)
         )),
     };
@@ -184,7 +184,7 @@ async fn blueprints(ctx: PageContext) -> Prepared {
         and from the labels of Docker containers." } })
         .settings(&stored, |setting| setting.group == "blueprints")
         .warning("Anyone who controls its connector or its containers can publish these names.")
-        .consequence("The resources that it has created outside of these limits are deleted.")
+        .consequence("The applications that it has created outside of these limits are deleted.")
         .button("Save the site")
         .notice("Site saved"))
 }
@@ -206,11 +206,10 @@ async fn remove(ctx: PageContext) -> Prepared {
         }),
         (0, Some(_)) => form
             .warning("Its connector is disconnected, and its secret and its invitations stop working.")
-            .consequence("No resource has a target in it.")
+            .consequence("No application has a target in it.")
             .confirmed_by(site.nice_id.as_str()),
-        (0, None) => {
-            form.consequence("Its secret and its invitations stop working. No resource has a target in it.")
-        }
+        (0, None) => form
+            .consequence("Its secret and its invitations stop working. No application has a target in it."),
     };
     let object = Object::site(&site.org_id, &site.nice_id);
     let form = form.file(move |ctx, _| {

@@ -258,7 +258,7 @@ fn progress(ctx: &PageContext, list: &SiteSummaryList, replaces: bool) -> Markup
             }
         }
         p.row.section.thin {
-            @if is_online && (is_new || is_first_run(ctx)) { a.button.primary href=(publish) { "Publish a resource" } }
+            @if is_online && (is_new || is_first_run(ctx)) { a.button.primary href=(publish) { "Publish an application" } }
             @else if is_first_run(ctx) { a.button href=(publish) { "Continue without waiting" } }
             @if !is_first_run(ctx) { a.button href=(path(site)) { "Open the site" } }
         }

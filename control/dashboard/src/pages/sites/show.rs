@@ -60,14 +60,14 @@ async fn show(ctx: PageContext) -> Shown {
         }
     };
     let publish = text::address("/resources/new", &[("org", site.org_id.as_str()), ("site", &id_text)]);
-    let publish = html! { @if can_change { a href=(publish) { "Publish a resource" } } };
+    let publish = html! { @if can_change { a href=(publish) { "Publish an application" } } };
     let why = text::address("/why", &[("name", &format!("{}/{}", site.org_id, site.nice_id))]);
-    let columns = ["Resource", "State", "Target"];
+    let columns = ["Application", "State", "Target"];
     let resources = table(
         "targets",
         columns,
         targets.targets.iter().map(|target| target_row(&status, target)),
-        "No resource has a target in this site.",
+        "No application has a target in this site.",
     );
     let main = html! {
         (crumbs(&[("Sites", "/sites")]))
@@ -76,13 +76,13 @@ async fn show(ctx: PageContext) -> Shown {
         .two {
             div {
                 (section("Tunnels", html! { a href=(why) { "Why these nodes?" } }, tunnels(&ctx, &status, &nodes, paths.as_ref())))
-                (section("Resources", publish, html! { (resources) (pager(&ctx, targets.pagination.total)) }))
+                (section("Applications", publish, html! { (resources) (pager(&ctx, targets.pagination.total)) }))
                 (restrictions)
                 (section("History", "", history))
             }
             div {
                 (section("Last 24 hours", "", outages(&status)))
-                (section("Traffic", "", traffic))
+                (section("Requests", "last hour", traffic))
                 (section("Details", "", details(&status, &problems)))
             }
         }
@@ -239,9 +239,9 @@ fn tasks(ctx: &PageContext, status: &SiteSummary) -> Markup {
                 (task("blueprints", "Allow blueprints", "Its connector can publish from a file, or from Docker labels."))
             }
             @if status.site.blueprints.is_some() {
-                (task("hand-over", "Hand resources over", "Its blueprint or labels can then change them, for example after an import."))
+                (task("hand-over", "Hand applications over", "Its blueprint or labels can then change them, for example after an import."))
             }
-            (task("remove", "Remove the site", "Possible when no resource has a target in it."))
+            (task("remove", "Remove the site", "Possible when no application has a target in it."))
         }
     }
 }

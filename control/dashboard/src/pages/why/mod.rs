@@ -98,7 +98,7 @@ fn split_verdict(verdict: &str) -> (&str, &str) {
 /// Returns the page about the subject of an explanation, with the text of its button.
 fn page_of(about: &str) -> Option<(&'static str, String)> {
     Some(match about.split_once(' ')? {
-        ("host", host) => ("Find the resource", text::address("/resources", &[("q", host)])),
+        ("host", host) => ("Find the application", text::address("/resources", &[("q", host)])),
         ("node", name) => ("Open the node", format!("/nodes/{}", text::segment(name))),
         ("site", name) => {
             let (org, name) = name.split_once('/')?;

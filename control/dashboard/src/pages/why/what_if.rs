@@ -10,6 +10,7 @@ use crate::{
     components::{Tone, crumbs, pager, search, search_in, section, state, table, title},
     content::{Content, Shown},
     context::PageContext,
+    layout::cluster_tabs,
     pages::overview::remedy,
     text,
 };
@@ -87,6 +88,7 @@ fn losses(ctx: &PageContext, found: &WhatIf) -> Markup {
     };
     html! {
         (title("What if", summary, ""))
+        (cluster_tabs(ctx))
         @if found.failure_tolerance == 0 { .note { (remedy(&found.limit.remedy)) } }
         .filters { (search(ctx, "Node, region or site", &[], "")) }
         (table("losses", ["Loss", "Names", "Changes", "Reason|wide"], losses.into_iter().map(row), "Nothing in this list matches."))

@@ -1,0 +1,114 @@
+//! Organisations that invite people.
+
+use pangolin_core::{
+    Actor, Body, Refusal, UserId,
+    access::sign_in::applications_of,
+    model::access::{AccountChange, AccountLink},
+    state::members::MAILED_PREFIX,
+};
+use serde_json::{Value, json};
+
+use crate::{Server, callers::TestCaller};
+
+/// Returns a cluster with the organisations `home` and `work`, and an administrator of the first.
+async fn start() -> (Server, TestCaller) {
+    let server = Server::start().await;
+    for org in ["home", "work"] {
+        server.ok("PUT /org", json!({ "orgId": org })).await;
+    }
+    let ada = server
+        .user("ada", json!({ "memberships": { "home": [server.administrators_of("home").await] } }))
+        .await;
+    let ada = server.sign_in(ada, 2, 0).await;
+    assert_eq!(
+        ada.call(&server, "PUT /org/home/member", json!({ "email": "kim@example.com" })).await.status,
+        409
+    );
+    server.ok("POST /settings/cluster", json!({ "orgInvitations": true })).await;
+    (server, ada)
+}
+
+async fn invite(server: &Server, caller: &TestCaller, email: &str) -> (UserId, bool) {
+    let added = caller.ok(server, "PUT /org/home/member", json!({ "email": email })).await;
+    (UserId(added["userId"].as_u64().expect("an ID")), !added["link"].is_null())
+}
+
+fn only_link(server: &Server) -> (String, AccountLink) {
+    server.cluster.state().accounts().links.get_min().expect("a link").clone()
+}
+
+async fn use_link(server: &Server, id: String) {
+    let password = "$argon2id$hash".to_owned();
+    server
+        .commit(Body::Account(Box::new(AccountChange::LinkUsed { id, administrator: None, password })))
+        .await;
+}
+
+#[tokio::test]
+async fn an_existing_account_gets_no_link_and_outlasts_its_membership() {
+    let (server, ada) = start().await;
+    let boss = server.user("boss", json!({ "administrator": true })).await;
+    assert_eq!(ada.call(&server, &format!("DELETE /org/home/member/{boss}"), Value::Null).await.status, 404);
+    assert_eq!(invite(&server, &ada, " Boss@example.com").await, (boss, false));
+    let (kim, _) = invite(&server, &ada, "kim@example.com").await;
+    assert_eq!(invite(&server, &ada, "kim@example.com").await, (kim, true), "an unused link can be replaced");
+    let (id, link) = only_link(&server);
+    ada.ok(&server, "PUT /org/home/member", json!({ "email": "kim@example.com", "noLink": true })).await;
+    use_link(&server, id.clone()).await;
+    assert_eq!(invite(&server, &ada, "kim@example.com").await, (kim, false));
+    let key = server.ok("PUT /api-key", json!({ "name": "script", "scope": { "org": "home" } })).await;
+    let key = Actor::ApiKey(key["apiKeyId"].as_str().expect("an ID").to_owned());
+    let late = AccountChange::LinkCreated { id, link };
+    assert!(matches!(
+        server.cluster.state().after(Body::Account(Box::new(late)), key),
+        Err(Refusal::Forbidden(_))
+    ));
+    server.user("lee", json!({ "memberships": { "work": [] } })).await;
+    let promoted = json!({ "email": "lee@example.com", "roleIds": [server.administrators_of("home").await] });
+    assert_eq!(ada.call(&server, "PUT /org/home/member", promoted).await.status, 403);
+    for user in [boss, kim] {
+        ada.ok(&server, &format!("DELETE /org/home/member/{user}"), Value::Null).await;
+    }
+    let state = server.cluster.state();
+    assert!(state.users()[&boss].memberships.is_empty() && !state.users().contains_key(&kim));
+}
+
+#[tokio::test]
+async fn a_new_account_counts_elsewhere_only_after_its_address_is_confirmed() {
+    let (server, ada) = start().await;
+    let (kim, _) = invite(&server, &ada, "kim@example.com").await;
+    use_link(&server, only_link(&server).0).await;
+    server.ok("PUT /org/work/domain", json!({ "baseDomain": "work.example" })).await;
+    let resource = server.ok("PUT /org/work/resource", json!({ "fullDomain": "pay.work.example" })).await;
+    server
+        .ok(
+            &format!("POST /resource/{}/access", resource["resourceId"]),
+            json!({ "signIn": { "users": ["kim@example.com"] } }),
+        )
+        .await;
+    let applications = || {
+        let state = server.cluster.state();
+        applications_of(&state, &state.users()[&kim]).count()
+    };
+    assert_eq!(applications(), 0);
+    for (line, body) in [
+        (format!("POST /org/work/user/{kim}"), json!({ "roleIds": [] })),
+        (format!("POST /user/{kim}"), json!({ "viewer": true })),
+    ] {
+        let refused = TestCaller::operator().call(&server, &line, body).await;
+        assert!(refused.body.to_string().contains("is not confirmed"), "{}", refused.body);
+    }
+    server.ok(&format!("POST /user/{kim}"), json!({ "onlyOrg": null })).await;
+    assert_eq!(applications(), 1);
+
+    let (lee, _) = invite(&server, &ada, "lee@example.com").await;
+    let id = format!("{MAILED_PREFIX}123456789");
+    server
+        .commit(Body::Account(Box::new(AccountChange::LinkCreated {
+            id: id.clone(),
+            link: only_link(&server).1,
+        })))
+        .await;
+    use_link(&server, id).await;
+    assert_eq!(server.cluster.state().user_spec(lee).expect("a user").only_org, None);
+}

@@ -1,0 +1,105 @@
+//! The state of the applications and the nodes in a few sentences.
+
+use pangolin_core::{explain::problems::summary::NodeSummary, values::list_in_words};
+use pangolin_wire::{ProblemList, ResourceCounts, ResourceSummaryList};
+
+use crate::text;
+
+/// Most applications that a sentence names.
+const NAMES_MAX: usize = 3;
+
+/// Returns the sentences, the worst fact first. `applications` has the first ones by state.
+pub(super) fn facts(list: &ProblemList, applications: &ResourceSummaryList) -> Vec<String> {
+    let ResourceCounts { fails, degraded, maintenance, works, disabled } = applications.counts;
+    let all = fails + degraded + maintenance + works + disabled;
+    let is_complete = applications.resources.len() == all;
+    let unchecked = if is_complete {
+        applications.resources.iter().filter(|one| one.untried).count()
+    } else {
+        list.unchecked_count.min(works)
+    };
+    let fact = |count: usize, (state, untried): (&str, bool), words| {
+        let named = applications.resources.iter().filter(|one| one.state == state && one.untried == untried);
+        (count > 0)
+            .then(|| sentence(&named.map(|one| one.name.clone()).collect::<Vec<_>>(), count, all, words))
+    };
+    let has_leader = list.problems.iter().all(|problem| problem.kind != "quorum");
+    let nodes = |are_well: bool| {
+        let nodes =
+            list.nodes.as_ref().filter(|nodes| are_well == (has_leader && nodes.up == nodes.count))?;
+        Some(describe_nodes(nodes, has_leader))
+    };
+    let facts = [
+        fact(fails, ("fails", false), "down"),
+        fact(degraded, ("degraded", false), "partly up"),
+        nodes(false),
+        fact(works.saturating_sub(unchecked), ("works", false), "up"),
+        fact(unchecked, ("works", true), "not checked"),
+        fact(maintenance, ("maintenance", false), "in maintenance"),
+        fact(disabled, ("disabled", false), "off"),
+        (all == 0).then(|| "Nothing is published yet.".to_owned()),
+        nodes(true),
+    ];
+    facts.into_iter().flatten().collect()
+}
+
+/// Says that `count` of `all` applications are in a state. Some of their names can be missing.
+pub(crate) fn sentence(names: &[String], count: usize, all: usize, state: &str) -> String {
+    let subject = match count {
+        _ if count == all && all > 2 => format!("All {} applications", text::number(all)),
+        ..=NAMES_MAX if names.len() == count => list_in_words(names),
+        _ => format!("{} of {} applications", text::number(count), text::number(all)),
+    };
+    format!("{subject} {} {state}.", if count == 1 { "is" } else { "are" })
+}
+
+fn describe_nodes(nodes: &NodeSummary, has_leader: bool) -> String {
+    let up = match (nodes.up, nodes.count) {
+        (1, 1) => "The only node is up.".to_owned(),
+        (2, 2) => "Both nodes are up.".to_owned(),
+        (up, count) if up == count => format!("All {count} nodes are up."),
+        (1, count) => format!("1 of {count} nodes is up."),
+        (up, count) => format!("{up} of {count} nodes are up."),
+    };
+    match nodes.failure_tolerance {
+        None => format!("{up} Changes wait for a majority."),
+        Some(_) if !has_leader => format!("{up} Changes wait for a leader."),
+        Some(0) if nodes.count == 1 => up,
+        Some(0) if nodes.up < nodes.count => format!("{up} The cluster can't lose another."),
+        Some(0) => format!("{up} The cluster can't lose any."),
+        Some(1) => format!("{up} The cluster can lose one."),
+        Some(more) => format!("{up} The cluster can lose {more}."),
+    }
+}
+
+#[test]
+fn the_headline_says_what_can_still_fail() {
+    for (up, count, failure_tolerance, has_leader, expected) in [
+        (1, 1, Some(0), true, "The only node is up."),
+        (2, 2, Some(0), true, "Both nodes are up. The cluster can't lose any."),
+        (3, 3, Some(1), true, "All 3 nodes are up. The cluster can lose one."),
+        (5, 5, Some(2), true, "All 5 nodes are up. The cluster can lose 2."),
+        (2, 3, Some(0), true, "2 of 3 nodes are up. The cluster can't lose another."),
+        (2, 3, Some(0), false, "2 of 3 nodes are up. Changes wait for a leader."),
+        (1, 3, None, false, "1 of 3 nodes is up. Changes wait for a majority."),
+    ] {
+        assert_eq!(
+            describe_nodes(&NodeSummary { count, up, failure_tolerance, limit: None }, has_leader),
+            expected
+        );
+    }
+}
+
+#[test]
+fn few_applications_are_named() {
+    let names = ["Photos", "Films", "Music"].map(str::to_owned);
+    for (known, count, all, expected) in [
+        (1, 1, 1, "Photos is down."),
+        (3, 3, 8, "Photos, Films and Music are down."),
+        (3, 3, 3, "All 3 applications are down."),
+        (0, 1, 20, "1 of 20 applications is down."),
+        (3, 14, 1000, "14 of 1,000 applications are down."),
+    ] {
+        assert_eq!(sentence(&names[..known], count, all, "down"), expected);
+    }
+}

@@ -1,0 +1,121 @@
+//! The forms with which an organisation adds, changes and removes its members.
+
+use maud::{Markup, html};
+use pangolin_core::Slug;
+use pangolin_wire::{
+    AddedMember, UserSummary,
+    endpoints::{DeleteMember, GetRoleSummaries, GetUserSummaries, PutMember, UserSummariesQuery},
+};
+use serde_json::json;
+
+use super::{action, invite::show_link, roles};
+use crate::{
+    content::PageError,
+    context::PageContext,
+    form::{ChangeForm, Done, Field, Prepared},
+    routes::Routes,
+    text,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.form("/people/orgs/{org}/add", add);
+    routes.form("/people/orgs/{org}/remove", remove);
+}
+
+/// Returns the organisations in which the user has these forms. Administrators of the cluster have others.
+pub(super) fn own_orgs(ctx: &PageContext) -> Vec<&Slug> {
+    let is_allowed = ctx.dashboard.cluster.state().orgs_can_invite();
+    ctx.caller.orgs.keys().filter(|org| is_allowed && ctx.can_change(Some(org))).collect()
+}
+
+pub(super) fn invite_buttons(ctx: &PageContext) -> Markup {
+    let orgs = own_orgs(ctx);
+    html! {
+        @if ctx.can_change(None) { a.button.primary href="/people/invite" { "Invite a person" } }
+        @for org in &orgs { a.button.primary href={ "/people/orgs/" (org) "/add" } { "Invite a person" @if orgs.len() > 1 { " to " (org) } } }
+    }
+}
+
+pub(super) fn actions(ctx: &PageContext, user: &UserSummary) -> Markup {
+    let orgs = own_orgs(ctx);
+    html! { @for org in user.memberships.iter().map(|own| &own.org_id).filter(|org| orgs.contains(org)) {
+        @if orgs.len() > 1 { (org) ": " }
+        @for (form, verb) in [("add", "Change"), ("remove", "Remove")] {
+            (action(true, &text::address(&format!("/people/orgs/{org}/{form}"), &[("email", &user.email)]), verb, &user.email)) " "
+        }
+    } }
+}
+
+/// Returns the member in the query, if it names one.
+async fn find(ctx: &PageContext) -> Result<Option<UserSummary>, PageError> {
+    let Some(email) = ctx.filter("email") else { return Ok(None) };
+    let query = UserSummariesQuery { search: Some(email.clone()), ..UserSummariesQuery::default() };
+    let mut users = ctx.get_with(GetUserSummaries, query).await?.users.into_iter();
+    users.find(|user| user.email == email).map(Some).ok_or(PageError::NotFound)
+}
+
+async fn add(ctx: PageContext) -> Prepared {
+    let (org, member): (Slug, _) = (ctx.parameter("org")?, find(&ctx).await?);
+    let mut all = ctx.get(GetRoleSummaries).await?.roles;
+    all.retain(|found| found.role.org_id == org);
+    let own = member.iter().flat_map(|user| &user.memberships).find(|own| own.org_id == org);
+    let current = all.iter().filter(|found| own.is_some_and(|own| own.roles.contains(&found.role.name)));
+    let choices = all
+        .iter()
+        .map(|found| (found.role.role_id.0, format!("{}: {}", found.role.name, roles::effect(found))));
+    let roles = Field::checks("roleIds", "Roles", choices)
+        .value(current.map(|found| found.role.role_id).collect::<Vec<_>>());
+    let form = match &member {
+        Some(user) => ChangeForm::new(format!("Roles of {}", user.email), &PutMember(org.clone()))
+            .fixed(json!({ "email": user.email, "roleIds": [], "noLink": true }))
+            .button("Save the roles"),
+        None => ChangeForm::new("Invite a person", &PutMember(org.clone()))
+            .fields([Field::text("email", "Email address").required(), Field::text("name", "Name")])
+            .consequence("A person who has not joined yet gets a new link.")
+            .consequence("An existing account keeps its password, and gets these roles.")
+            .button("Invite the person"),
+    };
+    let has_mail = member.is_none() && ctx.dashboard.cluster.state().identity().mail.is_some();
+    Ok(form
+        .below("People", "/people")
+        .fields([roles])
+        .fields(has_mail.then(|| Field::check("mail", "Send the link by email")))
+        .notice("Member saved")
+        .command(move |command| {
+            let (email, roles) = (
+                command.value("email").clone(),
+                command.value("roleIds").as_array().cloned().unwrap_or_default(),
+            );
+            let command =
+                command.run("user member add").word(email.as_str().unwrap_or_default()).with("--org", &org);
+            let command = command.option("--name", "name").flag("--mail", "mail", true).flag(
+                "--no-link",
+                "noLink",
+                true,
+            );
+            if roles.is_empty() {
+                command.word("--no-roles")
+            } else {
+                roles.iter().fold(command, |command, id| command.with("--role", id))
+            }
+        })
+        .action(|form| async move {
+            let added: AddedMember = form.send().await?;
+            Ok(added
+                .link
+                .map_or(Done::Back, |link| show_link(&form.text("email"), ("People", "/people"), &link.url)))
+        }))
+}
+
+async fn remove(ctx: PageContext) -> Prepared {
+    let (org, user): (Slug, _) = (ctx.parameter("org")?, find(&ctx).await?.ok_or(PageError::NotFound)?);
+    Ok(ChangeForm::new(format!("Remove {} from {org}", user.email), &DeleteMember(org.clone(), user.user_id))
+        .below("People", "/people")
+        .dangerous()
+        .consequence(
+            "The membership and its roles end. An account that counts only in this organisation is deleted.",
+        )
+        .button("Remove the person")
+        .notice("Member removed")
+        .command(move |command| command.run("user member remove").word(&user.email).with("--org", &org)))
+}

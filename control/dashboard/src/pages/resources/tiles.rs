@@ -1,0 +1,158 @@
+//! Applications as tiles or rows: icon, state, uptime and access.
+
+use maud::{Markup, html};
+use pangolin_web::templates::pictures;
+use pangolin_wire::{AccessMode, ResourceSummary};
+
+use super::uptime::{self, bars, percent};
+use crate::{
+    components::{GLOBE, LOCK, Tone, glyph, state, table},
+    context::PageContext,
+    text,
+};
+
+/// Most sites that a row names.
+const SITES_SHOWN: usize = 2;
+/// Most roles and people that are named.
+const AUDIENCE_SHOWN: usize = 3;
+
+pub(in crate::pages) fn address(resource: &ResourceSummary) -> String {
+    format!("/resources/{}/{}", resource.org_id, resource.nice_id)
+}
+
+pub(in crate::pages) fn icon(resource: &ResourceSummary) -> Markup {
+    pictures::icon(serde_json::from_value(resource.icon.as_str().into()).unwrap_or_default(), &resource.name)
+}
+
+pub(super) fn condition(resource: &ResourceSummary) -> (Tone, &'static str) {
+    describe(if resource.untried { "unchecked" } else { &resource.state })
+}
+
+/// Returns the colour and the word for a state of the API.
+pub(crate) fn describe(state: &str) -> (Tone, &'static str) {
+    match state {
+        "disabled" => (Tone::Off, "off"),
+        "maintenance" => (Tone::Off, "in maintenance"),
+        "fails" => (Tone::Bad, "down"),
+        "degraded" => (Tone::Partial, "partly up"),
+        "unchecked" => (Tone::Waiting, "not checked"),
+        _ => (Tone::Good, "up"),
+    }
+}
+
+/// Returns the state of a resource, as a link to its explanation.
+pub(super) fn resource_state(resource: &ResourceSummary) -> Markup {
+    let (tone, word) = condition(resource);
+    state(tone, word, Some(resource.full_domain.as_str()))
+}
+
+/// The most useful link for the state.
+fn button(ctx: &PageContext, resource: &ResourceSummary) -> Markup {
+    let host = &resource.full_domain;
+    let link = match resource.state.as_str() {
+        "fails" => Some(("Why?", text::address("/why", &[("name", host.as_str())]))),
+        "disabled" => ctx
+            .can_change(Some(&resource.org_id))
+            .then(|| ("Turn on", format!("{}/enable", address(resource)))),
+        _ => (!host.is_wildcard()).then(|| ("Open", format!("https://{host}{}/", ctx.port))),
+    };
+    html! { @if let Some((name, to)) = link { a.button href=(to) rel="noreferrer" { (name) span.hidden { " " (resource.name) } } } }
+}
+
+/// Shows tiles in the order of creation, so that live updates don't move them.
+pub(in crate::pages) async fn tiles(ctx: &PageContext, resources: &[ResourceSummary]) -> Markup {
+    let uptimes = uptime::read(ctx, resources.iter().map(|resource| resource.resource_id).collect()).await;
+    let mut resources: Vec<_> = resources.iter().collect();
+    resources.sort_by_key(|resource| resource.resource_id);
+    html! { ul.apps {
+        @for resource in &resources {
+            @let ((tone, word), uptime) = (condition(resource), uptimes.get(&resource.resource_id));
+            @let length = resource.since.map(|since| format!(" for {}", text::duration(pangolin_host::clock::now().since(since.0))));
+            li.app.down[tone == Tone::Bad].idle[tone == Tone::Off] data-key=(resource.resource_id) {
+                (icon(resource))
+                div { h3 { a href=(address(resource)) { (resource.name) } } (state(tone, &format!("{word}{}", length.unwrap_or_default()), None)) }
+                (button(ctx, resource))
+                (bars(uptime))
+                p {
+                    (glyph(if resource.access == AccessMode::Public { GLOBE } else { LOCK }))
+                    span { span.hidden { "Access: " } (access(resource.access, &resource.access_settings, &resource.audience)) }
+                    span { span.hidden { "Uptime: " } (percent(uptime)) }
+                }
+            }
+        }
+        @if resources.len() == 1 && ctx.can_change_anything() { li.add { a.button href="/resources/new" { "Publish another" } } }
+    } }
+}
+
+pub(in crate::pages) async fn rows(
+    ctx: &PageContext,
+    resources: &[ResourceSummary],
+    shows_org: bool,
+) -> Markup {
+    let uptimes = uptime::read(ctx, resources.iter().map(|resource| resource.resource_id).collect()).await;
+    let row = |resource: &ResourceSummary| {
+        let (ResourceSummary { org_id, name, full_domain, sites, .. }, uptime) =
+            (resource, uptimes.get(&resource.resource_id));
+        let notes = [
+            (name != full_domain.as_str()).then_some(full_domain.as_str()),
+            shows_org.then_some(org_id.as_str()),
+        ];
+        let notes = notes.into_iter().flatten().collect::<Vec<_>>().join(", ");
+        [
+            html! { span.with { (icon(resource)) span { a href=(address(resource)) { (name) } small { (notes) } } } },
+            resource_state(resource),
+            bars(uptime),
+            html! { (percent(uptime)) },
+            html! { (access(resource.access, &resource.access_settings, &resource.audience)) },
+            html! {
+                @for (position, site) in sites.iter().take(SITES_SHOWN).enumerate() {
+                    @if position > 0 { ", " }
+                    a href={ "/sites/" (org_id) "/" (site.nice_id) } { (site.name) }
+                }
+                @if sites.len() > SITES_SHOWN { " and " (sites.len() - SITES_SHOWN) " more" }
+            },
+            button(ctx, resource),
+        ]
+    };
+    let columns =
+        ["Application", "State", "Last 30 days|extra", "Uptime|num", "Access", "Site", "Actions|actions"];
+    table("resources", columns, resources.iter().map(row), "No application matches these filters.")
+}
+
+/// Returns who has access in a few words.
+fn access(mode: AccessMode, settings: &[String], audience: &[String]) -> String {
+    let has = |name: &str| settings.iter().any(|setting| setting == name);
+    let words_for =
+        |all: &'static [(&str, &str)]| all.iter().filter(|(name, _)| has(name)).map(|(_, word)| *word);
+    let mut words: Vec<&str> = audience.iter().take(AUDIENCE_SHOWN).map(String::as_str).collect();
+    words.extend((audience.len() > AUDIENCE_SHOWN).then_some("others"));
+    words.extend(words_for(&[
+        ("guests", "guests"),
+        ("pin", "PIN"),
+        ("password", "password"),
+        ("basic", "Basic"),
+    ]));
+    match mode {
+        _ if has("tls") => return "TLS passthrough".to_owned(),
+        AccessMode::Public => words = vec!["Anyone"],
+        AccessMode::Protected if words.is_empty() => {
+            words.push(if has("signIn") { "Administrators" } else { "Protected" })
+        }
+        AccessMode::Protected => {}
+    }
+    words.extend(words_for(&[("device", "known device"), ("rules", "rules")]));
+    words.join(", ")
+}
+
+#[test]
+fn access_is_summed_up() {
+    let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+    for (mode, settings, audience, expected) in [
+        (AccessMode::Public, "pin rules", "", "Anyone, rules"),
+        (AccessMode::Protected, "signIn pin rules", "a b c d", "a, b, c, others, PIN, rules"),
+        (AccessMode::Protected, "signIn", "", "Administrators"),
+        (AccessMode::Protected, "tls", "", "TLS passthrough"),
+    ] {
+        assert_eq!(access(mode, &list(settings), &list(audience)), expected);
+    }
+}

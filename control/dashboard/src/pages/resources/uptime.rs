@@ -1,0 +1,83 @@
+//! The last 30 days of applications.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use maud::{Markup, html};
+use pangolin_core::ResourceId;
+use pangolin_wire::{
+    ApplicationUptime, UptimePeriod,
+    endpoints::{GetUptime, UptimeQuery},
+    seconds_text,
+};
+
+use crate::{
+    charts::beats,
+    components::{Tone, figures, table},
+    context::PageContext,
+    local_time,
+    pages::overview::optional,
+    text,
+};
+
+const DAYS: u64 = 30;
+/// A day with a shorter outage is only partly down.
+const SHORT_SECONDS: u64 = 300;
+/// Most outages on the page of an application.
+const OUTAGES_SHOWN: usize = 10;
+
+pub(super) type Uptimes = BTreeMap<ResourceId, ApplicationUptime>;
+
+pub(super) async fn read(ctx: &PageContext, ids: Vec<ResourceId>) -> Uptimes {
+    let since = local_time::midnight(pangolin_host::clock::now()) - Duration::from_secs((DAYS - 1) * 86_400);
+    let resources = Some(ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+    let list = optional(ctx.get_with(
+        GetUptime,
+        UptimeQuery { resources, since: Some(since.to_string()), ..UptimeQuery::default() },
+    ))
+    .await;
+    list.into_iter().flat_map(|list| list.applications).map(|found| (found.resource_id, found)).collect()
+}
+
+pub(super) fn percent(uptime: Option<&ApplicationUptime>) -> String {
+    share(uptime.map(|uptime| &uptime.total))
+}
+
+pub(crate) fn share(period: Option<&UptimePeriod>) -> String {
+    period.and_then(UptimePeriod::percent).map_or_else(|| "–".to_owned(), |text| text.replace(' ', ""))
+}
+
+pub(super) fn bars(uptime: Option<&ApplicationUptime>) -> Markup {
+    html! { @if let Some(uptime) = uptime { (day_bars(&uptime.days, &uptime.total)) } }
+}
+
+/// One bar for each day.
+pub(crate) fn day_bars(days: &[UptimePeriod], total: &UptimePeriod) -> Markup {
+    let tone = |day: &UptimePeriod| match day.down_seconds {
+        0 if day.percent().is_none() => Tone::Waiting,
+        0 => Tone::Good,
+        1..SHORT_SECONDS => Tone::Partial,
+        _ => Tone::Bad,
+    };
+    let label = match tone(total) {
+        Tone::Waiting => "not checked".to_owned(),
+        Tone::Good => "no outage".to_owned(),
+        _ => format!("down for {}", seconds_text(total.down_seconds)),
+    };
+    beats(&days.iter().map(tone).collect::<Vec<_>>(), &format!("{DAYS} days: {label}"))
+}
+
+/// The figures, the days and the outages of one application.
+pub(super) fn details(uptime: &ApplicationUptime) -> Markup {
+    let rows = uptime.outages.iter().take(OUTAGES_SHOWN).map(|outage| [
+        html! { (local_time::format(outage.from.0, "%a %-d %b, %R")) },
+        html! { (seconds_text(outage.until.0.since(outage.from.0).as_secs())) @if outage.ongoing { " so far" } },
+        html! { (text::sentence(&outage.cause)) },
+    ]);
+    let down = seconds_text(uptime.total.down_seconds);
+    html! { #live-uptime {
+        (figures(&[("Up", percent(Some(uptime)), ""), ("Outages", text::number(uptime.outage_count), ""), ("Down in total", down, "")]))
+        .month { (bars(Some(uptime))) }
+        p.axis { span { (local_time::format(uptime.total.at.0, "%-d %B")) } span { "today" } }
+        @if uptime.outage_count > 0 { (table("outages", ["Outage", "Length", "Cause"], rows, "")) }
+    } }
+}

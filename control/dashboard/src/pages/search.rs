@@ -1,0 +1,108 @@
+//! Finds applications, people, sites and actions by a part of their name. The script shows the first results as suggestions.
+
+use maud::{Markup, html};
+use pangolin_wire::{
+    Failure,
+    endpoints::{
+        GetResourceSummaries, GetSiteSummaries, GetUserSummaries, ResourcesQuery, SitesQuery,
+        UserSummariesQuery,
+    },
+};
+
+use super::resources::tiles;
+use crate::{
+    components::{SEARCH, face, glyph, search, title},
+    content::{Content, Shown},
+    context::PageContext,
+    routes::Routes,
+    text,
+};
+
+/// Most results of each kind.
+const EACH_MAX: u64 = 5;
+
+/// What a user must be able to do.
+#[derive(Clone, Copy)]
+enum Need {
+    Read,
+    Change,
+    ChangeCluster,
+}
+
+const ACTIONS: [(&str, &str, Need); 14] = [
+    ("Publish an application", "/resources/new", Need::Change),
+    ("Connect a site", "/sites/new", Need::Change),
+    ("Add a role", "/roles/new", Need::Change),
+    ("Create an API key", "/keys/new", Need::Change),
+    ("Invite a person", "/people/invite", Need::ChangeCluster),
+    ("Add a node", "/nodes/add", Need::ChangeCluster),
+    ("Set up alerts", "/settings/alerts", Need::ChangeCluster),
+    ("Add an identity provider", "/identity/new-provider", Need::ChangeCluster),
+    ("Create or restore a backup", "/backups", Need::ChangeCluster),
+    ("See who has access", "/access", Need::Read),
+    ("See problems", "/problems", Need::Read),
+    ("See or undo events", "/events", Need::Read),
+    ("See certificates", "/certificates", Need::Read),
+    ("See domains and DNS records", "/dns", Need::Read),
+];
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/search", show);
+}
+
+async fn show(ctx: PageContext) -> Shown {
+    let main = html! {
+        (title("Search", "", ""))
+        .filters { (search(&ctx, "Part of a name", &[], "")) }
+        @if let Some(typed) = ctx.filter("q") { ul.results { (results(&ctx, &typed).await?) } }
+    };
+    Ok(Content::new("Search", main).not_live())
+}
+
+async fn results(ctx: &PageContext, typed: &str) -> Result<Markup, Failure> {
+    let (search, limit) = (|| Some(typed.to_owned()), Some(EACH_MAX));
+    let applications = ctx
+        .get_with(GetResourceSummaries, ResourcesQuery { search: search(), limit, ..Default::default() })
+        .await?;
+    let people = ctx
+        .get_with(GetUserSummaries, UserSummariesQuery { search: search(), limit, ..Default::default() })
+        .await?;
+    let sites =
+        ctx.get_with(GetSiteSummaries, SitesQuery { search: search(), limit, ..Default::default() }).await?;
+    let is_allowed = |need| match need {
+        Need::Read => true,
+        Need::Change => ctx.can_change_anything(),
+        Need::ChangeCluster => ctx.can_change(None),
+    };
+    let actions = ACTIONS
+        .into_iter()
+        .filter(|(name, _, need)| is_allowed(*need) && name.to_lowercase().contains(&typed.to_lowercase()));
+    let result = |address: &str, picture: Markup, name: &str, kind: &str| html! { li { a href=(address) { (picture) span { (name) } small { (kind) } } } };
+    let other = |address: &str, name: &str, kind: &str| {
+        result(address, html! { span.face { (glyph(SEARCH)) } }, name, kind)
+    };
+    let lists = [
+        ("/resources", applications.pagination.total, "applications"),
+        ("/people", people.pagination.total, "people"),
+        ("/sites", sites.pagination.total, "sites"),
+    ];
+    Ok(html! {
+        @for found in &applications.resources { (result(&tiles::address(found), tiles::icon(found), &found.name, "Application")) }
+        @for user in &people.users {
+            @let address = if ctx.sees_cluster() { format!("/people/{}", user.user_id) } else { text::address("/people", &[("q", &user.email)]) };
+            (result(&address, face(&user.email), &user.email, "Person"))
+        }
+        @for found in &sites.sites { (other(&format!("/sites/id/{}", found.site.site_id), &found.site.name, "Site")) }
+        @for (name, address, _) in actions { (other(address, name, "Action")) }
+        @if let [only] = &applications.resources[..] {
+            @if ctx.can_change(Some(&only.org_id)) {
+                (other(&format!("{}/access/links/new", tiles::address(only)), &format!("Share {} with a link", only.name), "Action"))
+            }
+            (other(&format!("/activity?resource={}", only.resource_id), &format!("Who opened {}?", only.name), "Activity"))
+        }
+        @for (path, total, noun) in lists { @if total as u64 > EACH_MAX {
+            (other(&text::address(path, &[("q", typed)]), &format!("All {} {noun}", text::number(total)), "List"))
+        } }
+        (other(&text::address("/why", &[("name", typed)]), &format!("Explain the host, site, node or request {typed}"), "Why?"))
+    })
+}

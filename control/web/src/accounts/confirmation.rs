@@ -1,0 +1,80 @@
+//! The second factor in a form of the dashboard. It replaces a recent sign-in, and does not extend the session.
+//!
+//! Only the node that has checked it remembers it. Another node asks again.
+
+use std::{collections::HashMap, net::IpAddr};
+
+use pangolin_core::{
+    Body, Timestamp, UserId,
+    model::access::PeopleChange,
+    state::credential_list::RECENT_SIGN_IN,
+    values::{SessionId, feature},
+};
+use parking_lot::Mutex;
+
+use super::{AccountPages, ChangeFailure, request::PageRequest, sentence, sign_in::control_host};
+use crate::{clock, form::Form};
+
+/// Until when each session is confirmed.
+pub(super) type Confirmations = Mutex<HashMap<(UserId, SessionId), Timestamp>>;
+
+/// The second factors of a user.
+pub struct Factors {
+    /// Whether there is an authenticator app.
+    pub has_codes: bool,
+    /// The challenge, if there is a passkey.
+    pub challenge: Option<String>,
+}
+
+impl AccountPages {
+    /// Returns how a user can confirm a session. `None`: only by signing in again.
+    pub fn factors(&self, user: UserId) -> Option<Factors> {
+        let state = self.cluster.state();
+        let mut passkeys = state.identity().passkeys.iter();
+        let has_passkey =
+            passkeys.any(|(id, key)| key.user == user && state.passkey_host(id) == control_host(&state));
+        let (has_codes, challenge) =
+            (state.has_authenticator(user), self.challenge(user).filter(|_| has_passkey));
+        (state.feature_level() >= feature::FIFTH && (has_codes || challenge.is_some()))
+            .then_some(Factors { has_codes, challenge })
+    }
+
+    /// Returns whether a session was confirmed recently.
+    pub fn is_confirmed(&self, session: (UserId, SessionId)) -> bool {
+        self.confirmations.lock().get(&session).is_some_and(|until| *until > clock::now())
+    }
+
+    /// Checks the field `code` of a form, or the signature of a passkey.
+    ///
+    /// # Errors
+    /// A sentence for the user.
+    pub async fn confirm_session(
+        &self,
+        (user, session): (UserId, SessionId),
+        form: Form,
+        authority: String,
+        peer: IpAddr,
+    ) -> Result<(), String> {
+        let (state, request) = (self.cluster.state(), PageRequest::of_form(form, authority, peer));
+        self.factors(user).ok_or("Sign in again.")?;
+        let (factor, proved) = if request.form.find("code").is_some() {
+            (self.second_factor(&state, user, &request)?, state.revision())
+        } else {
+            let signed = self.verify_passkey(&request).filter(|(owner, ..)| *owner == user);
+            let signed = signed
+                .and_then(|(_, challenge, factor)| Some((factor, self.answered(&challenge, user)?.revision)));
+            signed.ok_or("This passkey was not accepted. Try again.")?
+        };
+        let body = Body::People(Box::new(PeopleChange::FactorUsed(user, session, factor)));
+        self.commit_proved((user, proved), "confirmed a session", None, body).await.map_err(|failure| {
+            match failure {
+                ChangeFailure::Refused(refusal) => sentence(&refusal),
+                ChangeFailure::Unavailable => "The cluster has no leader. Try again.".to_owned(),
+            }
+        })?;
+        let (mut confirmations, now) = (self.confirmations.lock(), clock::now());
+        confirmations.retain(|_, until| *until > now);
+        confirmations.insert((user, session), now + RECENT_SIGN_IN);
+        Ok(())
+    }
+}

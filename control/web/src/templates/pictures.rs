@@ -1,0 +1,45 @@
+//! Icons of applications, and QR codes.
+
+use maud::{Markup, html};
+use pangolin_core::model::Icon;
+use qrcode::{Color, QrCode};
+
+/// Returns the first letter of a name, as a capital.
+#[must_use]
+pub fn initial(name: &str) -> String {
+    name.chars().filter(|letter| letter.is_alphanumeric()).take(1).flat_map(char::to_uppercase).collect()
+}
+
+/// Draws the icon of an application with this name.
+#[must_use]
+pub fn icon(icon: Icon, name: &str) -> Markup {
+    let path = match icon.for_name(name) {
+        Icon::Auto | Icon::Letter => return html! { span.icon aria-hidden="true" { (initial(name)) } },
+        Icon::Photos => "M3 5h18v14H3zM3 16l5-5 5 5 3-3 5 5M16 9h.1",
+        Icon::Films => "M3 5h18v14H3zM10 9l5 3-5 3z",
+        Icon::Music => "M9 17V6l10-2v11a2.5 2.5 0 1 1-2.5-2.5H19M9 17a2.5 2.5 0 1 1-2.5-2.5H9",
+        Icon::Files => "M3 5h6l2 3h10v11H3z",
+        Icon::Wiki => "M12 7c-2-2-6-2-9-2v13c3 0 7 0 9 2 2-2 6-2 9-2V5c-3 0-7 0-9 2v13",
+        Icon::Code => "M7 7l-5 5 5 5M17 7l5 5-5 5M14 5l-4 14",
+        Icon::Blog => "M4 20l1-5L16 4l4 4L9 19zM14 6l4 4",
+        Icon::Home => "M4 20V10l8-6 8 6v10h-6v-6h-4v6z",
+        Icon::Shop => "M5 8h14l1 12H4zM9 11V7a3 3 0 0 1 6 0v4",
+    };
+    html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d=(path) {} } }
+}
+
+/// Draws a QR code, unless the text is too long.
+#[must_use]
+pub fn qr_code(text: &str) -> Markup {
+    let Ok(code) = QrCode::new(text) else { return html! {} };
+    let (width, margin) = (code.width(), 4);
+    let dark = code.to_colors().into_iter().enumerate().filter(|(_, color)| *color == Color::Dark);
+    let squares = dark.map(|(at, _)| format!("M{} {}h1v1h-1z", at % width + margin, at / width + margin));
+    let (path, size) = (squares.collect::<String>(), width + 2 * margin);
+    html! {
+        svg .qr viewBox=(format!("0 0 {size} {size}")) role="img" aria-label="QR code" shape-rendering="crispEdges" {
+            rect width=(size) height=(size) fill="#fff" {}
+            path d=(path) fill="#000" {}
+        }
+    }
+}
