@@ -187,6 +187,8 @@ async fn a_cluster_is_restored_from_a_bucket() {
     let state = back_up(&client).await;
     create_org(&client, "late").await;
     let last = wait_for_archive(&client).await;
+    let has_copy = || std::fs::read_dir(store.objects().join("lab")).ok()?.next();
+    crate::hosts::wait_for("the first copy", || async { has_copy().map(drop) }).await;
     let clusters: Vec<PathBuf> = std::fs::read_dir(store.objects().join("lab"))
         .expect("a prefix")
         .map(|entry| entry.expect("an entry").path())

@@ -83,7 +83,13 @@ async fn a_single_node_works_again_after_a_start_next_year_and_a_reset() {
     wait_for_certificate(&cluster, control).await;
     let mut browser = Browser::new(&cluster).await;
     browser.open_until(&link.url, |page| page.status == 200).await;
-    assert!(browser.send("POST", &link.url, &format!("password={PASSWORD}")).await.text.contains("Sessions"));
+    assert!(
+        browser
+            .send("POST", &link.url, &format!("password={PASSWORD}"))
+            .await
+            .text
+            .contains("Your applications")
+    );
 
     restart(&mut cluster, &clock, YEAR).await;
     let wrong_token = cluster.token().await.expect("a token");

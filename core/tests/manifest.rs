@@ -524,7 +524,12 @@ fn an_export_names_what_it_leaves_out() {
     let all = manifest::omissions(&state, &slug("full"), None, &operator());
     let [own, of_cluster, secrets] = &all[..] else { panic!("{all:#?}") };
     for (text, parts) in [
-        (own, &["org settings (device_authorities, limits, name, second_factor, session_limit_seconds)"][..]),
+        (
+            own,
+            &[
+                "org settings (device_authorities, limits, name, second_factor, session_limit_seconds, status_note)",
+            ][..],
+        ),
         (own, &["zone settings (secondaries)", "origin", "2 API keys", "1 member", "1 role"]),
         (
             of_cluster,

@@ -128,7 +128,7 @@ async fn invitations_new_passwords_and_codes_are_sent_by_mail() {
     let address = link(&server.message("mailed@example.com").await);
     lab.browser.open_until(&address, |page| page.text.contains("mailed@example.com")).await;
     let page = lab.browser.send("POST", &address, "password=correct-horse").await;
-    assert!(page.status == 200 && page.text.contains("Sessions"), "{page:?}");
+    assert!(page.status == 200 && page.text.contains("Your applications"), "{page:?}");
 
     let control = origin(&address).to_owned();
     lab.browser.cookies.clear();

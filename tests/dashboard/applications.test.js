@@ -77,6 +77,7 @@ test('an organisation invites a person, who arrives at the launcher', async t =>
   const [page, email] = [await open(await createUser('org-administrator', { name: 'Ada' })), 'invited-kim@example.com'];
   assert.doesNotMatch(await visit(page, '/people'), /Invite a person/);
   await ctl('settings', 'cluster', '--org-invitations', 'true');
+  t.after(() => ctl('settings', 'cluster', '--org-invitations', 'false'));
   await shows(page, '/people', /Invite a person/);
   await submit(page, '/people/orgs/lab/add', { email, name: 'Kim' });
   await page.getByRole('img', { name: 'QR code' }).waitFor();

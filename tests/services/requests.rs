@@ -109,7 +109,7 @@ async fn requests_reach_postgres_once_and_outlast_a_restart() {
     assert!(ctl(&cluster, "requests retention --rows 1").contains("2 days, and at most 1"));
     wait_for("surplus rows are deleted", || postgres.query(stored) == ["/restarted"]).await;
 
-    // The memory of the node covers this time, but only Postgres has the request of a removed node.
+    // The disk of the node covers this time, but only Postgres has the request of a removed node.
     ctl(&cluster, "requests retention --rows 1000");
     postgres.query(
         "INSERT INTO pangolin.request (at, id, node_id, path) \
@@ -117,5 +117,5 @@ async fn requests_reach_postgres_once_and_outlast_a_restart() {
     );
     let page = list(&format!("since={}", list("").await.nodes[0].complete_since)).await;
     let paths: Vec<&str> = page.requests.iter().map(|request| &*request.path).collect();
-    assert_eq!(paths, ["/removed", "/restarted"], "{page:?}");
+    assert_eq!(paths, ["/removed", "/restarted", "/last", "/o'during", "/before"], "{page:?}");
 }

@@ -20,10 +20,10 @@ fn fill_parameters(path: &str) -> String {
 }
 
 #[tokio::test]
-async fn all_routes_except_health_and_the_document_need_a_valid_key() {
+async fn all_routes_except_the_public_ones_need_a_valid_key() {
     let server = Server::start().await;
     for endpoints::Declaration { method, path, .. } in server.api.routes() {
-        if ["/health", "/openapi.json"].contains(path) {
+        if ["/health", "/openapi.json", "/org/{orgId}/status-page"].contains(path) {
             continue;
         }
         let path = fill_parameters(path);
