@@ -143,7 +143,11 @@ impl From<ClientError> for Failure {
             ClientError::Setup(_) => "usage".to_owned(),
         };
         let hint = match &error {
-            ClientError::Refused(failure) if lacks_field(&failure.message) => Some(EARLIER_NODE.to_owned()),
+            ClientError::Refused(failure)
+                if lacks_field(&failure.message) || failure.message == "unknown route" =>
+            {
+                Some(EARLIER_NODE.to_owned())
+            }
             ClientError::Refused(failure) => failure.hint.clone().or_else(|| hint_of(failure.code)),
             ClientError::Unreachable { .. } => Some(
                 "Check that pangolind is running there. To use another node, add --endpoint and --key-file."

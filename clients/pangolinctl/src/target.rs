@@ -127,7 +127,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                         cell(path(target)),
                         cell(describe_check(target)),
                         state_cell(target),
-                        cell(target.state.as_ref().map_or("-", |state| state.reason.as_str())),
+                        cell(print::or_dash(target.state.as_ref().map(reason))),
                     ]
                 });
                 let headings = [
@@ -200,7 +200,14 @@ fn state_cell(target: &Target) -> comfy_table::Cell {
 }
 
 fn describe_state(state: &TargetState) -> String {
-    format!("{}: {}", print::word(state.standing), state.reason)
+    format!("{}: {}", print::word(state.standing), reason(state))
+}
+
+fn reason(state: &TargetState) -> String {
+    match state.checked_at.filter(|_| state.standing == pangolin_wire::TargetCondition::Unknown) {
+        Some(at) => format!("{}; it has responded at {}", state.reason, print::moment(at)),
+        None => state.reason.clone(),
+    }
 }
 
 fn path(target: &Target) -> String {

@@ -389,6 +389,8 @@ fn a_change_stays_or_its_answer_says_that_the_site_reverts_it() {
         (wiki, json!({ "fullDomain": "new.apps.acme.example" }), false),
         (wiki, json!({ "ports": { "2222/tcp": {} } }), false),
         (target, json!({ "weight": 5 }), false),
+        (target, json!({ "watch": "never" }), true),
+        (wiki, json!({ "icon": "shop", "statusPage": true }), true),
     ] {
         let mut state = base.clone();
         let warnings = edit(&mut state, kind, name, &change);

@@ -254,7 +254,10 @@ impl Traffic {
         }
         let body = serde_json::to_vec(&query).map_err(|error| error.to_string())?;
         let reply = peers.request(node, Service::Traffic, body.into(), QUERY_TIMEOUT).await;
-        let reply = reply.map_err(|error| error.to_string())?;
+        let reply = reply.map_err(|error| match error.to_string() {
+            text if text.contains("unknown variant") => "it has an earlier version".to_owned(),
+            text => text,
+        })?;
         let decoded = spawn_blocking(move || serde_json::from_slice(&reply)).await;
         decoded.map_err(|error| error.to_string())?.map_err(|error| format!("invalid response: {error}"))
     }

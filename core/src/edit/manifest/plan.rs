@@ -382,6 +382,12 @@ impl Planner<'_> {
             }
             let key = match existing {
                 Some(key) => {
+                    // Sites can't declare this, so it belongs to the operator.
+                    if let Some(old) =
+                        state.get::<TargetSpec>(key).filter(|_| self.manifest.of_site.is_some())
+                    {
+                        settings["watch"] = json!(old.watch);
+                    }
                     spec = self.resolver.spec(Kind::Target, settings, state.spec(key), path)?;
                     key.clone()
                 }

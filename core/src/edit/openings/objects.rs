@@ -80,6 +80,7 @@ impl Judge<'_> {
                 enabled,
                 health_check,
                 weight,
+                watch: new.watch,
                 priority,
                 tls_verify,
                 tls_roots,

@@ -107,6 +107,15 @@ impl fmt::Display for Opening {
             K::Settings(object, edits) if edits.iter().all(|edit| edit.field == "connectorSecret") => {
                 write!(f, "{object} has a new secret, with which a connector can sign in")
             }
+            K::Settings(object, edits)
+                if edits.iter().any(|edit| ["requestsOnDisk", "requestDiskMib"].contains(&&*edit.field)) =>
+            {
+                write!(
+                    f,
+                    "{object}: {}. With `false` or less space, the nodes permanently delete requests and visits",
+                    join(edits)
+                )
+            }
             K::Settings(object, edits) => write!(f, "{object} can give more access: {}", join(edits)),
             K::Taken { from, by, .. } if by.as_str() == host => {
                 write!(f, "{host} is now public: the restrictions of {from} do not apply to it")

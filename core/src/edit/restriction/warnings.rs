@@ -6,7 +6,7 @@ use super::{describe::names, lift_command};
 use crate::{
     edit::blueprint::permission,
     model::{
-        Grant, Key, ResourceSpec, RestrictionSpec, Spec,
+        Grant, Key, ResourceSpec, RestrictionSpec, Spec, TargetSpec,
         rules::{ListedRule, print_rule},
         without_numbers,
     },
@@ -90,7 +90,10 @@ pub fn site_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String>
     for SpecChange { key, before: old, after: new } in before.spec_changes(after) {
         match (key, old.or(new)) {
             (_, Some(Spec::Target(target))) => {
-                reverted.entry(target.resource_id).or_default().extend(["targets".to_owned()])
+                let stays = old
+                    .and(after.get::<TargetSpec>(key))
+                    .is_some_and(|new| TargetSpec { watch: target.watch, ..new.clone() } == **target);
+                reverted.entry(target.resource_id).or_default().extend((!stays).then(|| "targets".to_owned()))
             }
             (Key::Resource(id), Some(Spec::Resource(spec))) if old.is_some() => {
                 let (host, new) = (&spec.full_domain, after.resource_spec(*id));
