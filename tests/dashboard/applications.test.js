@@ -32,6 +32,8 @@ test('the grid gives access, visits name the person in local time, and a rule sh
   await local.goto('/activity?q=member-', { waitUntil: 'commit' });
   const time = new Date(seen.from).toLocaleTimeString('en-GB', { timeZone: 'Asia/Kolkata', timeStyle: 'short' });
   await local.locator('tr', { hasText: kim.email }).getByText(time).waitFor();
+  assert.match(await visit(page, '/requests?q=/admin/us'), /GET \/admin\/users/);
+  assert.match(await visit(page, '/requests?q=/nowhere'), /matches/);
   const { effects } = await submit(page, `${address}/access/rules/new`, { 'Value 1': '/admin' });
   assert.ok(effects.includes(kim.email), effects);
 });
@@ -97,5 +99,7 @@ test('an organisation invites a person, who arrives at the launcher', async t =>
   await submit(page, `/people/orgs/lab/remove?email=${email}`);
   assert.match(await visit(kim, '/applications'), /Sign in/);
   assert.match(await ctl('user', 'member', 'add', email, '--org', 'lab'), /set-password/);
+  await assert.rejects(ctl('user', 'update', email, '--only-org', 'none'), /none/);
+  assert.equal(JSON.parse(await ctl('user', 'update', email, '--only-org', '', '--json')).settings.onlyOrg, null);
   await ctl('user', 'member', 'remove', email, '--org', 'lab', '--yes');
 });

@@ -42,11 +42,13 @@ test('the link of the demo opens the dashboard, signed in', async t => {
   await visit(page, `${origin}/people/invite`);
   await page.fill('[name=email]', 'kim@demo.test');
   await press(page, page.locator('form.change button.primary'));
-  await visit(page, await page.innerText('.copy code'));
-  await page.fill('#password', 'correct-horse');
-  await press(page, page.locator('button.primary'));
-  assert.match(await page.innerText('main'), /kim@demo.test[^]*Photos/);
-  await press(page, page.getByRole('button', { name: 'Sign out' }));
+  const kim = await open(null);
+  await visit(kim, await page.innerText('.copy code'));
+  await kim.fill('#password', 'correct-horse');
+  await press(kim, kim.locator('button.primary'));
+  assert.match(await kim.innerText('main'), /kim@demo.test[^]*Photos/);
+  await visit(kim, `${origin}/sites`, 403);
+  assert.match(await visit(kim, demo.link), /All 3 nodes are up/);
 
   await visit(page, origin);
   await press(page, page.getByRole('button', { name: 'Kill n1' }));

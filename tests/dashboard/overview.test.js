@@ -22,7 +22,8 @@ test('a problem appears with its remedy, and updates keep the focus', async () =
   await ctl('resource', 'create', 'overview-a.lab.test', '--org', 'lab');
   await page.getByRole('heading', { name: 'overview-a.lab.test has no target' }).waitFor();
   assert.ok(await why.evaluate(link => link === document.activeElement));
-  await page.getByRole('button', { name: /^Copy pangolinctl target create .*overview-a/ }).waitFor();
+  await page.getByRole('link', { name: 'Add a target overview-a.lab.test' }).waitFor();
+  assert.doesNotMatch(await page.innerText('main'), /target create/);
   await page.keyboard.press('Enter');
   await page.getByRole('heading', { level: 1, name: 'overview-z.lab.test fails' }).waitFor();
   await axe(page);

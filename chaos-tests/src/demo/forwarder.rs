@@ -148,7 +148,11 @@ impl Forwarder {
         let mut forwarded: Vec<_> = own.map(|cookie| format!("{}{cookie}", COOKIE_PREFIXES.0)).collect();
         let has_own_session = request.uri().path().starts_with("/set-password/")
             || forwarded.iter().any(|cookie| cookie.starts_with(LOGIN_COOKIE));
-        if local == self.addresses.local {
+        // These requests don't get the administrator's session, so they need no secret.
+        let path = request.uri().path();
+        let is_visitor = (has_own_session && !path.starts_with("/demo"))
+            || ["/status/", "/assets/"].iter().any(|start| path.starts_with(start));
+        if local == self.addresses.local && !is_visitor {
             if let Some(reply) = self.check_secret(request.uri().path(), &cookies)? {
                 return Ok(reply);
             }
@@ -167,10 +171,7 @@ impl Forwarder {
                     .filter(|cookie| cookie.starts_with("__Host-pangolin_zone="))
                     .map(str::to_owned),
             );
-            // A person who has accepted an invitation keeps their own session, until they sign out.
-            if !has_own_session {
-                forwarded.insert(0, self.login_cookie.lock().clone());
-            }
+            forwarded.insert(0, self.login_cookie.lock().clone());
         }
         let headers = request.headers_mut();
         headers.insert(header::HOST, remote.parse()?);
@@ -178,7 +179,7 @@ impl Forwarder {
         for name in [header::ACCEPT_ENCODING, header::CONNECTION, header::UPGRADE] {
             headers.remove(name);
         }
-        self.convert(self.upstream.send(request).await?, has_own_session)
+        self.convert(self.upstream.send(request).await?, is_visitor)
     }
 
     /// Returns the response to the link, and to browsers that have not opened it.
@@ -188,6 +189,11 @@ impl Forwarder {
             let cookie = format!("{}={}; Path=/; HttpOnly; SameSite=Lax", self.cookie_name, self.secret);
             let mut reply = to_first_page();
             reply.headers_mut().insert(header::SET_COOKIE, cookie.parse()?);
+            let own = LOGIN_COOKIE.replace(COOKIE_PREFIXES.0, COOKIE_PREFIXES.1);
+            reply.headers_mut().append(
+                header::SET_COOKIE,
+                format!("{}=; Path=/; Max-Age=0", own.trim_end_matches('=')).parse()?,
+            );
             return Ok(Some(reply));
         }
         let mut cookies = cookies.split("; ").filter_map(|cookie| cookie.split_once('='));
@@ -196,7 +202,7 @@ impl Forwarder {
     }
 
     /// Converts the redirect, the cookies and the links of a response. The administrator's session stays in the forwarder.
-    fn convert(self: &Arc<Self>, response: Response<Incoming>, has_own_session: bool) -> Result<Reply> {
+    fn convert(self: &Arc<Self>, response: Response<Incoming>, is_visitor: bool) -> Result<Reply> {
         let (mut head, body) = response.into_parts();
         if let Some(url) = self.addresses.local_url(field(&head.headers, header::LOCATION)) {
             head.headers.insert(header::LOCATION, url.parse()?);
@@ -204,7 +210,7 @@ impl Forwarder {
         let cookies =
             head.headers.get_all(header::SET_COOKIE).iter().filter_map(|cookie| cookie.to_str().ok());
         let cookies: Vec<_> = cookies
-            .filter(|cookie| has_own_session || !cookie.starts_with(LOGIN_COOKIE))
+            .filter(|cookie| is_visitor || !cookie.starts_with(LOGIN_COOKIE))
             .filter_map(|cookie| cookie.strip_prefix(COOKIE_PREFIXES.0))
             .map(|cookie| format!("{}{}", COOKIE_PREFIXES.1, cookie.replace(" Secure;", "")))
             .collect();

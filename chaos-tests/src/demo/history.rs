@@ -30,18 +30,21 @@ const OUTAGES: [(usize, u32, u32); 4] = [(2, 130, 38), (2, 410, 3), (4, 130, 38)
 /// Requests to an application at one node, for each two hours of a day.
 const DAILY_LOAD: [u64; 12] = [6, 3, 4, 18, 42, 55, 48, 51, 66, 90, 72, 25];
 
-/// Restarts one node after the other with a history.
+/// Restarts the nodes with a history. They stop together, so that no site moves and no node keeps the record of the setup.
 pub(super) async fn add(cluster: &mut Cluster, client: &Client) -> Result<()> {
     let list: ResourceList = client.get(&format!("/org/{ORG}/resources")).await?;
     let ids: Vec<_> = list.resources.iter().map(|resource| resource.resource_id).collect();
     let now = Timestamp::default() + SystemTime::UNIX_EPOCH.elapsed()?;
+    cluster.nodes.iter_mut().for_each(crate::cluster::Node::kill);
     for (position, (_, mailbox, _)) in PEOPLE.into_iter().enumerate().take(cluster.nodes.len()) {
-        let node = &mut cluster.nodes[position];
-        node.terminate(START_TIMEOUT)?;
-        let dir = node.state_dir().join("history");
+        let dir = cluster.nodes[position].state_dir().join("history");
+        std::fs::remove_dir_all(&dir)?;
         write_periods(&Periods::open(dir.join("periods"))?, &ids, now)?;
         write_visits(&dir, &ids, &format!("{mailbox}@{}", cluster.options.zone), position, now)?;
-        node.start_ready().await?;
+    }
+    cluster.nodes.iter_mut().try_for_each(crate::cluster::Node::start)?;
+    for node in &mut cluster.nodes {
+        node.ready(START_TIMEOUT).await?;
     }
     cluster.wait_until_healthy(START_TIMEOUT).await.map(drop)
 }

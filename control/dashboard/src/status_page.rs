@@ -40,6 +40,7 @@ pub(super) async fn respond(dashboard: &Dashboard, org: &str, peer: SocketAddr) 
     };
     response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("public, max-age=10"));
+    response.headers_mut().insert(header::REFRESH, HeaderValue::from_static("60"));
     response
 }
 

@@ -6,7 +6,7 @@ use super::{ClusterState, PROVIDERS_MAX, batch::Resolved};
 use crate::{
     model::{
         ALERT_CHANNELS_MAX, BatchRefusal, DNS_PROVIDERS_MAX, Fault, Key, Kind, PortName, ResourceSpec, Spec,
-        ZoneSpec,
+        UserSpec, ZoneSpec,
         certificates::ISSUERS_MAX,
         dns::SECONDARIES_MAX,
         record::{Domain, Method, RecordKind, Resource, Target},
@@ -49,6 +49,12 @@ impl ClusterState {
             self.check_references(key, spec, before.spec(key))?;
             match (key, spec) {
                 (_, Spec::User(user)) => {
+                    let was = before.get::<UserSpec>(key).map(|old| &old.only_org);
+                    if let Some(org) =
+                        user.only_org.as_ref().filter(|_| was.is_some_and(|was| *was != user.only_org))
+                    {
+                        self.check_org(key, "onlyOrg", org)?;
+                    }
                     for (org, roles) in &user.memberships {
                         self.check_org(key, "memberships", org)?;
                         self.check_roles(key, "memberships", org, roles)?;

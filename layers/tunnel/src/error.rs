@@ -125,7 +125,7 @@ pub enum DialError {
         port: u16,
     },
     /// The connection timed out.
-    #[error("site {site} did not answer on tunnel port {port} in time")]
+    #[error("the connector or the target did not answer in time")]
     TimedOut {
         /// ID of the site.
         site: SiteId,
@@ -139,7 +139,7 @@ pub enum DialError {
     #[error("the tunnel layer has been shut down")]
     Closed,
     /// Any other error of the operating system.
-    #[error("cannot connect to site {site}, tunnel port {port}: {source}")]
+    #[error("cannot connect through the tunnel: {source}")]
     Io {
         /// ID of the site.
         site: SiteId,

@@ -96,7 +96,10 @@ impl Call {
                 |_| format!("deleted link or token {id}"),
                 |key| {
                     let kind = if key.kind.is_token() { "access token" } else { "share link" };
-                    format!("{kind} {}", if key.name.is_empty() { &**id } else { &key.name })
+                    format!(
+                        "{kind} {}",
+                        if key.name.is_empty() || key.name == kind { &**id } else { &key.name }
+                    )
                 },
             ),
         }

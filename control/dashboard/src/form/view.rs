@@ -289,7 +289,7 @@ fn show_field(field: &Field, id: &str, attempt: &Attempt<'_>) -> Markup {
             return html! { fieldset aria-describedby=[&notes_id] {
                 legend { (field.label) }
                 @for (value, label) in choices {
-                    label.check { input type=(kind) name=(name) value=(text_of(value)) checked[is_chosen(value)]; span { (label) } }
+                    label.check { input type=(kind) name=(name) value=(text_of(value)) checked[is_chosen(value)] required[required && kind == "radio"]; span { (label) } }
                 }
                 (notes)
             } };

@@ -96,7 +96,7 @@ async fn show(ctx: PageContext) -> Shown {
 
 /// Returns the date and the time, which can also be entered as the point to restore.
 fn minute(at: Moment) -> String {
-    at.to_string().replace('T', " ").chars().take(16).collect()
+    crate::local_time::format(at.0, "%F %R")
 }
 
 fn nodes(ctx: &PageContext, summaries: Option<&BackupSummaryList>, problems: &[Problem]) -> Markup {
@@ -273,7 +273,7 @@ fn restored(done: &RestoredCatalog) -> Done {
     result(
         "The earlier state was restored",
         &html! {
-            @if let Some(at) = done.time { p { "The settings are those of " (minute(at)) ", with " (text::count(done.resources, "resource", "resources")) "." } }
+            @if let Some(at) = done.time { p { "The settings are those of " (minute(at)) ", with " (text::count(done.resources, "application", "applications")) "." } }
             @if let Some(undo) = done.undo {
                 p { a href=(text::address("/backups/restore", &[("at", &undo.to_string())])) { "Undo this restore" } ": restore revision " (undo) "." }
             }

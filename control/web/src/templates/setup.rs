@@ -7,8 +7,9 @@ use super::{
     account::Goal,
     applications::Application,
     layout::page,
-    parts::{Hidden, code_field, copy, error, hidden, minute, new_password},
+    parts::{Hidden, code_field, copy, error, hidden, new_password, time},
     pictures::{icon, qr_code},
+    style::{CONTROLS_SCRIPT, script},
 };
 
 /// Returns the steps of the first run. The dashboard shows those after the account.
@@ -90,7 +91,8 @@ impl ChoosePassword<'_> {
                 button .primary type="submit" { @if let Some(welcome) = self.welcome { "Join " (welcome.place) } @else { "Save" } }
             }
             @if let Some(welcome) = self.welcome {
-                small { "Administrators can see which applications you open, and when. This invitation works once, until " (minute(welcome.until)) "." }
+                small { "Administrators can see which applications you open, and when. This invitation works once, until " (time(welcome.until)) "." }
+                (script(CONTROLS_SCRIPT))
             }
         };
         page(title, &content)

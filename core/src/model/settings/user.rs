@@ -79,7 +79,7 @@ impl UserSpec {
         let email = &self.email;
         let reason = format!(
             "the address {email} is not confirmed, so its account counts only in the organisation that has invited it. If the right \
-             person uses it, an administrator of the cluster can run `pangolinctl user update {email} --only-org none`"
+             person uses it, an administrator of the cluster can run `pangolinctl user update {email} --only-org ''`"
         );
         Err(InvalidSetting::new("onlyOrg", reason))
     }

@@ -128,7 +128,7 @@ async fn show(ctx: PageContext) -> Shown {
     let domain = find(&ctx).await?;
     let (path, is_zone) = (path(&domain.name), domain.zone == domain.name);
     let summary = html! {
-        @if let Some(org) = &domain.org_id { "Domain of " (org) ", with " (text::count(domain.resources, "resource", "resources")) }
+        @if let Some(org) = &domain.org_id { "Domain of " (org) ", with " (text::count(domain.resources, "application", "applications")) }
         @else { "The zone of the cluster" }
         @if !is_zone { ". It is a part of the zone " (domain.zone) }
         "."

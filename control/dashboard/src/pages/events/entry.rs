@@ -113,6 +113,13 @@ pub(super) fn undo_link(ctx: &PageContext, event: &Event) -> Markup {
 }
 
 fn description(ctx: &PageContext, event: &Event) -> Markup {
+    // The reason says what people have done to their own accounts.
+    if event.what.starts_with(&format!("{} (id ", event.actor))
+        && !event.reason.is_empty()
+        && !is_request(&event.reason)
+    {
+        return html! { p { (sentence::person(&event.actor)) " " (event.reason) "." } };
+    }
     let mut changes: Vec<&str> = event.what.split("; ").collect();
     // The fields of a new object follow its creation.
     let created: BTreeSet<_> =

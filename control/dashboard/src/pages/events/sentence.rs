@@ -49,6 +49,7 @@ pub(super) fn action(change: &str) -> Option<String> {
             };
             format!("changed the {field} of {object} from {before} to {after}")
         }
+        _ if edits.contains("fullDomain ") => format!("renamed {object}"),
         _ => format!("changed {object}"),
     })
 }

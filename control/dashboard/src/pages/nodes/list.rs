@@ -39,7 +39,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     ];
     let rows =
         all.nodes.iter().map(|one| row(one, loads.iter().find(|load| load.node_id == one.node.node_id)));
-    let add = html! { @if ctx.can_change(None) { a.button.primary href="/nodes/add" { "Add a node" } } };
+    let add = html! { @if ctx.can_change(None) { a.button href="/backups/create" { "Back up now" } a.button.primary href="/nodes/add" { "Add a node" } } };
     let what_if = html! { a href="/what-if" { "What goes down?" } };
     let main = html! {
         (title("Nodes", summary(all.nodes.len(), &all.quorum), add))

@@ -123,7 +123,8 @@ fn sign(ctx: &PageContext, problem: &Problem) -> Markup {
                         (affected("At risk", &problem.degrades, None))
                     }
                 }
-                @if problem.until.is_none() { (remedy(&problem.remedy)) }
+                @if problem.until.is_none() && ctx.can_change(subject.org_id.as_ref()) { (remedy(&remedies::with_buttons(&problem.remedy, subject))) }
+                @else if problem.until.is_none() { (remedy(&problem.remedy)) }
             }
             .row {
                 @if problem.until.is_none() && ctx.can_change(subject.org_id.as_ref()) {

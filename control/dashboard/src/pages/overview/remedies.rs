@@ -13,6 +13,15 @@ pub(super) fn forms<'a>(
     remedy.split('`').filter_map(move |part| form(part.strip_prefix("pangolinctl ")?, resource))
 }
 
+/// Returns a remedy that names these buttons instead of their commands.
+pub(super) fn with_buttons(remedy: &str, subject: &EventSubject) -> String {
+    let buttons = remedy.split('`').filter_map(|part| Some((part, forms(part, subject).next()?.0)));
+    let text = buttons.fold(remedy.to_owned(), |text, (command, name)| {
+        text.replace(&format!("`{command}`"), &format!("“{name}”"))
+    });
+    text.replace("run “", "choose “").replace("Run “", "Choose “")
+}
+
 fn form(command: &str, resource: Option<&str>) -> Option<(&'static str, String)> {
     let of_resource = |form: &str| Some(format!("/resources/id/{}/{form}", resource?));
     let words: Vec<String> = command.split(' ').map(segment).collect();

@@ -215,7 +215,11 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
                         input type="hidden" name=(application.resource_id) value=(ticked.collect::<Vec<_>>().join("."));
                     } } } }
                     tbody { @for (position, row) in rows.iter().enumerate() { tr {
-                        th scope="row" { span.with { (face(row.name())) span { (row.name()) small.sub { (row.note()) } } } }
+                        th scope="row" { span.with { (face(row.name())) span {
+                            @if let (Row::Person(user), true) = (row, ctx.can_change(None)) { a href={ "/people/" (user.user_id) "/roles" } { (row.name()) } }
+                            @else { (row.name()) }
+                            small.sub { (row.note()) }
+                        } } }
                         @for (application, list) in &columns {
                             @let is_ticked = list.as_ref().is_some_and(|list| row.is_in(list));
                             @if application.access == AccessMode::Public {

@@ -99,6 +99,9 @@ async fn show(ctx: PageContext) -> Shown {
     let main = html! {
         (crumbs(&[("People", "/people")]))
         (title(&user.email, summary, buttons))
+        @if let Some(org) = serde_json::json!(user.settings)["onlyOrg"].as_str() {
+            p.note.warn { "The address is not confirmed, so this account counts only in " (org) ". To confirm it, edit the person." }
+        }
         .two {
             div {
                 (section("Sign-in", sign_in, list(

@@ -39,7 +39,7 @@ pub(super) fn effect(RoleSummary { role, resource_count, .. }: &RoleSummary) -> 
         (_, true) => "reads its settings, ",
         _ => "",
     };
-    format!("{right}opens {}", text::count(resource_count, "resource", "resources"))
+    format!("{right}opens {}", text::count(resource_count, "application", "applications"))
 }
 
 fn right(role: &Role) -> &'static str {
@@ -70,7 +70,7 @@ async fn list(ctx: PageContext) -> Shown {
             html! { a href=(path(role)) { (role.name) } },
             html! { (role.org_id) },
             html! { a href={ "/people?role=" (role.role_id) } { (text::count(user_count, "person", "people")) } },
-            html! { (text::count(resource_count, "resource", "resources")) },
+            html! { (text::count(resource_count, "application", "applications")) },
             html! { (right(role)) },
             html! { @if !role.is_admin {
                 (action(can_change, &format!("{}/edit", path(role)), "Edit", &name))

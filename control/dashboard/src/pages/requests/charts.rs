@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use pangolin_core::Timestamp;
-use pangolin_wire::{Usage, UsageCounts, micros_text};
+use pangolin_wire::{Moment, Usage, UsageCounts, micros_text};
 
 use super::missing_nodes;
 use crate::{
@@ -27,9 +27,12 @@ struct Bar<'a> {
 }
 
 /// Returns the bars up to now, and the seconds of each. The API omits periods without requests.
-fn bars(usage: &Usage) -> (Vec<Bar<'_>>, u64) {
+fn bars(usage: &Usage, until: Option<Moment>) -> (Vec<Bar<'_>>, u64) {
     let (from, step) = (usage.from.0, usage.step_seconds.max(1));
-    let length = pangolin_host::clock::now().since(from).as_secs();
+    let length = until
+        .map_or_else(pangolin_host::clock::now, |until| until.0 - Duration::from_secs(1))
+        .since(from)
+        .as_secs();
     let seconds = step * (length / step + 1).div_ceil(BARS_MAX);
     let bar = |number| Bar {
         start: from + Duration::from_secs(number * seconds),
@@ -119,8 +122,8 @@ fn outcomes(periods: &[&UsageCounts]) -> [u64; 3] {
 }
 
 /// Shows answered and refused requests above the line, and failed ones below it.
-pub(in crate::pages) fn request_chart(usage: &Usage) -> Markup {
-    let (bars, seconds) = bars(usage);
+pub(in crate::pages) fn request_chart(usage: &Usage, until: Option<Moment>) -> Markup {
+    let (bars, seconds) = bars(usage, until);
     let values: Vec<_> = bars.iter().map(|bar| outcomes(&bar.periods)).collect();
     let top = scale(values.iter().map(|[answered, refused, _]| answered + refused).max().unwrap_or(0));
     let most_failed = scale(values.iter().map(|[.., failed]| *failed).max().unwrap_or(0).max(top / 5));
@@ -156,7 +159,7 @@ pub(in crate::pages) fn response_chart(usage: &Usage) -> Markup {
     let Some([median, slow]) = of(&usage.total).map(|total| total.map(micros_text)) else {
         return html! { p.soft { "It has answered no request in this time." } };
     };
-    let (bars, seconds) = bars(usage);
+    let (bars, seconds) = bars(usage, None);
     let values: Vec<_> = bars
         .iter()
         .map(|bar| of(bar.periods.iter().max_by_key(|counts| counts.requests - counts.refused)?))

@@ -53,6 +53,9 @@ const DURATIONS: [(&str, &str); 4] =
 const AGES: [(&str, &str); 4] =
     [("Any time", ""), ("Last 5 minutes", "300"), ("Last hour", "3600"), ("Last day", "86400")];
 
+/// Number of requests in which a page looks for a path.
+const SEARCHED_FOR_PATH: u64 = 500;
+
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/requests", show);
     routes.page("/activity", visits::show);
@@ -105,7 +108,7 @@ fn filters(ctx: &PageContext, resources: Markup) -> Markup {
         (select(ctx, "Duration", "slower", &DURATIONS))
         (select(ctx, "Time", "since", &AGES))
     };
-    html! { .filters.many { (search(ctx, "Name, address, status or ID", &["org"], inputs)) } }
+    html! { .filters.many { (search(ctx, "Name, /path, address, status or ID", &["org"], inputs)) } }
 }
 
 /// A filter with names and values. It keeps a value from the address that is not among them.
@@ -174,14 +177,18 @@ async fn log(ctx: &PageContext, resource: Option<ResourceId>) -> Result<Markup, 
         ..RequestsQuery::default()
     };
     let mut query = ctx.filter("q").into_iter().fold(query, with_search);
+    // The API has no filter for paths.
+    let path = query.user.take_if(|text| text.starts_with('/'));
+    query.limit = path.as_ref().map_or(query.limit, |_| Some(SEARCHED_FOR_PATH));
     complete_name(ctx, &mut query).await?;
-    let RequestPage { requests, before, history, unavailable, .. } =
+    let RequestPage { mut requests, before, history, unavailable, .. } =
         match ctx.get_with(GetRequests, query).await {
             Err(failure) if failure.code == Code::Invalid => {
                 return Ok(html! { p.note.bad { (text::failure(&failure)) } });
             }
             page => page?,
         };
+    requests.retain(|request| path.as_ref().is_none_or(|path| request.path.contains(path)));
     let columns = [
         "Request",
         "Status",

@@ -24,7 +24,10 @@ const GROUPS: [(&str, &str); 4] =
 /// Shows the requests that match a query.
 pub(crate) async fn traffic(ctx: &PageContext, query: UsageQuery) -> Markup {
     let usage = optional(ctx.get_with(GetUsage, UsageQuery { limit: Some(1), ..query })).await;
-    usage.map_or_else(|| missing_part("traffic"), |usage| html! { #live-traffic { (request_chart(&usage)) } })
+    usage.map_or_else(
+        || missing_part("traffic"),
+        |usage| html! { #live-traffic { (request_chart(&usage, query.until)) } },
+    )
 }
 
 pub(super) async fn show(ctx: PageContext) -> Shown {
@@ -52,7 +55,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     let main = html! {
         (heading(&ctx, "Usage", "Requests, errors and bytes of all nodes, the busiest first."))
         .filters { (picks(&ctx, "Time", "since", &AGES)) }
-        #live-traffic { (request_chart(&usage)) }
+        #live-traffic { (request_chart(&usage, None)) }
         .filters {
             (picks(&ctx, "Groups", "by", &GROUPS))
             (search(&ctx, "Name", &["since", "by", "resource", "org", "site"], ""))

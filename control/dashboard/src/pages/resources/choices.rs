@@ -61,7 +61,7 @@ pub(super) async fn site_field(ctx: &PageContext, orgs: &[Slug]) -> Result<Optio
             let nothing = (sites.len() > 1).then(|| (String::new(), "Choose a site".to_owned()));
             let choices = sites.iter().map(|site| (full_name(site), site_label(site, orgs)));
             Field::select("site", "Site", nothing.into_iter().chain(choices))
-                .hint("The network in which the service runs.")
+                .hint("The network in which the application runs.")
         }
         None => {
             let only = if let [only] = orgs { Some(only.clone()) } else { None };
@@ -71,7 +71,7 @@ pub(super) async fn site_field(ctx: &PageContext, orgs: &[Slug]) -> Result<Optio
                 "after its organisation, such as `acme/office`"
             };
             Field::text("site", "Site")
-                .hint(format!("The short name of the site in which the service runs, {hint}."))
+                .hint(format!("The short name of the site in which the application runs, {hint}."))
                 .parsed(move |text| site_name(text, only.as_ref()))
         }
     };

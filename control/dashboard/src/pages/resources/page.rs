@@ -65,7 +65,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         || overview::missing_part("traffic"),
         |usage| {
             html! { #live-traffic {
-                (requests::request_chart(&usage))
+                (requests::request_chart(&usage, None))
                 (section("Response time", "", requests::response_chart(&usage)))
             } }
         },

@@ -61,7 +61,7 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         .giving_access()
         .introduction(introduction)
         .fields([
-            Field::text("name", "Name").placeholder("Photos").hint("What people see. Empty: the host name."),
+            Field::text("name", "Name").placeholder("Wiki").hint("What people see. Empty: the host name."),
             host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required()),
             site.unwrap_or_else(|| Field::select("site", "Site", [("", "No site yet")]).required()),
             Field::text("address", "Address of the application")

@@ -70,7 +70,7 @@ pub(crate) fn day_bars(days: &[UptimePeriod], total: &UptimePeriod) -> Markup {
 pub(super) fn details(uptime: &ApplicationUptime) -> Markup {
     let rows = uptime.outages.iter().take(OUTAGES_SHOWN).map(|outage| [
         html! { (local_time::format(outage.from.0, "%a %-d %b, %R")) },
-        html! { (seconds_text(outage.until.0.since(outage.from.0).as_secs())) @if outage.ongoing { " so far" } },
+        html! { (seconds_text((outage.until.0.0.saturating_sub(outage.from.0.0)).div_ceil(1000))) @if outage.ongoing { " so far" } },
         html! { (text::sentence(&outage.cause)) },
     ]);
     let down = seconds_text(uptime.total.down_seconds);

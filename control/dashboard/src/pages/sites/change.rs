@@ -80,7 +80,11 @@ fn names_of<'a>(names: &'a [(NodeId, String)], ids: &[NodeId]) -> Vec<&'a str> {
 }
 
 fn resources(status: &SiteSummary) -> String {
-    format!("{} ({})", text::count(status.resource_count, "resource", "resources"), resource_names(status))
+    format!(
+        "{} ({})",
+        text::count(status.resource_count, "application", "applications"),
+        resource_names(status)
+    )
 }
 
 async fn edit(ctx: PageContext) -> Prepared {
