@@ -72,7 +72,9 @@ long_tests() {
     ./scripts/ci/next.sh || return
     echo "PROPTEST_RNG_SEED=$seed"
     PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test logic --test rest || return
-    PANGOLIN_RELEASE="$fourth" cargo test --locked --workspace --test black_box --test serving -- --ignored --test-threads 8 || return
+    PANGOLIN_RELEASE="$fourth" cargo test --locked --workspace --test black_box --test serving -- --ignored --test-threads 8 --skip for_100000_requests || return
+    # Without optimisation, the preview reaches its time limit.
+    cargo test --locked --release --workspace --test black_box -- --ignored for_100000_requests || return
     PANGOLIN_RELEASE="$third" cargo test --locked --workspace --test black_box -- --ignored mixed_versions:: releases::
 }
 

@@ -7,7 +7,7 @@
 #
 #     --programs DIR   the directory with the programs of a release build (default: build them)
 #     --only LIST      only these parts: edge, visitor, hardware, raft, apply, access, dns, tunnel, failover, traffic, reconnect, storm,
-#                      witness, dashboard, host-loss
+#                      witness, dashboard, watching, host-loss
 #     --out DIR        directory for the log of each run, and for result.json (default: target/bench)
 #
 # The last line is one JSON object with the result of each run. Its verdict is "ok", "missed" (a target) or "failed".
@@ -26,7 +26,7 @@ fi
 # shellcheck source=scripts/bench/programs.sh
 source "$bench/programs.sh"
 
-PARTS=(edge visitor hardware raft apply access dns tunnel failover traffic reconnect storm witness dashboard host-loss)
+PARTS=(edge visitor hardware raft apply access dns tunnel failover traffic reconnect storm witness dashboard watching host-loss)
 parts=("${PARTS[@]}") out="$bench/../../target/bench"
 while [[ $# -gt 0 ]]; do
     case "$1" in
@@ -109,6 +109,7 @@ for part in "${parts[@]}"; do
         storm) start storm 115 reconnect.sh storm ;;
         witness) for count in 0 1000 10000; do start "witness-$count" 40 witness --seconds 15 --resources "$count"; done ;;
         dashboard) start dashboard 150 dashboard.sh --seconds 10 --kills 2 ;;
+        watching) start watching 240 watching.sh ;;
         host-loss) start host-loss 400 host-loss.sh ;;
     esac
     finish

@@ -134,7 +134,7 @@ async fn the_preview_agrees_with_the_edge() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes several minutes"]
+#[ignore = "takes a minute, and needs --release"]
 async fn the_preview_agrees_with_the_edge_for_100000_requests() {
     compare(100_000).await;
 }

@@ -123,12 +123,13 @@ async function measureOpenPages(cluster, node, { pages, users, seconds }, connec
   await sleep(Math.min(10_000, 1000 * seconds));
   updates.fill(0);
   const open = await measurePercent(cluster, seconds);
-  // A page that has not changed is not sent. After an edit, all have another revision in their footer.
+  // A page that has not changed is not sent. The overview and the events show each edit.
   const updatesPerMinute = Math.round((60 * updates.reduce((sum, count) => sum + count)) / seconds);
   await edit(cluster);
+  const showsEdit = n => ['/', '/events'].includes(OPEN_PAGES[n % OPEN_PAGES.length]);
   const edited = performance.now();
   updates.fill(0);
-  await until('an update of every page', () => updates.every(count => count > 0)).catch(error => console.log(`warning: ${error.message}`));
+  await until('the edit on these pages', () => updates.every((count, n) => count > 0 || !showsEdit(n))).catch(error => console.log(`warning: ${error.message}`));
   const editSeconds = round((performance.now() - edited) / 1000);
   return { pages, users, idlePercent: round(idle), addedPercent: round(open - idle), updatesPerMinute, editSeconds };
 }

@@ -196,7 +196,7 @@ function suggestWhileTyping() {
     if (next === undefined) return;
     event.preventDefault();
     list.toggleAttribute("hidden", event.key === "Escape" || !list.firstChild);
-    stops.at(next % stops.length)?.focus();
+    stops[(next + stops.length) % stops.length]?.focus();
   });
 }
 

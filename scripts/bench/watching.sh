@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# Measures the CPU time of three nodes in percent of a core, with and without watching targets. The last line is JSON.
+#
+#     watching.sh [--programs DIR] [--resources 20000]
+set -euo pipefail
+root="$(cd "$(dirname "$0")/../.." && pwd)"
+# shellcheck source=scripts/ci/browser-tools.sh
+source "$root/scripts/ci/browser-tools.sh"
+# shellcheck source=scripts/bench/programs.sh
+source "$root/scripts/bench/programs.sh"
+exec node "$root/tests/dashboard/support/watching.js" --programs "$programs" "$@"
