@@ -221,7 +221,8 @@ async fn a_restored_catalog_does_not_restore_revoked_permissions() {
         assert!(!refused.success && refused.stderr.contains(word), "{at}: {refused:?}");
     }
 
-    // `verify` reports a damaged file.
+    // `verify` reports a damaged file. Only the first and the last backup of an hour stay.
+    let backup: Backup = client.put("/node/backup", &json!({})).await.expect("a backup");
     let path = cluster.nodes[0].state_dir().join("backups").join(&backup.name);
     let mut bytes = std::fs::read(&path).expect("read");
     let middle = bytes.len() / 2;

@@ -57,8 +57,8 @@ fn addresses(reply: &Message<Vec<u8>>) -> Vec<String> {
     records.map(|record| record.expect("a record").data().addr().to_string()).collect()
 }
 
-/// Waits until the secondary serves these addresses.
-fn wait_for_addresses(nsd: &DnsProcess, app: &impl Fn() -> Vec<String>, expected: [&str; 2]) {
+/// Waits until the secondary gives these answers.
+fn wait_for_answers<const N: usize>(nsd: &DnsProcess, app: &impl Fn() -> Vec<String>, expected: [&str; N]) {
     let start = Instant::now();
     while app() != expected {
         assert!(start.elapsed() < TIMEOUT, "the secondary still serves {:?}\n{}", app(), nsd.log());
@@ -84,18 +84,25 @@ fn a_secondary_transfers_the_zone_and_follows_changes() {
     nsd.wait("z.test", Rtype::SOA);
     let app = || addresses(&ask(nsd.address, &query("app.z.test", Rtype::A, false, 3)));
     // Includes addresses that health checks have removed.
-    wait_for_addresses(&nsd, &app, ["192.0.2.1", "192.0.2.99"]);
+    wait_for_answers(&nsd, &app, ["192.0.2.1", "192.0.2.99"]);
+    // After a transfer, the former process of NSD can still answer for a moment.
     for (name, address) in [("app.z.test", "2001:db8::99"), ("v6.z.test", "2001:db8::6")] {
-        let reply = ask(nsd.address, &query(name, Rtype::AAAA, false, 6));
-        let found = reply.answer().expect("a section").limit_to::<Aaaa>();
-        let found: Vec<String> = found.map(|r| r.expect("a record").data().addr().to_string()).collect();
-        assert_eq!(found, [address], "{name}: health checks don't affect transfers");
+        let found = || {
+            let reply = ask(nsd.address, &query(name, Rtype::AAAA, false, 6));
+            let found = reply.answer().expect("a section").limit_to::<Aaaa>();
+            found.map(|r| r.expect("a record").data().addr().to_string()).collect()
+        };
+        wait_for_answers(&nsd, &found, [address]);
     }
-    let many = by_tcp(nsd.address, &query("many.z.test", Rtype::TXT, false, 4)).expect("a reply");
-    assert_eq!(many.header_counts().ancount(), 100);
+    let many = || by_tcp(nsd.address, &query("many.z.test", Rtype::TXT, false, 4));
+    wait_for_answers(
+        &nsd,
+        &|| many().iter().map(|reply| reply.header_counts().ancount().to_string()).collect(),
+        ["100"],
+    );
 
     ours.serve(8, &plan(8, secondary, "192.0.2.2"));
-    wait_for_addresses(&nsd, &app, ["192.0.2.2", "192.0.2.99"]);
+    wait_for_answers(&nsd, &app, ["192.0.2.2", "192.0.2.99"]);
 }
 
 #[test]
