@@ -100,6 +100,8 @@ test('an organisation invites a person, who arrives at the launcher', async t =>
   assert.match(await visit(kim, '/applications'), /Sign in/);
   assert.match(await ctl('user', 'member', 'add', email, '--org', 'lab'), /set-password/);
   await assert.rejects(ctl('user', 'update', email, '--only-org', 'none'), /none/);
-  assert.equal(JSON.parse(await ctl('user', 'update', email, '--only-org', '', '--json')).settings.onlyOrg, null);
+  await ctl('user', 'update', email, '--only-org', '');
+  assert.match(await ctl('user', 'member', 'add', email, '--org', 'acme'), /gets no new link/);
+  t.after(() => ctl('user', 'delete', email, '--yes'));
   await ctl('user', 'member', 'remove', email, '--org', 'lab', '--yes');
 });

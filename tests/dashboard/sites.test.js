@@ -90,7 +90,7 @@ test('a resource is handed to its site, and its restrictions are lifted', async 
   assert.match(await visit(page, '/sites/lab/barn'), /hay\.lab\.test\s+protected, PIN/);
   await axe(page);
   assert.match(await visit(page, '/sites/lab/barn/hand-over'), /already manages all applications/);
-  assert.match(await visit(page, '/resources/lab/hay/remove'), /A site manages this resource/);
+  assert.match(await visit(page, '/resources/lab/hay/remove'), /A site manages this application/);
   assert.match(await visit(page, '/sites/lab/restrictions/hay.lab.test/lift'), /This removes: protected, PIN/);
   await screenshot(page, 'lift');
   await submit(page, '/sites/lab/restrictions/hay.lab.test/lift');
