@@ -102,7 +102,10 @@ async fn a_cluster_is_restored_from_the_second_directory() {
 async fn a_restore_reports_entries_that_are_missing_in_the_archive() {
     let (mut cluster, _key) = start_first_node(1).await;
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
-    let first = back_up(&client).await;
+    // The archive starts with the first backup, which can be the automatic one.
+    back_up(&client).await;
+    let list: pangolin_wire::BackupList = client.get("/node/backups").await.expect("listed");
+    let first = list.backups.into_iter().min_by_key(|backup| backup.revision).expect("a backup");
     create_org(&client, "missing").await;
     let archive_file = wait_for_archive(&client).await;
     // After a restart, a node writes another segment.
