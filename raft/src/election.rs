@@ -12,6 +12,7 @@ use std::{cmp::Reverse, sync::Weak, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use pangolin_core::{NodeId, decide::leader_priority};
+use pangolin_host::clock::next_beat;
 
 use crate::{cluster::Inner, config::Timing, nearest::Voter};
 
@@ -83,7 +84,8 @@ pub(crate) async fn run_elections(inner: Weak<Inner>) {
             }
             match action {
                 Action::Sleep(wait) | Action::Tick(wait) => wait,
-                Action::Heartbeat | Action::StartElection => inner.timing.heartbeat,
+                Action::Heartbeat => next_beat(inner.timing.heartbeat) - std::time::Instant::now(),
+                Action::StartElection => inner.timing.heartbeat,
             }
         };
         tokio::select! {

@@ -6,13 +6,14 @@
 use std::time::{Duration, Instant};
 
 use pangolin_core::{Actor, Body, Cause, Fence, NodeId, model::record::AdminState};
+use pangolin_host::clock::next_beat;
 use pangolin_peer::Peers;
 use pangolin_raft::{Cluster, Proposal};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 /// How often the connections are checked.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(400);
 /// How long a node waits for a majority, for example during an election. After a start, it learns in this time whether
 /// the others have removed the recovered node.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -47,7 +48,7 @@ pub(super) async fn detect_new_lineage(
         }
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            () = tokio::time::sleep(CHECK_EVERY) => {}
+            () = tokio::time::sleep_until(next_beat(CHECK_EVERY).into()) => {}
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use pangolin_core::model::record::AdminState;
+use pangolin_host::clock::next_beat;
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
 use tokio::sync::watch;
@@ -10,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 /// How often the connections are checked.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(400);
 /// How long the other nodes must refuse this one before it counts as removed. A new node is refused only for a shorter time,
 /// until all nodes know it.
 const REMOVED_AFTER: Duration = Duration::from_secs(5);
@@ -35,7 +36,7 @@ pub(super) async fn detect_removal(
         }
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            () = tokio::time::sleep(CHECK_EVERY) => {}
+            () = tokio::time::sleep_until(next_beat(CHECK_EVERY).into()) => {}
         }
     }
 }

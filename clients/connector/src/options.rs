@@ -182,7 +182,7 @@ enum BackendName {
     Auto,
     /// Use the kernel's TCP in a separate network namespace. The host must allow user namespaces without privileges
     Tun,
-    /// Use TCP inside the connector. Works everywhere, but is slow on networks with packet loss
+    /// Use TCP inside the connector. Works everywhere
     InProcess,
 }
 

@@ -8,13 +8,14 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     net::SocketAddr,
-    sync::{Arc, LazyLock, atomic::Ordering},
-    time::{Duration, Instant},
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use http::{Response, header, request::Parts};
 use pangolin_core::{Actor, NodeId, UserId, state::rights::Rights};
 use pangolin_edge::EdgeBody;
+use pangolin_host::clock::next_beat;
 use pangolin_web::form::Form;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -66,13 +67,6 @@ impl NodeStates {
     pub(super) fn has_failure(&self) -> bool {
         !self.has_leader_contact || !self.lost.is_empty()
     }
-}
-
-/// Returns the next start of a period. All pages use the same times, so they wake the node once, and share the problems.
-fn next_multiple(period: Duration) -> Instant {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let periods = START.elapsed().as_millis() / period.as_millis().max(1) + 1;
-    *START + Duration::from_millis(u64::try_from(periods * period.as_millis()).unwrap_or_default())
 }
 
 /// An open page.
@@ -156,7 +150,7 @@ impl Stream {
         let heartbeats = async {
             let word = || if self.feed.is_outdated.load(Ordering::Relaxed) { "outdated" } else { "alive" };
             while sender.send(Event::default().data(word())).await.is_ok() {
-                tokio::time::sleep_until(next_multiple(HEARTBEAT).into()).await;
+                tokio::time::sleep_until(next_beat(HEARTBEAT).into()).await;
             }
         };
         let reason = tokio::select! {
@@ -185,7 +179,7 @@ impl Stream {
             && self.dashboard.has_rights(self.session.0)
             && self.dashboard.has_second_factor(self.session)
         {
-            tokio::time::sleep_until(next_multiple(TICK).into()).await;
+            tokio::time::sleep_until(next_beat(TICK).into()).await;
         }
         SESSION_ENDED
     }

@@ -15,7 +15,7 @@ use pangolin_core::{
     model::{observation::TargetHealth, traffic::PortKind},
     plan::{EdgePlan, Verification},
 };
-use pangolin_host::connections::ConnectionLimiter;
+use pangolin_host::{clock::next_beat, connections::ConnectionLimiter};
 use pangolin_peer::keys::IssuedCertificate;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, server::NoServerSessionStorage};
@@ -23,7 +23,7 @@ use socket2::Socket;
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{MissedTickBehavior, interval, timeout},
+    time::{MissedTickBehavior, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use zeroize::Zeroizing;
@@ -580,7 +580,7 @@ async fn first_end(listeners: &mut Listeners) -> EdgeError {
 
 async fn sweep(control: &Control) {
     let Control { context, tickets, pools, open_ports, .. } = control;
-    let mut tick = interval(SWEEP_INTERVAL);
+    let mut tick = tokio::time::interval_at(next_beat(SWEEP_INTERVAL).into(), SWEEP_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;

@@ -116,7 +116,7 @@ pub enum DialError {
     /// The site has no live tunnel to this node.
     #[error("site {0} has no live tunnel to this node")]
     NotConnected(SiteId),
-    /// The connector does not listen on this port.
+    /// The connector does not listen on this port, or has reset the connection immediately.
     #[error("the target refuses connections, or its connector does not know it yet")]
     Refused {
         /// ID of the site.

@@ -11,7 +11,7 @@ use crate::{
         messages::{FromConnector, FromNode, Received, decode, decode_gzip, encode, key_text, parse_key},
     },
     fragments::{Fragment, Reassembly},
-    packet::classify,
+    packet::{classify, parse_tcp},
     probe::Probe,
     wireguard::{is_allowed, tun::merge_bytes},
 };
@@ -42,6 +42,8 @@ pub fn packets(bytes: &[u8]) {
         let _ = is_allowed(bytes, Ipv4Addr::from(to), |port| port % 2 == 0);
     }
     let _ = Probe::decode(bytes);
+    let _ = parse_tcp(bytes);
+    crate::tcp::fuzz::run(bytes);
     // The same bytes as several packets for an interface.
     let packets: Vec<&[u8]> = bytes.chunks(64).collect();
     merge_bytes(&packets);

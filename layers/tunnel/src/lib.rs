@@ -26,6 +26,7 @@ pub mod reason;
 pub mod site;
 mod stack;
 mod stream;
+mod tcp;
 mod wireguard;
 
 pub use carry::carry;

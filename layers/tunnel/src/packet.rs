@@ -21,7 +21,7 @@ pub(crate) const IP_HEADER: usize = 20;
 /// Length of the IP and UDP headers. A datagram needs no fragments if it is shorter than the MTU by this number.
 pub(crate) const UDP_OVERHEAD: usize = IP_HEADER + 8;
 /// Length of the IP and TCP headers without options.
-const RESET_LEN: usize = IP_HEADER + 20;
+pub(crate) const TCP_OVERHEAD: u16 = 40;
 const HOP_LIMIT: u8 = 64;
 
 /// Both ends of a flow, from the perspective of this host.
@@ -169,29 +169,41 @@ pub(crate) fn reset_for(segment: &Segment) -> Option<BytesMut> {
             (TcpSeqNumber(0), Some(TcpSeqNumber(end)))
         }
     };
-    let (from, to) = (segment.key.local, segment.key.remote);
-    let repr = TcpRepr {
-        src_port: from.port(),
-        dst_port: to.port(),
-        control: TcpControl::Rst,
+    Some(tcp(segment.key, &TcpRepr { ack_number, ..tcp_header(segment.key, TcpControl::Rst, seq_number) }))
+}
+
+/// Returns a segment without data, options and acknowledgement.
+pub(crate) fn tcp_header(key: FlowKey, control: TcpControl, seq_number: TcpSeqNumber) -> TcpRepr<'static> {
+    TcpRepr {
+        src_port: key.local.port(),
+        dst_port: key.remote.port(),
+        control,
         seq_number,
-        ack_number,
+        ack_number: None,
         window_len: 0,
         window_scale: None,
         max_seg_size: None,
         sack_permitted: false,
-        sack_ranges: [None, None, None],
+        sack_ranges: [None; 3],
         timestamp: None,
         payload: &[],
-    };
-    let mut bytes = with_ip_header(*from.ip(), *to.ip(), IpProtocol::Tcp, RESET_LEN - IP_HEADER);
-    repr.emit(
-        &mut TcpPacket::new_unchecked(&mut bytes[IP_HEADER..]),
-        &IpAddress::Ipv4(*from.ip()),
-        &IpAddress::Ipv4(*to.ip()),
-        &ChecksumCapabilities::default(),
-    );
-    Some(bytes)
+    }
+}
+
+/// Builds a TCP packet.
+pub(crate) fn tcp(key: FlowKey, segment: &TcpRepr<'_>) -> BytesMut {
+    let (from, to) = (*key.local.ip(), *key.remote.ip());
+    let mut bytes = with_ip_header(from, to, IpProtocol::Tcp, segment.buffer_len());
+    let mut packet = TcpPacket::new_unchecked(&mut bytes[IP_HEADER..]);
+    segment.emit(&mut packet, &from.into(), &to.into(), &ChecksumCapabilities::default());
+    bytes
+}
+
+/// Parses the whole segment in a TCP packet; none if its flags or options are invalid.
+pub(crate) fn parse_tcp(bytes: &[u8]) -> Option<TcpRepr<'_>> {
+    let ip = Ipv4Packet::new_checked(bytes).ok()?;
+    let tcp = TcpPacket::new_checked(ip.payload()).ok()?;
+    TcpRepr::parse(&tcp, &ip.src_addr().into(), &ip.dst_addr().into(), &ChecksumCapabilities::ignored()).ok()
 }
 
 #[cfg(test)]

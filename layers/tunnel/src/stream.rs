@@ -19,6 +19,12 @@ use crate::{
     wireguard::OpenPort,
 };
 
+/// Selects the congestion control BBR, if the kernel has it. The usual CUBIC is slow if packets are lost, and fills the queues
+/// of routers otherwise. Accepted connections inherit the choice.
+pub(crate) fn prefer_bbr(socket: &impl std::os::fd::AsFd) {
+    let _ = socket2::SockRef::from(socket).set_tcp_congestion(b"bbr");
+}
+
 /// A TCP connection through a tunnel.
 ///
 /// Dropping it delivers all written data and then closes it. If there is unread data, the connection is reset.

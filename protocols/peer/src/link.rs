@@ -245,7 +245,7 @@ impl Link {
                     shared.mark(self, true);
                     tracing::info!(node = %self.node, address = %self.peer.address, "connected to node");
                     let began = Instant::now();
-                    let reason = connection.run(stream, &self.rtt, shared.beat).await;
+                    let reason = connection.run(stream, &self.rtt).await;
                     self.suspect(shared, reason);
                     if began.elapsed() > GOOD_CONNECTION {
                         wait = BACKOFF.first;

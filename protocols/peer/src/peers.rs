@@ -4,17 +4,17 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use pangolin_core::{NodeId, Timestamp, model::observation::Reachability, plan::PeerPlan};
+use pangolin_host::clock::next_beat;
 use tokio::{
     net::TcpListener,
     runtime::Handle,
     sync::watch,
-    time::{Instant, sleep_until, timeout},
+    time::{sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     bulk::PeerStream,
-    control::next_beat,
     copies,
     error::PeerError,
     frame::MESSAGE_MAX,
@@ -163,7 +163,7 @@ impl Peers {
     /// Waits for the next multiple of `period` since the start. Probes use the same times, so that periodic tasks
     /// cause no additional wake-ups.
     pub async fn beat(&self, period: Duration) {
-        sleep_until(next_beat(self.shared.beat, Instant::now(), period)).await;
+        sleep_until(next_beat(period).into()).await;
     }
 
     /// Sends a request to another node. Fails immediately if the node is suspect. Waits up to a second for the first

@@ -43,8 +43,6 @@ pub(crate) struct Shared {
     /// All connections and handlers. Cancelled by [`Shared::stop`].
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
-    /// When the task started. Periodic tasks use multiples of their period since then.
-    pub(crate) beat: Instant,
     /// The runtime for byte streams.
     pub(crate) traffic: Handle,
     /// Distinguishes this program from its copies and its earlier starts.
@@ -102,7 +100,6 @@ impl Shared {
             links_changed: Notify::new(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
-            beat: Instant::now(),
             traffic,
             // Without random numbers, TLS fails anyway.
             instance: random().map_or(0, u64::from_be_bytes),

@@ -12,6 +12,7 @@ use std::{
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use pangolin_core::NodeId;
+use pangolin_host::clock::next_beat;
 use pangolin_peer::{PeerError, Service};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -111,7 +112,7 @@ pub(crate) async fn compare_logs(inner: Weak<Inner>) {
                 }
             }
             () = evidence.wanted.notified() => {}
-            () = sleep(CHECK_EVERY) => {}
+            () = tokio::time::sleep_until(next_beat(CHECK_EVERY).into()) => {}
         }
     }
 }

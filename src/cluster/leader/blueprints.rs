@@ -7,7 +7,7 @@ use pangolin_core::{
     Actor, Body, Cause, Fence,
     edit::{blueprint, restriction},
 };
-use tokio::time::sleep;
+use pangolin_host::clock::next_beat;
 use tracing::debug;
 
 use super::LeaderTasks;
@@ -34,7 +34,7 @@ impl LeaderTasks {
                     debug!(reason, "failed to update resources from blueprints, trying again");
                 }
             }
-            sleep(INTERVAL).await;
+            tokio::time::sleep_until(next_beat(INTERVAL).into()).await;
         }
     }
 }

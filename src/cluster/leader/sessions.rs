@@ -20,6 +20,7 @@ use pangolin_core::{
     },
     values::SessionId,
 };
+use pangolin_host::clock::next_beat;
 use pangolin_identity::oidc::OidcError;
 use pangolin_raft::Proposal;
 use pangolin_web::{
@@ -130,7 +131,7 @@ impl SessionChecks {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = sleep(SCAN_INTERVAL) => {}
+                () = tokio::time::sleep_until(next_beat(SCAN_INTERVAL).into()) => {}
                 Some(id) = running.next() => {
                     schedule.busy.remove(&id);
                 }

@@ -14,6 +14,7 @@ use pangolin_core::{
 };
 use pangolin_dns::{CookieSecret, DnsServer, Secret};
 use pangolin_edge::Edge;
+use pangolin_host::clock::next_beat;
 use pangolin_peer::keys::Keyring;
 use pangolin_raft::CONTACT_LOST;
 use pangolin_tunnel::{TunnelLayer, control::ControlService};
@@ -255,7 +256,7 @@ impl LiveUpdates {
                         continue;
                     },
                     // A loss of contact causes no event.
-                    () = sleep(CONTACT_EVERY) => {
+                    () = tokio::time::sleep_until(next_beat(CONTACT_EVERY).into()) => {
                         self.update_dns();
                         continue;
                     }

@@ -3,6 +3,7 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use anyhow::Context as _;
+use pangolin_host::clock::next_beat;
 use pangolin_storage::postgres::{Head, Postgres, request_row, usage_row};
 use tokio::{
     task::spawn_blocking,
@@ -56,7 +57,7 @@ impl Writer {
             *self.traffic.0.postgres_error.lock() = result.clone().err();
             match result {
                 Ok(true) => {}
-                Ok(false) => sleep(INTERVAL).await,
+                Ok(false) => tokio::time::sleep_until(next_beat(INTERVAL).into()).await,
                 Err(_) => sleep(RETRY).await,
             }
         }

@@ -5,16 +5,17 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 use bytes::Bytes;
 use futures_util::future::join_all;
 use pangolin_core::{NodeId, Revision, Timestamp, model::uptime::Recording, values::codec};
+use pangolin_host::clock::next_beat;
 use pangolin_peer::{BoxFuture, Handler, MESSAGE_MAX, Service};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::checks::CheckResult;
 use crate::node::NodeContext;
 
 /// How often a node sends new results.
-const INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(400);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How often two nodes compare all their recordings. They also do so after each start, and after a lost connection.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
@@ -43,7 +44,7 @@ impl Exchange {
             let mut compared = BTreeMap::new();
             loop {
                 self.send_news(&mut compared).await;
-                sleep(INTERVAL).await;
+                tokio::time::sleep_until(next_beat(INTERVAL).into()).await;
             }
         };
         shutdown.run_until_cancelled(sending).await;

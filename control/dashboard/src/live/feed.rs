@@ -9,10 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pangolin_host::clock::next_beat;
 use pangolin_wire::Code;
 use tokio::sync::watch;
 
-use super::{End, NodeStates, SESSION_ENDED, Streams, TICK, next_multiple};
+use super::{End, NodeStates, SESSION_ENDED, Streams, TICK};
 use crate::{
     Dashboard, SessionKey,
     content::{Content, PageError},
@@ -163,13 +164,13 @@ impl Renderer {
                     (false, false) => follow_up_at.filter(|at| *at > now),
                 };
                 (waiting_since, has_changed, cost, interval) = (None, false, used, refresh);
-                (refresh_at, pause) = (next_multiple(interval), TICK.max(interval / UPDATES_PER_INTERVAL));
+                (refresh_at, pause) = (next_beat(interval), TICK.max(interval / UPDATES_PER_INTERVAL));
             } else if waiting_since.is_some_and(|since| now > since + DELAY_MAX) {
                 self.feed.is_outdated.store(true, Ordering::Relaxed);
             } else if now >= refresh_at {
-                refresh_at = next_multiple(interval);
+                refresh_at = next_beat(interval);
             }
-            tokio::time::sleep_until(next_multiple(pause).into()).await;
+            tokio::time::sleep_until(next_beat(pause).into()).await;
         }
     }
 

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use pangolin_core::Timestamp;
+use pangolin_host::clock::next_beat;
 use pangolin_raft::Cluster;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -70,7 +71,7 @@ impl Contact {
             }
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                () = tokio::time::sleep_until(next_beat(CHECK_INTERVAL).into()) => {}
             }
         }
     }

@@ -8,6 +8,7 @@ use std::{
 
 use aws_lc_rs::hmac;
 use futures_util::future::select_all;
+use pangolin_host::clock::next_beat;
 use quinn::{ConnectionId, ConnectionIdGenerator, Endpoint, EndpointConfig, Incoming, TokioRuntime};
 use tokio::{
     sync::Semaphore,
@@ -86,7 +87,7 @@ fn is_published(context: &EdgeContext) -> bool {
 
 async fn wait_until_published_is(context: &EdgeContext, wanted: bool) {
     while is_published(context) != wanted {
-        sleep(CHECK_INTERVAL).await;
+        tokio::time::sleep_until(next_beat(CHECK_INTERVAL).into()).await;
     }
 }
 

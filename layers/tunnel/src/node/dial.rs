@@ -16,7 +16,7 @@ use crate::{
     error::DialError,
     packet::UDP_OVERHEAD,
     stack::Stack,
-    stream::{TunnelDatagrams, TunnelStream},
+    stream::{TunnelDatagrams, TunnelStream, prefer_bbr},
     wireguard::PacketFilter,
 };
 
@@ -106,6 +106,7 @@ async fn connect(interface: &str, remote: SocketAddrV4) -> io::Result<TcpStream>
     let socket = TcpSocket::new_v4()?;
     socket.bind_device(Some(interface.as_bytes()))?;
     socket.set_nodelay(true)?;
+    prefer_bbr(&socket);
     socket.connect(SocketAddr::V4(remote)).await
 }
 
@@ -125,7 +126,9 @@ pub(super) fn udp_socket(interface: &str) -> io::Result<Socket> {
 
 fn dial_error(site: SiteId, port: u16, source: io::Error) -> DialError {
     match source.kind() {
-        io::ErrorKind::ConnectionRefused => DialError::Refused { site, port },
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => {
+            DialError::Refused { site, port }
+        }
         io::ErrorKind::TimedOut => DialError::TimedOut { site, port },
         io::ErrorKind::WouldBlock | io::ErrorKind::AddrNotAvailable => DialError::Exhausted,
         io::ErrorKind::NotConnected => DialError::Closed,

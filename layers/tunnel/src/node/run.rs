@@ -10,12 +10,7 @@ use std::{
 use bytes::Bytes;
 use pangolin_core::SiteId;
 use pangolin_host::clock;
-use tokio::{
-    net::UdpSocket,
-    sync::mpsc,
-    task::JoinSet,
-    time::{MissedTickBehavior, interval},
-};
+use tokio::{net::UdpSocket, sync::mpsc, task::JoinSet, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -157,7 +152,8 @@ impl TunnelLayer {
 
     /// `socket` is the probe socket, if probes pass the firewall of the host.
     async fn watch_tunnels(&self, socket: Option<&UdpSocket>) -> Result<(), TunnelError> {
-        let mut check = interval(INTERFACE_INTERVAL);
+        let mut check =
+            tokio::time::interval_at(clock::next_beat(INTERFACE_INTERVAL).into(), INTERFACE_INTERVAL);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut next_reading = Instant::now();
         let mut tests = JoinSet::new();

@@ -1,17 +1,10 @@
 //! In-process network stack for one tunnel address, with TCP, UDP and ping. It needs no privileges.
 //!
-//! A hash map assigns packets to flows. Each TCP flow is a separate smoltcp interface with one socket, so the cost per
-//! packet does not depend on the number of flows. UDP and ping don't use smoltcp.
-//!
 //! Outgoing packets use one bounded queue. Code that handles an incoming packet must never wait for this queue: the
 //! WireGuard device holds the lock of a peer while it delivers a packet, and needs the same lock to empty the queue. If
-//! the queue is full, the driver of the flow polls it again later.
-//!
-//! smoltcp has a retransmission timeout of at least one second and no selective retransmission, so sending is slow on
-//! lossy networks. Receiving is not affected.
+//! the queue is full, the task of the flow sends later.
 
 mod dial;
-mod port;
 mod tcp;
 mod udp;
 
@@ -27,7 +20,6 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
-use smoltcp::time::Instant as StackInstant;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -36,9 +28,10 @@ use crate::{
     fragments::{self, Fragment, Reassembly},
     packet::{self, Class, FlowKey, Segment},
     probe::PROBE_PORT,
+    tcp::Budget,
 };
 
-/// Maximum number of TCP connections. Others are reset. Each needs up to twice [`tcp::BUFFER`].
+/// Maximum number of TCP connections. Others are reset.
 pub(crate) const MAX_TCP_FLOWS: usize = 4096;
 /// Maximum number of UDP sessions. Datagrams of others are dropped.
 pub(crate) const MAX_UDP_SESSIONS: usize = 4096;
@@ -52,7 +45,7 @@ const ACCEPT_QUEUE: usize = 256;
 const PROBE_QUEUE: usize = 1024;
 /// Longer probes are truncated, which limits the memory of their queue. Valid ones fit the MTU.
 const PROBE_MAX: usize = *crate::node::MTU_RANGE.end() as usize;
-/// Interval for removing idle UDP sessions and incomplete datagrams.
+/// Interval for removing idle UDP sessions, idle buffers and incomplete datagrams.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A flow that the other side has opened.
@@ -93,6 +86,7 @@ struct Shared {
     reassembly: Mutex<Reassembly>,
     tcp: Mutex<HashMap<FlowKey, Arc<tcp::TcpFlow>>>,
     udp: Mutex<HashMap<FlowKey, udp::Session>>,
+    budget: Budget,
     drivers: TaskTracker,
     closed: CancellationToken,
 }
@@ -119,6 +113,7 @@ impl Stack {
             reassembly: Mutex::default(),
             tcp: Mutex::default(),
             udp: Mutex::default(),
+            budget: Budget::default(),
             drivers: TaskTracker::new(),
             closed: CancellationToken::new(),
         };
@@ -164,21 +159,20 @@ impl Stack {
     }
 
     fn tcp_input(&self, segment: &Segment, bytes: &[u8]) {
+        let Some(whole) = packet::parse_tcp(bytes) else { return };
         let flow = self.0.tcp.lock().get(&segment.key).cloned();
-        let flow =
-            flow.filter(|flow| !(segment.opens && flow.close_if_dropped())).or_else(|| self.open(segment));
-        match flow {
-            Some(flow) => flow.input(bytes),
-            None => {
-                if let Some(reset) = packet::reset_for(segment) {
-                    self.send(reset);
-                }
-            }
+        if let Some(flow) = flow.filter(|flow| !(segment.opens && flow.end_if_replaced(&whole))) {
+            flow.input(&whole);
+        } else if let Some((stream, slot)) = self.open(segment) {
+            stream.flow().input(&whole);
+            slot.send(Accepted::Tcp(segment.key, stream));
+        } else if let Some(reset) = packet::reset_for(segment) {
+            self.send(reset);
         }
     }
 
     /// Opens a new flow for a segment, if its port is open and there is room.
-    fn open(&self, segment: &Segment) -> Option<Arc<tcp::TcpFlow>> {
+    fn open(&self, segment: &Segment) -> Option<(FlowStream, mpsc::Permit<'_, Accepted>)> {
         if !segment.opens || !self.0.ports.read().tcp.contains(&segment.key.local.port()) {
             return None;
         }
@@ -186,10 +180,7 @@ impl Stack {
             tracing::warn!(from = %segment.key.remote, "connection rejected: too many connections are waiting to be accepted");
             return None;
         };
-        let stream = tcp::TcpFlow::accept(self, segment.key)?;
-        let flow = stream.flow();
-        slot.send(Accepted::Tcp(segment.key, stream));
-        Some(flow)
+        Some((tcp::TcpFlow::accept(self, segment.key)?, slot))
     }
 
     /// Sends a datagram, in fragments if it exceeds the MTU. Returns false if the queue is full.
@@ -210,9 +201,9 @@ impl Stack {
         self.0.out.try_send(packet).is_ok()
     }
 
-    /// The stack's clock. Monotonic, unlike that of smoltcp.
-    fn now(&self) -> StackInstant {
-        StackInstant::from_micros(i64::try_from(self.0.start.elapsed().as_micros()).unwrap_or(i64::MAX))
+    /// The clock of all connections.
+    fn now(&self) -> Duration {
+        self.0.start.elapsed()
     }
 
     /// Waits until the stack is closed.
@@ -229,6 +220,8 @@ impl Stack {
                 () = shutdown.cancelled() => break,
                 _ = sweep.tick() => {
                     self.sweep(Instant::now());
+                    let flows: Vec<_> = self.0.tcp.lock().values().cloned().collect();
+                    flows.iter().for_each(|flow| flow.sweep());
                     self.0.reassembly.lock().sweep(Instant::now);
                 }
             }

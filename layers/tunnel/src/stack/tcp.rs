@@ -1,59 +1,43 @@
-//! A TCP flow: a smoltcp interface with one socket, its driver task, and the stream for the application.
+//! A TCP flow: a connection, the task that runs its timers, and the stream for the application.
 
 use std::{
     io,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
-use parking_lot::{Mutex, MutexGuard};
-use smoltcp::{
-    iface::{Config, Interface, SocketHandle, SocketSet},
-    socket::tcp::{CongestionControl, RecvError, Socket, SocketBuffer, State},
-    time::{Duration as StackDuration, Instant as StackInstant},
-    wire::{HardwareAddress, IpAddress, IpCidr},
-};
+use parking_lot::Mutex;
+use smoltcp::wire::TcpRepr;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::Notify,
+    time::timeout,
 };
 
-use super::{MAX_TCP_FLOWS, Stack, port::FlowDevice};
-use crate::packet::FlowKey;
+use super::{MAX_TCP_FLOWS, Stack};
+use crate::{
+    packet::FlowKey,
+    tcp::{Connection, State},
+};
 
-/// Buffer of a flow for each direction, in bytes. It limits the window: 50 Mbit/s with a round-trip time of 20 ms. With
-/// the maximum number of flows, all buffers need 1 GB.
-pub(super) const BUFFER: usize = 128 * 1024;
-/// A flow is closed if the other side acknowledges nothing for this time.
-const TIMEOUT: StackDuration = StackDuration::from_secs(60);
-/// Keepalive interval of idle flows.
-const KEEPALIVE_INTERVAL: StackDuration = StackDuration::from_secs(25);
-/// Maximum delay of an acknowledgement. In TIME-WAIT, a later deadline is only the end of that state.
-const ACK_DELAY_MAX: StackDuration = StackDuration::from_secs(1);
-/// Time for delivering the remaining data after the application has dropped the stream.
-const LINGER: StackDuration = StackDuration::from_secs(30);
+/// After the application has dropped its stream, the flow is reset if no data is delivered for this time.
+const LINGER: Duration = Duration::from_secs(30);
 
 struct Inner {
-    interface: Interface,
-    sockets: SocketSet<'static>,
-    handle: SocketHandle,
-    /// Time of the next poll.
-    due: Option<StackInstant>,
-    /// The outgoing queue was full.
-    full: bool,
-    /// The connection has ended, or is in TIME-WAIT.
-    ended: bool,
-    /// The application has read everything, and the other side has closed its direction.
-    finished: bool,
-    /// When a flow with a dropped stream is aborted.
-    abort_at: Option<StackInstant>,
+    connection: Connection,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+    /// When the task runs next.
+    due: Duration,
+    /// For a dropped stream: the number of undelivered bytes, and when it has last changed.
+    dropped: Option<(usize, Duration)>,
 }
 
 impl Inner {
-    fn socket(&mut self) -> &mut Socket<'static> {
-        self.sockets.get_mut(self.handle)
+    fn has_unread_data(&self) -> bool {
+        matches!(self.connection.readable(), Some(Ok([_, ..])))
     }
 }
 
@@ -61,51 +45,25 @@ pub(super) struct TcpFlow {
     key: FlowKey,
     stack: Stack,
     inner: Mutex<Inner>,
-    /// Wakes the driver if `due` is now earlier.
+    /// Wakes the task before `due`.
     changed: Notify,
 }
 
 impl TcpFlow {
     /// Creates a flow that waits for its first segment; none if there are too many flows.
     pub(super) fn accept(stack: &Stack, key: FlowKey) -> Option<FlowStream> {
-        Self::start(stack, key, |_, socket| socket.listen(key.local).is_ok())
+        Self::start(stack, key, State::Listening)
     }
 
     /// Creates a flow that connects; none if there are too many flows or it exists already.
     pub(super) fn connect(stack: &Stack, key: FlowKey) -> Option<FlowStream> {
-        let stream = Self::start(stack, key, |interface, socket| {
-            socket.connect(interface.context(), key.remote, key.local).is_ok()
-        })?;
-        stream.0.poll(&mut stream.0.inner.lock(), None);
-        Some(stream)
+        Self::start(stack, key, State::Connecting)
     }
 
-    fn start(
-        stack: &Stack,
-        key: FlowKey,
-        open: impl FnOnce(&mut Interface, &mut Socket<'static>) -> bool,
-    ) -> Option<FlowStream> {
-        let mut interface = interface(stack, key);
-        let mut socket = Socket::new(SocketBuffer::new(vec![0; BUFFER]), SocketBuffer::new(vec![0; BUFFER]));
-        socket.set_nagle_enabled(false);
-        socket.set_congestion_control(CongestionControl::Cubic);
-        socket.set_timeout(Some(TIMEOUT));
-        socket.set_keep_alive(Some(KEEPALIVE_INTERVAL));
-        if !open(&mut interface, &mut socket) {
-            return None;
-        }
-        let mut sockets = SocketSet::new(Vec::with_capacity(1));
-        let handle = sockets.add(socket);
-        let inner = Inner {
-            interface,
-            sockets,
-            handle,
-            due: None,
-            full: false,
-            ended: false,
-            finished: false,
-            abort_at: None,
-        };
+    fn start(stack: &Stack, key: FlowKey, state: State) -> Option<FlowStream> {
+        let connection =
+            Connection::new(state, key, stack.0.mtu, rand::random(), &stack.0.budget, stack.now());
+        let inner = Inner { connection, reader: None, writer: None, due: Duration::ZERO, dropped: None };
         let flow =
             Arc::new(Self { key, stack: stack.clone(), inner: Mutex::new(inner), changed: Notify::new() });
         {
@@ -119,27 +77,41 @@ impl TcpFlow {
         Some(FlowStream(flow))
     }
 
-    /// Handles a packet of this flow.
-    pub(super) fn input(&self, bytes: &[u8]) {
-        self.poll(&mut self.inner.lock(), Some(bytes));
+    /// Handles a segment of this flow. Usually the task sends the response, once for all segments that have arrived together.
+    pub(super) fn input(&self, segment: &TcpRepr<'_>) {
+        let mut inner = self.inner.lock();
+        if inner.connection.input(segment, self.stack.now()) || inner.dropped.is_some() {
+            self.transmit(&mut inner);
+        } else {
+            self.wake(&mut inner);
+        }
     }
 
     /// Resets the connection.
     pub(super) fn abort(&self) {
         let mut inner = self.inner.lock();
-        inner.socket().abort();
-        self.poll(&mut inner, None);
+        inner.connection.abort();
+        self.transmit(&mut inner);
     }
 
-    /// Closes the flow if the application has dropped its stream, so that a new connection can use the same ports.
-    /// Returns whether it did.
-    pub(super) fn close_if_dropped(&self) -> bool {
-        let mut inner = self.inner.lock();
-        let dropped = inner.abort_at.is_some();
-        if dropped {
-            self.end(&mut inner);
+    /// Ends the flow if it is no longer used, and this SYN is for a new connection with the same ports. Returns whether it did.
+    pub(super) fn end_if_replaced(&self, syn: &TcpRepr<'_>) -> bool {
+        let inner = self.inner.lock();
+        let is_replaced = inner.dropped.is_some() && !inner.connection.began_with(syn);
+        drop(inner);
+        if is_replaced {
+            self.abort();
         }
-        dropped
+        is_replaced
+    }
+
+    /// Frees idle buffers, and ends a dropped stream that makes no progress.
+    pub(super) fn sweep(&self) {
+        let mut inner = self.inner.lock();
+        inner.connection.free_idle_buffers();
+        if inner.dropped.is_some() {
+            self.transmit(&mut inner);
+        }
     }
 
     #[cfg(test)]
@@ -148,93 +120,76 @@ impl TcpFlow {
     }
 
     #[cfg(test)]
-    pub(super) fn queued(&self) -> usize {
-        self.inner.lock().socket().recv_queue()
+    pub(super) fn has_unread_data(&self) -> bool {
+        self.inner.lock().has_unread_data()
     }
 
-    fn poll(&self, inner: &mut Inner, received: Option<&[u8]>) {
+    /// Sends what is due, as far as the outgoing queue has room.
+    fn transmit(&self, inner: &mut Inner) {
         let now = self.stack.now();
-        if inner.abort_at.is_some_and(|at| now >= at) {
-            inner.socket().abort();
+        if let Some((before, since)) = inner.dropped {
+            let undelivered = inner.connection.undelivered();
+            if undelivered < before {
+                inner.dropped = Some((undelivered, now));
+            } else if now >= since + LINGER || undelivered == 0 && inner.has_unread_data() {
+                inner.connection.abort();
+            }
         }
-        let mut device = FlowDevice { received, out: &self.stack.0.out, mtu: self.stack.0.mtu, full: false };
-        inner.interface.poll(now, &mut device, &mut inner.sockets);
-        inner.full = device.full;
-        let was_due = inner.due;
-        let due = inner.interface.poll_at(now, &inner.sockets);
-        let is_over = match inner.socket().state() {
-            State::Closed => true,
-            // Nothing is left to send, such as the acknowledgement of the last segment.
-            State::TimeWait => due.is_none_or(|due| due > now + ACK_DELAY_MAX),
-            // After a reset during the handshake, smoltcp listens again. This flow has nothing more to accept.
-            State::Listen => received.is_some(),
-            _ => false,
-        };
-        if is_over {
-            self.end(inner);
-        } else {
-            inner.due = due.into_iter().chain(inner.abort_at).min();
+        while let Ok(slot) = self.stack.0.out.try_reserve()
+            && let Some(packet) = inner.connection.transmit(now)
+        {
+            slot.send(packet);
         }
-        let sooner = inner.due.is_some_and(|due| was_due.is_none_or(|was| due < was));
-        if sooner || inner.full {
+        self.wake(inner);
+    }
+
+    /// Wakes the application and the task if they have work, and removes an ended flow from the stack.
+    fn wake(&self, inner: &mut Inner) {
+        let connection = &inner.connection;
+        let reader = inner.reader.take_if(|_| connection.readable().is_some());
+        let writer =
+            inner.writer.take_if(|_| connection.is_writable() && connection.state() != State::Connecting);
+        reader.into_iter().chain(writer).for_each(Waker::wake);
+        if connection.has_ended() {
+            let mut flows = self.stack.0.tcp.lock();
+            if flows.get(&self.key).is_some_and(|flow| std::ptr::eq(Arc::as_ptr(flow), self)) {
+                flows.remove(&self.key);
+            }
+        }
+        if !inner.due.is_zero() && connection.deadline().is_none_or(|deadline| deadline < inner.due) {
+            inner.due = Duration::ZERO;
             self.changed.notify_one();
         }
     }
 
-    /// Removes the flow from the stack. Received data can still be read.
-    fn end(&self, inner: &mut Inner) {
-        if std::mem::replace(&mut inner.ended, true) {
-            return;
-        }
-        let mut flows = self.stack.0.tcp.lock();
-        if flows.get(&self.key).is_some_and(|flow| std::ptr::eq(Arc::as_ptr(flow), self)) {
-            flows.remove(&self.key);
-        }
-        self.changed.notify_one();
-    }
-
-    /// Polls the flow when a timer expires or the outgoing queue has room again.
+    /// Sends segments when they are due, or when the outgoing queue has room again. Closing the stack aborts all flows.
     async fn drive(self: Arc<Self>) {
-        loop {
-            let (due, full) = {
-                let inner = self.inner.lock();
-                if inner.ended {
-                    return;
-                }
-                (inner.due, inner.full)
-            };
-            if full {
-                tokio::select! {
-                    () = self.stack.0.closed.cancelled() => return,
-                    room = self.stack.0.out.reserve() => if room.is_err() { return },
-                }
-                self.poll(&mut self.inner.lock(), None);
+        while let Some(wait) = self.run_timers() {
+            if !wait.is_zero() {
+                let _ = timeout(wait, self.changed.notified()).await;
                 continue;
             }
-            let wait = due.map(|due| Duration::from(due - self.stack.now().min(due)));
-            tokio::select! {
-                () = self.stack.0.closed.cancelled() => return,
-                () = self.changed.notified() => {}
-                () = async { tokio::time::sleep(wait.unwrap_or_default()).await }, if wait.is_some() => {
-                    self.poll(&mut self.inner.lock(), None);
-                }
+            let Some(Ok(slot)) = self.stack.0.closed.run_until_cancelled(self.stack.0.out.reserve()).await
+            else {
+                return self.abort();
+            };
+            // A returned slot would go to the next flow that waits.
+            let mut inner = self.inner.lock();
+            if let Some(packet) = inner.connection.transmit(self.stack.now()) {
+                slot.send(packet);
             }
         }
     }
-}
 
-fn interface(stack: &Stack, key: FlowKey) -> Interface {
-    let mut config = Config::new(HardwareAddress::Ip);
-    config.random_seed = rand::random();
-    let mut device = FlowDevice { received: None, out: &stack.0.out, mtu: stack.0.mtu, full: false };
-    let mut interface = Interface::new(config, &mut device, stack.now());
-    interface.update_ip_addrs(|addresses| {
-        // The list is empty and has room for one address.
-        let _ = addresses.push(IpCidr::new(IpAddress::Ipv4(*key.local.ip()), 32));
-    });
-    // All packets use the tunnel, so the gateway does not matter.
-    let _ = interface.routes_mut().add_default_ipv4_route(*key.local.ip());
-    interface
+    /// Returns the time until the next run; none if the flow has ended.
+    fn run_timers(&self) -> Option<Duration> {
+        let mut inner = self.inner.lock();
+        inner.due = Duration::ZERO;
+        let now = self.stack.now();
+        self.transmit(&mut inner);
+        inner.due = inner.connection.deadline()?;
+        Some(inner.due.saturating_sub(now))
+    }
 }
 
 /// A TCP connection through the in-process stack. Dropping it delivers all written data and then closes it. If there is
@@ -246,18 +201,16 @@ impl FlowStream {
         self.0.clone()
     }
 
-    /// Waits until the connection is established.
+    /// Waits until the other side has accepted the connection. It might have reset it since then.
     pub(super) async fn established(&self) -> io::Result<()> {
         std::future::poll_fn(|context| {
             let mut inner = self.0.inner.lock();
-            let ended = inner.ended;
-            let socket = inner.socket();
-            match socket.state() {
-                State::SynSent if !ended => {
-                    socket.register_send_waker(context.waker());
+            match inner.connection.state() {
+                State::Connecting => {
+                    inner.writer = Some(context.waker().clone());
                     Poll::Pending
                 }
-                State::Closed | State::SynSent => Poll::Ready(Err(io::ErrorKind::ConnectionRefused.into())),
+                State::Refused => Poll::Ready(Err(io::ErrorKind::ConnectionRefused.into())),
                 _ => Poll::Ready(Ok(())),
             }
         })
@@ -268,27 +221,18 @@ impl FlowStream {
     pub(crate) fn reset(self) {
         self.0.abort();
     }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.inner.lock()
-    }
 }
 
 impl Drop for FlowStream {
     fn drop(&mut self) {
         let mut inner = self.0.inner.lock();
-        if inner.ended {
-            return;
-        }
-        let abort_at = self.0.stack.now() + LINGER;
-        inner.abort_at = Some(abort_at);
-        let socket = inner.socket();
-        if socket.can_recv() {
-            socket.abort()
+        inner.dropped = Some((inner.connection.undelivered(), self.0.stack.now()));
+        if inner.has_unread_data() {
+            inner.connection.abort()
         } else {
-            socket.close()
+            inner.connection.close()
         }
-        self.0.poll(&mut inner, None);
+        self.0.transmit(&mut inner);
     }
 }
 
@@ -298,55 +242,28 @@ impl AsyncRead for FlowStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut inner = self.lock();
-        if inner.finished || buffer.remaining() == 0 {
-            return Poll::Ready(Ok(()));
-        }
-        let ended = inner.ended;
-        let socket = inner.socket();
-        if matches!(socket.state(), State::Listen | State::SynReceived | State::SynSent) && !ended {
-            socket.register_recv_waker(context.waker());
+        let mut inner = self.0.inner.lock();
+        let Some(data) = inner.connection.readable().transpose()? else {
+            inner.reader = Some(context.waker().clone());
             return Poll::Pending;
-        }
-        let queued = socket.recv_queue();
-        match socket.recv_slice(buffer.initialize_unfilled()) {
-            Ok(0) => {
-                socket.register_recv_waker(context.waker());
-                Poll::Pending
-            }
-            Ok(read) => {
-                buffer.advance(read);
-                // The other side might be waiting for a larger window.
-                if queued > BUFFER / 2 && !ended {
-                    self.0.poll(&mut inner, None);
-                }
-                Poll::Ready(Ok(()))
-            }
-            Err(RecvError::Finished) => {
-                inner.finished = true;
-                Poll::Ready(Ok(()))
-            }
-            Err(RecvError::InvalidState) => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
-        }
+        };
+        let length = data.len().min(buffer.remaining());
+        buffer.put_slice(&data[..length]);
+        inner.connection.consume(length, self.0.stack.now());
+        self.0.wake(&mut inner);
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for FlowStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut inner = self.lock();
-        let ended = inner.ended;
-        let socket = inner.socket();
-        let opening = matches!(socket.state(), State::Listen | State::SynReceived | State::SynSent);
-        if ended || !(socket.may_send() || opening) {
-            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
-        }
-        if opening || !socket.can_send() {
-            socket.register_send_waker(context.waker());
+        let mut inner = self.0.inner.lock();
+        if !inner.connection.is_writable() {
+            inner.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        let written = socket.send_slice(bytes).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe));
-        let written = ready!(Poll::Ready(written))?;
-        self.0.poll(&mut inner, None);
+        let written = inner.connection.write(bytes)?;
+        self.0.transmit(&mut inner);
         Poll::Ready(Ok(written))
     }
 
@@ -355,16 +272,10 @@ impl AsyncWrite for FlowStream {
     }
 
     /// Closes the sending direction after all written data. The receiving direction stays open.
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut inner = self.lock();
-        let ended = inner.ended;
-        let socket = inner.socket();
-        if matches!(socket.state(), State::Listen | State::SynReceived | State::SynSent) && !ended {
-            socket.register_send_waker(context.waker());
-            return Poll::Pending;
-        }
-        socket.close();
-        self.0.poll(&mut inner, None);
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut inner = self.0.inner.lock();
+        inner.connection.close();
+        self.0.transmit(&mut inner);
         Poll::Ready(Ok(()))
     }
 }

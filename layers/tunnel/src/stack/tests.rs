@@ -124,10 +124,22 @@ async fn dropping_a_stream_with_unread_data_resets_the_connection() {
     let mut pair = pair();
     let (mut near, far) = connected(&mut pair).await;
     near.write_all(b"never read").await.unwrap();
-    wait_until(|| far.flow().queued() > 0).await;
+    wait_until(|| far.flow().has_unread_data()).await;
     drop(far);
     assert_eq!(near.read(&mut [0; 1]).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     wait_until(|| flows(&pair.one) == 0 && flows(&pair.two) == 0).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_is_reset_immediately_was_not_refused() {
+    let mut pair = pair();
+    let key = FlowKey { local: SocketAddrV4::new(ONE, 50_000), remote: target() };
+    let mut near = tcp::TcpFlow::connect(&pair.one, key).unwrap();
+    let Some(Accepted::Tcp(_, far)) = pair.accepted.recv().await else { panic!("no flow was opened") };
+    far.reset();
+    wait_until(|| flows(&pair.one) == 0).await;
+    near.established().await.unwrap();
+    assert_eq!(near.read(&mut [0; 1]).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
 }
 
 #[tokio::test]
@@ -135,7 +147,7 @@ async fn a_slow_reader_delays_the_writer_and_loses_nothing() {
     let mut pair = pair();
     let (near, mut far) = connected(&mut pair).await;
     let (_, mut writer) = tokio::io::split(near);
-    let sent = vec![5; 3 * tcp::BUFFER];
+    let sent = vec![5; 400_000];
     let to_send = sent.clone();
     let writing = tokio::spawn(async move {
         writer.write_all(&to_send).await.unwrap();

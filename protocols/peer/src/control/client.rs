@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::NodeId;
+use pangolin_host::clock::next_beat;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -178,13 +179,11 @@ impl ControlConnection {
     }
 
     /// Runs the connection until it fails or the other node does not respond to probes. Returns the reason. `rtt`
-    /// receives the smoothed round-trip time in nanoseconds. Connections with the same `beat` send probes at the same
-    /// time, so that the process wakes up only once.
+    /// receives the smoothed round-trip time in nanoseconds.
     pub(crate) async fn run(
         &mut self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin,
         rtt: &AtomicU64,
-        beat: Instant,
     ) -> String {
         let Self { queue, pending, probes, urgent, next_id } = self;
         let (reader, writer) = tokio::io::split(stream);
@@ -197,7 +196,7 @@ impl ControlConnection {
             biased;
             reason = read => reason,
             reason = write => reason,
-            reason = probe(pending, probes, urgent, rtt, beat) => reason,
+            reason = probe(pending, probes, urgent, rtt) => reason,
         }
     }
 }
@@ -251,21 +250,14 @@ fn smooth(average: &AtomicU64, sample: Duration) {
     average.store(after, Ordering::Relaxed);
 }
 
-/// The next multiple of `period` since `beat`, after `now`.
-pub(crate) fn next_beat(beat: Instant, now: Instant, period: Duration) -> Instant {
-    let passed = now.saturating_duration_since(beat).as_nanos() / period.as_nanos().max(1);
-    beat + period * u32::try_from(passed + 1).unwrap_or(u32::MAX)
-}
-
 /// Sends probes. Ends after a timeout.
 async fn probe(
     pending: &Mutex<HashMap<u32, Pending>>,
     probes: &Mutex<Probes>,
     urgent: &Urgent,
     rtt: &AtomicU64,
-    beat: Instant,
 ) -> String {
-    let mut ticks = interval_at(next_beat(beat, Instant::now(), PROBE_INTERVAL), PROBE_INTERVAL);
+    let mut ticks = interval_at(next_beat(PROBE_INTERVAL).into(), PROBE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let (mut last, mut ticked, mut count) = (Instant::now(), 0_u32, 0_u32);
     loop {
@@ -340,15 +332,6 @@ mod tests {
                 }
             };
             assert!((300..=500).contains(&detected), "failed at {failed} ms, detected after {detected} ms");
-        }
-    }
-
-    #[tokio::test]
-    async fn all_connections_send_probes_at_the_same_time() {
-        let beat = Instant::now();
-        for (now, next) in [(0, 200), (1, 200), (199, 200), (200, 400), (12_345, 12_400)] {
-            let at = |ms| beat + Duration::from_millis(ms);
-            assert_eq!(next_beat(beat, at(now), PROBE_INTERVAL), at(next), "after {now} ms");
         }
     }
 }

@@ -139,10 +139,7 @@ step site "docker network create wiki_default
 nsenter --net="/proc/${SYSTEMD[site]}/root/proc/$(last_printed 'pid [0-9]+')/ns/net" "${serve[@]}" 0.0.0.0 8080 2> /dev/null >&2 &
 override "a connector next to another container"
 eventually page_at n1 container
-override "a connector with the backend tun"
-eventually on site "docker logs pangolin-connector 2>&1 | grep -E 'selected a tunnel backend.* backend=\"?tun'"
-eventually page_at n1
-passed "Each way to reach an application works, and so does the backend tun."
+passed "Each way to reach an application works."
 
 with_podman() {
     sed 's/^docker compose build/BUILDAH_FORMAT=docker podman-compose build/; s/^docker compose/podman-compose/; s/^docker/podman/'

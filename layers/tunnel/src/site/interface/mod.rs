@@ -1,7 +1,6 @@
 //! The kernel's TCP for a site without privileges: an interface in a separate network namespace.
 //!
-//! Unlike the in-process stack, the kernel retransmits lost segments selectively and immediately, and accepts 64 KiB of
-//! a stream in one system call.
+//! The kernel accepts 64 KiB of a stream in one system call.
 
 mod namespace;
 mod sessions;

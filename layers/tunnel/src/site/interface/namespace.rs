@@ -33,7 +33,7 @@ use nix::{
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::wireguard::tun;
+use crate::{stream::prefer_bbr, wireguard::tun};
 
 /// Argument for starting the program that calls [`serve_namespace`].
 pub const NAMESPACE_ARGUMENT: &str = "serve-namespace";
@@ -185,6 +185,7 @@ fn socket(kind: Type, protocol: Protocol, address: Ipv4Addr, port: u16) -> io::R
     if kind == Type::STREAM {
         // Closing connections of the previous listener might still use the port.
         socket.set_reuse_address(true)?;
+        prefer_bbr(&socket);
     }
     socket.bind(&SocketAddr::from((address, port)).into())?;
     if kind == Type::STREAM {

@@ -1,0 +1,124 @@
+//! Buffers that grow with the speed of their connection, within a budget that all connections share.
+
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::{Buf as _, BytesMut};
+
+/// Every buffer can hold this many bytes.
+pub(super) const LIMIT_MIN: usize = 128 << 10;
+/// Enough for 200 Mbit/s at a round trip of 80 ms, while lost segments are repeated.
+pub(super) const LIMIT_MAX: usize = 8 << 20;
+/// Bytes that all buffers of a stack can hold above [`LIMIT_MIN`].
+const SHARED: usize = 128 << 20;
+
+/// The number of bytes by which buffers can still grow.
+#[derive(Clone)]
+pub(crate) struct Budget(Arc<AtomicUsize>);
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self(Arc::new(AtomicUsize::new(SHARED)))
+    }
+}
+
+/// A part of a stream. It allocates memory only for its content.
+pub(super) struct Buffer {
+    bytes: BytesMut,
+    start: u64,
+    limit: usize,
+    budget: Budget,
+    was_used: bool,
+}
+
+impl Buffer {
+    pub(super) fn new(budget: &Budget) -> Self {
+        Self { bytes: BytesMut::new(), start: 0, limit: LIMIT_MIN, budget: budget.clone(), was_used: false }
+    }
+
+    pub(super) fn start(&self) -> u64 {
+        self.start
+    }
+
+    pub(super) fn end(&self) -> u64 {
+        self.start + self.bytes.len() as u64
+    }
+
+    /// Returns the offset up to which it can hold data.
+    pub(super) fn end_max(&self) -> u64 {
+        self.start + self.limit as u64
+    }
+
+    pub(super) fn get(&self, range: Range<u64>) -> &[u8] {
+        &self.bytes[(range.start - self.start) as usize..(range.end - self.start) as usize]
+    }
+
+    /// Stores data at an offset, which can leave a gap.
+    pub(super) fn put(&mut self, offset: u64, data: &[u8]) {
+        let at = (offset - self.start) as usize;
+        self.bytes.resize(self.bytes.len().max(at), 0);
+        let (inside, beyond) = data.split_at(data.len().min(self.bytes.len() - at));
+        self.bytes[at..at + inside.len()].copy_from_slice(inside);
+        self.bytes.extend_from_slice(beyond);
+        self.was_used = true;
+    }
+
+    /// Removes the data before an offset.
+    pub(super) fn remove_before(&mut self, offset: u64) {
+        self.bytes.advance((offset - self.start) as usize);
+        self.start = offset;
+    }
+
+    /// Raises the limit, as far as the budget allows.
+    pub(super) fn grow_to(&mut self, limit: usize) {
+        let wanted = limit.min(LIMIT_MAX).saturating_sub(self.limit);
+        if wanted > 0 && self.budget.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(wanted)).is_ok()
+        {
+            self.limit += wanted;
+        }
+    }
+
+    /// Frees the memory if the buffer is empty, and was not used since the last call.
+    pub(super) fn free_if_idle(&mut self) {
+        if !std::mem::take(&mut self.was_used) && self.bytes.is_empty() {
+            self.free();
+        }
+    }
+
+    fn free(&mut self) {
+        self.budget.0.fetch_add(self.limit - LIMIT_MIN, Relaxed);
+        (self.bytes, self.limit) = (BytesMut::new(), LIMIT_MIN);
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        self.free();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffers_share_the_budget_and_return_it() {
+        let budget = Budget::default();
+        let mut buffers: Vec<Buffer> = (0..40).map(|_| Buffer::new(&budget)).collect();
+        buffers.iter_mut().for_each(|buffer| buffer.grow_to(usize::MAX));
+        assert_eq!(buffers.iter().filter(|buffer| buffer.limit == LIMIT_MAX).count(), 16);
+
+        buffers[0].put(0, b"unread");
+        for _ in 0..2 {
+            buffers.iter_mut().for_each(Buffer::free_if_idle);
+        }
+        assert_eq!((buffers[0].get(0..6), buffers[1].limit), (&b"unread"[..], LIMIT_MIN));
+        drop(buffers);
+        assert_eq!(budget.0.load(Relaxed), SHARED);
+    }
+}

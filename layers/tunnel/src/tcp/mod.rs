@@ -1,0 +1,359 @@
+//! TCP (RFC 9293) for the in-process stack, with window scaling (RFC 7323) and selective acknowledgements (RFC 2018).
+//!
+//! Pure: the caller passes segments and the time since the start of its stack. WireGuard authenticates the other side and drops
+//! old packets, so there are no timestamps, no TIME-WAIT and no defences against forged segments.
+//!
+//! Only this file uses sequence numbers. The others use offsets, which start with 0 at the first byte of data and never wrap.
+
+mod buffer;
+mod congestion;
+mod receiver;
+mod recovery;
+mod round_trip;
+mod sender;
+
+use std::{io, time::Duration};
+
+use bytes::BytesMut;
+use smoltcp::wire::{TcpControl, TcpRepr, TcpSeqNumber};
+
+pub(crate) use self::buffer::Budget;
+use self::{receiver::Receiver, sender::Sender};
+use crate::packet::{self, FlowKey, TCP_OVERHEAD};
+
+/// A connection fails if nothing arrives for this time.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Idle time before the first keepalive, and the time between further ones.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(25);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Time until a SYN is repeated. It grows by this time with each attempt. Nodes wait only two seconds for a connection.
+const HANDSHAKE_RETRY: Duration = Duration::from_millis(300);
+/// Allows windows of up to 16 MiB.
+const WINDOW_SCALE: u8 = 8;
+/// The segment size if the other side names none, and the smallest one that is used.
+const DEFAULT_SEGMENT: u16 = 536;
+const SEGMENT_MIN: u16 = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// Waits for the SYN of the other side.
+    Listening,
+    /// Waits for the response to its SYN.
+    Connecting,
+    /// Waits for the response to its SYN-ACK.
+    Accepting,
+    /// At least one direction has not ended.
+    Open,
+    /// Has ended or failed. Received data can still be read.
+    Closed,
+    /// Was never open.
+    Refused,
+}
+
+/// The sequence number of the first byte of one direction.
+#[derive(Clone, Copy)]
+struct Origin(i32);
+
+impl Origin {
+    fn number(self, offset: u64) -> TcpSeqNumber {
+        TcpSeqNumber(self.0.wrapping_add(offset as i32))
+    }
+
+    /// Returns the offset with this number that is closest to `near`; none if it is before the first byte.
+    fn offset(self, number: TcpSeqNumber, near: u64) -> Option<u64> {
+        near.checked_add_signed(number.0.wrapping_sub(self.number(near).0).into())
+    }
+}
+
+/// The SYN of this side.
+#[derive(Default)]
+struct Handshake {
+    attempts: u32,
+    sent_at: Duration,
+    due: Duration,
+}
+
+/// One end of a connection. After each change and at [`Self::deadline`], call [`Self::transmit`] until it returns nothing.
+pub(crate) struct Connection {
+    key: FlowKey,
+    state: State,
+    own: Origin,
+    remote: Origin,
+    segment_max: u16,
+    /// The window scale of the other side; none if neither side uses one.
+    remote_scale: Option<u8>,
+    has_sack: bool,
+    handshake: Handshake,
+    sender: Sender,
+    receiver: Receiver,
+    last_received: Duration,
+    keepalive_at: Duration,
+    /// The sequence number of a reset that must be sent.
+    reset: Option<TcpSeqNumber>,
+}
+
+impl Connection {
+    /// Creates a connection that is `Listening` or `Connecting`. `origin` must be random.
+    pub(crate) fn new(
+        state: State,
+        key: FlowKey,
+        mtu: u16,
+        origin: i32,
+        budget: &Budget,
+        now: Duration,
+    ) -> Self {
+        Self {
+            key,
+            state,
+            own: Origin(origin),
+            remote: Origin(0),
+            segment_max: mtu - TCP_OVERHEAD,
+            remote_scale: Some(0),
+            has_sack: true,
+            handshake: Handshake::default(),
+            sender: Sender::new(budget),
+            receiver: Receiver::new(budget),
+            last_received: now,
+            keepalive_at: now + KEEPALIVE_AFTER,
+            reset: None,
+        }
+    }
+
+    pub(crate) fn state(&self) -> State {
+        self.state
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(self.state, State::Closed | State::Refused)
+    }
+
+    /// Handles a segment. Returns whether the response must be sent before the next segment is handled.
+    pub(crate) fn input(&mut self, segment: &TcpRepr<'_>, now: Duration) -> bool {
+        let answers_syn = segment.ack_number == Some(self.own.number(0));
+        match (self.state, segment.control) {
+            (State::Listening, TcpControl::Syn) => {
+                self.read_syn(segment);
+                self.state = State::Accepting;
+            }
+            (State::Listening | State::Closed | State::Refused, _) => {}
+            (State::Connecting, TcpControl::Rst) if answers_syn => self.state = State::Refused,
+            (State::Connecting, TcpControl::Rst) => {}
+            (State::Connecting, TcpControl::Syn) if answers_syn => {
+                self.read_syn(segment);
+                self.open(now);
+                self.receiver.acknowledge_now();
+            }
+            // The other side still has an earlier connection with these ports.
+            (State::Connecting, _) => self.reset = segment.ack_number.filter(|_| !answers_syn),
+            (_, TcpControl::Rst) if self.offset_of(segment).is_some() => self.state = State::Closed,
+            (_, TcpControl::Rst) => {}
+            (State::Accepting, TcpControl::Syn) => self.handshake.due = now,
+            (State::Accepting, _) if answers_syn => {
+                self.open(now);
+                self.receive(segment, now);
+            }
+            (State::Accepting, _) => self.reset = segment.ack_number,
+            // If it is for a new connection, the other side responds with a reset.
+            (State::Open, TcpControl::Syn) => self.receiver.acknowledge_now(),
+            (State::Open, _) => {
+                self.receive(segment, now);
+                return self.receiver.is_urgent();
+            }
+        }
+        true
+    }
+
+    /// Returns whether a SYN is a repetition of the one that has opened this connection.
+    pub(crate) fn began_with(&self, syn: &TcpRepr<'_>) -> bool {
+        syn.seq_number + 1 == self.remote.number(0)
+    }
+
+    fn read_syn(&mut self, syn: &TcpRepr<'_>) {
+        self.remote = Origin((syn.seq_number + 1).0);
+        (self.remote_scale, self.has_sack) = (syn.window_scale, syn.sack_permitted);
+        let size = syn.max_seg_size.unwrap_or(DEFAULT_SEGMENT).max(SEGMENT_MIN).min(self.segment_max);
+        self.sender.start(size.into(), syn.window_len.into());
+    }
+
+    fn open(&mut self, now: Duration) {
+        self.state = State::Open;
+        if self.handshake.attempts == 1 {
+            self.sender.recovery.round_trip.add(now - self.handshake.sent_at, now);
+        }
+    }
+
+    /// Returns the offset of a segment; none if it can't belong to the data of this connection.
+    fn offset_of(&self, segment: &TcpRepr<'_>) -> Option<u64> {
+        let expected = self.receiver.expected();
+        let offset = self.remote.offset(segment.seq_number, expected)?;
+        (offset.abs_diff(expected) <= 2 * buffer::LIMIT_MAX as u64).then_some(offset)
+    }
+
+    fn receive(&mut self, segment: &TcpRepr<'_>, now: Duration) {
+        let (own, sent) = (self.own, self.sender.sent());
+        let own_offset = |number| own.offset(number, sent).filter(|offset| *offset <= sent);
+        let Some(acknowledged) = segment.ack_number.and_then(own_offset) else { return };
+        (self.last_received, self.keepalive_at) = (now, now + KEEPALIVE_AFTER);
+        let Some(offset) = self.offset_of(segment) else { return self.receiver.acknowledge_now() };
+
+        let edge = |number: u32| own_offset(TcpSeqNumber(number.cast_signed()));
+        let blocks =
+            segment.sack_ranges.iter().flatten().filter_map(|(start, end)| Some(edge(*start)?..edge(*end)?));
+        let window = u64::from(segment.window_len) << self.remote_scale.unwrap_or(0);
+        if !self.has_sack && segment.is_empty() && acknowledged == self.sender.acknowledged() {
+            self.sender.recovery.count_duplicate();
+        }
+        self.sender.acknowledge(acknowledged, window, blocks, now);
+        self.receiver.input(offset, segment.payload, segment.control == TcpControl::Fin, now);
+    }
+
+    /// Returns the next packet to send.
+    pub(crate) fn transmit(&mut self, now: Duration) -> Option<BytesMut> {
+        if now >= self.last_received + TIMEOUT {
+            self.abort();
+        }
+        if let Some(number) = self.reset.take() {
+            let ack_number =
+                (self.state == State::Closed).then(|| self.remote.number(self.receiver.expected()));
+            let reset = TcpRepr { ack_number, ..packet::tcp_header(self.key, TcpControl::Rst, number) };
+            return Some(packet::tcp(self.key, &reset));
+        }
+        match self.state {
+            State::Connecting | State::Accepting if now >= self.handshake.due => Some(self.syn(now)),
+            State::Open => self.next_segment(now),
+            _ => None,
+        }
+    }
+
+    fn syn(&mut self, now: Duration) -> BytesMut {
+        let attempts = self.handshake.attempts + 1;
+        self.handshake = Handshake { attempts, sent_at: now, due: now + HANDSHAKE_RETRY * attempts };
+        let syn = TcpRepr {
+            ack_number: (self.state == State::Accepting).then(|| self.remote.number(0)),
+            window_len: u16::MAX,
+            window_scale: self.remote_scale.map(|_| WINDOW_SCALE),
+            max_seg_size: Some(self.segment_max),
+            sack_permitted: self.has_sack,
+            ..packet::tcp_header(self.key, TcpControl::Syn, self.own.number(0) - 1)
+        };
+        packet::tcp(self.key, &syn)
+    }
+
+    fn next_segment(&mut self, now: Duration) -> Option<BytesMut> {
+        let window = self.receiver.window() >> self.remote_scale.map_or(0, |_| WINDOW_SCALE);
+        let mut segment = TcpRepr {
+            ack_number: Some(self.remote.number(self.receiver.expected())),
+            window_len: u16::try_from(window).unwrap_or(u16::MAX),
+            ..packet::tcp_header(
+                self.key,
+                TcpControl::None,
+                self.own.number(self.sender.offset_without_data()),
+            )
+        };
+        if let Some(range) = self.sender.next_range(now) {
+            segment.seq_number = self.own.number(range.start);
+            (segment.payload, segment.control) = self.sender.content(range);
+            // A full segment has no room for selective acknowledgements.
+            if self.receiver.blocks().next().is_none() {
+                self.receiver.record_acknowledgement();
+            }
+        } else if self.receiver.deadline().is_some_and(|due| now >= due) {
+            let edge = |offset| self.remote.number(offset).0.cast_unsigned();
+            let blocks = self.receiver.blocks().filter(|_| self.has_sack);
+            for (slot, block) in segment.sack_ranges.iter_mut().zip(blocks) {
+                *slot = Some((edge(block.start), edge(block.end)));
+            }
+            self.receiver.record_acknowledgement();
+        } else if self.sender.has_ended() && self.receiver.has_ended() {
+            self.state = State::Closed;
+            return None;
+        } else if self.sender.take_window_probe(now) || now >= self.keepalive_at {
+            // The other side responds to an old sequence number with its current window.
+            segment.seq_number = self.own.number(self.sender.acknowledged()) - 1;
+            self.keepalive_at = now + KEEPALIVE_INTERVAL;
+        } else {
+            return None;
+        }
+        Some(packet::tcp(self.key, &segment))
+    }
+
+    /// Returns when there might be something to send, which can be in the past. None: there never will be.
+    pub(crate) fn deadline(&self) -> Option<Duration> {
+        let timeout = self.last_received + TIMEOUT;
+        match self.state {
+            _ if self.reset.is_some() => Some(Duration::ZERO),
+            State::Closed | State::Refused => None,
+            State::Listening => Some(timeout),
+            State::Connecting | State::Accepting => Some(self.handshake.due.min(timeout)),
+            State::Open if self.sender.has_ended() && self.receiver.has_ended() => Some(Duration::ZERO),
+            State::Open => {
+                let timers =
+                    [self.sender.deadline(), self.receiver.deadline(), Some(self.keepalive_at.min(timeout))];
+                timers.into_iter().flatten().min()
+            }
+        }
+    }
+
+    /// Returns the received data that was not consumed yet. It is empty at the end of the stream, and none until more arrives.
+    pub(crate) fn readable(&self) -> Option<io::Result<&[u8]>> {
+        let data = self.receiver.readable();
+        if !data.is_empty() || self.receiver.has_ended() {
+            return Some(Ok(data));
+        }
+        self.has_ended().then(|| Err(io::ErrorKind::ConnectionReset.into()))
+    }
+
+    /// Removes the first bytes of [`Self::readable`].
+    pub(crate) fn consume(&mut self, length: usize, now: Duration) {
+        self.receiver.consume(length, self.sender.recovery.round_trip.smoothed(), now);
+    }
+
+    /// Returns whether [`Self::write`] accepts data or fails.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.has_ended() || self.sender.is_closed() || self.sender.has_room()
+    }
+
+    /// Adds data to the send buffer. Returns how much of it fits.
+    pub(crate) fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        if self.has_ended() || self.sender.is_closed() {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        Ok(self.sender.write(data))
+    }
+
+    /// Returns the number of written bytes that the other side has not acknowledged.
+    pub(crate) fn undelivered(&self) -> usize {
+        self.sender.buffered()
+    }
+
+    /// Ends the sending direction after all written data.
+    pub(crate) fn close(&mut self) {
+        match self.state {
+            State::Listening | State::Connecting => self.abort(),
+            _ => self.sender.close(),
+        }
+    }
+
+    /// Resets the connection.
+    pub(crate) fn abort(&mut self) {
+        match self.state {
+            State::Listening | State::Connecting => self.state = State::Refused,
+            State::Accepting | State::Open => {
+                self.state = State::Closed;
+                self.reset = Some(self.own.number(self.sender.offset_without_data()));
+            }
+            State::Closed | State::Refused => {}
+        }
+    }
+
+    /// Frees the buffers that were not used since the last call.
+    pub(crate) fn free_idle_buffers(&mut self) {
+        self.sender.buffer.free_if_idle();
+        self.receiver.buffer.free_if_idle();
+    }
+}
+
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
+#[cfg(test)]
+mod tests;

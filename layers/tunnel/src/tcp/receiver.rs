@@ -1,0 +1,157 @@
+//! The receiving direction: orders segments, sizes the window, and decides when to acknowledge.
+
+use std::{ops::Range, time::Duration};
+
+use super::buffer::{Budget, Buffer};
+
+/// How long the acknowledgement of a single segment waits for a response that can carry it.
+const ACK_DELAY: Duration = Duration::from_millis(10);
+/// Segments that arrive together get one acknowledgement, but not more than these.
+const UNACKNOWLEDGED_MAX: u32 = 16;
+/// After a new gap, this many segments get their own acknowledgement. Some senders wait for three equal ones.
+const SEPARATE_ACKS: u32 = 4;
+/// Maximum number of blocks after gaps. Segments that would add another one are dropped.
+const BLOCKS_MAX: usize = 512;
+/// The other side gets an update when the window has moved by this many bytes.
+const WINDOW_STEP: u64 = 32 << 10;
+/// The window holds the data of this many round trips, so that the sender can continue while it fills a gap.
+const WINDOW_ROUND_TRIPS: usize = 4;
+/// Shorter round trips count as this time. A side that only receives can't measure how they grow.
+const ROUND_TRIP_MIN: Duration = Duration::from_millis(75);
+
+pub(super) struct Receiver {
+    pub(super) buffer: Buffer,
+    /// End of the data without gaps.
+    complete: u64,
+    /// The data after gaps. The block that has changed most recently is the last one.
+    blocks: Vec<Range<u64>>,
+    /// Offset of the FIN.
+    end: Option<u64>,
+    unacknowledged: u32,
+    separate_acks: u32,
+    ack_at: Option<Duration>,
+    /// End of the window in the last acknowledgement.
+    announced: u64,
+    /// The bytes that the application has read in the current round trip, and when that ends.
+    consumed: usize,
+    period_end: Duration,
+}
+
+impl Receiver {
+    pub(super) fn new(budget: &Budget) -> Self {
+        let buffer = Buffer::new(budget);
+        Self {
+            announced: buffer.end_max(),
+            buffer,
+            complete: 0,
+            blocks: Vec::new(),
+            end: None,
+            unacknowledged: 0,
+            separate_acks: 0,
+            ack_at: None,
+            consumed: 0,
+            period_end: Duration::ZERO,
+        }
+    }
+
+    /// Returns whether all data and the FIN have arrived.
+    pub(super) fn has_ended(&self) -> bool {
+        self.end == Some(self.complete)
+    }
+
+    /// Returns the offset to acknowledge.
+    pub(super) fn expected(&self) -> u64 {
+        self.complete + u64::from(self.has_ended())
+    }
+
+    pub(super) fn window(&self) -> u64 {
+        self.buffer.end_max() - self.complete
+    }
+
+    /// Returns the blocks after gaps, the most recent one first.
+    pub(super) fn blocks(&self) -> impl Iterator<Item = Range<u64>> {
+        self.blocks.iter().rev().map(|block| block.start..block.end + u64::from(self.end == Some(block.end)))
+    }
+
+    pub(super) fn input(&mut self, offset: u64, data: &[u8], is_last: bool, now: Duration) {
+        if data.is_empty() && !is_last && offset >= self.expected() {
+            return;
+        }
+        let (end, limit) =
+            (offset + data.len() as u64, self.end.unwrap_or(u64::MAX).min(self.buffer.end_max()));
+        let is_ordinary = offset == self.complete && end <= limit && self.blocks.is_empty() && !is_last;
+        let new = offset.max(self.complete)..end.min(limit);
+        if !new.is_empty() && self.add_block(new.clone()) {
+            self.buffer.put(new.start, &data[(new.start - offset) as usize..(new.end - offset) as usize]);
+        }
+        if is_last && (self.buffer.end()..=limit).contains(&end) && self.add_block(end..end) {
+            self.end = Some(end);
+        }
+        self.unacknowledged = self.unacknowledged.saturating_add(1);
+        if is_ordinary && self.ack_at.is_none() && !data.is_empty() {
+            self.ack_at = Some(now + ACK_DELAY);
+        } else {
+            self.acknowledge_now();
+        }
+    }
+
+    /// Records that a range has arrived. Returns false if there are too many gaps for it.
+    fn add_block(&mut self, mut new: Range<u64>) -> bool {
+        let count = self.blocks.len();
+        self.blocks.retain(|block| {
+            let touches = block.start <= new.end && new.start <= block.end;
+            if touches {
+                new = new.start.min(block.start)..new.end.max(block.end);
+            }
+            !touches
+        });
+        if new.start == self.complete {
+            self.complete = new.end;
+            return true;
+        }
+        if self.blocks.len() == BLOCKS_MAX {
+            return false;
+        }
+        if self.blocks.len() == count {
+            self.separate_acks = SEPARATE_ACKS;
+        }
+        self.blocks.push(new);
+        true
+    }
+
+    pub(super) fn acknowledge_now(&mut self) {
+        self.ack_at = Some(Duration::ZERO);
+    }
+
+    /// Returns whether the acknowledgement must not wait for other segments that have already arrived.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.unacknowledged >= UNACKNOWLEDGED_MAX || self.separate_acks > 0
+    }
+
+    /// Returns when an acknowledgement must be sent.
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.ack_at
+    }
+
+    pub(super) fn record_acknowledgement(&mut self) {
+        (self.ack_at, self.unacknowledged, self.announced) = (None, 0, self.buffer.end_max());
+        self.separate_acks = self.separate_acks.saturating_sub(1);
+    }
+
+    pub(super) fn readable(&self) -> &[u8] {
+        self.buffer.get(self.buffer.start()..self.complete)
+    }
+
+    /// Removes data that the application has read. The window grows only as far as its speed needs.
+    pub(super) fn consume(&mut self, length: usize, round_trip: Duration, now: Duration) {
+        self.buffer.remove_before(self.buffer.start() + length as u64);
+        if now >= self.period_end {
+            (self.consumed, self.period_end) = (0, now + round_trip.max(ROUND_TRIP_MIN));
+        }
+        self.consumed += length;
+        self.buffer.grow_to(self.consumed.saturating_mul(WINDOW_ROUND_TRIPS));
+        if self.buffer.end_max() >= self.announced + WINDOW_STEP && !self.has_ended() {
+            self.acknowledge_now();
+        }
+    }
+}
