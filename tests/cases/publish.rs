@@ -94,9 +94,13 @@ async fn one_command_publishes_an_application_and_can_be_repeated() {
     assert!(trusted.success && !trusted.stderr.contains("was not checked"), "{trusted:?}");
 
     let dead = format!("loft-dead.{}", cluster.options.zone);
-    let words = ["publish", &dead, "--site", "loft", "--to", "127.0.0.1:1", "--public", "--wait", "5s"];
-    let dead = pangolinctl(cluster, 0, &words);
-    assert!(!dead.success && dead.stderr.contains("connection refused by 127.0.0.1:1"), "{dead:?}");
+    let words = ["publish", &dead, "--site", "loft", "--to", "127.0.0.1:1", "--public", "--wait", "1s"];
+    let dead = wait_for("the connector knows the target, and reports the reason", || async {
+        Some(pangolinctl(cluster, 0, &words))
+            .filter(|dead| dead.stderr.contains("yet: 502: connection refused by 127.0.0.1:1"))
+    })
+    .await;
+    assert_eq!(dead.code, Some(3), "{dead:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -225,7 +225,7 @@ fn fresh_cookie() -> (u64, Option<HeaderValue>) {
 
 /// Returns a connection to a target, or how to continue without one.
 async fn acquire(
-    context: &EdgeContext,
+    context: &Arc<EdgeContext>,
     pool: &Arc<TargetPool>,
     protocol: Protocol,
     (retries, reuse, claim): (&mut RetryState, Reuse, Option<&Claim>),
@@ -250,9 +250,10 @@ async fn acquire(
         pool.note_problem(Some(problem.page.status), &error.reason);
     }
     let next = match error.via {
-        Some(_) if error.by_target() => {
+        Some(via) if error.by_target() => {
             pool.note_failure(Some(problem.page.status), &error.reason);
-            retries.target_failed(now, index)
+            let next = retries.target_failed(now, index);
+            return Err((next, Box::pin(explain_broken(context, pool, via, problem, next)).await));
         }
         Some(via) => {
             let failure = PathFailure { target: index, via, reused: false };
