@@ -1,6 +1,6 @@
 //! Interface to the part of the node that verifies visitors of services with access settings.
 
-use std::{net::IpAddr, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -81,7 +81,7 @@ pub enum SessionState {
     /// The session was ended, or the user was removed.
     Ended,
     /// The session is valid.
-    Open(Box<SignedInUser>),
+    Open(Arc<SignedInUser>),
 }
 
 /// A signed-in user.

@@ -65,6 +65,7 @@ type Locate = Box<dyn Fn(IpAddr, PlaceQuery) -> ClientPlace + Send + Sync>;
 pub struct NodeGate {
     pub(crate) cluster: Cluster,
     cookies: SignedVisits,
+    sessions: users::OpenSessions,
     codes: SignedVisits,
     guest_codes: SignedVisits,
     pub(crate) keys: Keys,
@@ -100,6 +101,7 @@ impl NodeGate {
             activity: Arc::new(SessionActivity::new(cluster.status().node)),
             cluster,
             cookies,
+            sessions: users::OpenSessions::new(),
             codes,
             guest_codes,
             keys,
@@ -189,7 +191,7 @@ impl Gate for NodeGate {
     }
 
     fn session(&self, resource: ResourceId, visit: &UserVisit) -> SessionState {
-        users::session(&self.cluster.state(), resource, visit)
+        self.sessions.get(&self.cluster.state(), resource, visit)
     }
 
     fn personal_token(&self, resource: ResourceId, token: &PersonalToken) -> SessionState {

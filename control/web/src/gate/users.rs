@@ -3,7 +3,7 @@
 //! People sign in once, at the control host. It sends them back with a code, which the host of the service exchanges for its own
 //! visit cookie. The code works only in the browser that has started the sign-in: both carry the digest of its browser cookie.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use aws_lc_rs::{
     constant_time::verify_slices_are_equal,
@@ -14,10 +14,13 @@ use bytes::Bytes;
 use form_urlencoded::Serializer;
 use http::{Request, Response, StatusCode};
 use pangolin_core::{
-    ClusterState, ResourceId, Slug, Timestamp, access::sign_in::roles_in, model::record::User,
-    values::without_layout_controls,
+    ClusterState, ResourceId, Revision, Slug, Timestamp, UserId,
+    access::sign_in::roles_in,
+    model::record::User,
+    values::{SessionId, without_layout_controls},
 };
-use pangolin_edge::{PersonalToken, SessionState, SignedInUser, UserVisit, Visit, Visitor};
+use pangolin_edge::{PersonalToken, RecentMap, SessionState, SignedInUser, UserVisit, Visit, Visitor};
+use parking_lot::Mutex;
 
 use super::{
     NodeGate,
@@ -30,6 +33,34 @@ use crate::{APPLY_TIMEOUT, clock, cookies, form::Form};
 pub(super) const START_PATH: &str = "/.pangolin/account";
 /// Ends it: the control host sends people back to this path.
 pub(crate) const ENTER_PATH: &str = "/.pangolin/enter";
+
+/// Number of descriptions that are remembered: about 2 MB.
+const REMEMBERED: usize = 1 << 12;
+
+/// The results of [`session`] for valid sessions. Each is used only while nothing in the state has changed.
+pub(super) struct OpenSessions(
+    Mutex<RecentMap<(UserId, SessionId, ResourceId), Option<(Revision, SessionState)>>>,
+);
+
+impl OpenSessions {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(RecentMap::new(REMEMBERED)))
+    }
+
+    pub(super) fn get(&self, state: &ClusterState, resource: ResourceId, visit: &UserVisit) -> SessionState {
+        let key = (visit.user, visit.session, resource);
+        if let Some(Some((revision, known))) = self.0.lock().get(&key)
+            && *revision == state.revision()
+        {
+            return known.clone();
+        }
+        let current = session(state, resource, visit);
+        if matches!(current, SessionState::Open(_)) {
+            *self.0.lock().entry(key) = Some((state.revision(), current.clone()));
+        }
+        current
+    }
+}
 
 /// Returns the state of a session for a service.
 pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVisit) -> SessionState {
@@ -71,7 +102,7 @@ pub(super) fn personal_token(
 /// Describes a user for the services of an organisation.
 fn open(state: &ClusterState, user: &User, org: &Slug, (factors, until): (u8, Timestamp)) -> SessionState {
     let names = user.memberships.get(org).into_iter().flatten().filter_map(|role| state.roles().get(role));
-    SessionState::Open(Box::new(SignedInUser {
+    SessionState::Open(Arc::new(SignedInUser {
         id: Some(user.id),
         email: user.email.clone(),
         name: without_layout_controls(&user.name),

@@ -5,12 +5,13 @@
 //! valid until the old key is retired. A sign-in code has the same form. It brings the session of a user from the control host
 //! to the host of the service, within a minute and only in one browser.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use aws_lc_rs::hmac;
+use aws_lc_rs::{constant_time::verify_slices_are_equal, hmac};
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use pangolin_core::{HostName, ResourceId, Revision, Timestamp};
-use pangolin_edge::{UserVisit, Visit};
+use pangolin_edge::{RecentMap, UserVisit, Visit};
+use parking_lot::Mutex;
 
 use crate::keys::{DerivedKeys, Keys};
 
@@ -18,6 +19,8 @@ use crate::keys::{DerivedKeys, Keys};
 pub(crate) const LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 /// A visit that would be valid for longer was signed under a wrong date. One day is for differences between clocks.
 const REMAINING_MAX: Duration = Duration::from_secs(LIFETIME.as_secs() + 86_400);
+/// Number of verified cookies that are remembered: about 2 MB.
+const REMEMBERED: usize = 1 << 12;
 /// Label from which the keys of visit cookies are derived.
 pub(super) const COOKIES: &str = "visit cookies";
 /// Label from which the keys of sign-in codes are derived.
@@ -31,22 +34,71 @@ pub(crate) struct Scope<'a> {
     pub(crate) browser: Option<&'a str>,
 }
 
+/// A value whose signature is valid for this host, with these keys.
+struct Verified {
+    value: Box<str>,
+    host: HostName,
+    keys: Arc<[hmac::Key]>,
+    content: (Visit, Timestamp),
+}
+
 /// Signs visits, and reads signed ones.
-pub(crate) struct SignedVisits(DerivedKeys<hmac::Key>);
+pub(crate) struct SignedVisits {
+    keys: DerivedKeys<hmac::Key>,
+    verified: VerifiedCookies,
+}
 
 impl SignedVisits {
     pub(crate) fn new(keys: Keys, purpose: &'static str) -> Self {
-        Self(DerivedKeys::new(keys, purpose, |secret| Some(hmac::Key::new(hmac::HMAC_SHA256, secret))))
+        let keys = DerivedKeys::new(keys, purpose, |secret| Some(hmac::Key::new(hmac::HMAC_SHA256, secret)));
+        Self { keys, verified: VerifiedCookies::new() }
     }
 
     /// Signs a visit that is valid until this time.
     pub(crate) fn sign(&self, scope: Scope<'_>, visit: &Visit, until: Timestamp) -> String {
-        self.0.now().first().map(|key| write(key, scope, visit, until)).unwrap_or_default()
+        self.keys.now().first().map(|key| write(key, scope, visit, until)).unwrap_or_default()
     }
 
     /// Reads a signed visit; none if it is forged, has expired, or belongs elsewhere.
     pub(crate) fn read(&self, scope: Scope<'_>, now: Timestamp, value: &str) -> Option<Visit> {
-        read(&self.0.now(), scope, now, value)
+        self.verified.read(self.keys.now(), scope, now, value)
+    }
+}
+
+/// The cookies that were recently verified, by resource and end of the signature. Browsers send the same one with each request.
+struct VerifiedCookies(Mutex<RecentMap<(ResourceId, u64), Option<Verified>>>);
+
+impl VerifiedCookies {
+    fn new() -> Self {
+        Self(Mutex::new(RecentMap::new(REMEMBERED)))
+    }
+
+    fn read(&self, keys: Arc<[hmac::Key]>, scope: Scope<'_>, now: Timestamp, value: &str) -> Option<Visit> {
+        let (visit, until) = match scope.browser {
+            Some(_) => verify(&keys, scope, value)?,
+            None => self.verify_once(keys, scope, value)?,
+        };
+        (now < until && until.since(now) <= REMAINING_MAX).then_some(visit)
+    }
+
+    fn verify_once(
+        &self,
+        keys: Arc<[hmac::Key]>,
+        scope: Scope<'_>,
+        value: &str,
+    ) -> Option<(Visit, Timestamp)> {
+        let key = (scope.resource, u64::from_ne_bytes(*value.as_bytes().last_chunk()?));
+        if let Some(Some(known)) = self.0.lock().get(&key)
+            && Arc::ptr_eq(&known.keys, &keys)
+            && known.host == *scope.host
+            && verify_slices_are_equal(known.value.as_bytes(), value.as_bytes()).is_ok()
+        {
+            return Some(known.content.clone());
+        }
+        let content = verify(&keys, scope, value)?;
+        *self.0.lock().entry(key) =
+            Some(Verified { value: value.into(), host: scope.host.clone(), keys, content: content.clone() });
+        Some(content)
     }
 }
 
@@ -72,7 +124,8 @@ fn write(key: &hmac::Key, scope: Scope<'_>, visit: &Visit, until: Timestamp) -> 
     format!("{content}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
 }
 
-fn read(keys: &[hmac::Key], scope: Scope<'_>, now: Timestamp, value: &str) -> Option<Visit> {
+/// Returns the visit and its end, if the signature is valid.
+fn verify(keys: &[hmac::Key], scope: Scope<'_>, value: &str) -> Option<(Visit, Timestamp)> {
     let (content, signature) = value.rsplit_once('.')?;
     let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?;
     let signed = signed(scope, content);
@@ -83,10 +136,7 @@ fn read(keys: &[hmac::Key], scope: Scope<'_>, now: Timestamp, value: &str) -> Op
     let mut parts = content.split('.');
     let (kind, value, until) = (parts.next()?, parts.next()?, parts.next()?);
     let until = Timestamp(until.parse::<u64>().ok()?.saturating_mul(1000));
-    if until <= now || until.since(now) > REMAINING_MAX {
-        return None;
-    }
-    match kind {
+    let visit = match kind {
         "pin" => Some(Visit::Pin(value.parse().ok()?)),
         "password" => Some(Visit::Password(value.parse().ok()?)),
         "link" => Some(Visit::Link(value.to_owned())),
@@ -102,7 +152,8 @@ fn read(keys: &[hmac::Key], scope: Scope<'_>, now: Timestamp, value: &str) -> Op
             Some(Visit::User(UserVisit { user, session, revision }))
         }
         _ => None,
-    }
+    };
+    Some((visit?, until))
 }
 
 /// See [`crate::fuzz`]: a forged cookie is never accepted.
@@ -112,7 +163,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     if let Ok(host) = "a.example".parse() {
         let scope = Scope { host: &host, resource: ResourceId(1), browser: None };
-        assert_eq!(read(&[key], scope, Timestamp(0), &text), None);
+        assert_eq!(VerifiedCookies::new().read([key].into(), scope, Timestamp(0), &text), None);
     }
 }
 
@@ -132,6 +183,32 @@ mod tests {
 
     fn scope(host: &HostName, resource: u64) -> Scope<'_> {
         Scope { host, resource: ResourceId(resource), browser: None }
+    }
+
+    fn read(keys: &[hmac::Key], scope: Scope<'_>, now: Timestamp, value: &str) -> Option<Visit> {
+        VerifiedCookies::new().read(keys.into(), scope, now, value)
+    }
+
+    #[test]
+    fn a_remembered_cookie_has_the_same_limits() {
+        let (a, b, cookies) = (host("a.example"), host("b.example"), VerifiedCookies::new());
+        let (keys, rotated): (Arc<[_]>, Arc<[_]>) = ([key(1)].into(), [key(2)].into());
+        let value = write(&key(1), scope(&a, 1), &Visit::Pin(4), Timestamp(5000));
+        for (other_keys, place, now, other) in [
+            (&rotated, scope(&a, 1), 0, &value),
+            (&keys, scope(&b, 1), 0, &value),
+            (&keys, scope(&a, 2), 0, &value),
+            (&keys, Scope { browser: Some("b"), ..scope(&a, 1) }, 0, &value),
+            (&keys, scope(&a, 1), 5000, &value),
+            (&keys, scope(&a, 1), 0, &value.replace("pin.4", "pin.5")),
+        ] {
+            assert_eq!(cookies.read(keys.clone(), scope(&a, 1), Timestamp(0), &value), Some(Visit::Pin(4)));
+            assert_eq!(
+                cookies.read(other_keys.clone(), place, Timestamp(now), other),
+                None,
+                "{place:?} {now} {other}"
+            );
+        }
     }
 
     #[test]

@@ -125,11 +125,11 @@ impl Proof {
 
     /// Returns the user or guest to whom the access check has given access, and the session if it was used. `by_token`: the
     /// personal token has given it.
-    pub(super) fn into_user(self, email: String, by_token: bool) -> (Option<UserVisit>, Box<SignedInUser>) {
+    pub(super) fn into_user(self, email: String, by_token: bool) -> (Option<UserVisit>, Arc<SignedInUser>) {
         match (self.visit, self.session, self.personal_token) {
             (.., Some(SessionState::Open(user))) if by_token => (None, user),
             (Some(Visit::User(visit)), Some(SessionState::Open(user)), _) => (Some(visit), user),
-            _ => (None, Box::new(SignedInUser::guest(email))),
+            _ => (None, Arc::new(SignedInUser::guest(email))),
         }
     }
 }

@@ -13,7 +13,10 @@ pub(crate) mod personal_token;
 pub(crate) mod rate;
 mod user_fields;
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use answer::Refused;
 use bytes::Bytes;
@@ -63,7 +66,7 @@ pub(crate) enum AccessOutcome {
 /// The user of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct SignedIn {
-    pub(crate) user: Box<SignedInUser>,
+    pub(crate) user: Arc<SignedInUser>,
     /// The same as a signed statement.
     pub(crate) assertion: Option<HeaderValue>,
 }

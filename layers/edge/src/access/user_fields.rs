@@ -1,5 +1,6 @@
 //! Header fields that tell a service who has signed in.
 
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::gate::SignedInUser;
@@ -14,13 +15,19 @@ const USER_ASSERTION: HeaderName = HeaderName::from_static("remote-assertion");
 
 /// Adds the signed-in user to a request. Clients can't send these fields.
 pub(crate) fn add_user_fields(headers: &mut HeaderMap, user: &SignedInUser, assertion: Option<&HeaderValue>) {
-    headers.extend(assertion.cloned().map(|assertion| (USER_ASSERTION, assertion)));
+    if let Some(assertion) = assertion {
+        headers.insert(USER_ASSERTION, assertion.clone());
+    }
     let roles = role_list(&user.role_names);
-    for (name, value) in
-        [(USER, &user.email), (USER_EMAIL, &user.email), (USER_NAME, &user.name), (USER_ROLE, &roles)]
-    {
+    // All values share one allocation.
+    let fields =
+        [(USER, &user.email), (USER_EMAIL, &user.email), (USER_NAME, &user.name), (USER_ROLE, &roles)];
+    let mut values = Bytes::from(fields.each_ref().map(|(_, value)| value.as_bytes()).concat());
+    for (name, value) in fields {
         // Names can contain other letters than those of ASCII, which are sent as UTF-8.
-        headers.extend(HeaderValue::from_bytes(value.as_bytes()).ok().map(|value| (name, value)));
+        if let Ok(value) = HeaderValue::from_maybe_shared(values.split_to(value.len())) {
+            headers.insert(name, value);
+        }
     }
 }
 

@@ -84,7 +84,7 @@ impl Gate for TestGate {
 
     fn session(&self, _: ResourceId, visit: &UserVisit) -> SessionState {
         let user = |email: &str, name: &str| {
-            SessionState::Open(Box::new(SignedInUser {
+            SessionState::Open(Arc::new(SignedInUser {
                 id: Some(visit.user),
                 email: email.to_owned(),
                 name: name.to_owned(),
