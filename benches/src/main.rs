@@ -59,6 +59,8 @@ enum Command {
     Tunnel(tunnel::Options),
     /// Compare requests through a node and a tunnel with nginx in front of wireguard-go; needs root
     Visitor(tunnel::visitor::Options),
+    /// Compare downloads, uploads and waiting times on slow and lossy lines with Newt and wireguard-go; needs root
+    Line(tunnel::line::Options),
     /// Measure how soon a site reconnects after node restarts, network failures and address changes; needs root
     Reconnect(reconnect::Options),
     /// Measure how soon thousands of sites reconnect at the same time; needs root
@@ -124,6 +126,7 @@ fn run(command: Command) -> Result<bool> {
             Command::Dns(options) => dns::run(&options),
             Command::Edge(options) => edge::run(&options).await,
             Command::Visitor(options) => tunnel::visitor::run(&options).await.map(|()| true),
+            Command::Line(options) => tunnel::line::run(&options).await,
             Command::Reconnect(options) => reconnect::run(&options).await,
             Command::Storm(options) => storm::run(&options).await,
             Command::ReconnectLab(options) => reconnect::run_lab(&options).await.map(|()| true),

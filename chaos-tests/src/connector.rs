@@ -17,6 +17,9 @@ use crate::cluster::Cluster;
 const NEWT_VARIABLE: &str = "NEWT_BIN";
 /// Port of name servers.
 const DNS_PORT: u16 = 53;
+/// Shell command that runs a program with the restrictions of a container.
+const RESTRICTED: &str =
+    r#"mount -t tmpfs none /dev/net && exec setpriv --bounding-set=-all --inh-caps=-all "$@""#;
 /// Shell command that runs a program with another `/etc/resolv.conf`, which is the first argument.
 const WITH_RESOLVER: &str = r#"mount --bind "$1" /etc/resolv.conf && shift && exec "$@""#;
 
@@ -25,6 +28,8 @@ const WITH_RESOLVER: &str = r#"mount --bind "$1" /etc/resolv.conf && shift && ex
 pub enum Connector {
     /// `pangolin-connector` with tunnels to this number of nodes; none = to every node.
     Pangolin(Option<usize>),
+    /// `pangolin-connector` without capabilities and `/dev/net/tun`, as in a container. Starting it needs root.
+    Restricted,
     /// `pangolin-connector` with only the features of Newt.
     Plain,
     /// An unmodified Newt with this path. It resolves the control host with the DNS of the nodes at port 53, which needs
@@ -37,6 +42,7 @@ impl fmt::Display for Connector {
         match self {
             Self::Pangolin(None) => f.write_str("pangolin-connector, tunnels to all nodes"),
             Self::Pangolin(Some(tunnels)) => write!(f, "pangolin-connector --tunnels {tunnels}"),
+            Self::Restricted => f.write_str("pangolin-connector without privileges"),
             Self::Plain => f.write_str("pangolin-connector --plain"),
             Self::Newt(program) => write!(f, "an unmodified Newt, {}", program.display()),
         }
@@ -61,6 +67,7 @@ impl Connector {
     pub fn tunnels(&self) -> Option<usize> {
         match self {
             Self::Pangolin(tunnels) => *tunnels,
+            Self::Restricted => None,
             Self::Plain | Self::Newt(_) => Some(1),
         }
     }
@@ -75,6 +82,12 @@ impl Connector {
         match self {
             Self::Pangolin(None) => connector(&[]),
             Self::Pangolin(Some(tunnels)) => connector(&["--tunnels".to_owned(), tunnels.to_string()]),
+            Self::Restricted => {
+                let (program, arguments) = connector(&[])?;
+                let start =
+                    ["--mount", "sh", "-c", RESTRICTED, "sh", &program.to_string_lossy()].map(str::to_owned);
+                Ok(("unshare".into(), [&start[..], &arguments].concat()))
+            }
             Self::Plain => connector(&["--plain".to_owned()]),
             Self::Newt(program) => {
                 Ok(("unshare".into(), newt_arguments(cluster, program, &site.site.newt_id, secret)?))

@@ -22,6 +22,8 @@ use crate::{host::Network, kernel, rng::SeededRng};
 const FRAME_MAX: usize = 64 * 1024 + 256;
 /// Maximum number of waiting frames. Further frames are lost, as in a full queue.
 pub(crate) const QUEUE_MAX: usize = 16_384;
+/// Frames that would wait longer for a limited rate are lost. Home routers have queues of this length.
+const ROUTER_QUEUE: Duration = Duration::from_millis(250);
 /// Number of frames that are read from one end before the other end is read.
 const BURST: usize = 64;
 /// Maximum sleep of the thread, after which it checks whether it has to end.
@@ -39,6 +41,8 @@ pub struct Quality {
     pub loss: f64,
     /// Share of frames that overtake others, because they are forwarded immediately.
     pub overtaking: f64,
+    /// Bytes per second. Frames above this rate wait, as in a router.
+    pub rate: Option<f64>,
 }
 
 /// Numbers of frames so far.
@@ -152,7 +156,7 @@ impl Forwarder {
         let mut rng = SeededRng::new(u64::from(std::process::id()));
         let mut queue = BinaryHeap::<QueuedFrame>::new();
         let mut buffer = vec![0; FRAME_MAX];
-        let mut number = 0;
+        let (mut number, mut busy_until) = (0, [Instant::now(); 2]);
         while !self.counters.end.load(Ordering::Relaxed) {
             let now = Instant::now();
             while queue.peek().is_some_and(|Reverse((due, ..))| *due <= now) {
@@ -169,7 +173,17 @@ impl Forwarder {
                     let quality = *self.counters.quality.lock().unwrap_or_else(PoisonError::into_inner);
                     let frame = &buffer[..length];
                     let to = 1 - from;
-                    match choose_action(&quality, &mut rng) {
+                    let mut action = choose_action(&quality, &mut rng);
+                    let now = Instant::now();
+                    if let (FrameAction::After(delay), Some(rate)) = (action, quality.rate) {
+                        let wait = (busy_until[to] - now) + Duration::from_secs_f64(length as f64 / rate);
+                        if wait > ROUTER_QUEUE {
+                            action = FrameAction::Lost;
+                        } else {
+                            (action, busy_until[to]) = (FrameAction::After(delay + wait), now + wait);
+                        }
+                    }
+                    match action {
                         FrameAction::Lost => self.count(|c| &c.lost),
                         _ if queue.len() >= QUEUE_MAX => self.count(|c| &c.lost),
                         FrameAction::Overtakes => {
@@ -182,7 +196,7 @@ impl Forwarder {
                         FrameAction::After(time) => {
                             self.count(|c| &c.delayed);
                             number += 1;
-                            queue.push(Reverse((Instant::now() + time, number, to, frame.to_vec())));
+                            queue.push(Reverse((now + time, number, to, frame.to_vec())));
                         }
                     }
                 }
@@ -230,6 +244,7 @@ mod tests {
         let mut rng = SeededRng::new(7);
         assert_eq!(choose_action(&Quality::default(), &mut rng), FrameAction::After(Duration::ZERO));
         let bad = Quality {
+            rate: None,
             delay: Duration::from_millis(40),
             jitter: Duration::from_millis(20),
             loss: 0.3,

@@ -113,6 +113,7 @@ fn a_wire_delays_and_loses_frames_without_changing_them() {
         jitter: delay / 4,
         overtaking: 0.3,
         loss: 0.05,
+        rate: None,
     });
     echo(&mut stream, 100_000);
     let passed = wire.passed();

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Runs the benchmarks for the figures in docs/development/benchmarks.md and docs/requirements.md, and continues after a failure.
-# Needs root and a machine without other load. This takes about 33 minutes on two cores. The runs are shorter than the defaults
+# Needs root and a machine without other load. This takes about 50 minutes on two cores. The runs are shorter than the defaults
 # of each script.
 #
 #     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
 #
 #     --programs DIR   the directory with the programs of a release build (default: build them)
-#     --only LIST      only these parts: edge, visitor, hardware, raft, apply, access, dns, tunnel, failover, traffic, reconnect, storm,
+#     --only LIST      only these parts: edge, visitor, line, hardware, raft, apply, access, dns, tunnel, failover, traffic, reconnect, storm,
 #                      witness, dashboard, watching, host-loss
 #     --out DIR        directory for the log of each run, and for result.json (default: target/bench)
 #
@@ -26,7 +26,7 @@ fi
 # shellcheck source=scripts/bench/programs.sh
 source "$bench/programs.sh"
 
-PARTS=(edge visitor hardware raft apply access dns tunnel failover traffic reconnect storm witness dashboard watching host-loss)
+PARTS=(edge visitor line hardware raft apply access dns tunnel failover traffic reconnect storm witness dashboard watching host-loss)
 parts=("${PARTS[@]}") out="$bench/../../target/bench"
 while [[ $# -gt 0 ]]; do
     case "$1" in
@@ -81,8 +81,9 @@ unset NEWT_BIN
 # Runs that mostly wait, or measure only memory, share the machine. Each has its own cluster.
 for part in "${parts[@]}"; do
     case "$part" in
-        edge) start edge 440 edge.sh --rounds 7 --seconds 2 ;;
-        visitor) NEWT_BIN="$newt" start visitor 115 visitor.sh --rounds 3 --seconds 2 ;;
+        edge) start edge 680 edge.sh --rounds 7 --seconds 2 ;;
+        visitor) NEWT_BIN="$newt" start visitor 170 visitor.sh --rounds 3 --seconds 2 ;;
+        line) NEWT_BIN="$newt" start line 560 visitor.sh line --seconds 2 ;;
         hardware) start hardware 180 hardware.sh --seconds 10 ;;
         raft) start raft 120 raft.sh --rounds 5 --seconds 1 ;;
         apply) start apply 15 apply ;;

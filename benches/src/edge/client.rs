@@ -6,10 +6,11 @@ use anyhow::{Context as _, Result};
 use pangolin_chaos::{host::Host, process};
 use tempfile::NamedTempFile;
 
+use super::http3::{self, Streams};
 use crate::sample::Sample;
 
 /// Name of the service.
-pub(super) const HOST: &str = "edge.bench.test";
+pub(crate) const HOST: &str = "edge.bench.test";
 /// Time limit for the start and the end of a client.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -17,24 +18,42 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub(crate) name: &'static str,
-    /// The program and its arguments.
-    command: &'static [&'static str],
-    path: &'static str,
+    source: Source,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    /// A program with its arguments, and the path.
+    Program(&'static [&'static str], &'static str),
+    Http3(Streams),
+}
+
+impl Load {
+    pub(super) fn is_http3(self) -> bool {
+        matches!(self.source, Source::Http3(_))
+    }
 }
 
 pub(crate) const HTTP1: Load =
-    Load { name: "HTTP/1.1, 1 KiB", command: &["wrk", "-t1", "-c64"], path: "small" };
+    Load { name: "HTTP/1.1, 1 KiB", source: Source::Program(&["wrk", "-t1", "-c64"], "small") };
 pub(crate) const HTTP2: Load =
-    Load { name: "HTTP/2, 1 KiB", command: &["h2load", "-t1", "-c32", "-m8"], path: "small" };
+    Load { name: "HTTP/2, 1 KiB", source: Source::Program(&["h2load", "-t1", "-c32", "-m8"], "small") };
 pub(crate) const LARGE: Load =
-    Load { name: "HTTP/1.1, 1 MiB", command: &["wrk", "-t1", "-c16"], path: "large" };
+    Load { name: "HTTP/1.1, 1 MiB", source: Source::Program(&["wrk", "-t1", "-c16"], "large") };
 pub(super) const NEW_CONNECTIONS: Load = Load {
     name: "a new connection for each request",
-    command: &["wrk", "-t1", "-c16", "-H", "Connection: close"],
-    path: "small",
+    source: Source::Program(&["wrk", "-t1", "-c16", "-H", "Connection: close"], "small"),
 };
-const SEQUENTIAL: Load =
-    Load { name: "one request at a time", command: &["h2load", "-t1", "-c1", "-m1"], path: "small" };
+pub(super) const HTTP3: Load = Load {
+    name: "HTTP/3, 1 KiB",
+    source: Source::Http3(Streams { connections: 32, each: 8, path: "small" }),
+};
+pub(super) const HTTP3_LARGE: Load =
+    Load { name: "HTTP/3, 1 MiB", source: Source::Http3(Streams { connections: 4, each: 1, path: "large" }) };
+const SEQUENTIAL: Load = Load {
+    name: "one request at a time",
+    source: Source::Program(&["h2load", "-t1", "-c1", "-m1"], "small"),
+};
 
 /// A visitor of one proxy.
 #[derive(Debug)]
@@ -77,7 +96,14 @@ impl Client {
     }
 
     fn run(&self, load: Load, seconds: u32, options: &[&OsStr]) -> Result<Sent> {
-        let is_wrk = load.command[0] == "wrk";
+        let (program, path) = match load.source {
+            Source::Program(program, path) => (program, path),
+            Source::Http3(streams) => {
+                let requests = http3::request(self, streams, seconds, &0.into())?;
+                return Ok(Sent { requests, per_second: requests as f64 / f64::from(seconds) });
+            }
+        };
+        let is_wrk = program[0] == "wrk";
         // The clients use the name in the URL for the TLS handshake, so it must resolve.
         let hosts = NamedTempFile::new()?;
         fs::write(hosts.path(), format!("{} {HOST}\n", self.proxy.ip()))?;
@@ -85,11 +111,11 @@ impl Client {
         command
             .args(["-m", "sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""])
             .arg(hosts.path())
-            .args(load.command)
+            .args(program)
             .args(options)
             .arg(if is_wrk { format!("-d{seconds}s") } else { format!("-D{seconds}") })
             .args(self.cookie.iter().flat_map(|cookie| ["-H".to_owned(), format!("Cookie: {cookie}")]))
-            .arg(format!("https://{HOST}:{}/{}", self.proxy.port(), load.path))
+            .arg(format!("https://{HOST}:{}/{path}", self.proxy.port()))
             // Ignores the configuration of this host, so that the key exchange is the default.
             .env("OPENSSL_CONF", "/dev/null");
         self.host.configure(&mut command);

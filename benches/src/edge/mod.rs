@@ -3,6 +3,7 @@
 //! It also measures what the access check and the request log cost.
 
 pub(crate) mod client;
+pub(crate) mod http3;
 mod memory;
 pub(crate) mod resource;
 pub(crate) mod servers;
@@ -46,6 +47,8 @@ pub(crate) enum System {
     Pin,
     /// A node with a public resource
     Public,
+    /// Like pangolin, but with a thread for each of the two processors
+    TwoThreads,
     Nginx,
     Haproxy,
     Caddy,
@@ -67,13 +70,24 @@ pub(crate) struct Options {
     no_memory: bool,
 }
 
-const LOADS: [Load; 4] = [client::HTTP1, client::HTTP2, client::LARGE, client::NEW_CONNECTIONS];
+const LOADS: [Load; 6] = [
+    client::HTTP1,
+    client::HTTP2,
+    client::LARGE,
+    client::NEW_CONNECTIONS,
+    client::HTTP3,
+    client::HTTP3_LARGE,
+];
 /// Processor of the proxy.
-const PROXY: usize = 0;
+const PROXY: &[usize] = &[0];
 /// Processor of the clients and the service.
-const OTHERS: usize = 1;
+const OTHERS: &[usize] = &[1];
+const BOTH: &[usize] = &[0, 1];
 /// Maximum CPU time compared with nginx and with Caddy.
 const RATIO_MAX: f64 = 1.0;
+/// Maximum CPU time compared with a public resource, and with two threads compared with one.
+const SIGNED_IN_MAX: f64 = 1.1;
+const THREADS_MAX: f64 = 1.15;
 /// Minimum throughput with the request log, compared with none.
 const LOGGED_MIN: f64 = 0.9;
 
@@ -101,7 +115,7 @@ impl Proxy {
 /// A program is missing, or a server does not answer.
 pub(crate) async fn run(options: &Options) -> Result<bool> {
     let systems = options.systems.as_deref().unwrap_or(System::value_variants());
-    pin_to_processor(OTHERS)?;
+    use_processors(OTHERS)?;
     let service = free_address(Ipv4Addr::LOCALHOST.into())?;
     let _service = servers::start_service(&Host::default(), service)?;
     let mut running = Vec::new();
@@ -120,6 +134,9 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     for number in 0..options.rounds {
         for (position, load) in LOADS.into_iter().enumerate() {
             for (system, proxy, client) in &mut running {
+                if load.is_http3() && matches!(system, System::Nginx | System::Haproxy) {
+                    continue;
+                }
                 let pids = [proxy.pid()?];
                 let before = cpu_seconds(&pids)?;
                 let sent = client.send(load, options.seconds).with_context(|| format!("{system:?}"))?;
@@ -138,7 +155,7 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     drop(running);
     let mut checks = Vec::new();
     if !options.no_memory {
-        let (mut cluster, client) = start_node(service, Access::Account, true).await?;
+        let (mut cluster, client) = start_node(service, Access::Account, true, PROXY).await?;
         checks = memory::check(&mut cluster, &client).await?;
     }
     Ok(report(&costs, &rates, checks))
@@ -147,7 +164,7 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
 /// Starts a proxy in front of the service, on its own processor.
 async fn start_proxy(system: System, service: SocketAddr) -> Result<(Proxy, Client)> {
     let (access, is_logged) = match system {
-        System::Pangolin => (Access::Account, true),
+        System::Pangolin | System::TwoThreads => (Access::Account, true),
         System::Unlogged => (Access::Account, false),
         System::Pin => (Access::Pin, true),
         System::Public => (Access::Public, true),
@@ -155,26 +172,33 @@ async fn start_proxy(system: System, service: SocketAddr) -> Result<(Proxy, Clie
         System::Haproxy => return start_other(|at| servers::start_haproxy(at, service)),
         System::Caddy => return start_other(|at| servers::start_caddy(at, service)),
     };
-    let (cluster, client) = start_node(service, access, is_logged).await?;
+    let processors = if system == System::TwoThreads { BOTH } else { PROXY };
+    let (cluster, client) = start_node(service, access, is_logged, processors).await?;
     Ok((Proxy::Node(Box::new(cluster)), client))
 }
 
 fn start_other(start: impl FnOnce(SocketAddr) -> Result<Server>) -> Result<(Proxy, Client)> {
     let proxy = free_address(Ipv4Addr::LOCALHOST.into())?;
-    pin_to_processor(PROXY)?;
+    use_processors(PROXY)?;
     let server = start(proxy)?;
-    pin_to_processor(OTHERS)?;
+    use_processors(OTHERS)?;
     Ok((Proxy::Other(server), Client { host: Host::default(), proxy, cookie: None }))
 }
 
 /// Starts a node that exports metrics, and publishes the service.
-async fn start_node(service: SocketAddr, access: Access, is_logged: bool) -> Result<(Cluster, Client)> {
+async fn start_node(
+    service: SocketAddr,
+    access: Access,
+    is_logged: bool,
+    processors: &[usize],
+) -> Result<(Cluster, Client)> {
     let cluster = pangolin::prepare(pangolin::options(1)?)?;
     let (config, metrics) = (cluster.nodes[0].config(), free_address(cluster.nodes[0].address)?);
     fs::write(&config, format!("{}\n[metrics]\nlisten = [\"{metrics}\"]\n", fs::read_to_string(&config)?))?;
-    pin_to_processor(PROXY)?;
+    cluster.nodes[0].enable_http3()?;
+    use_processors(processors)?;
     let cluster = pangolin::start(cluster).await?;
-    pin_to_processor(OTHERS)?;
+    use_processors(OTHERS)?;
     Site::create_org(&cluster).await?;
     let settings = Settings { site: "--here", service, access, is_logged };
     let client = resource::publish(&cluster, Host::default(), settings).await?;
@@ -185,10 +209,10 @@ fn free_address(ip: IpAddr) -> Result<SocketAddr> {
     Ok(TcpListener::bind((ip, 0))?.local_addr()?)
 }
 
-/// Moves this thread to a processor. Programs that it starts use the same processor.
-fn pin_to_processor(processor: usize) -> Result<()> {
+/// Moves this thread to these processors. Programs that it starts use the same ones.
+fn use_processors(numbers: &[usize]) -> Result<()> {
     let mut processors = CpuSet::new();
-    processors.set(processor)?;
+    numbers.iter().try_for_each(|number| processors.set(*number))?;
     sched_setaffinity(Pid::from_raw(0), &processors).context("this needs two processors")
 }
 
@@ -218,6 +242,13 @@ fn report(costs: &Samples, rates: &Samples, mut checks: Vec<Check>) -> bool {
             let what = format!("{name}: CPU time compared with {other}");
             checks.extend(ratio.map(|ratio| Check::at_most(what, ratio, RATIO_MAX)));
         }
+        let what = format!("{name}: CPU time compared with a public resource");
+        checks.extend(ratio(costs, System::Public).map(|ratio| Check::at_most(what, ratio, SIGNED_IN_MAX)));
+        let what = format!("{name}: CPU time with two threads, compared with one");
+        checks.extend(
+            ratio(costs, System::TwoThreads)
+                .map(|ratio| Check::at_most(what, round(1.0 / ratio), THREADS_MAX)),
+        );
         let what = format!("{name}: throughput with the request log, compared with none");
         checks.extend(throughput.map(|ratio| Check::at_least(what, ratio, LOGGED_MIN)));
     }

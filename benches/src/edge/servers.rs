@@ -60,7 +60,8 @@ pub(crate) fn start_nginx(host: &Host, address: SocketAddr, service: SocketAddr)
          upstream service {{ server {service}; keepalive {IDLE_CONNECTIONS}; {KEEP_CONNECTIONS} }} \
          server {{ listen {address} ssl http2; ssl_certificate {path}/cert.pem; ssl_certificate_key {path}/key.pem; \
          location / {{ proxy_pass http://service; proxy_http_version 1.1; proxy_set_header Connection \"\"; \
-         proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr; }} }}"
+         proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr; \
+         client_max_body_size 0; proxy_request_buffering off; proxy_max_temp_file_size 0; }} }}"
     );
     run_nginx(host, address, dir, &http)
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, process::Command, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use pangolin_chaos::{process::Process, testbed::network::missing};
+use pangolin_chaos::{cluster::Backend, process::Process, testbed::network::missing};
 use tokio::time::sleep;
 
 use super::{
@@ -26,7 +26,7 @@ pub(super) async fn run_on_one(cycles: Range<usize>, site: &SiteOptions) -> Resu
     if let Some(missing) = missing() {
         bail!("can't run the cycles: {missing}");
     }
-    let mut lab = Lab::start_with(NODES, &site.connector()?).await?;
+    let mut lab = Lab::start_with(NODES, &site.connector()?, Backend::Auto).await?;
     let mut times = RecoveryTimesByName::new();
     for cycle in cycles {
         let interruption = Interruption::of(cycle);

@@ -64,7 +64,7 @@ pub(crate) struct Lab {
     site: Site,
     pub(crate) cluster: Cluster,
     pub(crate) https: Https,
-    virtual_network: VirtualNetwork,
+    pub(crate) virtual_network: VirtualNetwork,
     /// Whether the site uses [`SECOND_ADDRESS`].
     has_second_address: bool,
     /// Source addresses of the site's host, in addition to its own address.
@@ -77,14 +77,14 @@ impl Lab {
     /// # Errors
     /// A step fails. This needs root.
     pub(crate) async fn start(nodes: u8, tunnels: usize) -> Result<Self> {
-        Self::start_with(nodes, &Connector::Pangolin(Some(tunnels))).await
+        Self::start_with(nodes, &Connector::Pangolin(Some(tunnels)), Backend::Auto).await
     }
 
     /// Starts a cluster and this connector.
     ///
     /// # Errors
     /// A step fails. This needs root.
-    pub(crate) async fn start_with(nodes: u8, connector: &Connector) -> Result<Self> {
+    pub(crate) async fn start_with(nodes: u8, connector: &Connector, backend: Backend) -> Result<Self> {
         let mut names: Vec<String> = (1..=nodes).map(|number| format!("n{number}")).collect();
         names.extend([SITE_HOST, VISITOR_HOST].map(str::to_owned));
         let virtual_network = VirtualNetwork::new(&names)?;
@@ -93,13 +93,14 @@ impl Lab {
             addresses,
             ports: PORTS,
             zone: "bench.test".to_owned(),
-            backend: Backend::Auto,
+            backend,
             log: Some("info,openraft=warn,gotatun=warn".to_owned()),
             timing: Timing::default(),
         };
         let mut cluster = pangolin::prepare(options)?;
         for node in &mut cluster.nodes {
             node.host.network = Some(virtual_network.plug(&node.name)?.network.clone());
+            node.enable_http3()?;
         }
         let cluster = pangolin::start(cluster).await?;
         Site::create_org(&cluster).await?;

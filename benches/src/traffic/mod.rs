@@ -16,6 +16,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use pangolin_chaos::{
+    cluster::Backend,
     connector::Connector,
     prober::{INTERVAL, Probe, figures},
     testbed::network,
@@ -122,7 +123,7 @@ async fn measure(shape: Shape, count: usize) -> Result<Vec<Series>> {
     let mut all: Vec<Series> = faults.iter().map(empty).collect();
     let rounds: Vec<usize> = (0..count * faults.len()).map(|round| round % faults.len()).collect();
     for rounds in rounds.chunks(shape.faults_per_lab()) {
-        let mut lab = Lab::start_with(shape.nodes(), &connector).await?;
+        let mut lab = Lab::start_with(shape.nodes(), &connector, Backend::Auto).await?;
         for index in rounds {
             let series = &mut all[*index];
             if let Err(error) = round(&mut lab, series).await {

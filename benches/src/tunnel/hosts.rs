@@ -15,8 +15,8 @@ use serde::Serialize;
 const TOOL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Positions of the hosts.
 const NODE: usize = 0;
-const SITE: usize = 1;
-const VISITOR: usize = 2;
+pub(super) const SITE: usize = 1;
+pub(super) const VISITOR: usize = 2;
 /// WireGuard port of the node.
 pub(super) const WIREGUARD_PORT: u16 = 51_820;
 
@@ -45,7 +45,7 @@ impl Conditions {
 
 /// The hosts.
 pub(super) struct Hosts {
-    virtual_network: VirtualNetwork,
+    pub(super) virtual_network: VirtualNetwork,
     wire: Option<Wire>,
 }
 
@@ -100,13 +100,8 @@ impl Hosts {
             let delay = Duration::from_millis(conditions.delay_ms) / 2;
             wire.set_quality(Quality { delay, loss: conditions.loss, ..Quality::default() });
         }
-        let state = if delayed || conditions.loss > 0.0 { "off" } else { "on" };
         for plug in [self.node(), self.site()] {
-            let mut command = tool("ethtool");
-            command.args(["-K", "eth0"]);
-            command.args(OFFLOADS.iter().flat_map(|offload| [*offload, state]));
-            run(&plug.network, command, "")
-                .context("is ethtool installed? (Debian: apt-get install ethtool)")?;
+            set_segmentation(&plug.network, !delayed && conditions.loss == 0.0)?;
             let mut rules = format!("add table inet {LOSS_TABLE}\ndelete table inet {LOSS_TABLE}\n");
             if conditions.loss > 0.0 && !delayed {
                 let one_in = (1.0 / conditions.loss).round();
@@ -146,6 +141,14 @@ impl Hosts {
         }
         Ok(())
     }
+}
+
+/// Sets whether the interface of a host passes several packets as one.
+pub(super) fn set_segmentation(network: &Network, is_on: bool) -> Result<()> {
+    let mut command = tool("ethtool");
+    command.args(["-K", "eth0"]);
+    command.args(OFFLOADS.iter().flat_map(|offload| [*offload, if is_on { "on" } else { "off" }]));
+    run(network, command, "").context("is ethtool installed? (Debian: apt-get install ethtool)")
 }
 
 /// Returns the packets and bytes of the counter in a table, from the JSON output of `nft`.

@@ -3,10 +3,13 @@
 
 pub(crate) mod end;
 mod hosts;
+pub(crate) mod line;
 mod load;
 pub(crate) mod peers;
 mod relay;
+mod setup;
 mod system;
+mod transfers;
 pub(crate) mod visitor;
 
 use std::{collections::BTreeMap, process::Command, time::Duration};

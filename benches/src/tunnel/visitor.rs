@@ -3,57 +3,27 @@
 //!
 //! Visitor, node and site have separate network namespaces, and share all processors.
 
-use std::{
-    collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr},
-};
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use anyhow::{Context as _, Result, bail};
-use clap::{Args, ValueEnum};
-use pangolin_chaos::{
-    connector::Connector,
-    host::{Host, Network},
-    testbed::network::missing,
-};
-use serde::Serialize;
+use anyhow::{Context as _, Result};
+use clap::Args;
+use pangolin_chaos::host::Network;
 use serde_json::json;
 
-use super::{
-    hosts::Hosts,
-    load,
-    system::{self, RunningSystem},
-};
+use super::setup::{self, APPLICATION_PORT, Setup, System, host_in};
 use crate::{
     edge::{
-        client::{self, Client, Load},
-        resource::{self, Access, Settings},
+        client::{self, Load},
         servers::{self, Server},
     },
     print_line,
     processes::cpu_seconds,
     sample::{median, round},
-    traffic::lab::Lab,
 };
 
 const LOADS: [Load; 3] = [client::HTTP1, client::HTTP2, client::LARGE];
-/// Port of the application. Each site has its own network namespace.
-const APPLICATION_PORT: u16 = 8080;
 /// Size of a large response.
 const LARGE_MBIT: f64 = 1024.0 * 1024.0 * 8.0 / 1e6;
-
-/// The programs between the visitor and the application.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-enum System {
-    /// A node and pangolin-connector; the visitor has signed in with an account
-    Connector,
-    /// The same with the Newt in $NEWT_BIN
-    Newt,
-    /// nginx, and wireguard-go at both ends
-    WireguardGo,
-    /// nginx without a tunnel
-    Plain,
-}
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -68,18 +38,6 @@ pub(crate) struct Options {
     systems: Option<Vec<System>>,
 }
 
-/// A running system. Fields are dropped in order, so programs end before their network.
-struct Setup {
-    client: Client,
-    /// Processes on the node: `pangolind`, or nginx and its end of the tunnel.
-    node: Vec<u32>,
-    /// Processes at the site, without the application.
-    site: Vec<u32>,
-    _servers: Vec<Server>,
-    _lab: Option<Box<Lab>>,
-    _tunnel: Option<(RunningSystem, Hosts)>,
-}
-
 /// The value of each round, by load and figure, and then by system.
 type Samples = BTreeMap<(&'static str, &'static str), BTreeMap<System, Vec<f64>>>;
 
@@ -88,31 +46,7 @@ type Samples = BTreeMap<(&'static str, &'static str), BTreeMap<System, Vec<f64>>
 /// # Errors
 /// This host lacks a requirement, or a system does not serve the application.
 pub(crate) async fn run(options: &Options) -> Result<()> {
-    if let Some(missing) = missing() {
-        bail!("can't run this measurement: {missing}");
-    }
-    let newt = Connector::newt_or_plain()?;
-    let has_newt = matches!(newt, Connector::Newt(_));
-    let mut setups = Vec::new();
-    for system in options.systems.as_deref().unwrap_or(System::value_variants()) {
-        let setup = match system {
-            System::Connector => Box::pin(start_node(&Connector::Pangolin(None))).await,
-            System::Newt if has_newt => Box::pin(start_node(&newt)).await,
-            System::Newt if options.systems.is_some() => bail!("set NEWT_BIN to the path of a Newt"),
-            System::Newt => {
-                print_line("note: Newt is not measured, because NEWT_BIN is not set");
-                continue;
-            }
-            System::WireguardGo => start_nginx(system::System::WireguardGo),
-            System::Plain => start_nginx(system::System::Plain),
-        };
-        setups.push((*system, setup.with_context(|| format!("{system:?}"))?));
-    }
-    // nginx gets requests of the same size.
-    let cookie = setups.iter().find_map(|(_, setup)| setup.client.cookie.clone());
-    for (_, setup) in setups.iter_mut().filter(|(_, setup)| setup.client.cookie.is_none()) {
-        setup.client.cookie.clone_from(&cookie);
-    }
+    let setups = setup::start(options.systems.as_deref(), &start_application).await?;
     let mut samples = Samples::new();
     for number in 0..options.rounds {
         for load in [None].into_iter().chain(LOADS.map(Some)) {
@@ -130,46 +64,8 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-fn host_in(network: &Network) -> Host {
-    Host { network: Some(network.clone()), ..Host::default() }
-}
-
-fn start_application(site: &Network) -> Result<Server> {
-    servers::start_service(&host_in(site), (Ipv4Addr::UNSPECIFIED, APPLICATION_PORT).into())
-}
-
-/// Starts one node, and a site with this connector and the application.
-async fn start_node(connector: &Connector) -> Result<Setup> {
-    let mut lab = Box::new(Lab::start_with(1, connector).await?);
-    let application = start_application(&lab.site_network()?)?;
-    let service = (Ipv4Addr::LOCALHOST, APPLICATION_PORT).into();
-    let settings = Settings { site: "--site=lab", service, access: Access::Account, is_logged: true };
-    let published = resource::publish(&lab.cluster, host_in(&lab.visitor_network()?), settings).await;
-    let client = published.with_context(|| lab.log_tails())?;
-    let node = vec![lab.cluster.nodes[0].process().context("the node has ended")?.pid()];
-    let site = vec![lab.connector_pid().context("the connector has ended")?];
-    Ok(Setup { client, node, site, _servers: vec![application], _lab: Some(lab), _tunnel: None })
-}
-
-/// Starts nginx, which reaches the application through this tunnel.
-fn start_nginx(system: system::System) -> Result<Setup> {
-    let hosts = Hosts::new()?;
-    // The start of a tunnel waits for this server.
-    load::serve(&hosts.site().network)?;
-    let tunnel = RunningSystem::start(system, &hosts, pangolin_tunnel::DEFAULT_MTU)?;
-    let application = start_application(&hosts.site().network)?;
-    let proxy = SocketAddr::new(hosts.node().address, 443);
-    let service = SocketAddr::new(tunnel.far_end.ip(), APPLICATION_PORT);
-    let nginx = servers::start_nginx(&host_in(&hosts.node().network), proxy, service)?;
-    let mut ends = tunnel.pids().into_iter();
-    Ok(Setup {
-        client: Client { host: host_in(&hosts.visitor().network), proxy, cookie: None },
-        node: ends.next().into_iter().chain([nginx.process.pid()]).collect(),
-        site: ends.collect(),
-        _servers: vec![nginx, application],
-        _lab: None,
-        _tunnel: Some((tunnel, hosts)),
-    })
+fn start_application(site: &Network) -> Result<Option<Server>> {
+    servers::start_service(&host_in(site), (Ipv4Addr::UNSPECIFIED, APPLICATION_PORT).into()).map(Some)
 }
 
 impl Setup {

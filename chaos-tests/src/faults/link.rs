@@ -28,7 +28,9 @@ pub(super) fn create(problem: LinkProblem, rng: &mut SeededRng) -> Box<dyn Fault
             Quality { delay, jitter: delay / 2, ..Quality::default() }
         }
         LinkProblem::Loss => Quality { loss: 0.01 + 0.19 * rng.fraction(), ..Quality::default() },
-        LinkProblem::Reorder => Quality { delay: ms(10), jitter: ms(20), overtaking: 0.25, loss: 0.0 },
+        LinkProblem::Reorder => {
+            Quality { delay: ms(10), jitter: ms(20), overtaking: 0.25, ..Quality::default() }
+        }
     };
     Box::new(Link { problem, quality, seed: rng.number(), wire: None })
 }
@@ -50,7 +52,7 @@ impl Link {
         wire.set_quality(self.quality);
         bed.bad_links.insert(victim);
         self.wire = Some((victim, wire));
-        let Quality { delay, jitter, loss, overtaking } = self.quality;
+        let Quality { delay, jitter, loss, overtaking, .. } = self.quality;
         let detail = match self.problem {
             LinkProblem::Delay => format!("delay of {delay:?} to {:?} in each direction", delay + jitter),
             LinkProblem::Loss => format!("{:.1} % loss in each direction", loss * 100.0),
