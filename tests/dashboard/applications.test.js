@@ -50,6 +50,15 @@ test('the search suggests while typing, and also works without JavaScript', asyn
   await page.waitForURL(cluster.origin + address);
 });
 
+test('a primary button keeps its label on hover', async () => {
+  for (const dark of [false, true]) {
+    const page = await open('administrator', { dark });
+    await visit(page, '/');
+    await page.locator('.primary').first().hover();
+    await axe(page);
+  }
+});
+
 test('the checklist can be skipped', async () => {
   const page = await open();
   assert.match(await visit(page, '/'), /Not set up yet[^]*Browsers warn/);

@@ -129,6 +129,26 @@ test('the administrator of an organisation manages its keys, authorities and req
   await assert.rejects(api('GET', `/api-key/${id}`), { status: 404 });
 });
 
+test('the form of a provider completes its redirect URI, and answers without commands', async context => {
+  const [certificate, page] = [createCertificate('provider', false), await open()];
+  await visit(page, '/identity/new-provider');
+  await page.getByLabel('Short name').fill('basic');
+  assert.match(await page.innerText('.record code'), /\/sign-in\/from\/basic$/);
+  const values = { providerId: 'basic', name: 'Basic', clientId: 'pangolin', clientSecret: 'top secret', domains: 'basic.example', roots: certificate.cert };
+  const add = (port, fails) => submit(page, '/identity/new-provider', { ...values, issuer: `https://127.0.0.1:${port}` }, { preview: false, fails });
+  const plain = await listen(context, require('node:http').createServer());
+  assert.match((await add(plain, true)).error, /this port does not use TLS/);
+
+  const server = providerServer(certificate, { canLogOut: false });
+  const drop = request => request.url === '/token' && request.socket.destroy();
+  const port = await listen(context, server.prependListener('request', drop));
+  assert.doesNotMatch((await add(port, true)).error, /rustls|secret/);
+  server.off('request', drop);
+  await add(port, false);
+  context.after(() => ctl('provider', 'delete', 'basic', '--yes'));
+  assert.match(await page.innerText('main'), /for up to 12 h[^(]*, unless you suspend them\./);
+});
+
 test('an identity provider is added, changed and removed', async context => {
   const certificate = createCertificate('provider', false);
   const issuer = `https://127.0.0.1:${await listen(context, providerServer(certificate))}`;

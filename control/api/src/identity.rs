@@ -15,6 +15,8 @@ pub struct ProviderTest {
     pub can_end_sessions: bool,
     /// Why the test of the client ID and secret has failed.
     pub client_error: Option<String>,
+    /// Whether that error is one of the connection, so that the secret might be correct.
+    pub is_unreachable: bool,
 }
 
 /// Encrypts secrets, and contacts identity providers and the mail server.

@@ -86,7 +86,7 @@ impl HttpsClient {
         let unreachable = |reason: String| HttpsError::Unreachable { host: host.clone(), reason };
         // Boxed, because the state of the TLS handshake would make all outer futures several kilobytes larger.
         match timeout(REQUEST_TIMEOUT, Box::pin(self.exchange(request))).await {
-            Ok(result) => result.map_err(unreachable),
+            Ok(result) => result.map_err(|reason| unreachable(in_plain_words(reason))),
             Err(_) => Err(unreachable(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()))),
         }
     }
@@ -108,4 +108,13 @@ impl HttpsClient {
             .await
             .map_err(|error| error_text(&error))
     }
+}
+
+/// Replaces the texts of rustls that are meant for programmers.
+fn in_plain_words(reason: String) -> String {
+    let known = [
+        ("close_notify", "it closed the connection without a response"),
+        ("InvalidContentType", "this port does not use TLS"),
+    ];
+    known.into_iter().find(|(part, _)| reason.contains(part)).map_or(reason, |(_, plain)| plain.to_owned())
 }

@@ -62,7 +62,12 @@ impl IdentityPort for ApiBackend {
                 self.ctx.sign_in_health.record(SignInService::Discovery(id.clone()), &secret);
                 self.ctx.sign_in_health.record(SignInService::Tokens(id.clone()), &secret);
             }
-            Ok(ProviderTest { can_end_sessions, client_error: secret.err().map(|error| error.to_string()) })
+            let is_unreachable = matches!(secret, Err(OidcError::Unreachable(_)));
+            Ok(ProviderTest {
+                can_end_sessions,
+                is_unreachable,
+                client_error: secret.err().map(|error| error.to_string()),
+            })
         })
     }
 

@@ -24,7 +24,7 @@ async function listen(context, server) {
 }
 
 /** Answers what a node requests when it tests an identity provider. */
-function providerServer(certificate) {
+function providerServer(certificate, { canLogOut = true } = {}) {
   const key = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey.export({ format: 'jwk' });
   return https.createServer(certificate, (request, response) => {
     const issuer = `https://${request.headers.host}`;
@@ -38,7 +38,7 @@ function providerServer(certificate) {
         response_types_supported: ['code'],
         subject_types_supported: ['public'],
         id_token_signing_alg_values_supported: ['ES256'],
-        backchannel_logout_supported: true,
+        backchannel_logout_supported: canLogOut,
       },
     };
     response.writeHead(documents[request.url] ? 200 : 400, { 'content-type': 'application/json', connection: 'close' });

@@ -71,21 +71,28 @@ async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
     if let Some(error) = test.client_error {
         // An expired secret must not prevent other changes, such as the removal of a domain.
         if matches!(wanted.client_secret, Some(Some(_))) {
+            let (field, hint) = match test.is_unreachable {
+                true => ("issuer", "Check that the nodes can reach the token endpoint of the provider."),
+                false => (
+                    "clientSecret",
+                    "Copy the client ID and the value of the secret from the provider again.",
+                ),
+            };
             return Err(ApiFailure::new(
                 Code::Conflict,
                 format!("the identity provider {id} can't be used: {error}"),
             )
-            .field("clientSecret")
-            .hint("Copy the client ID and the value of the secret from the provider again."));
+            .field(field)
+            .hint(hint));
         }
-        warnings
-            .push(format!("nobody can sign in with {id}: {error}. Set the secret with --client-secret-file"));
+        let remedy = if test.is_unreachable { "" } else { ". Set a new secret (--client-secret-file)" };
+        warnings.push(format!("nobody can sign in with {id}: {error}{remedy}"));
     }
     if !test.can_end_sessions {
         warnings.push(format!(
             "{id} offers neither refresh tokens nor back-channel logout: people whom you disable there keep their \
-             sessions for up to {} s (--session-lifetime), unless you run `pangolinctl user suspend`",
-            provider.session_seconds
+             sessions for up to {} (--session-lifetime), unless you suspend them (`pangolinctl user suspend`)",
+            pangolin_wire::seconds_text(provider.session_seconds.into())
         ));
     }
     let before = provider_of(&latest, id);

@@ -230,7 +230,9 @@ fn removal_warnings(
         _ => None,
     };
     let returns = returns.map(|how| {
-        format!("{email} can {how}. To lock the person out, run `pangolinctl user suspend {email}`")
+        format!(
+            "{email} can {how}. To lock the person out, suspend them (`pangolinctl user suspend {email}`)"
+        )
     });
     returns.into_iter().chain(lost_local_credentials(&call.state, state, user)).collect()
 }
@@ -305,8 +307,8 @@ async fn create_token(call: CallTo<PutUserToken>) -> Reply<PutUserToken> {
 /// Returns the warning for a credential that the identity provider of a user can't end.
 pub(super) fn outlasts_provider(credential: &str, email: &str) -> String {
     format!(
-        "{email} signs in with an identity provider. The {credential} still works if the account there is disabled: then run \
-         `pangolinctl user suspend {email}`"
+        "{email} signs in with an identity provider. The {credential} still works if the account there is disabled: then \
+         suspend the person (`pangolinctl user suspend {email}`)"
     )
 }
 

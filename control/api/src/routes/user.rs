@@ -129,8 +129,8 @@ async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
     let creator = providers.find(|(_, provider)| provider.org.is_some() && provider.confirms_address(email));
     let warning = creator.map(|(provider, _)| {
         format!(
-            "{email} gets a new account by signing in with {provider}. To prevent this, disable the account there, or run \
-             `pangolinctl user create {email}` and `pangolinctl user suspend {email}`"
+            "{email} gets a new account by signing in with {provider}. To prevent this, disable the account there, or add \
+             the person again (`pangolinctl user create {email}`) and suspend them (`pangolinctl user suspend {email}`)"
         )
     });
     let ended = person::ended_tokens_of_others(&call.state, &changed.state, id);
@@ -161,8 +161,8 @@ pub(super) fn remaining_access(state: &ClusterState, org: &Slug, user: UserId) -
         state.resources_of(org).filter(|resource| is_named(resource.id)).map(|resource| &resource.host);
     let (hosts, email) = (listed(hosts)?, &state.users().get(&user)?.email);
     Some(format!(
-        "{email} still has access to these applications, which name the user: {hosts}. To end it, replace their users with \
-         `pangolinctl access set`, or run `pangolinctl user suspend`"
+        "{email} still has access to these applications, which name the user: {hosts}. To end it, change their access \
+         (`pangolinctl access set`), or suspend the person (`pangolinctl user suspend`)"
     ))
 }
 

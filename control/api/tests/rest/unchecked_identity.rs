@@ -20,7 +20,9 @@ impl IdentityPort for UncheckedIdentity {
         _: &'a Slug,
         _: &'a ProviderSpec,
     ) -> BoxFuture<'a, Result<ProviderTest, ApiFailure>> {
-        Box::pin(async { Ok(ProviderTest { can_end_sessions: true, client_error: None }) })
+        Box::pin(async {
+            Ok(ProviderTest { can_end_sessions: true, client_error: None, is_unreachable: false })
+        })
     }
 
     fn send_mail<'a>(&'a self, _: &'a str, _: &'a str, _: String) -> BoxFuture<'a, Result<(), ApiFailure>> {

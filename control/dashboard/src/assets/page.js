@@ -215,6 +215,15 @@ async function sendWithPasskey(field) {
   field.form?.requestSubmit();
 }
 
+// Completes a value to copy, such as a redirect URI, with the text of the field that `data-ends-with` names.
+function completeRecord() {
+  const record = document.querySelector("[data-ends-with]");
+  const [value, field] = [record?.querySelector("dd code"), document.getElementById(record?.getAttribute("data-ends-with") ?? "")];
+  if (!value || !(field instanceof HTMLInputElement) || !field.value) return;
+  value.textContent = (value.textContent ?? "").replace(/[^/]*$/, encodeURIComponent(field.value.trim()));
+}
+document.addEventListener("input", completeRecord);
+
 // After a sign-in in another tab, the form needs no passkey.
 document.addEventListener("click", ({ target }) => {
   if (target instanceof HTMLAnchorElement) target.closest(".factor")?.querySelector("[data-challenge]")?.remove();
@@ -239,5 +248,6 @@ addEventListener("pageshow", () => {
   connect();
 });
 showCopyButtons(document);
+completeRecord();
 reportZone();
 suggestWhileTyping();

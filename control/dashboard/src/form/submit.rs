@@ -288,8 +288,7 @@ impl ChangeForm {
     }
 
     fn finish(&self, done: Done, (revisions, warnings): (Vec<Revision>, Vec<String>)) -> Shown {
-        let notes =
-            html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(warning))) } } };
+        let notes = html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(&text::without_commands(warning)))) } } };
         let next = match done {
             Done::Back => self.back().to_owned(),
             Done::Go(address) => address,

@@ -265,7 +265,7 @@ fn changes(heading: &str, changes: &[String], withheld: &[String]) -> Markup {
     };
     html! {
         (section(heading, "", list(changes)))
-        @if !withheld.is_empty() { (section("What stays as it is", "it would return withdrawn access or credentials", list(withheld))) }
+        @if !withheld.is_empty() { (section("Changes that are skipped", "they would return withdrawn access or credentials", list(withheld))) }
     }
 }
 

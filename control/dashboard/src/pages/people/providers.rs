@@ -18,7 +18,7 @@ use super::{
     person, roles,
 };
 use crate::{
-    components::{Tone, crumbs, facts, record, section, state, table, title, with_code},
+    components::{Tone, crumbs, facts, record, section, state, table, title},
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, CommandLine, Done, Field, Prepared},
@@ -222,8 +222,8 @@ async fn add(ctx: PageContext) -> Prepared {
     let redirect = format!("https://{}{}/sign-in/from/SHORT-NAME", ctx.dashboard.control_host(), ctx.port);
     Ok(ChangeForm::new("Add an identity provider", &PutIdentityProvider)
         .below(identity::name(&ctx), identity::PATH)
-        .introduction(html! { .once {
-            p { (with_code("First create a client at your provider. In its redirect URI, replace `SHORT-NAME` with the short name below.")) }
+        .introduction(html! { .once data-ends-with="f-providerId" {
+            p { "First create a client at your provider. Its redirect URI ends with the short name that you enter below." }
             (record(&[("Redirect URI", &redirect)]))
         } })
         .fields([Field::text("providerId", "Short name").placeholder("google").hint("It can't be changed later.").parsed(unused).required()])
