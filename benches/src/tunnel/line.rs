@@ -182,8 +182,12 @@ impl Path {
         let idle = self.setup.client.measure_latency(1)?.figures().p50_ms;
         let download = self.download()?;
         sleep(warm_up(USUAL));
-        // The download might use the only idle connection to the application. These requests open another one.
-        self.setup.client.measure_latency(1)?;
+        // The download might use the only idle connection to the application, so that a request must open another one.
+        let first = self.setup.client.measure_latency(1)?.figures().max_ms;
+        print_line(&format!(
+            "{:?}: {idle} ms on an idle line, up to {first} ms at the start of a download",
+            self.system
+        ));
         let busy = self.setup.client.measure_latency(self.seconds * 3)?.figures().p99_ms;
         self.stop(vec![download]).map(|()| busy - idle)
     }

@@ -47,6 +47,7 @@ pub(super) struct Streams {
     /// Each reason for updates has its own budget, so that a lost node shows at once, however busy the pages were.
     for_nodes: Budget,
     for_changes: Budget,
+    for_new_streams: Budget,
     for_refreshes: Budget,
 }
 

@@ -143,7 +143,8 @@ impl Renderer {
                 && streams.for_nodes.admit_from_reserve(cost, now);
             let budget = match (is_for_nodes, is_urgent) {
                 (true, _) => &streams.for_nodes,
-                (false, true) => &streams.for_changes,
+                (false, true) if has_changed || follow_up_at.is_some() => &streams.for_changes,
+                (false, true) => &streams.for_new_streams,
                 (false, false) => &streams.for_refreshes,
             };
             let mut pause = TICK;

@@ -108,10 +108,8 @@ impl TcpFlow {
     /// Frees idle buffers, and ends a dropped stream that makes no progress.
     pub(super) fn sweep(&self) {
         let mut inner = self.inner.lock();
-        inner.connection.free_idle_buffers();
-        if inner.dropped.is_some() {
-            self.transmit(&mut inner);
-        }
+        inner.connection.shrink_buffers();
+        self.transmit(&mut inner);
     }
 
     #[cfg(test)]
@@ -192,8 +190,8 @@ impl TcpFlow {
     }
 }
 
-/// A TCP connection through the in-process stack. Dropping it delivers all written data and then closes it. If there is
-/// unread data, it is reset, so that the other side stops sending.
+/// A TCP connection through the in-process stack. Dropping it delivers all written data and then closes it. It is reset
+/// if there is unread data, so that the other side stops sending, or if that side does not read for [`LINGER`].
 pub(crate) struct FlowStream(Arc<TcpFlow>);
 
 impl FlowStream {

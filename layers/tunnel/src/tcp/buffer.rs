@@ -33,12 +33,13 @@ pub(super) struct Buffer {
     start: u64,
     limit: usize,
     budget: Budget,
-    was_used: bool,
+    /// The highest limit that was requested since the last call of `shrink`.
+    needed: usize,
 }
 
 impl Buffer {
     pub(super) fn new(budget: &Budget) -> Self {
-        Self { bytes: BytesMut::new(), start: 0, limit: LIMIT_MIN, budget: budget.clone(), was_used: false }
+        Self { bytes: BytesMut::new(), start: 0, limit: LIMIT_MIN, budget: budget.clone(), needed: 0 }
     }
 
     pub(super) fn start(&self) -> u64 {
@@ -65,7 +66,6 @@ impl Buffer {
         let (inside, beyond) = data.split_at(data.len().min(self.bytes.len() - at));
         self.bytes[at..at + inside.len()].copy_from_slice(inside);
         self.bytes.extend_from_slice(beyond);
-        self.was_used = true;
     }
 
     /// Removes the data before an offset.
@@ -74,31 +74,33 @@ impl Buffer {
         self.start = offset;
     }
 
-    /// Raises the limit, as far as the budget allows.
+    /// Raises the limit, but not beyond an eighth of the remaining budget, so that later connections can also grow.
     pub(super) fn grow_to(&mut self, limit: usize) {
-        let wanted = limit.min(LIMIT_MAX).saturating_sub(self.limit);
-        if wanted > 0 && self.budget.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(wanted)).is_ok()
+        self.needed = self.needed.max(limit.min(LIMIT_MAX));
+        let growth = |left: usize| self.needed.min(left / 8).saturating_sub(self.limit);
+        if self.needed > self.limit
+            && let Ok(left) = self.budget.0.fetch_update(Relaxed, Relaxed, |left| Some(left - growth(left)))
         {
-            self.limit += wanted;
+            self.limit += growth(left);
         }
     }
 
-    /// Frees the memory if the buffer is empty, and was not used since the last call.
-    pub(super) fn free_if_idle(&mut self) {
-        if !std::mem::take(&mut self.was_used) && self.bytes.is_empty() {
-            self.free();
+    /// Frees memory and lowers the limit, if much less was needed since the last call. Returns whether the limit has changed.
+    pub(super) fn shrink(&mut self) -> bool {
+        let needed = std::mem::take(&mut self.needed).max(self.bytes.len());
+        if needed > self.limit / 4 {
+            return false;
         }
-    }
-
-    fn free(&mut self) {
-        self.budget.0.fetch_add(self.limit - LIMIT_MIN, Relaxed);
-        (self.bytes, self.limit) = (BytesMut::new(), LIMIT_MIN);
+        let freed = self.limit - LIMIT_MIN.max(2 * needed);
+        self.budget.0.fetch_add(freed, Relaxed);
+        (self.bytes, self.limit) = (BytesMut::from(&self.bytes[..]), self.limit - freed);
+        freed > 0
     }
 }
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        self.free();
+        self.budget.0.fetch_add(self.limit - LIMIT_MIN, Relaxed);
     }
 }
 
@@ -111,13 +113,14 @@ mod tests {
         let budget = Budget::default();
         let mut buffers: Vec<Buffer> = (0..40).map(|_| Buffer::new(&budget)).collect();
         buffers.iter_mut().for_each(|buffer| buffer.grow_to(usize::MAX));
-        assert_eq!(buffers.iter().filter(|buffer| buffer.limit == LIMIT_MAX).count(), 16);
+        assert!(buffers[0].limit == LIMIT_MAX && buffers[39].limit > LIMIT_MIN);
 
         buffers[0].put(0, b"unread");
-        for _ in 0..2 {
-            buffers.iter_mut().for_each(Buffer::free_if_idle);
+        for has_shrunk in [false, true] {
+            buffers[0].grow_to(100);
+            assert_eq!(buffers[0].shrink(), has_shrunk);
         }
-        assert_eq!((buffers[0].get(0..6), buffers[1].limit), (&b"unread"[..], LIMIT_MIN));
+        assert_eq!((buffers[0].get(0..6), buffers[0].limit), (&b"unread"[..], LIMIT_MIN));
         drop(buffers);
         assert_eq!(budget.0.load(Relaxed), SHARED);
     }

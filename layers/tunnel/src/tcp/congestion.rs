@@ -10,8 +10,10 @@ use super::round_trip::RoundTrip;
 /// Ten segments (RFC 6928), in bytes. After a pause, this much can be sent at once.
 const INITIAL_WINDOW: u64 = 12_400;
 const WINDOW_MIN: u64 = 5000;
-/// The window has room for acknowledgements that are this late, as in busy hosts and wireless networks.
+/// The window has room for acknowledgements that are this late, as in busy hosts.
 const JITTER: Duration = Duration::from_millis(10);
+/// It also has room for regular pauses between acknowledgements, up to this time. Wireless networks and CPU quotas cause them.
+const PAUSE_MAX: Duration = Duration::from_millis(150);
 /// Timers can be this late. The segments that were due in this time are then sent together.
 const TIMER_DELAY: Duration = Duration::from_millis(4);
 /// A round lasts until data from its start is acknowledged, but at least this long.
@@ -70,6 +72,7 @@ struct Round {
     start: Duration,
     arrived_before: u64,
     lost: u64,
+    follows_heavy_loss: bool,
 }
 
 #[derive(Default)]
@@ -79,6 +82,10 @@ pub(super) struct Congestion {
     round: Round,
     /// The highest rate of each round in bytes per second, the current one first.
     rates: [f64; ROUNDS],
+    /// The longest time without an acknowledgement in each round.
+    pauses: [Duration; ROUNDS],
+    /// The time of the last update, and the minimum round trip then.
+    last_update: (Duration, Duration),
     /// The bandwidth before the last attempt to send faster.
     earlier_bandwidth: f64,
     arrived: Arrived,
@@ -151,7 +158,8 @@ impl Congestion {
 
     /// Begins again with a single segment, after all others were lost.
     pub(super) fn restart(&mut self) {
-        *self = Self { arrived: self.arrived, window: Some(1), ..Self::default() };
+        *self =
+            Self { arrived: self.arrived, last_update: self.last_update, window: Some(1), ..Self::default() };
     }
 
     /// Adapts rate and window to an acknowledgement. `sent` belongs to its latest segment.
@@ -163,6 +171,14 @@ impl Congestion {
             .max(round_trip.minimum());
         self.rates[0] =
             self.rates[0].max((self.arrived.bytes - sent.arrived.bytes) as f64 / time.as_secs_f64());
+        let (last, minimum_before) = std::mem::replace(&mut self.last_update, (now, round_trip.minimum()));
+        if !sent.is_limited {
+            self.pauses[0] = self.pauses[0].max(now - last);
+        }
+        if round_trip.minimum() > minimum_before * 3 / 2 + JITTER {
+            // The window was too small for this round trip, so the bandwidth is too low.
+            self.enter(Phase::Startup);
+        }
         if sent.sent_at >= self.round.start && now >= self.round.start + ROUND_MIN {
             self.end_round(sent.is_limited, now);
         }
@@ -171,13 +187,17 @@ impl Congestion {
         {
             self.enter(Phase::Cruise);
         }
+        // Single pauses have other causes, such as the bursts of other connections.
+        let mut pauses = self.pauses;
+        let usual_pause = *pauses.select_nth_unstable(ROUNDS / 2).1;
+        let reserve = self.bytes_in(usual_pause.clamp(JITTER, PAUSE_MAX));
         let limit = if self.phase == Phase::Startup {
-            self.bytes_in(round_trip.minimum() * 2 + JITTER) + 2 * INITIAL_WINDOW
+            self.bytes_in(round_trip.minimum() * 2) + reserve + 2 * INITIAL_WINDOW
         } else if round_trip.is_measuring(now) {
             self.record_pause();
             self.bytes_in(round_trip.minimum() / 3 + TIMER_DELAY / 2).max(WINDOW_MIN)
         } else {
-            self.bytes_in(round_trip.minimum() * 3 / 2 + JITTER) + WINDOW_MIN
+            self.bytes_in(round_trip.minimum() * 3 / 2) + reserve + WINDOW_MIN
         };
         self.window = Some(self.window().min(limit));
     }
@@ -185,17 +205,20 @@ impl Congestion {
     fn end_round(&mut self, is_limited: bool, now: Duration) {
         let round = std::mem::replace(
             &mut self.round,
-            Round { start: now, arrived_before: self.arrived.bytes, lost: 0 },
+            Round { start: now, arrived_before: self.arrived.bytes, ..Round::default() },
         );
         let arrived = self.arrived.bytes - round.arrived_before;
-        let is_congested =
+        let is_heavy =
             round.lost >= WINDOW_MIN && round.lost as f64 >= HEAVY_LOSS * (arrived + round.lost) as f64;
+        self.round.follows_heavy_loss = is_heavy;
+        // The first rounds have so few segments that a short disturbance looks like heavy loss.
+        let is_congested = is_heavy && (self.phase != Phase::Startup || round.follows_heavy_loss);
         if is_congested {
             let average = arrived as f64 / (now - round.start).as_secs_f64();
             let highest = average.max(self.bandwidth() * AFTER_HEAVY_LOSS);
             self.rates = self.rates.map(|rate| rate.min(highest));
             self.enter(Phase::Drain);
-        } else if !is_limited || self.phase != Phase::Startup {
+        } else if !is_limited || !matches!(self.phase, Phase::Startup | Phase::Probe) {
             self.rounds_in_phase += 1;
             if let Some(phase) =
                 self.phase.next(self.rounds_in_phase, self.bandwidth() / self.earlier_bandwidth)
@@ -205,7 +228,8 @@ impl Congestion {
         }
         if is_congested || !is_limited {
             self.rates.rotate_right(1);
-            self.rates[0] = 0.0;
+            self.pauses.rotate_right(1);
+            (self.rates[0], self.pauses[0]) = (0.0, Duration::ZERO);
         }
     }
 

@@ -52,7 +52,7 @@ pub(crate) fn run(bytes: &[u8]) {
         connection.input(&segment, now);
         match action {
             6..=7 => connection.close(),
-            8..=40 => connection.free_idle_buffers(),
+            8..=40 => connection.shrink_buffers(),
             41..=80 => connection.consume(connection.receiver.readable().len(), now),
             81..=140 => drop(connection.write(&DATA[..usize::from(size).pow(2)])),
             _ => {}

@@ -346,10 +346,12 @@ impl Connection {
         }
     }
 
-    /// Frees the buffers that were not used since the last call.
-    pub(crate) fn free_idle_buffers(&mut self) {
-        self.sender.buffer.free_if_idle();
-        self.receiver.buffer.free_if_idle();
+    /// Frees the parts of the buffers that were not needed since the last call.
+    pub(crate) fn shrink_buffers(&mut self) {
+        self.sender.buffer.shrink();
+        if self.receiver.buffer.shrink() {
+            self.receiver.acknowledge_now();
+        }
     }
 }
 

@@ -55,8 +55,9 @@ pub(super) struct Recovery {
     is_reordering: bool,
     /// When the wait for the next acknowledgement began.
     timer_start: Duration,
-    /// Expired timers and equal acknowledgements since a segment was last acknowledged.
+    /// Expired timers since the round trip was last measured (RFC 6298 §5).
     timeouts: u32,
+    /// Equal acknowledgements since a segment was last acknowledged.
     duplicates: u32,
 }
 
@@ -117,12 +118,13 @@ impl Recovery {
             self.lost.extract_if(ends, |_, start| *start >= block.start).for_each(drop);
         }
         if self.in_flight.len() + self.lost.len() < open {
-            (self.timer_start, self.timeouts, self.duplicates) = (now, 0, 0);
+            (self.timer_start, self.duplicates) = (now, 0);
         }
         if let Some(latest) = latest {
             (self.latest_arrived, self.latest_round_trip) = (latest.number, now - latest.progress.sent_at);
             if !latest.is_repeated {
                 self.round_trip.add(self.latest_round_trip, now);
+                self.timeouts = 0;
             }
             self.congestion.update(&latest.progress, &self.round_trip, now);
         }
@@ -191,7 +193,7 @@ impl Recovery {
         if unacknowledged.is_empty() || now < self.timeout_at() {
             return None;
         }
-        (self.timer_start, self.timeouts) = (now, self.timeouts + 1);
+        (self.timer_start, self.timeouts) = (now, self.timeouts.saturating_add(1));
         if self.timeouts <= PROBES {
             let (&end, _) = self.in_flight.last_key_value()?;
             self.mark_lost(end);

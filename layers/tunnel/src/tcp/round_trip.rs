@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The estimate before the first sample.
 const INITIAL: Duration = Duration::from_millis(200);
-/// The minimum is that of the current and the previous period with samples.
+/// The minimum is measured again at the start of each period. In its first third, the previous one still counts.
 const PERIOD_MS: u128 = 5000;
 /// Shortest time for which connections slow down at the start of a period.
 const MEASURING_MIN: Duration = Duration::from_millis(100);
@@ -30,6 +30,9 @@ impl RoundTrip {
             None => (self.smoothed, self.variation, self.minima) = (sample, sample / 2, [sample; 2]),
             Some(last) if last == period => self.minima[0] = self.minima[0].min(sample),
             Some(_) => self.minima = [sample, self.minima[0]],
+        }
+        if now.as_millis() % PERIOD_MS > PERIOD_MS / 3 {
+            self.minima[1] = self.minima[0];
         }
         self.variation = (self.variation * 3 + self.smoothed.abs_diff(sample)) / 4;
         self.smoothed = (self.smoothed * 7 + sample) / 8;

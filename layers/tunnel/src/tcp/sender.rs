@@ -109,8 +109,7 @@ impl Sender {
             self.buffer.remove_before(offset.min(self.buffer.end()));
             self.window_probe_at = now + WINDOW_PROBE_INTERVAL / 4;
         } else if offset == self.acknowledged {
-            // A smaller window might be from an older segment.
-            self.window_end = self.window_end.max(offset + window);
+            self.window_end = offset + window;
         }
         self.recovery.acknowledge(self.acknowledged, blocks, now);
     }

@@ -31,6 +31,8 @@ struct Line {
     /// Packets that would wait longer are dropped.
     queue: Duration,
     outage: Range<Duration>,
+    /// Packets from the listening ends arrive together, in this interval in milliseconds.
+    batches: u64,
 }
 
 fn line(mbit: f64, round_trip_ms: u32, loss: f64) -> Line {
@@ -40,6 +42,7 @@ fn line(mbit: f64, round_trip_ms: u32, loss: f64) -> Line {
         loss,
         jitter: Duration::ZERO,
         queue: SECOND,
+        batches: 1,
         outage: SECOND..SECOND,
     }
 }
@@ -131,6 +134,8 @@ impl Simulation {
             let end = self.now + wait + Duration::from_secs_f64(packet.len() as f64 * 8e-6 / self.line.mbit);
             self.busy_until[from % 2] = end;
             let arrival = end + self.line.round_trip / 2 + self.line.jitter.mul_f64(self.random.random());
+            let interval = if from % 2 == 1 { self.line.batches * 1000 } else { 1 };
+            let arrival = Duration::from_micros((arrival.as_micros() as u64).next_multiple_of(interval));
             self.packets.insert((arrival, self.sent.iter().sum()), (from ^ 1, packet));
         }
     }
@@ -194,7 +199,7 @@ fn streams_fill_a_line_also_with_loss() {
 
 #[test]
 fn downloads_keep_the_queue_of_a_router_short() {
-    for (round_trip, streams, wait_max) in [(2, 1, 20), (20, 1, 20), (80, 1, 40), (20, 6, 60)] {
+    for (round_trip, streams, wait_max) in [(2, 1, 20), (20, 1, 20), (80, 1, 40), (20, 6, 50)] {
         let mut simulation = downloads(line(20.0, round_trip, 0.0), streams);
         simulation.run(SECOND * 9);
         simulation.longest_wait = Duration::ZERO;
@@ -221,7 +226,9 @@ fn a_stream_follows_changes_of_its_line() {
     for (next, seconds) in [
         (line(80.0, 20, 0.0), 1),
         (line(1.0, 20, 0.0), 2),
-        (line(10.0, 200, 0.0), 15),
+        (line(10.0, 270, 0.0), 10),
+        (Line { batches: 40, ..line(50.0, 20, 0.0) }, 2),
+        (Line { batches: 80, ..line(50.0, 20, 0.0) }, 5),
         (Line { jitter: MS * 10, ..line(10.0, 20, 0.0) }, 1),
         (Line { outage: SECOND..SECOND * 20, ..line(10.0, 20, 0.0) }, 22),
     ] {
@@ -231,6 +238,29 @@ fn a_stream_follows_changes_of_its_line() {
         let rate = simulation.run(SECOND * 2);
         assert!(rate > 0.8 * next.mbit, "{rate} Mbit/s on {next:?}");
     }
+}
+
+#[test]
+fn a_short_outage_does_not_end_the_start() {
+    for start in (80..400).step_by(40) {
+        let mut simulation =
+            Simulation::new(Line { outage: MS * start..MS * (start + 20), ..line(50.0, 80, 0.0) }, 7);
+        simulation.connect([usize::MAX, 0]);
+        simulation.run(MS * 1300);
+        let rate = simulation.run(MS * 400);
+        assert!(rate > 40.0, "{rate} Mbit/s after an outage at {start} ms");
+    }
+}
+
+#[test]
+fn segments_are_sent_once_after_the_round_trip_has_grown() {
+    let mut simulation = downloads(line(10.0, 20, 0.0), 1);
+    simulation.ends[1].reads_from = SECOND * 5;
+    simulation.run(SECOND * 3);
+    simulation.line.round_trip = MS * 600;
+    simulation.run(SECOND * 20);
+    let (segments, read) = (simulation.sent[0], simulation.ends[1].read / 1240);
+    assert!(read * 12 > segments * 10, "{segments} segments for {read}");
 }
 
 #[test]
@@ -275,7 +305,10 @@ proptest! {
         simulation.ends[0].reads_from = MS * pause;
         simulation.ends[0].connection.has_sack = has_options;
         simulation.ends[0].connection.remote_scale = has_options.then_some(0);
-        simulation.run(SECOND * 200);
+        for _ in 0..400 {
+            simulation.run(SECOND);
+            simulation.ends.iter_mut().for_each(|end| end.connection.shrink_buffers());
+        }
         for (end, length) in simulation.ends.iter().rev().zip(lengths) {
             prop_assert_eq!((end.read, end.connection.state), (length, State::Closed));
             prop_assert!(matches!(end.connection.readable(), Some(Ok([]))));
