@@ -7,7 +7,10 @@ use http::{HeaderMap, HeaderValue, header};
 
 /// Returns the cookies of one `Cookie` field, each as `NAME=VALUE`.
 pub(crate) fn pairs(field: &HeaderValue) -> impl Iterator<Item = &[u8]> {
-    field.as_bytes().split(|byte| *byte == b';').map(<[u8]>::trim_ascii).filter(|pair| !pair.is_empty())
+    let (field, mut start) = (field.as_bytes(), 0);
+    let ends = memchr::memchr_iter(b';', field).chain([field.len()]);
+    ends.map(move |end| field[std::mem::replace(&mut start, end + 1)..end].trim_ascii())
+        .filter(|pair| !pair.is_empty())
 }
 
 /// Returns the value of a cookie, if it has this name.

@@ -7,7 +7,7 @@ const INITIAL: Duration = Duration::from_millis(200);
 /// The minimum is measured again at the start of each period. In its first third, the previous one still counts.
 const PERIOD_MS: u128 = 5000;
 /// Shortest time for which connections slow down at the start of a period.
-const MEASURING_MIN: Duration = Duration::from_millis(100);
+const MEASURING_MIN: Duration = Duration::from_millis(40);
 
 pub(super) struct RoundTrip {
     smoothed: Duration,
@@ -54,6 +54,6 @@ impl RoundTrip {
     /// Returns whether to slow down, so that queues empty and the minimum can be measured. All connections of a stack have the
     /// same clock, so they do this together.
     pub(super) fn is_measuring(&self, now: Duration) -> bool {
-        now.as_millis() % PERIOD_MS < MEASURING_MIN.max(self.minimum() * 2).as_millis().min(PERIOD_MS / 5)
+        now.as_millis() % PERIOD_MS < MEASURING_MIN.max(self.smoothed * 2).as_millis().min(PERIOD_MS / 5)
     }
 }
