@@ -126,6 +126,16 @@ impl<'a> OutgoingRequest<'a> {
         }
     }
 
+    /// Returns a function with the result of [`Self::repeatable`], which changes while a large body is sent.
+    pub(crate) fn watch_repeatable(&self) -> impl Fn() -> bool + use<> {
+        let is_repeatable = self.repeatable();
+        let replay = match &self.body {
+            OutgoingBody::Replay(replay) => Some(replay.clone()),
+            OutgoingBody::Empty | OutgoingBody::Once(_) => None,
+        };
+        move || is_repeatable && replay.as_ref().is_none_or(Replay::is_whole)
+    }
+
     /// Returns which connections with earlier requests this one can use.
     pub(crate) fn reuse(&self) -> Reuse {
         let repeatable = match &self.body {

@@ -326,14 +326,15 @@ async fn exchange(
     if protocol == Protocol::Http2 {
         outgoing.keep_body();
     }
-    let (is_repeatable, progress) = (outgoing.repeatable(), Arc::clone(&outgoing.progress));
+    let (is_repeatable, progress) = (outgoing.watch_repeatable(), Arc::clone(&outgoing.progress));
     let Some((head, body)) = outgoing.attempt(changes) else { return Exchange::NoBody };
     progress.sent();
     let (upstream, waiting) = (Arc::clone(&lease.upstream), Waiting::for_target(&lease.pool));
     let sent = tokio::select! {
         biased;
         sent = lease.send(head, body) => Some(sent),
-        () = upstream.lost.wait(), if is_repeatable => None,
+        // Other requests wait, because the path might return.
+        true = async { upstream.lost.wait().await; is_repeatable() } => None,
         () = progress.unanswered(context.limits.response_timeout) => return Exchange::TimedOut,
     };
     waiting.end();

@@ -226,6 +226,7 @@ impl Body for UpstreamBody {
 }
 
 /// A request body that can be sent again. It is streamed, and its first [`REPLAY_MAX`] bytes are kept.
+#[derive(Clone)]
 pub(crate) struct Replay(Arc<Mutex<Recording<ClientBody>>>);
 
 struct Recording<B> {

@@ -79,6 +79,24 @@ async fn requests_waiting_on_a_suspect_node_move_immediately() {
 }
 
 #[tokio::test]
+async fn a_large_upload_survives_a_short_loss_of_its_tunnel() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let target = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let mut lab = Lab::start();
+    lab.publish(HOST, Method::Http, 1, &[&[(Via::Local, target.local_addr().expect("an address"))]]);
+    let mut client = lab.http1(HOST).await;
+    let request = client.request("PUT", "/", full(vec![0; 1_000_000]));
+    let asking = tokio::spawn(async move { client.ask(request).await });
+    let (mut stream, _) = target.accept().await.expect("a connection");
+    stream.read_exact(&mut vec![0; 1_000_000]).await.expect("the request");
+    lab.edge.forget_local(SiteId(1));
+    tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("a response");
+    assert_eq!(asking.await.expect("an answer").status, 204);
+}
+
+#[tokio::test]
 async fn requests_use_the_local_tunnel_when_it_is_available_again() {
     for protocol in [TargetProtocol::Http1, TargetProtocol::H2c] {
         let (relayed, own) = (Target::start("a", protocol).await, Target::start("b", protocol).await);

@@ -15,7 +15,7 @@ pub(super) const LIMIT_MIN: usize = 128 << 10;
 /// Enough for 200 Mbit/s at a round trip of 80 ms, while lost segments are repeated.
 pub(super) const LIMIT_MAX: usize = 8 << 20;
 /// Bytes that all buffers of a stack can hold above [`LIMIT_MIN`].
-const SHARED: usize = 128 << 20;
+const SHARED: usize = 64 << 20;
 
 /// The number of bytes by which buffers can still grow.
 #[derive(Clone)]
