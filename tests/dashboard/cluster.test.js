@@ -89,7 +89,9 @@ test('a node joins, changes its role, and is removed', async () => {
   assert.equal(await condition('n2'), undefined);
 
   // A restore changes all organisations.
+  await submit(page, '/settings/hide-checklist');
   assert.equal((await submit(page, '/backups/create')).command, 'pangolinctl backup create');
+  assert.doesNotMatch(await page.innerText('.toast'), /Undo/);
   const { revision } = (await own.api('GET', '/node/backups')).backups.findLast(({ kind }) => kind === 'state');
   assert.equal((await submit(page, '/backups/verify')).command, 'pangolinctl backup verify');
   assert.match(await mainText(page), /All backups of n1 can be restored/);

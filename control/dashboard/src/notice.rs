@@ -22,11 +22,12 @@ pub(super) struct Notice {
 }
 
 impl Notice {
-    pub(super) fn new(text: &str, revisions: &[Revision]) -> Self {
+    /// `before` is the revision before the form's calls. One that changes nothing, such as a backup, returns it again.
+    pub(super) fn new(text: &str, before: Revision, revisions: &[Revision]) -> Self {
         Self {
             text: text.chars().take(TEXT_MAX).collect(),
             revision: revisions.iter().max().map(ToString::to_string),
-            is_one_change: revisions.len() == 1,
+            is_one_change: matches!(revisions, [only] if *only > before),
         }
     }
 

@@ -114,6 +114,7 @@ impl HttpsClient {
 fn in_plain_words(reason: String) -> String {
     let known = [
         ("close_notify", "it closed the connection without a response"),
+        ("handshake eof", "it closed the connection during the TLS handshake"),
         ("InvalidContentType", "this port does not use TLS"),
     ];
     known.into_iter().find(|(part, _)| reason.contains(part)).map_or(reason, |(_, plain)| plain.to_owned())

@@ -92,7 +92,7 @@ async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
         warnings.push(format!(
             "{id} offers neither refresh tokens nor back-channel logout: people whom you disable there keep their \
              sessions for up to {} (--session-lifetime), unless you suspend them (`pangolinctl user suspend`)",
-            pangolin_wire::seconds_text(provider.session_seconds.into())
+            pangolin_wire::seconds_text(provider.session_seconds.into()).trim_end_matches(" 0 min")
         ));
     }
     let before = provider_of(&latest, id);

@@ -168,12 +168,13 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
         tag: Mutex::new(form.tag.clone()),
         results: Mutex::default(),
     });
+    let before = ctx.dashboard.cluster.state().revision();
     let result = match &form.action {
         Some(action) => action(submission.clone()).await,
         None => submission.send::<Value>().await.map(|_| Done::Back),
     };
     match result {
-        Ok(done) => form.finish(done, std::mem::take(&mut *submission.results.lock())),
+        Ok(done) => form.finish(done, before, std::mem::take(&mut *submission.results.lock())),
         Err(failure) if failure.code == Code::PreconditionFailed => {
             Ok(prepare(ctx.clone()).await?.show_conflict(ctx, &values))
         }
@@ -287,7 +288,12 @@ impl ChangeForm {
         format!("curl --request {} --header @authorization.txt {url}{body}", self.declaration.method)
     }
 
-    fn finish(&self, done: Done, (revisions, warnings): (Vec<Revision>, Vec<String>)) -> Shown {
+    fn finish(
+        &self,
+        done: Done,
+        before: Revision,
+        (revisions, warnings): (Vec<Revision>, Vec<String>),
+    ) -> Shown {
         let notes = html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(&text::without_commands(warning)))) } } };
         let next = match done {
             Done::Back => self.back().to_owned(),
@@ -295,7 +301,7 @@ impl ChangeForm {
             Done::Show(content) => return Ok(Content { main: html! { (content.main) (notes) }, ..content }),
         };
         if warnings.is_empty() {
-            let redirect = see_other(&next, Some(&Notice::new(&self.notice, &revisions).cookie()));
+            let redirect = see_other(&next, Some(&Notice::new(&self.notice, before, &revisions).cookie()));
             return Err(PageError::Response(Box::new(redirect.map(Bytes::from))));
         }
         let main = html! { h1 { (self.notice) } (notes) p.section.thin { a.button.primary href=(next) { "Continue" } } };

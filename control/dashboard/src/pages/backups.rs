@@ -243,7 +243,10 @@ async fn restore(ctx: PageContext) -> Prepared {
     let count = text::count(preview.changes.len(), "change", "changes");
     Ok(ChangeForm::new(format!("Restore revision {at}"), &PostRestore)
         .below("Backups", "/backups")
-        .introduction(changes("What the restore changes", &preview.changes, &preview.withheld))
+        .introduction(html! {
+            (changes("What the restore changes", &preview.changes, &preview.withheld))
+            (section("Before you restore", "", html! {}))
+        })
         .fixed(json!({ "at": at }))
         .warning(format!("All organisations return to their earlier settings: {count}. Changes made after this preview are also reverted."))
         .consequence("Access, credentials and rights that were withdrawn stay withdrawn. Nodes and certificates stay as they are.")
@@ -265,7 +268,7 @@ fn changes(heading: &str, changes: &[String], withheld: &[String]) -> Markup {
     };
     html! {
         (section(heading, "", list(changes)))
-        @if !withheld.is_empty() { (section("Changes that are skipped", "they would return withdrawn access or credentials", list(withheld))) }
+        @if !withheld.is_empty() { (section("Changes that are skipped", "they concern the sign-in, or withdrawn access", list(withheld))) }
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) fn page(title: &str, content: &Markup) -> String {
 pub(super) fn frame(title: &str, menu: Option<&Markup>, content: &Markup) -> String {
     let head = html! {
         meta name="robots" content="noindex";
-        @if menu.is_some() { link rel="manifest" href=(crate::accounts::WEB_MANIFEST); }
+        @if menu.is_some() { link rel="manifest" crossorigin="use-credentials" href=(crate::accounts::WEB_MANIFEST); }
         style { (PreEscaped(STYLE)) }
     };
     let body = html! {
