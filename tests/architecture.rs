@@ -63,6 +63,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "pangolin-core",
             "pangolin-dns",
+            "pangolin-http",
             "pangolin-peer",
             "pangolin-storage",
             "pangolin-raft",
@@ -88,6 +89,9 @@ const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("imbl", "pangolin-edge"),
     ("quinn", "pangolin-edge"),
     ("h3", "pangolin-edge"),
+    // Its client also measures other servers.
+    ("quinn", "pangolin-benches"),
+    ("h3", "pangolin-benches"),
     ("psl", "pangolin-suffixes"),
     ("yamux", "pangolin-peer"),
     ("rcgen", "pangolin-peer"),

@@ -150,7 +150,12 @@ async fn a_client_that_does_not_read_loses_its_connection() {
     let stream = Echo::open(&mut lab.http2(HOST).await, PIN).await;
     // Fills all buffers in both directions.
     let piece = Bytes::from(vec![0; 1 << 20]);
-    while stream.upload.send_timeout(piece.clone(), Duration::from_millis(300)).await.is_ok() {}
+    // On a busy host, a single timeout can also expire while there is room.
+    let mut timeouts = 0;
+    while timeouts < 10 {
+        let sent = stream.upload.send_timeout(piece.clone(), Duration::from_millis(200)).await;
+        timeouts = if sent.is_ok() { 0 } else { timeouts + 1 };
+    }
     Arc::make_mut(&mut access(&mut lab).settings).pin = None;
     lab.apply();
     wait_until("the connection is closed", || lab.edge.counters().active_connections == 0).await;
