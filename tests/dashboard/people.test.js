@@ -3,7 +3,7 @@ const { execFileSync } = require('node:child_process');
 const net = require('node:net');
 const path = require('node:path');
 const readline = require('node:readline');
-const { api, assert, axe, cluster, createUser, open, screenshot, submit, test, visit } = require('./harness');
+const { api, assert, axe, cluster, createUser, ctl, open, screenshot, submit, test, visit } = require('./harness');
 const { createCertificate, listen, providerServer } = require('./support/servers');
 
 const secretOf = page => page.locator('.copy code').first().textContent();
