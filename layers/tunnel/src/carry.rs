@@ -16,6 +16,10 @@ use tokio_util::sync::CancellationToken;
 const BUFFER: usize = 64 * 1024;
 /// How long a side can continue to send after the other side has closed the connection.
 const LINGER: Duration = Duration::from_secs(30);
+/// After this many discarded bytes, each read is followed by a pause. Otherwise, a cancelled download would be read at the
+/// speed of the local network, and leave no CPU time for other connections.
+const DISCARD_FAST: usize = 16 << 20;
+const DISCARD_PAUSE: Duration = Duration::from_millis(50);
 /// Bytes that were written so recently might still be in transit, also if both hosts are busy. A reset would discard them.
 const DELIVERY: Duration = Duration::from_secs(2);
 
@@ -92,7 +96,13 @@ where
         written = Some(Instant::now());
     }
     let discard = async {
-        while from.read(&mut buffer).await? > 0 {}
+        let mut discarded = 0_usize;
+        while let length @ 1.. = from.read(&mut buffer).await? {
+            discarded = discarded.saturating_add(length);
+            if discarded > DISCARD_FAST {
+                sleep(DISCARD_PAUSE).await;
+            }
+        }
         Ok(())
     };
     let limit = async {
@@ -169,6 +179,16 @@ mod tests {
             let _ = uploading.await;
             carrying.await.expect("it ends");
         }
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_download_is_not_read_at_full_speed() {
+        let ((client, mut near), (mut far, mut server)) = (duplex(BUFFER), duplex(BUFFER));
+        drop(client);
+        tokio::spawn(async move { carry(&mut near, &mut far).await });
+        server.write_all(&vec![0; DISCARD_FAST]).await.expect("discarded");
+        let rest = vec![0; DISCARD_FAST / 2];
+        assert!(tokio::time::timeout(DISCARD_PAUSE * 10, server.write_all(&rest)).await.is_err());
     }
 
     #[tokio::test]
